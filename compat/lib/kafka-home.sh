@@ -1,5 +1,5 @@
 #!/bin/bash
-# Creates compat/target/kafka-home with Apache Kafka 4.3.1 and its console tools, and prints its path: libs/ (jars from Maven Central, or a
+# Creates compat/target/kafka-home with Apache Kafka 4.4.0 and its console tools, and prints its path: libs/ (jars from Maven Central, or a
 # link to $KAFKA_LIBS), bin/kafka-*.sh, and classes/ (the Java programs next to this script). Only creates what is missing.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

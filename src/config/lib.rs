@@ -1,4 +1,4 @@
-//! Configuration: all keys of Apache Kafka 4.3.1, the sources of their values, and the rules for changing them.
+//! Configuration: all keys of Apache Kafka 4.4.0, the sources of their values, and the rules for changing them.
 //!
 //! Reading order: [`def`] (definition of a key), [`defs`] (the tables), [`value`] (parsing and formatting),
 //! [`synonyms`], [`properties`] and [`providers`] (the file), `java_options` (JVM settings), [`broker`] (validated

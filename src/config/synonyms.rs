@@ -42,15 +42,18 @@ pub fn topic_default(name: &str) -> Option<&'static str> {
         .map(|(_, broker)| *broker)
 }
 
-/// Returns the broker key that contains the default of a group key: the same name with the prefix `group.`. Returns
-/// `None` for the three keys without a broker key.
+/// Returns the broker key that contains the default of a group key: usually the same name with the prefix `group.`.
+/// Returns `None` for keys without a broker key.
 pub fn group_default(name: &str) -> Option<String> {
-    let has_none = [
-        "share.auto.offset.reset",
-        "share.isolation.level",
-        "share.renew.acknowledge.enable",
-    ];
-    (!has_none.contains(&name)).then(|| format!("group.{name}"))
+    match name {
+        "errors.deadletterqueue.copy.record.enable"
+        | "errors.deadletterqueue.topic.name"
+        | "share.auto.offset.reset"
+        | "share.isolation.level"
+        | "share.renew.acknowledge.enable" => None,
+        "streams.assignor.name" => Some("group.streams.assignors".to_owned()),
+        _ => Some(format!("group.{name}")),
+    }
 }
 
 /// Keys for the same setting in different units.
@@ -117,6 +120,7 @@ const TOPIC: &[(&str, &str)] = &[
     ("local.retention.bytes", "log.local.retention.bytes"),
     ("local.retention.ms", "log.local.retention.ms"),
     ("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"),
+    ("max.decompressed.message.bytes", "max.decompressed.message.bytes"),
     ("max.message.bytes", "message.max.bytes"),
     (
         "message.timestamp.after.max.ms",
@@ -131,6 +135,8 @@ const TOPIC: &[(&str, &str)] = &[
     ("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms"),
     ("min.insync.replicas", "min.insync.replicas"),
     ("preallocate", "log.preallocate"),
+    ("remote.copy.lag.bytes", "log.remote.copy.lag.bytes"),
+    ("remote.copy.lag.ms", "log.remote.copy.lag.ms"),
     ("retention.bytes", "log.retention.bytes"),
     ("retention.ms", "log.retention.ms"),
     ("segment.bytes", "log.segment.bytes"),
@@ -145,7 +151,7 @@ mod tests {
     use super::super::defs::{Scope, all, find};
     use super::*;
 
-    const KAFKA: &str = include_str!("testdata/kafka-4.3.1-configs.txt");
+    const KAFKA: &str = include_str!("testdata/kafka-configs.txt");
 
     #[test]
     fn defaults_of_topic_and_group_keys_equal_kafkas() {

@@ -21,31 +21,52 @@ pub struct SupportedFeature {
     pub name: &'static str,
     pub min: i16,
     pub max: i16,
-    /// Default level in a new cluster with the latest metadata version.
-    pub default: i16,
-    /// Lowest metadata version for which a new cluster gets `default` automatically.
-    pub default_from: MetadataVersion,
+    /// Pairs of a metadata version and the level that a new cluster gets from that version on, in ascending order.
+    defaults: &'static [(i16, i16)],
 }
 
-/// Features of Apache Kafka 4.3, in the order in which it writes the levels. `kraft.version` is stored in control
+impl SupportedFeature {
+    /// Returns the level in a new cluster with `metadata_version`.
+    pub fn default_level(&self, metadata_version: MetadataVersion) -> i16 {
+        if self.name == METADATA_VERSION {
+            return metadata_version.0;
+        }
+        let latest = self
+            .defaults
+            .iter()
+            .rfind(|(since, _)| *since <= metadata_version.0);
+        latest.map_or(0, |(_, level)| *level)
+    }
+}
+
+/// Features of Apache Kafka 4.4, in the order in which it writes the levels. `kraft.version` is stored in control
 /// records.
 pub const SUPPORTED: &[SupportedFeature] = &[
-    supported(METADATA_VERSION, 7, 30, 30, 7),
-    supported(ELR_VERSION, 0, 1, 1, 26),
-    supported(GROUP_VERSION, 0, 1, 1, 22),
-    supported(SHARE_VERSION, 0, 1, 1, 28),
-    supported(STREAMS_VERSION, 0, 1, 1, 29),
-    supported(TRANSACTION_VERSION, 0, 2, 2, 24),
-    supported(KRAFT_VERSION, 0, 1, 1, 21),
+    supported(
+        METADATA_VERSION,
+        MetadataVersion::MIN.0,
+        MetadataVersion::LATEST.0,
+        &[],
+    ),
+    supported(ELR_VERSION, 0, 1, &[(26, 1)]),
+    supported(GROUP_VERSION, 0, 1, &[(22, 1)]),
+    supported(SHARE_VERSION, 0, 2, &[(28, 1), (31, 2)]),
+    supported(STREAMS_VERSION, 0, 1, &[(29, 1)]),
+    supported(TRANSACTION_VERSION, 0, 2, &[(24, 2)]),
+    supported(KRAFT_VERSION, 0, 1, &[(21, 1)]),
 ];
 
-const fn supported(name: &'static str, min: i16, max: i16, default: i16, from: i16) -> SupportedFeature {
+const fn supported(
+    name: &'static str,
+    min: i16,
+    max: i16,
+    defaults: &'static [(i16, i16)],
+) -> SupportedFeature {
     SupportedFeature {
         name,
         min,
         max,
-        default,
-        default_from: MetadataVersion(from),
+        defaults,
     }
 }
 
@@ -63,14 +84,14 @@ impl MetadataVersion {
     pub const MIN: Self = Self(7);
     /// 4.0-IV1, the first version whose records have eligible leader replicas.
     pub const ELR: Self = Self(23);
-    /// 4.3-IV0.
-    pub const LATEST: Self = Self(30);
+    /// 4.4-IV2.
+    pub const LATEST: Self = Self(33);
     pub const RANGE: RangeInclusive<i16> = Self::MIN.0..=Self::LATEST.0;
 
     const NAMES: &[&str] = &[
         "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2", "3.7-IV0",
         "3.7-IV1", "3.7-IV2", "3.7-IV3", "3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0", "4.0-IV1", "4.0-IV2",
-        "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0",
+        "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0", "4.4-IV0", "4.4-IV1", "4.4-IV2",
     ];
 
     /// Parses a version: Kafka's name (`4.3-IV0`), a release (`4.3`, `4.3.1`: the latest version of that release), or a
@@ -124,7 +145,7 @@ impl MetadataVersion {
     /// Returns whether a downgrade from `self` to `to` loses metadata, because `to` does not support some of the
     /// records in the log.
     pub fn downgrade_loses_metadata(self, to: Self) -> bool {
-        const CHANGED_METADATA: &[i16] = &[8, 11, 13, 14, 15, 17, 23, 30];
+        const CHANGED_METADATA: &[i16] = &[8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
         CHANGED_METADATA
             .iter()
             .any(|level| *level > to.0 && *level <= self.0)
@@ -143,6 +164,16 @@ impl MetadataVersion {
     /// Brokers report their cordoned log directories.
     pub fn has_cordoned_dirs(self) -> bool {
         self.0 >= 30
+    }
+
+    /// The host of an ACL can be an address range (KIP-1276).
+    pub fn has_acl_address_ranges(self) -> bool {
+        self.0 >= 32
+    }
+
+    /// Controllers can be unregistered (KIP-1312).
+    pub fn has_controller_unregistration(self) -> bool {
+        self.0 >= 33
     }
 
     /// Shrinking the ISR starts a new leader epoch.
@@ -187,7 +218,7 @@ mod tests {
 
     #[test]
     fn versions_have_kafkas_names() {
-        assert_eq!(MetadataVersion::LATEST.to_string(), "4.3-IV0");
+        assert_eq!(MetadataVersion::LATEST.to_string(), "4.4-IV2");
         assert_eq!(MetadataVersion(17).to_string(), "3.7-IV2");
         for level in MetadataVersion::RANGE {
             let version = MetadataVersion(level);
@@ -197,6 +228,13 @@ mod tests {
         assert_eq!(MetadataVersion::parse("4.2.1"), Some(MetadataVersion(29)));
         assert_eq!(MetadataVersion::parse("3.9"), Some(MetadataVersion(21)));
         assert_eq!(MetadataVersion::parse("2.8"), None);
-        assert_eq!(MetadataVersion::parse("31"), None);
+        assert_eq!(MetadataVersion::parse("34"), None);
+    }
+
+    #[test]
+    fn the_default_share_version_depends_on_the_metadata_version() {
+        let levels = [27, 28, 30, 31, 33]
+            .map(|level| find(SHARE_VERSION).unwrap().default_level(MetadataVersion(level)));
+        assert_eq!(levels, [0, 1, 1, 2, 2]);
     }
 }

@@ -206,10 +206,9 @@ fn release_levels(version: i16) -> impl Iterator<Item = (&'static str, i16)> {
         .filter(|feature| feature.name != METADATA_VERSION)
         .collect();
     features.sort_by_key(|feature| rank(feature.name));
-    features.into_iter().map(move |feature| {
-        let has_default = feature.default_from <= MetadataVersion(version);
-        (feature.name, if has_default { feature.default } else { 0 })
-    })
+    features
+        .into_iter()
+        .map(move |feature| (feature.name, feature.default_level(MetadataVersion(version))))
 }
 
 fn level_text(feature: &str, level: i16) -> String {

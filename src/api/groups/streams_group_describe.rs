@@ -112,6 +112,7 @@ fn group(group: DescribedStreamsGroup, authorized_operations: i32) -> DescribedG
         topology: group.topology.map(topology),
         members: group.members.into_iter().map(member).collect(),
         authorized_operations,
+        ..DescribedGroup::default()
     }
 }
 

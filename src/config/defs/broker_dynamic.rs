@@ -1,6 +1,6 @@
 //! Broker keys that can only be set dynamically: the replication throttles.
 //!
-//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.3.1.
+//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.4.0.
 
 use crate::def::config_defs;
 

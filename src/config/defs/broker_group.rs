@@ -1,12 +1,18 @@
 //! Broker keys for groups of all types, committed offsets and the share coordinator.
 //!
-//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.3.1.
+//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.4.0.
 
 use crate::def::config_defs;
 
 config_defs! { GROUP_COORDINATORS:
+    "errors.deadletterqueue.auto.create.topics.enable" Boolean = "false", Any, Medium ClusterWide Used,
+        "Whether the broker creates missing dead-letter queues of share groups.";
+    "errors.deadletterqueue.topic.name.prefix" String = "dlq.", Any, Medium ClusterWide Used,
+        "Required prefix of the names of dead-letter queues; empty allows every name.";
     "group.consumer.assignment.interval.ms" Int = "1000", AtLeast(0), Medium ClusterWide Used,
         "Minimum interval between two assignments of a consumer group.";
+    "group.consumer.assignor.offload.enable" Boolean = "true", Any, Medium ClusterWide NotApplicable internal,
+        "Whether Apache Kafka computes the assignments of consumer groups on a background thread.";
     "group.consumer.assignors" List = "uniform,range", DistinctSome, Medium ReadOnly Used,
         "Server-side assignors for consumer groups; the first is the default.";
     "group.consumer.heartbeat.interval.ms" Int = "5000", AtLeast(1), Medium ReadOnly Used,
@@ -55,10 +61,15 @@ config_defs! { GROUP_COORDINATORS:
         "Minimum session timeout of members of classic groups.";
     "group.share.assignment.interval.ms" Int = "1000", AtLeast(0), Medium ClusterWide Used,
         "Minimum interval between two assignments of a share group.";
+    "group.share.assignor.offload.enable" Boolean = "true", Any, Medium ClusterWide NotApplicable internal,
+        "Whether Apache Kafka computes the assignments of share groups on a background thread.";
     "group.share.assignors" List = "simple", DistinctSome, Medium ReadOnly Accepted,
         "Server-side assignors for share groups.";
     "group.share.delivery.count.limit" Int = "5", Between(2, 10), Medium ReadOnly Used,
         "Maximum number of delivery attempts for a record of a share group.";
+    "group.share.dlq.manager.class.name" String = "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager",
+        Any, Medium ReadOnly Accepted internal,
+        "Java class that writes to dead-letter queues; Ottla always uses its own implementation.";
     "group.share.heartbeat.interval.ms" Int = "5000", AtLeast(1), Medium ReadOnly Used,
         "Heartbeat interval of the members of share groups.";
     "group.share.initialize.retry.interval.ms" Int = "30000", AtLeast(1), Low ReadOnly Used internal,
@@ -102,8 +113,14 @@ config_defs! { GROUP_COORDINATORS:
         "Acquisition lock timeout: how long a consumer can hold a record before it is delivered again.";
     "group.share.session.timeout.ms" Int = "45000", AtLeast(1), Medium ReadOnly Used,
         "Time without a heartbeat after which a member of a share group is removed.";
+    "group.streams.acceptable.recovery.lag" Long = "10000", AtLeast(0), Medium ReadOnly Used internal,
+        "Lag up to which a member of a streams group considers a task caught up.";
     "group.streams.assignment.interval.ms" Int = "1000", AtLeast(0), Medium ClusterWide Used,
         "Minimum interval between two assignments of a streams group.";
+    "group.streams.assignor.offload.enable" Boolean = "true", Any, Medium ClusterWide NotApplicable internal,
+        "Whether Apache Kafka computes the assignments of streams groups on a background thread.";
+    "group.streams.assignors" List = "sticky", DistinctSome, Medium ReadOnly Used,
+        "Task assignors for streams groups; the first is the default.";
     "group.streams.heartbeat.interval.ms" Int = "5000", AtLeast(1), Medium ReadOnly Used,
         "Heartbeat interval of the members of streams groups.";
     "group.streams.initial.rebalance.delay.ms" Int = "3000", AtLeast(0), Medium ReadOnly Used,
@@ -118,16 +135,28 @@ config_defs! { GROUP_COORDINATORS:
         "Maximum number of members of a streams group.";
     "group.streams.max.standby.replicas" Int = "2", AtLeast(0), Medium ReadOnly Used,
         "Maximum value of `streams.num.standby.replicas` for a group.";
+    "group.streams.max.warmup.replicas" Int = "20", AtLeast(0), Medium ReadOnly Used internal,
+        "Maximum value of `streams.num.warmup.replicas` for a group.";
     "group.streams.min.assignment.interval.ms" Int = "0", AtLeast(0), Medium ReadOnly Used,
         "Minimum value of `streams.assignment.interval.ms` for a group.";
     "group.streams.min.heartbeat.interval.ms" Int = "5000", AtLeast(1), Medium ReadOnly Used,
         "Minimum value of `streams.heartbeat.interval.ms` for a group.";
     "group.streams.min.session.timeout.ms" Int = "45000", AtLeast(1), Medium ReadOnly Used,
         "Minimum value of `streams.session.timeout.ms` for a group.";
+    "group.streams.min.task.offset.interval.ms" Int = "15000", AtLeast(1), Medium ReadOnly Used internal,
+        "Minimum value of `streams.task.offset.interval.ms` for a group.";
     "group.streams.num.standby.replicas" Int = "0", AtLeast(0), Medium ReadOnly Used,
         "Number of standby replicas of each stateful task.";
+    "group.streams.num.warmup.replicas" Int = "2", AtLeast(0), Medium ReadOnly NotApplicable internal,
+        "Maximum number of warm-up tasks of a streams group. No assignor creates them yet.";
+    "group.streams.rack.aware.assignment.tags" List = "", Distinct, Low ReadOnly Used,
+        "Client tags that every member of a streams group is expected to have.";
     "group.streams.session.timeout.ms" Int = "45000", AtLeast(1), Medium ReadOnly Used,
         "Time without a heartbeat after which a member of a streams group is removed.";
+    "group.streams.task.offset.interval.ms" Int = "60000", AtLeast(1), Medium ReadOnly Used internal,
+        "Interval at which the members of streams groups report their task offsets.";
+    "group.streams.topology.description.plugin.class" Class = null, Any, Medium ReadOnly Accepted,
+        "Java class that stores the topology descriptions of streams groups; Ottla stores none.";
     "offset.metadata.max.bytes" Int = "4096", Any, High ReadOnly Used,
         "Maximum size of the metadata of a committed offset.";
     "offsets.commit.timeout.ms" Int = "5000", AtLeast(1), High ReadOnly Used,

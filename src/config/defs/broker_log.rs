@@ -1,6 +1,6 @@
 //! Broker keys for logs: defaults of topic keys, log directories, flushing, retention and compaction.
 //!
-//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.3.1.
+//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.4.0.
 
 use crate::def::config_defs;
 
@@ -100,6 +100,8 @@ config_defs! { LOG:
         "Default of the topic configuration `segment.bytes`.";
     "log.segment.delete.delay.ms" Long = "60000", AtLeast(0), High ClusterWide Used,
         "Default of the topic configuration `file.delete.delay.ms`.";
+    "max.decompressed.message.bytes" Int = "2147483639", Between(1, 2_147_483_639), Medium ClusterWide Used,
+        "Default of the topic configuration `max.decompressed.message.bytes`.";
     "min.insync.replicas" Int = "1", AtLeast(1), High ClusterWide Used,
         "Default of the topic configuration `min.insync.replicas`.";
     "num.partitions" Int = "1", AtLeast(1), Medium ReadOnly Used,

@@ -1,6 +1,6 @@
 //! Broker keys for tiered storage.
 //!
-//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.3.1.
+//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.4.0.
 
 use crate::def::config_defs;
 
@@ -9,6 +9,10 @@ config_defs! { REMOTE:
         "Default of the topic configuration `local.retention.bytes`.";
     "log.local.retention.ms" Long = "-2", AtLeast(-2), Medium ClusterWide NotApplicable,
         "Default of the topic configuration `local.retention.ms`.";
+    "log.remote.copy.lag.bytes" Long = "-1", AtLeast(-1), Medium ClusterWide NotApplicable,
+        "Default of the topic configuration `remote.copy.lag.bytes`.";
+    "log.remote.copy.lag.ms" Long = "0", AtLeast(-1), Medium ClusterWide NotApplicable,
+        "Default of the topic configuration `remote.copy.lag.ms`.";
     "remote.fetch.max.wait.ms" Int = "500", AtLeast(1), Medium ClusterWide NotApplicable,
         "Maximum time that a Fetch request waits for the remote tier.";
     "remote.list.offsets.request.timeout.ms" Long = "30000", AtLeast(1), Medium ClusterWide NotApplicable,

@@ -1,6 +1,6 @@
 //! Broker keys for TLS, SASL, delegation tokens and authorization.
 //!
-//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.3.1.
+//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.4.0.
 
 use crate::def::config_defs;
 
@@ -65,6 +65,10 @@ config_defs! { SECURITY:
     "sasl.mechanism.inter.broker.protocol" String = "GSSAPI", Any, Medium PerBroker Used,
         "SASL mechanism for connections between brokers: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI. Dynamic \
          changes take effect at the next start.";
+    "sasl.oauthbearer.allow.unverified.audience" Boolean = "false", Any, Medium ReadOnly Used,
+        "Whether OAuth tokens may be accepted without `sasl.oauthbearer.expected.audience`.";
+    "sasl.oauthbearer.allow.unverified.issuer" Boolean = "false", Any, Medium ReadOnly Used,
+        "Whether OAuth tokens may be accepted without `sasl.oauthbearer.expected.issuer`.";
     "sasl.oauthbearer.assertion.algorithm" String = "RS256",
         OneOfIgnoringCase(&["ES256", "RS256"]), Medium ReadOnly Accepted,
         "Signature algorithm of a client assertion.";

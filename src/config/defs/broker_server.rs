@@ -1,6 +1,6 @@
 //! Broker keys for the network server and the process: listeners, sockets, threads, limits, quotas and metrics.
 //!
-//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.3.1.
+//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.4.0.
 
 use crate::def::config_defs;
 

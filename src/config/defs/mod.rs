@@ -1,4 +1,4 @@
-//! Tables of all configuration keys of Apache Kafka 4.3.1, and of the keys that only Ottla has. A test compares the
+//! Tables of all configuration keys of Apache Kafka 4.4.0, and of the keys that only Ottla has. A test compares the
 //! former with Kafka's own definitions.
 
 mod broker_dynamic;
@@ -87,8 +87,8 @@ mod tests {
     use super::super::value::parse_value;
     use super::*;
 
-    /// Definitions that were extracted by reflection from the jars of Apache Kafka 4.3.1.
-    const KAFKA: &str = include_str!("../testdata/kafka-4.3.1-configs.txt");
+    /// Definitions that were extracted by reflection from the jars of Apache Kafka 4.4.0.
+    const KAFKA: &str = include_str!("../testdata/kafka-configs.txt");
 
     fn kafka_rows() -> Vec<Vec<&'static str>> {
         let lines = KAFKA

@@ -1,6 +1,6 @@
 //! Topic keys. Most of them inherit their default from a broker key; see [`crate::synonyms`].
 //!
-//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.3.1.
+//! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.4.0.
 
 use crate::def::config_defs;
 
@@ -21,6 +21,8 @@ config_defs! { TOPIC:
     "delete.retention.ms" Long = "86400000", AtLeast(0), Medium ClusterWide Used,
         "How long a compacted topic keeps tombstones after cleaning, so that consumers that read from the beginning see the \
          deletion.";
+    "errors.deadletterqueue.group.enable" Boolean = "false", Any, Medium ClusterWide Used,
+        "Whether share groups may use this topic as their dead-letter queue.";
     "file.delete.delay.ms" Long = "60000", AtLeast(0), Medium ClusterWide Used,
         "Delay between renaming a deleted segment file to `.deleted` and removing it.";
     "flush.messages" Long = "9223372036854775807", AtLeast(1), Medium ClusterWide Used,
@@ -44,6 +46,8 @@ config_defs! { TOPIC:
          `retention.ms`.";
     "max.compaction.lag.ms" Long = "9223372036854775807", AtLeast(1), Medium ClusterWide Used,
         "Maximum time before a record becomes eligible for compaction.";
+    "max.decompressed.message.bytes" Int = "2147483639", Between(1, 2_147_483_639), Medium ClusterWide Used,
+        "Maximum size of a record in a compressed batch, after decompression.";
     "max.message.bytes" Int = "1048588", AtLeast(0), Medium ClusterWide Used,
         "Maximum size of a record batch, after compression.";
     "message.timestamp.after.max.ms" Long = "3600000", AtLeast(0), Medium ClusterWide Used,
@@ -61,6 +65,10 @@ config_defs! { TOPIC:
         "Minimum number of in-sync replicas for a write with `acks=all`.";
     "preallocate" Boolean = "false", Any, Medium ClusterWide Used,
         "Preallocate the file of a new segment.";
+    "remote.copy.lag.bytes" Long = "-1", AtLeast(-1), Medium ClusterWide NotApplicable,
+        "With tiered storage, distance from the log end at which a segment is copied.";
+    "remote.copy.lag.ms" Long = "0", AtLeast(-1), Medium ClusterWide NotApplicable,
+        "With tiered storage, age at which a segment is copied.";
     "remote.log.copy.disable" Boolean = "false", Any, Medium ClusterWide NotApplicable,
         "With tiered storage, stop copying segments to the remote tier. Segments that are already there can still be read.";
     "remote.log.delete.on.disable" Boolean = "false", Any, Medium ClusterWide NotApplicable,

@@ -25,11 +25,7 @@ impl Levels {
             .iter()
             .filter(|f| f.name != METADATA_VERSION && f.name != KRAFT_VERSION)
         {
-            let default = if metadata_version >= feature.default_from {
-                feature.default
-            } else {
-                0
-            };
+            let default = feature.default_level(metadata_version);
             let level = requested_level(options, feature.name).unwrap_or(default);
             if !(feature.min..=feature.max).contains(&level) {
                 let (name, min, max) = (feature.name, feature.min, feature.max);

@@ -81,7 +81,7 @@ impl TestController {
             let name = f.name.to_owned();
             Record::from(FeatureLevelRecord {
                 name,
-                feature_level: f.default,
+                feature_level: f.default_level(crate::features::MetadataVersion::LATEST),
             })
         });
         let image = harness.image();

@@ -1,15 +1,16 @@
-//! StreamsGroupDescribe, version 0. Written by `generate.py`.
+//! StreamsGroupDescribe, versions 0-1. Written by `generate.py`.
 
 use super::streams_group_heartbeat::TaskIds;
 use ottla_base::record_schema;
 
 record_schema! {
-    pub struct StreamsGroupDescribeRequest: versions 0..=0, flexible 0.. {
+    pub struct StreamsGroupDescribeRequest: versions 0..=1, flexible 0.. {
         group_ids: Vec<String>;
         include_authorized_operations: bool;
+        include_topology_description: bool, versions 1..;
     }
 
-    pub struct StreamsGroupDescribeResponse: versions 0..=0, flexible 0.. {
+    pub struct StreamsGroupDescribeResponse: versions 0..=1, flexible 0.. {
         throttle_time_ms: i32;
         groups: Vec<DescribedGroup>;
     }
@@ -24,6 +25,9 @@ record_schema! {
         topology: Option<Topology>;
         members: Vec<Member>;
         authorized_operations: i32 = -2147483648;
+        topology_description: Option<TopologyDescription>, versions 1..;
+        topology_description_status: i8, versions 1..;
+        assignor_name: Option<String>, versions 1..;
     }
 
     pub struct Topology {
@@ -84,5 +88,29 @@ record_schema! {
         active_tasks: Vec<TaskIds>;
         standby_tasks: Vec<TaskIds>;
         warmup_tasks: Vec<TaskIds>;
+    }
+
+    pub struct TopologyDescription {
+        subtopologies: Vec<TopologyDescriptionSubtopology>, versions 1..;
+        global_stores: Vec<TopologyDescriptionGlobalStore>, versions 1..;
+    }
+
+    pub struct TopologyDescriptionSubtopology {
+        subtopology_id: String, versions 1..;
+        nodes: Vec<TopologyDescriptionNode>, versions 1..;
+    }
+
+    pub struct TopologyDescriptionNode {
+        name: String, versions 1..;
+        node_type: i8, versions 1..;
+        source_topics: Vec<String>, versions 1..;
+        sink_topic: Option<String>, versions 1..;
+        stores: Vec<String>, versions 1..;
+        successors: Vec<String>, versions 1..;
+    }
+
+    pub struct TopologyDescriptionGlobalStore {
+        source: TopologyDescriptionNode, versions 1..;
+        processor: TopologyDescriptionNode, versions 1..;
     }
 }

@@ -1,9 +1,9 @@
-//! StreamsGroupHeartbeat, version 0. Written by `generate.py`.
+//! StreamsGroupHeartbeat, versions 0-1. Written by `generate.py`.
 
 use ottla_base::record_schema;
 
 record_schema! {
-    pub struct StreamsGroupHeartbeatRequest: versions 0..=0, flexible 0.. {
+    pub struct StreamsGroupHeartbeatRequest: versions 0..=1, flexible 0.. {
         group_id: String;
         member_id: String;
         member_epoch: i32;
@@ -72,19 +72,21 @@ record_schema! {
         offset: i64;
     }
 
-    pub struct StreamsGroupHeartbeatResponse: versions 0..=0, flexible 0.. {
+    pub struct StreamsGroupHeartbeatResponse: versions 0..=1, flexible 0.. {
         throttle_time_ms: i32;
         error_code: i16;
         error_message: Option<String>;
         member_id: String;
         member_epoch: i32;
         heartbeat_interval_ms: i32;
-        acceptable_recovery_lag: i32;
+        acceptable_recovery_lag_legacy: i32, versions ..=0;
         task_offset_interval_ms: i32;
+        acceptable_recovery_lag: i64 = -1, versions 1..;
         status: Option<Vec<Status>> = Some(Default::default());
         active_tasks: Option<Vec<TaskIds>>;
         standby_tasks: Option<Vec<TaskIds>>;
         warmup_tasks: Option<Vec<TaskIds>>;
+        topology_description_required: bool, versions 1..;
         endpoint_information_epoch: i32;
         partitions_by_user_endpoint: Option<Vec<EndpointToPartitions>>;
     }

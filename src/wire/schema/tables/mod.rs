@@ -1,4 +1,4 @@
-//! Structure of all requests and responses of Apache Kafka 4.3.1. Written by `generate.py`.
+//! Structure of all requests and responses of Apache Kafka 4.4.0. Written by `generate.py`.
 
 mod requests_00;
 mod requests_20;

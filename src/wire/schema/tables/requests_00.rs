@@ -164,9 +164,11 @@ pub const MESSAGES: &[Message] = &[
         field("TypesFilter", 5, MAX, List(&Text)),
     ]),
     new_message(17, "SaslHandshake", 0, 1, MAX).of(&[field("Mechanism", 0, MAX, Text)]),
-    new_message(18, "ApiVersions", 0, 4, 3).of(&[
+    new_message(18, "ApiVersions", 0, 5, 3).of(&[
         field("ClientSoftwareName", 3, MAX, Text),
         field("ClientSoftwareVersion", 3, MAX, Text),
+        field("ClusterId", 5, MAX, Text).null_from(5),
+        field("NodeId", 5, MAX, Fixed(4)),
     ]),
     new_message(19, "CreateTopics", 2, 7, 5).of(&[
         rows("Topics", 0, MAX).of(&[

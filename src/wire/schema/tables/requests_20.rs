@@ -83,16 +83,17 @@ pub const MESSAGES: &[Message] = &[
         field("CoordinatorEpoch", 0, MAX, Fixed(4)),
         field("TransactionVersion", 2, MAX, Fixed(1)),
     ])]),
-    new_message(28, "TxnOffsetCommit", 0, 5, 3).of(&[
+    new_message(28, "TxnOffsetCommit", 0, 6, 3).of(&[
         field("TransactionalId", 0, MAX, Text),
         field("GroupId", 0, MAX, Text),
         field("ProducerId", 0, MAX, Fixed(8)),
         field("ProducerEpoch", 0, MAX, Fixed(2)),
-        field("GenerationId", 3, MAX, Fixed(4)),
+        field("GenerationIdOrMemberEpoch", 3, MAX, Fixed(4)),
         field("MemberId", 3, MAX, Text),
         field("GroupInstanceId", 3, MAX, Text).null_from(3),
         rows("Topics", 0, MAX).of(&[
-            field("Name", 0, MAX, Text),
+            field("Name", 0, 5, Text),
+            field("TopicId", 6, MAX, Fixed(16)),
             rows("Partitions", 0, MAX).of(&[
                 field("PartitionIndex", 0, MAX, Fixed(4)),
                 field("CommittedOffset", 0, MAX, Fixed(8)),

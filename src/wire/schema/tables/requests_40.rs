@@ -14,7 +14,7 @@ pub const MESSAGES: &[Message] = &[
             field("PrincipalName", 0, MAX, Text),
         ])
         .null_from(0)]),
-    new_message(42, "DeleteGroups", 0, 2, 2).of(&[field("GroupsNames", 0, MAX, List(&Text))]),
+    new_message(42, "DeleteGroups", 0, 3, 2).of(&[field("GroupsNames", 0, MAX, List(&Text))]),
     new_message(43, "ElectLeaders", 0, 2, 2).of(&[
         field("ElectionType", 1, MAX, Fixed(1)),
         rows("TopicPartitions", 0, MAX)

@@ -93,7 +93,7 @@ pub const MESSAGES: &[Message] = &[
             ]),
         ]),
     ]),
-    new_message(88, "StreamsGroupHeartbeat", 0, 0, 0).of(&[
+    new_message(88, "StreamsGroupHeartbeat", 0, 1, 0).of(&[
         field("GroupId", 0, MAX, Text),
         field("MemberId", 0, MAX, Text),
         field("MemberEpoch", 0, MAX, Fixed(4)),
@@ -172,9 +172,10 @@ pub const MESSAGES: &[Message] = &[
             .null_from(0),
         field("ShutdownApplication", 0, MAX, Fixed(1)),
     ]),
-    new_message(89, "StreamsGroupDescribe", 0, 0, 0).of(&[
+    new_message(89, "StreamsGroupDescribe", 0, 1, 0).of(&[
         field("GroupIds", 0, MAX, List(&Text)),
         field("IncludeAuthorizedOperations", 0, MAX, Fixed(1)),
+        field("IncludeTopologyDescription", 1, MAX, Fixed(1)),
     ]),
     new_message(90, "DescribeShareGroupOffsets", 0, 1, 0).of(&[rows("Groups", 0, MAX).of(&[
         field("GroupId", 0, MAX, Text),
@@ -199,4 +200,41 @@ pub const MESSAGES: &[Message] = &[
         field("GroupId", 0, MAX, Text),
         rows("Topics", 0, MAX).of(&[field("TopicName", 0, MAX, Text)]),
     ]),
+    new_message(93, "StreamsGroupTopologyDescriptionUpdate", 0, 0, 0).of(&[
+        field("GroupId", 0, MAX, Text),
+        field("MemberId", 0, MAX, Text),
+        field("TopologyEpoch", 0, MAX, Fixed(4)),
+        record("TopologyDescription", 0, MAX).of(&[
+            rows("Subtopologies", 0, MAX).of(&[
+                field("SubtopologyId", 0, MAX, Text),
+                rows("Nodes", 0, MAX).of(&[
+                    field("Name", 0, MAX, Text),
+                    field("NodeType", 0, MAX, Fixed(1)),
+                    field("SourceTopics", 0, MAX, List(&Text)),
+                    field("SinkTopic", 0, MAX, Text).null_from(0),
+                    field("Stores", 0, MAX, List(&Text)),
+                    field("Successors", 0, MAX, List(&Text)),
+                ]),
+            ]),
+            rows("GlobalStores", 0, MAX).of(&[
+                record("Source", 0, MAX).of(&[
+                    field("Name", 0, MAX, Text),
+                    field("NodeType", 0, MAX, Fixed(1)),
+                    field("SourceTopics", 0, MAX, List(&Text)),
+                    field("SinkTopic", 0, MAX, Text).null_from(0),
+                    field("Stores", 0, MAX, List(&Text)),
+                    field("Successors", 0, MAX, List(&Text)),
+                ]),
+                record("Processor", 0, MAX).of(&[
+                    field("Name", 0, MAX, Text),
+                    field("NodeType", 0, MAX, Fixed(1)),
+                    field("SourceTopics", 0, MAX, List(&Text)),
+                    field("SinkTopic", 0, MAX, Text).null_from(0),
+                    field("Stores", 0, MAX, List(&Text)),
+                    field("Successors", 0, MAX, List(&Text)),
+                ]),
+            ]),
+        ]),
+    ]),
+    new_message(94, "UnregisterController", 0, 0, 0).of(&[field("ControllerId", 0, MAX, Fixed(4))]),
 ];

@@ -254,7 +254,7 @@ pub const MESSAGES: &[Message] = &[
         field("ErrorCode", 0, MAX, Code),
         field("Mechanisms", 0, MAX, List(&Text)),
     ]),
-    new_message(18, "ApiVersions", 0, 4, 3).of(&[
+    new_message(18, "ApiVersions", 0, 5, 3).of(&[
         field("ErrorCode", 0, MAX, Code),
         rows("ApiKeys", 0, MAX).of(&[
             field("ApiKey", 0, MAX, Fixed(2)),

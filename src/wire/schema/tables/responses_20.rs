@@ -85,10 +85,11 @@ pub const MESSAGES: &[Message] = &[
             ]),
         ]),
     ])]),
-    new_message(28, "TxnOffsetCommit", 0, 5, 3).of(&[
+    new_message(28, "TxnOffsetCommit", 0, 6, 3).of(&[
         field("ThrottleTimeMs", 0, MAX, Fixed(4)),
         rows("Topics", 0, MAX).of(&[
-            field("Name", 0, MAX, Text),
+            field("Name", 0, 5, Text),
+            field("TopicId", 6, MAX, Fixed(16)),
             rows("Partitions", 0, MAX).of(&[
                 field("PartitionIndex", 0, MAX, Fixed(4)),
                 field("ErrorCode", 0, MAX, Code),

@@ -28,9 +28,13 @@ pub const MESSAGES: &[Message] = &[
         ]),
         field("ThrottleTimeMs", 0, MAX, Fixed(4)),
     ]),
-    new_message(42, "DeleteGroups", 0, 2, 2).of(&[
+    new_message(42, "DeleteGroups", 0, 3, 2).of(&[
         field("ThrottleTimeMs", 0, MAX, Fixed(4)),
-        rows("Results", 0, MAX).of(&[field("GroupId", 0, MAX, Text), field("ErrorCode", 0, MAX, Code)]),
+        rows("Results", 0, MAX).of(&[
+            field("GroupId", 0, MAX, Text),
+            field("ErrorCode", 0, MAX, Code),
+            field("ErrorMessage", 3, MAX, Text).null_from(3),
+        ]),
     ]),
     new_message(43, "ElectLeaders", 0, 2, 2).of(&[
         field("ThrottleTimeMs", 0, MAX, Fixed(4)),

@@ -78,15 +78,16 @@ pub const MESSAGES: &[Message] = &[
             field("DeliveryCompleteCount", 1, MAX, Fixed(4)),
         ]),
     ])]),
-    new_message(88, "StreamsGroupHeartbeat", 0, 0, 0).of(&[
+    new_message(88, "StreamsGroupHeartbeat", 0, 1, 0).of(&[
         field("ThrottleTimeMs", 0, MAX, Fixed(4)),
         field("ErrorCode", 0, MAX, Code),
         field("ErrorMessage", 0, MAX, Text).null_from(0),
         field("MemberId", 0, MAX, Text),
         field("MemberEpoch", 0, MAX, Fixed(4)),
         field("HeartbeatIntervalMs", 0, MAX, Fixed(4)),
-        field("AcceptableRecoveryLag", 0, MAX, Fixed(4)),
+        field("AcceptableRecoveryLagLegacy", 0, 0, Fixed(4)),
         field("TaskOffsetIntervalMs", 0, MAX, Fixed(4)),
+        field("AcceptableRecoveryLag", 1, MAX, Fixed(8)),
         rows("Status", 0, MAX)
             .of(&[
                 field("StatusCode", 0, MAX, Fixed(1)),
@@ -111,6 +112,7 @@ pub const MESSAGES: &[Message] = &[
                 field("Partitions", 0, MAX, List(&Fixed(4))),
             ])
             .null_from(0),
+        field("TopologyDescriptionRequired", 1, MAX, Fixed(1)),
         field("EndpointInformationEpoch", 0, MAX, Fixed(4)),
         rows("PartitionsByUserEndpoint", 0, MAX)
             .of(&[
@@ -127,7 +129,7 @@ pub const MESSAGES: &[Message] = &[
             ])
             .null_from(0),
     ]),
-    new_message(89, "StreamsGroupDescribe", 0, 0, 0).of(&[
+    new_message(89, "StreamsGroupDescribe", 0, 1, 0).of(&[
         field("ThrottleTimeMs", 0, MAX, Fixed(4)),
         rows("Groups", 0, MAX).of(&[
             field("ErrorCode", 0, MAX, Code),
@@ -216,6 +218,41 @@ pub const MESSAGES: &[Message] = &[
                 field("IsClassic", 0, MAX, Fixed(1)),
             ]),
             field("AuthorizedOperations", 0, MAX, Fixed(4)),
+            record("TopologyDescription", 1, MAX)
+                .of(&[
+                    rows("Subtopologies", 1, MAX).of(&[
+                        field("SubtopologyId", 1, MAX, Text),
+                        rows("Nodes", 1, MAX).of(&[
+                            field("Name", 1, MAX, Text),
+                            field("NodeType", 1, MAX, Fixed(1)),
+                            field("SourceTopics", 1, MAX, List(&Text)),
+                            field("SinkTopic", 1, MAX, Text).null_from(1),
+                            field("Stores", 1, MAX, List(&Text)),
+                            field("Successors", 1, MAX, List(&Text)),
+                        ]),
+                    ]),
+                    rows("GlobalStores", 1, MAX).of(&[
+                        record("Source", 1, MAX).of(&[
+                            field("Name", 1, MAX, Text),
+                            field("NodeType", 1, MAX, Fixed(1)),
+                            field("SourceTopics", 1, MAX, List(&Text)),
+                            field("SinkTopic", 1, MAX, Text).null_from(1),
+                            field("Stores", 1, MAX, List(&Text)),
+                            field("Successors", 1, MAX, List(&Text)),
+                        ]),
+                        record("Processor", 1, MAX).of(&[
+                            field("Name", 1, MAX, Text),
+                            field("NodeType", 1, MAX, Fixed(1)),
+                            field("SourceTopics", 1, MAX, List(&Text)),
+                            field("SinkTopic", 1, MAX, Text).null_from(1),
+                            field("Stores", 1, MAX, List(&Text)),
+                            field("Successors", 1, MAX, List(&Text)),
+                        ]),
+                    ]),
+                ])
+                .null_from(1),
+            field("TopologyDescriptionStatus", 1, MAX, Fixed(1)),
+            field("AssignorName", 1, MAX, Text).null_from(1),
         ]),
     ]),
     new_message(90, "DescribeShareGroupOffsets", 0, 1, 0).of(&[
@@ -262,5 +299,15 @@ pub const MESSAGES: &[Message] = &[
             field("ErrorCode", 0, MAX, Code),
             field("ErrorMessage", 0, MAX, Text).null_from(0),
         ]),
+    ]),
+    new_message(93, "StreamsGroupTopologyDescriptionUpdate", 0, 0, 0).of(&[
+        field("ThrottleTimeMs", 0, MAX, Fixed(4)),
+        field("ErrorCode", 0, MAX, Code),
+        field("ErrorMessage", 0, MAX, Text).null_from(0),
+    ]),
+    new_message(94, "UnregisterController", 0, 0, 0).of(&[
+        field("ThrottleTimeMs", 0, MAX, Fixed(4)),
+        field("ErrorCode", 0, MAX, Code),
+        field("ErrorMessage", 0, MAX, Text).null_from(0),
     ]),
 ];
