@@ -222,7 +222,7 @@ LIVE = [
     "kafka-streams-groups --describe --group app --state --verbose", "kafka-streams-groups --describe --group app --offsets --verbose",
     "kafka-streams-groups --describe --all-groups --state", "kafka-streams-groups --describe --group nosuch", "kafka-streams-groups --delete --group app",
     "kafka-streams-groups --reset-offsets --group app --all-input-topics --to-earliest --dry-run",
-    "kafka-streams-groups --delete-offsets --group app --input-topic in",
+    "kafka-streams-groups --delete-offsets --group app --input-topic in", "kafka-streams-groups --describe --group app --topology",
 ]
 EMPTY = [
     "kafka-streams-groups --describe --group app", "kafka-streams-groups --describe --group app --members", "kafka-streams-groups --describe --group app --state",

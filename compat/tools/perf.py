@@ -48,6 +48,24 @@ def producer_metrics(ctx):
     expect_eq(set(ctx.consume(topic, 300)) - {"alpha", "beta", "gamma"}, set(), "payloads")
 
 
+@check("producer-perf-test: keys in turn, and random ones from a seed")
+def producer_keys(ctx):
+    def produce(topic, *args, rc=0):
+        ctx.tool("kafka-producer-perf-test", "--topic", topic, "--num-records", 40, "--record-size", 5, "--throughput", -1, *args, rc=rc)
+
+    def keys(distribution, *args):
+        topic = ctx.topic(partitions=1)
+        produce(topic, "--key-distribution", distribution, "--record-key-range", 3, *args)
+        return [int(line.split()[0]) for line in ctx.consume(topic, 40, "--formatter-property", "print.key=true")]
+    expect_eq(keys("range"), [n % 3 for n in range(40)], "keys in turn")
+    random = keys("random")
+    expect_eq(set(random), {0, 1, 2}, "random keys")
+    expect_eq(keys("random", "--random-seed", 0), random, "keys with the default seed")
+    expect(keys("random", "--random-seed", 7) != random, "another seed gives the same keys")
+    for mistake in (["--key-distribution", "range"], ["--record-key-range", 3], ["--key-distribution", "range", "--record-key-range", 0]):
+        produce("unused", *mistake, rc=1)
+
+
 @check("consumer-perf-test: counts the records of the topic")
 def consumer_perf(ctx):
     topic = ctx.topic(partitions=2)
@@ -131,7 +149,8 @@ def verifiable(ctx):
     (summary,) = named(produced, "tool_data")
     expect_eq((summary["sent"], summary["acked"]), (500, 500), "sent and acked", result)
 
-    result = ctx.tool("kafka-verifiable-consumer", "--topic", topic, "--group-id", group, "--max-messages", 500, "--reset-policy", "earliest", "--verbose")
+    result = ctx.tool("kafka-verifiable-consumer", "--topic", topic, "--group-id", group, "--max-messages", 500, "--reset-policy", "earliest", "--verbose",
+                      "--close-timeout", 20000)
     consumed = events(result)
     records = named(consumed, "record_data")
     key = ("value", "partition", "offset")

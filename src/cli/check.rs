@@ -128,7 +128,9 @@ impl Findings {
         let state = if lock_holder(directory).is_some() {
             "in use"
         } else if was_closed_cleanly(directory) {
-            "closed cleanly, Ottla and Apache Kafka 4.3 can both start on it"
+            "closed cleanly, Ottla and Apache Kafka can both start on it"
+        } else if has_no_segments(directory) {
+            "formatted, not used yet"
         } else {
             "not closed cleanly, the next start checks the newest segments"
         };
@@ -169,6 +171,16 @@ impl Findings {
     }
 }
 
+/// Returns whether no partition in the directory has a segment. Formatting writes at most a snapshot.
+fn has_no_segments(directory: &Path) -> bool {
+    let entries = |directory: &Path| {
+        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+        entries.map(|entry| entry.path()).collect::<Vec<_>>()
+    };
+    let mut files = entries(directory).into_iter().flat_map(|partition| entries(&partition));
+    !files.any(|file| file.extension().is_some_and(|extension| extension == "log"))
+}
+
 fn accepts(address: &Address) -> std::io::Result<()> {
     let mut last = std::io::Error::from(std::io::ErrorKind::AddrNotAvailable);
     for address in (address.host.as_str(), address.port).to_socket_addrs()? {
@@ -203,5 +215,23 @@ mod tests {
         assert_eq!(findings.problems, 0);
         findings.add_directory(root.path(), 8);
         assert_eq!(findings.problems, 1);
+    }
+
+    #[test]
+    fn only_directories_with_segments_need_recovery() {
+        let root = tempfile::tempdir().expect("a directory");
+        let partition = root.path().join("__cluster_metadata-0");
+        std::fs::create_dir(&partition).expect("created");
+        let text = "version=1\nnode.id=7\ncluster.id=abc\n";
+        std::fs::write(root.path().join("meta.properties"), text).expect("written");
+        for (file, state) in [
+            ("00000000000000000000-0000000000.checkpoint", "not used yet"),
+            ("00000000000000000000.log", "not closed cleanly"),
+        ] {
+            std::fs::write(partition.join(file), "").expect("written");
+            let mut findings = Findings::default();
+            findings.add_directory(root.path(), 7);
+            assert!(findings.lines.concat().contains(state), "{:?}", findings.lines);
+        }
     }
 }

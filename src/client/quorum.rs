@@ -9,6 +9,7 @@ use ottla_base::ids::METADATA_TOPIC;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_config::Address;
 use ottla_wire::messages::add_raft_voter::{AddRaftVoterRequest, Listener};
+use ottla_wire::messages::unregister_controller::UnregisterControllerRequest;
 
 use crate::{ApiError, Client, ClientError, check, text};
 
@@ -134,6 +135,16 @@ impl Client {
         self.retry(async || {
             let answer = self.controller(&request).await?;
             Ok(check(answer.error_code, answer.error_message.as_ref())?)
+        })
+        .await
+    }
+
+    /// Removes the registration of a controller (KIP-1312). A controller that is still running registers again.
+    pub async fn unregister_controller(&self, id: i32) -> Result<(), ClientError> {
+        let request = UnregisterControllerRequest { controller_id: id };
+        self.retry(async || {
+            let answer = self.controller(&request).await?;
+            Ok(check(answer.error_code, answer.error_message.map(text).as_ref())?)
         })
         .await
     }

@@ -34,9 +34,11 @@ const RELEASES: &[(&str, i16, &str)] = &[
     ("AddRaftVoter", 0, "3.9 in KRaft mode"),
     ("RemoveRaftVoter", 0, "3.9 in KRaft mode"),
     ("StreamsGroupDescribe", 0, "4.1"),
+    ("StreamsGroupDescribe", 1, "4.4"),
     ("DescribeShareGroupOffsets", 0, "4.1"),
     ("AlterShareGroupOffsets", 0, "4.1"),
     ("DeleteShareGroupOffsets", 0, "4.1"),
+    ("UnregisterController", 0, "4.4"),
 ];
 
 /// A request that earlier versions of the API cannot express.

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::messages::api_versions_response::ApiVersion;
+use ottla_client::Client;
 use ottla_wire::schema;
 
 use super::connect::{BOOTSTRAP_SERVER, SERVER, block_on, connect};
 use super::{Options, Stop};
 
-/// Highest API key of Apache Kafka 4.3.
-const KEY_MAX: i16 = 92;
+/// Highest API key of Apache Kafka 4.4.
+const KEY_MAX: i16 = 94;
 /// APIs that only controllers serve.
 const CONTROLLER_APIS: &[i16] = &[52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82];
 /// APIs between ZooKeeper-based brokers, which Apache Kafka 4 has removed.
@@ -22,24 +23,28 @@ const REMOVED_APIS: &[(i16, &str)] = &[
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(
-        "Lists the API versions that each broker supports.",
+        "Lists the API versions that each broker supports. Deprecated: use kafka-cluster api-versions.",
         &[SERVER],
         arguments,
     )?;
     options.required(BOOTSTRAP_SERVER)?;
     block_on(async {
-        let client = connect(&options).await?;
-        for node in client.cluster().nodes.values() {
-            let (host, port, id) = (&node.address.host, node.address.port, node.id);
-            let rack = node.rack.as_deref().unwrap_or("null");
-            print!("{host}:{port} (id: {id} rack: {rack} isFenced: false) -> ");
-            match client.api_versions(Some(id)).await {
-                Ok(answer) => println!("(\n\t{}\n)", lines(&answer.api_keys).join(",\n\t")),
-                Err(error) => println!("ERROR: {error}"),
-            }
-        }
+        print_api_versions(&connect(&options).await?).await;
         Ok(())
     })
+}
+
+/// Prints the APIs of each node, or the reason why it has not returned them.
+pub async fn print_api_versions(client: &Client) {
+    for node in client.cluster().nodes.values() {
+        let (host, port, id) = (&node.address.host, node.address.port, node.id);
+        let rack = node.rack.as_deref().unwrap_or("null");
+        print!("{host}:{port} (id: {id} rack: {rack} isFenced: false) -> ");
+        match client.api_versions(Some(id)).await {
+            Ok(answer) => println!("(\n\t{}\n)", lines(&answer.api_keys).join(",\n\t")),
+            Err(error) => println!("ERROR: {error}"),
+        }
+    }
 }
 
 /// Describes all APIs in the order of their keys. APIs that the broker lacks are listed as unsupported.

@@ -1,10 +1,11 @@
-//! `kafka-cluster`: the id of a cluster, its nodes, and the removal of broker registrations.
+//! `kafka-cluster`: the id of a cluster, its nodes and their API versions, and the removal of registrations.
 
 use ottla_base::ErrorCode;
 use ottla_client::Client;
 use ottla_client::settings::Endpoints;
 
 use super::Stop;
+use super::broker_api_versions::print_api_versions;
 use super::connect::{block_on, connect};
 use super::options::Options;
 use super::table::Table;
@@ -18,7 +19,10 @@ const CONNECTION: &str = "\
 const COMMANDS: &str = "\
 cluster-id                Print the id of the cluster.
 unregister                Remove the registration of a broker.
---id|-i <ID>              The broker to unregister.
+--id|-i <ID>              The node to unregister.
+unregister-controller     Remove the registration of a controller.
+--id|-i <ID>              The node to unregister.
+api-versions              List the API versions that each node supports.
 list-endpoints            List the nodes of the cluster.
 --include-fenced-brokers  Include brokers that the controller has fenced.";
 
@@ -33,6 +37,10 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
             "unregister" => {
                 unregister(&client, options.required_number("id")?).await?;
             }
+            "unregister-controller" => {
+                unregister_controller(&client, options.required_number("id")?).await?;
+            }
+            "api-versions" => print_api_versions(&client).await,
             _ => list_endpoints(&client, options.has("include-fenced-brokers")).await?,
         }
         Ok(())
@@ -54,6 +62,17 @@ async fn unregister(client: &Client, id: i32) -> Result<(), Stop> {
         }
         Err(error) => return Err(error.into()),
     }
+    Ok(())
+}
+
+async fn unregister_controller(client: &Client, id: i32) -> Result<(), Stop> {
+    if let Err(error) = client.unregister_controller(id).await {
+        if error.code() == Some(ErrorCode::UnsupportedVersion) {
+            println!("The target cluster does not support the controller unregistration API.");
+        }
+        return Err(error.into());
+    }
+    println!("Controller {id} is no longer registered.");
     Ok(())
 }
 

@@ -17,13 +17,13 @@ describe                     List the features and their levels.
 --node-id <ID>               Send the request to this node.
 upgrade                      Raise feature levels.
 --feature <NAME=LEVEL>       A feature and its level. Can be repeated.
---release-version <VERSION>  Set all features to the levels of this release, such as 4.3.
---metadata <VERSION>         Deprecated: the metadata version, such as 4.3-IV0.
+--release-version <VERSION>  Set all features to the levels of this release, such as 4.4.
+--metadata <VERSION>         Deprecated: the metadata version, such as 4.4-IV2.
 --dry-run                    Only check whether the change is possible.
 downgrade                    Lower feature levels.
 --feature <NAME=LEVEL>       A feature and its level. Can be repeated.
---release-version <VERSION>  Set all features to the levels of this release, such as 4.3.
---metadata <VERSION>         Deprecated: the metadata version, such as 4.3-IV0.
+--release-version <VERSION>  Set all features to the levels of this release, such as 4.4.
+--metadata <VERSION>         Deprecated: the metadata version, such as 4.4-IV2.
 --unsafe                     Downgrade even if metadata is lost that the lower level does not support.
 --dry-run                    Only check whether the change is possible.
 disable                      Set features to level 0.
@@ -31,12 +31,12 @@ disable                      Set features to level 0.
 --unsafe                     Downgrade even if metadata is lost that the lower level does not support.
 --dry-run                    Only check whether the change is possible.
 version-mapping              Print the feature levels of a release.
---release-version <VERSION>  The release, such as 4.3.
+--release-version <VERSION>  The release, such as 4.4.
 feature-dependencies         Print which features a level of another feature requires.
 --feature <NAME=LEVEL>       A feature and its level. Can be repeated.";
 
 /// The next metadata version, which brokers with unstable versions support.
-const UNSTABLE_VERSION: (i16, &str) = (31, "4.4-IV0");
+const UNSTABLE_VERSION: (i16, &str) = (34, "4.5-IV0");
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let (command, options) = Options::parse_command(
@@ -226,17 +226,18 @@ fn version_name(level: i16) -> Option<String> {
     (level == UNSTABLE_VERSION.0).then(|| UNSTABLE_VERSION.1.to_owned())
 }
 
-/// Parses a metadata version or release, such as `4.3-IV0`, `4.3` or `4.3.1`.
+/// Parses a metadata version or release, such as `4.4-IV2`, `4.4` or `4.4.0`.
 fn parse_version(text: &str) -> Result<i16, Stop> {
-    if text.starts_with("4.4") {
-        return Ok(UNSTABLE_VERSION.0);
+    let (unstable_level, unstable_name) = UNSTABLE_VERSION;
+    if text == unstable_name || text.split('.').take(2).eq(unstable_name.split(['.', '-']).take(2)) {
+        return Ok(unstable_level);
     }
     // A level alone is not a version here.
     let version = MetadataVersion::parse(text).filter(|_| text.contains('.'));
     version.map(|version| version.0).ok_or_else(|| {
-        let (first, last) = (MetadataVersion::MIN, UNSTABLE_VERSION.1);
+        let first = MetadataVersion::MIN;
         Stop::failed(format!(
-            "Unknown {METADATA_VERSION} '{text}'. Supported versions are {first} to {last}."
+            "Unknown {METADATA_VERSION} '{text}'. Supported versions are {first} to {unstable_name}."
         ))
     })
 }

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use ottla_base::Uuid;
 use ottla_base::ids::{uuid_from_string, uuid_to_string};
+use ottla_base::{ErrorCode, Uuid};
 use ottla_client::quorum::{Endpoint, Quorum, QuorumReplica};
 use ottla_client::time::now_ms;
-use ottla_client::{Client, join};
+use ottla_client::{Client, ClientError, join};
 use ottla_config::{Address, ClientConfig};
 use ottla_storage::dirs::MetaProperties;
 
@@ -24,6 +24,7 @@ add-controller                  Add the controller whose configuration file --co
 remove-controller               Remove a controller.
 --controller-id|-i <ID>         Node id of the controller.
 --controller-directory-id|-d <ID>  Id of its metadata log directory, from describe --replication.
+--unregister                    Also remove its registration. Stop the controller first, or it registers again.
 --dry-run                       Only show what would change.";
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
@@ -223,14 +224,34 @@ async fn remove(options: &Options) -> Result<(), Stop> {
     let directory = options.required("controller-directory-id")?;
     let directory = uuid_from_string(directory)
         .ok_or_else(|| Stop::failed(format!("{directory} is not a valid --controller-directory-id.")))?;
-    let verb = if options.has("dry-run") {
-        "DRY RUN of removing "
-    } else {
-        connect(options).await?.remove_voter(id, directory).await?;
-        "Removed "
+    let unregisters = options.has("unregister");
+    let controller = format!("KRaft controller {id}");
+    let voter = format!("{controller} with directory id {}", uuid_to_string(directory));
+    if options.has("dry-run") {
+        println!("DRY RUN of removing {voter}");
+        if unregisters {
+            println!("DRY RUN of unregistering {controller}");
+        }
+        return Ok(());
+    }
+    let still_registered = |error: ClientError| {
+        Stop::Failed(format!(
+            "{error}\nController {id} was not unregistered. To do only that, run: kafka-cluster \
+             unregister-controller --id {id}"
+        ))
     };
-    let directory = uuid_to_string(directory);
-    println!("{verb} KRaft controller {id} with directory id {directory}");
+    let client = connect(options).await?;
+    let removed = client.remove_voter(id, directory).await;
+    removed.map_err(|error| match error.code() {
+        // The controller is not a voter, or the quorum is static.
+        Some(ErrorCode::VoterNotFound | ErrorCode::UnsupportedVersion) if unregisters => still_registered(error),
+        _ => error.into(),
+    })?;
+    println!("Removed {voter}");
+    if unregisters {
+        client.unregister_controller(id).await.map_err(still_registered)?;
+        println!("Unregistered {controller}");
+    }
     Ok(())
 }
 

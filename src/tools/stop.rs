@@ -6,7 +6,7 @@ use ottla_client::{ApiError, ClientError};
 use ottla_config::StartError;
 
 /// Version of Apache Kafka that the tools correspond to, for `--version`.
-const KAFKA_VERSION: &str = "4.3.1";
+const KAFKA_VERSION: &str = "4.4.0";
 
 /// Returns from a function with [`Stop::Failed`]. The arguments are those of `format!`.
 macro_rules! bail {

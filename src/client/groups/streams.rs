@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_base::{ErrorCode, TopicPartition};
-pub use ottla_wire::messages::streams_group_describe::{Assignment, Member};
+pub use ottla_wire::messages::streams_group_describe::{Assignment, Member, TopologyDescription, TopologyDescriptionGlobalStore, TopologyDescriptionNode, TopologyDescriptionSubtopology};
 use ottla_wire::messages::streams_group_describe::{
     DescribedGroup, StreamsGroupDescribeRequest, Subtopology,
 };
@@ -11,7 +11,20 @@ pub use ottla_wire::messages::streams_group_heartbeat::TaskIds;
 
 use super::{Group, GroupKind, GroupMember, GroupState};
 use crate::partitions::topic_partitions;
+use crate::versions::AtLeast;
 use crate::{ApiError, Client, ClientError, CoordinatorKind, Node, check, text};
+
+/// Value of `TopologyDescriptionStatus` if the broker's plugin has failed.
+const TOPOLOGY_ERROR: i8 = 2;
+
+/// Result of a request for the processors of an application (KIP-1331).
+#[derive(Clone, Debug)]
+pub enum StoredTopology {
+    Available(TopologyDescription),
+    /// The brokers have no plugin for topologies, or no member has sent its topology.
+    NotStored,
+    PluginFailed,
+}
 
 /// A streams group with its tasks, which belong to subtopologies rather than to topics.
 #[derive(Clone, Debug)]
@@ -23,9 +36,27 @@ pub struct StreamsGroup {
 impl Client {
     /// Describes a streams group.
     pub async fn describe_streams_group(&self, id: &str) -> Result<StreamsGroup, ClientError> {
-        let request = StreamsGroupDescribeRequest {
-            group_ids: vec![id.to_owned()],
-            ..Default::default()
+        self.streams_group(id, false).await
+    }
+
+    /// Returns the sources, processors and sinks of a streams group.
+    pub async fn streams_topology(&self, id: &str) -> Result<StoredTopology, ClientError> {
+        let group = self.streams_group(id, true).await?.description;
+        Ok(match group.topology_description {
+            Some(topology) => StoredTopology::Available(topology),
+            None if group.topology_description_status == TOPOLOGY_ERROR => StoredTopology::PluginFailed,
+            None => StoredTopology::NotStored,
+        })
+    }
+
+    async fn streams_group(&self, id: &str, with_topology: bool) -> Result<StreamsGroup, ClientError> {
+        let request = AtLeast {
+            version: i16::from(with_topology),
+            request: StreamsGroupDescribeRequest {
+                group_ids: vec![id.to_owned()],
+                include_topology_description: with_topology,
+                ..Default::default()
+            },
         };
         self.retry(async || {
             let coordinator = self.coordinator(CoordinatorKind::Group, id).await?;
@@ -114,7 +145,7 @@ impl StreamsGroup {
             kind: GroupKind::Streams,
             protocol: "streams".to_owned(),
             state: self.state(),
-            assignor: String::new(),
+            assignor: group.assignor_name.clone().unwrap_or_default(),
             coordinator: self.coordinator.clone(),
             epoch: Some(group.group_epoch),
             assignment_epoch: Some(group.assignment_epoch),

@@ -161,7 +161,12 @@ impl<T: Send + 'static> Delivery<T> {
         };
         let mut retries = Retries::new(deadline.saturating_duration_since(Instant::now()));
         loop {
-            match self.attempt(records, progress).await {
+            let result = self.attempt(records, progress).await;
+            *self.core.retry_reason.lock() = match &result {
+                Err(ClientError::Api(error)) => Some(error.clone()),
+                _ => None,
+            };
+            match result {
                 Ok(offset) => return Ok(offset),
                 Err(error) => retries.wait(error).await?,
             }

@@ -93,6 +93,8 @@ struct Core<T> {
     woken: Notify,
     /// Number of callers that wait until batches are written.
     waiting: AtomicUsize,
+    /// See [`Producer::retry_reason`].
+    retry_reason: Mutex<Option<ApiError>>,
 }
 
 /// Counts a caller in [`Core::waiting`], also if it is cancelled.
@@ -127,6 +129,7 @@ impl<T: Send + 'static> Producer<T> {
             freed: Notify::new(),
             woken: Notify::new(),
             waiting: AtomicUsize::new(0),
+            retry_reason: Mutex::new(None),
         });
         core.open().await?;
         Ok(Self { core })
@@ -160,6 +163,12 @@ impl<T: Send + 'static> Producer<T> {
     /// Waits until all records are written or have failed.
     pub async fn flush(&self) {
         self.core.flush().await;
+    }
+
+    /// Returns the broker's error for the last attempt to write a batch. `None` if that attempt has succeeded or got no
+    /// response.
+    pub fn retry_reason(&self) -> Option<ApiError> {
+        self.core.retry_reason.lock().clone()
     }
 
     /// Begins a transaction. Requires `transactional.id`.

@@ -106,7 +106,7 @@ pub async fn check_topic(client: &Client, topic: &str, option: &str) -> Result<(
 
 /// Producer and topic of this command.
 struct Writer {
-    producer: Producer<()>,
+    producer: Arc<Producer<()>>,
     topic: TopicWriter<()>,
     progress: Arc<Progress>,
     /// Held while a record is sent. After a signal, it is not released.
@@ -179,8 +179,9 @@ impl Produce {
         let progress = Arc::new(Progress::new(&self.topic));
         let completed = progress.clone();
         let on_completed = move |batch: Completed<'_, ()>| completed.complete(&batch);
-        tokio::spawn(progress::warn_if_stalled(progress.clone(), settings.linger));
-        let producer = Producer::open(client, settings, on_completed).await?;
+        let linger = settings.linger;
+        let producer = Arc::new(Producer::open(client, settings, on_completed).await?);
+        tokio::spawn(progress::warn_if_stalled(progress.clone(), producer.clone(), linger));
         Ok(Writer {
             topic: producer.topic(&self.topic).await?,
             producer,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use ottla_client::Producer;
 use ottla_client::producer::Completed;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -162,7 +163,7 @@ pub async fn show(progress: Arc<Progress>, input_bytes: Option<u64>) {
 
 /// Prints a warning if the brokers acknowledge nothing for some time, in addition to the time that batches wait for more
 /// records.
-pub async fn warn_if_stalled(progress: Arc<Progress>, linger: Duration) {
+pub async fn warn_if_stalled(progress: Arc<Progress>, producer: Arc<Producer<()>>, linger: Duration) {
     let completed = || progress.written.load(Ordering::Relaxed) + progress.failed.load(Ordering::Relaxed);
     let (mut last, mut since) = (completed(), Instant::now());
     while since.elapsed() < STALLED_AFTER + linger {
@@ -173,5 +174,9 @@ pub async fn warn_if_stalled(progress: Arc<Progress>, linger: Duration) {
         }
     }
     let pending = records(progress.pending());
-    eprintln!("The broker does not respond. Retrying to write {pending}; Ctrl-C twice gives up.");
+    let reason = match producer.retry_reason() {
+        Some(error) => format!("The broker responds with {}: {}", error.code.name(), error.message.trim_end_matches('.')),
+        None => "The broker does not respond".to_owned(),
+    };
+    eprintln!("{reason}. Retrying to write {pending}; Ctrl-C twice gives up.");
 }

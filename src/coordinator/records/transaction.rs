@@ -4,6 +4,7 @@ use ottla_base::record_schema;
 use ottla_base::schema::{Reader, Schema};
 
 use super::{Encoded, KEY_VERSION, RecordError, decode_value, encode, key_to_json, value_to_json};
+use crate::transaction::state::State;
 
 const TRANSACTION: i16 = 0;
 
@@ -34,6 +35,19 @@ record_schema! {
     }
 }
 
+impl TransactionValue {
+    /// Kafka's tools print the name of the state instead of its number.
+    fn to_json_with_state_name(&self, version: i16) -> String {
+        let number = self.transaction_status;
+        let name = State::from_number(number).map_or_else(|| number.to_string(), |state| state.name().to_owned());
+        value_to_json(self, version).replacen(
+            &format!(r#""transactionStatus":{number}"#),
+            &format!(r#""transactionStatus":"{name}""#),
+            1,
+        )
+    }
+}
+
 /// A record of `__transaction_state`. Without a value, it is a tombstone.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactionRecord {
@@ -58,7 +72,7 @@ impl TransactionRecord {
         let value = self.value.as_ref();
         (
             key_to_json(TRANSACTION, &self.key),
-            value.map(|value| value_to_json(value, value_version)),
+            value.map(|value| value.to_json_with_state_name(value_version)),
         )
     }
 

@@ -40,7 +40,7 @@ impl State {
 
     /// Kafka never writes the numbers 6 (Dead) and 7 (PrepareEpochFence). It only uses these states temporarily in
     /// memory.
-    fn from_number(number: i8) -> Option<Self> {
+    pub(crate) fn from_number(number: i8) -> Option<Self> {
         Some(match number {
             0 => Self::Empty,
             1 => Self::Ongoing,

@@ -6,7 +6,7 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{Client, ClientError, GroupKind, GroupState, ListedGroup, PartitionResults};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
-use crate::groups::reset::{self, CURRENT_AND_EXPORT, MORE_POSITIONS, POSITIONS, Plan};
+use crate::groups::reset::{self, CURRENT_AND_EXPORT, RELATIVE_POSITIONS, POSITIONS, Plan};
 use crate::groups::{
     self, Deletions, check_describe, connect, delete, describe, filter, number, print_deleted, print_error,
     report, requires, rethrown,
@@ -41,7 +41,7 @@ const STATES: [GroupState; 7] = [
 ];
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
-    let positions = [POSITIONS, MORE_POSITIONS, CURRENT_AND_EXPORT];
+    let positions = [POSITIONS, RELATIVE_POSITIONS, CURRENT_AND_EXPORT];
     let tables = [&[SERVER, groups::OPTIONS, OPTIONS], &positions[..]].concat();
     let options = Options::parse("Manages consumer groups.", &tables, arguments)?;
     options.exactly_one(&ACTIONS)?;

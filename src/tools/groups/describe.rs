@@ -76,6 +76,8 @@ pub fn state_table(group: &Group, is_verbose: bool) -> String {
     if matches!(group.kind, GroupKind::Classic | GroupKind::Consumer) {
         let assignor = Some(&group.assignor).filter(|assignor| !assignor.is_empty());
         table.fixed("ASSIGNMENT-STRATEGY", 20, |_| or_dash(assignor));
+    } else if group.kind == GroupKind::Streams {
+        table.column("ASSIGNOR", 15, |group| &group.assignor);
     }
     table.fixed("STATE", state_width, |group| group.state.name());
     if is_verbose {

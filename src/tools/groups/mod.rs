@@ -176,15 +176,13 @@ pub async fn undeletable(client: &Client, kind: GroupKind, ids: &[&str]) -> Resu
     let name = kind.name();
     let reason = |id: &&str| {
         let Some(group) = known.iter().find(|group| group.id == **id) else {
-            let missing = if kind == GroupKind::Share {
-                ""
+            let (exception, missing) = if kind == GroupKind::Share {
+                ("org.apache.kafka.common.errors.GroupIdNotFoundException", "")
             } else {
-                "does not exist or "
+                ("java.lang.IllegalArgumentException", "does not exist or ")
             };
             let name = name.to_lowercase();
-            return Some(format!(
-                "java.lang.IllegalArgumentException: Group '{id}' {missing}is not a {name} group."
-            ));
+            return Some(format!("{exception}: Group '{id}' {missing}is not a {name} group."));
         };
         match group.state {
             None | Some(GroupState::Empty) => None,

@@ -30,12 +30,12 @@ const SCENARIOS: [&str; 8] = [
 pub const POSITIONS: &str = "\
 --to-earliest            Reset to the start of the log.
 --to-latest              Reset to the end of the log.
---to-datetime <TIME>     Reset to the first record at or after this time, such as 2026-12-01T10:00:00.000.";
-pub const MORE_POSITIONS: &str = "\
+--to-datetime <TIME>     Reset to the first record at or after this time, such as 2026-12-01T10:00:00.000.
 --to-offset <OFFSET>     Reset to this offset.
---by-duration <DURATION>  Reset to the records since this duration before now, such as PT2H.
---shift-by <COUNT>       Move the committed offsets by this number of records, back if negative.
 --from-file <FILE>       Reset to the offsets in a CSV file, as written by --export.";
+pub const RELATIVE_POSITIONS: &str = "\
+--by-duration <DURATION>  Reset to the records since this duration before now, such as PT2H.
+--shift-by <COUNT>       Move the committed offsets by this number of records, back if negative.";
 pub const CURRENT_AND_EXPORT: &str = "\
 --to-current             Reset to the committed offsets.
 --export                 With --reset-offsets: print the new offsets as CSV, for --from-file.";
@@ -63,7 +63,7 @@ pub async fn new_offsets(
     check_partitions(client, partitions).await?;
     let offsets = if let Some(file) = options.value("from-file") {
         let Some(requested) = read_plan(options, file)?.remove(group) else {
-            print_error(&format!("No reset plan for group {group} found"));
+            print_error(&format!("No reset plan for group {group} found."));
             return Ok(BTreeMap::new());
         };
         check_topics(client, &requested).await?;

@@ -1,14 +1,12 @@
 //! `kafka-share-groups`: lists, describes and deletes share groups, and resets their offsets.
 
-use std::collections::BTreeMap;
-
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::groups::ShareOffset;
-use ottla_client::{Client, ClientError, Group, GroupKind, GroupMember, GroupState};
+use ottla_client::{Client, ClientError, CommittedOffsets, Group, GroupKind, GroupMember, GroupState, OffsetAndEpoch};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
 use crate::groups::describe::{assignment, explain_state, state_table};
-use crate::groups::reset::{self, POSITIONS, Plan};
+use crate::groups::reset::{self, CURRENT_AND_EXPORT, POSITIONS, Plan};
 use crate::groups::{
     self, check_describe, connect, delete, exception, exit_with, list, print_deleted, print_error, report,
     requires, selected, undeletable,
@@ -25,7 +23,7 @@ const OPTIONS: &str = "\
 const STATES: &[GroupState] = &[GroupState::Stable, GroupState::Dead, GroupState::Empty];
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
-    let tables = [SERVER, groups::OPTIONS, OPTIONS, POSITIONS];
+    let tables = [SERVER, groups::OPTIONS, OPTIONS, POSITIONS, CURRENT_AND_EXPORT];
     let options = Options::parse("Manages share groups.", &tables, arguments)?;
     options.required(BOOTSTRAP_SERVER)?;
     options.exactly_one(&ACTIONS)?;
@@ -39,16 +37,19 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     requires(options, "delete-offsets", &["group"])?;
     requires(options, "delete-offsets", &["topic"])?;
     requires(options, "reset-offsets", &["group"])?;
-    requires(options, "reset-offsets", &["topic", "all-topics"])?;
+    requires(options, "reset-offsets", &["topic", "all-topics", "from-file"])?;
     requires(options, "reset-offsets", &["dry-run", "execute"])?;
     requires(
         options,
         "reset-offsets",
-        &["to-datetime", "to-earliest", "to-latest"],
+        &["to-datetime", "to-earliest", "to-latest", "to-offset", "to-current", "from-file"],
     )?;
     if options.has("reset-offsets") {
         reset::check_options(options)?;
+        options.exclude("topic", &["all-topics", "from-file"])?;
+        options.exclude("all-topics", &["from-file"])?;
     }
+    options.exclude("delete", &["all-topics"])?;
     options.exclude("group", &["all-groups", "list"])?;
     options.exclude("topic", &["list", "describe", "delete"])
 }
@@ -157,15 +158,38 @@ async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
     } else {
         client.share_offsets(id).await?.into_keys().collect()
     };
-    let offsets = reset::new_offsets(client, options, id, &partitions, &BTreeMap::new()).await?;
+    let current = if options.has("to-current") {
+        start_offsets(client, id).await?
+    } else {
+        CommittedOffsets::new()
+    };
+    let offsets = reset::new_offsets(client, options, id, &partitions, &current).await?;
     if options.has("execute") {
         client
             .alter_share_offsets(id, &offsets)
             .await
             .map_err(|error| reset::alter_failed(error, &offsets))?;
     }
-    reset::print_plan(&Plan::from([(id.to_owned(), offsets)]), options, GroupKind::Share);
+    let mut plan = Plan::new();
+    if !offsets.is_empty() {
+        plan.insert(id.to_owned(), offsets);
+    }
+    reset::print_plan(&plan, options, GroupKind::Share);
     Ok(())
+}
+
+/// Returns the start offsets of the partitions that have one. Fails if the state of a partition cannot be read, because
+/// `--to-current` would move the group to the end of that partition.
+async fn start_offsets(client: &Client, group: &str) -> Result<CommittedOffsets, Stop> {
+    let mut starts = CommittedOffsets::new();
+    for (partition, offset) in client.share_offsets(group).await? {
+        let offset = offset.map_err(|error| Stop::Failed(format!("{partition}: {error}")))?;
+        if let Some(start) = offset.start {
+            let leader_epoch = offset.leader_epoch;
+            starts.insert(partition, OffsetAndEpoch { offset: start, leader_epoch });
+        }
+    }
+    Ok(starts)
 }
 
 async fn delete_offsets(client: &Client, options: &Options) -> Result<(), Stop> {

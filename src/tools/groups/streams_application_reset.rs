@@ -7,7 +7,7 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{Adjustment, Client, CommittedOffsets, GroupPosition, Topic};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on, connect};
-use crate::groups::reset::{self, MORE_POSITIONS, POSITIONS, plain};
+use crate::groups::reset::{self, RELATIVE_POSITIONS, POSITIONS, plain};
 use crate::groups::streams::is_internal;
 use crate::{Options, Stop, bail};
 
@@ -24,7 +24,7 @@ const OPTIONS: &str = "\
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let description = "Resets a Kafka Streams application. Its local state has to be deleted separately.";
-    let tables = [SERVER, OPTIONS, POSITIONS, MORE_POSITIONS];
+    let tables = [SERVER, OPTIONS, POSITIONS, RELATIVE_POSITIONS];
     let mut options = Options::parse(description, &tables, arguments)?;
     if !options.has(BOOTSTRAP_SERVER) {
         let arguments = [arguments, &[DEFAULT_SERVER.to_owned()]].concat();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Write as _, stdout};
+use std::time::Duration;
 
 use ottla_base::TopicPartition;
 use ottla_client::time::now_ms;
@@ -10,6 +11,7 @@ use ottla_client::{
     OffsetAndEpoch, Subscription, join,
 };
 use serde_json::Value;
+use tokio::time::timeout;
 
 use crate::Stop;
 use crate::connect::{COMMAND_CONFIG, SERVER, block_on, close_consumer, connect_with, interrupted, load};
@@ -26,10 +28,13 @@ const OPTIONS: &str = "\
 --max-messages <COUNT>          Number of records. Default: until the tool is stopped.
 --verbose                       Print each record.
 --enable-autocommit             Commit offsets from time to time instead of after each batch.
+--close-timeout <MS>            Time limit for the last commit and for leaving the group. Default: 30000.
 --reset-policy <POLICY>         Where to start without a committed offset: earliest (the default), latest or none.
 --consumer.config <FILE>        Deprecated name of --command-config.";
 /// `max.poll.records`
 const BATCH_RECORDS: usize = 500;
+/// Default of `--close-timeout`.
+const CLOSE_TIMEOUT_MS: u64 = 30_000;
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let description = "Reads a topic as a member of a group, and prints what happens as JSON objects.";
@@ -44,6 +49,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         &[("client.id", "consumer-1")],
     )?;
     let limit = options.number::<i64>("max-messages")?.unwrap_or(-1);
+    let close_timeout = Duration::from_millis(options.number("close-timeout")?.unwrap_or(CLOSE_TIMEOUT_MS));
     let mut tool = VerifiableConsumer {
         left: usize::try_from(limit).unwrap_or(usize::MAX),
         is_verbose: options.has("verbose"),
@@ -65,11 +71,16 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
                 print("shutdown_requested", "").and(Err(Stop::Code(code)))
             }
         };
-        if let Err(Stop::Failed(_)) = result {
-            // The last records may not have been printed.
-            consumer.leave().await;
-        } else {
-            close_consumer(consumer).await;
+        let close = async {
+            if let Err(Stop::Failed(_)) = result {
+                // The last records may not have been printed.
+                consumer.leave().await;
+            } else {
+                close_consumer(consumer).await;
+            }
+        };
+        if timeout(close_timeout, close).await.is_err() {
+            eprintln!("The consumer has not left the group within --close-timeout.");
         }
         result.and(print("shutdown_complete", ""))
     })

@@ -2,6 +2,7 @@
 //! offsets.
 
 mod describe;
+mod topology;
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use ottla_client::{Client, GroupKind, GroupState};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
 use crate::groups::consumer::{delete_topic_offsets, print_deleted_offsets};
-use crate::groups::reset::{self, CURRENT_AND_EXPORT, MORE_POSITIONS, POSITIONS, Plan};
+use crate::groups::reset::{self, CURRENT_AND_EXPORT, RELATIVE_POSITIONS, POSITIONS, Plan};
 use crate::groups::{
     self, check_describe, connect, delete, exception, list, number, print_deleted, print_error, report,
     requires, rethrown, selected, undeletable,
@@ -21,6 +22,7 @@ use crate::{Options, Stop};
 const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
 
 const OPTIONS: &str = "\
+--topology                             With --describe: show the topology, if a plugin of the brokers stores it.
 --input-topic <TOPIC[:PARTITION,...]>  Input topic whose offsets are reset or deleted. Can be repeated.
 --all-input-topics                     Reset or delete the offsets of all input topics.
 --delete-internal-topic <TOPIC>        With --reset-offsets --execute: delete this internal topic. Can be repeated.
@@ -36,7 +38,7 @@ const STATES: &[GroupState] = &[
 ];
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
-    let positions = [POSITIONS, MORE_POSITIONS, CURRENT_AND_EXPORT];
+    let positions = [POSITIONS, RELATIVE_POSITIONS, CURRENT_AND_EXPORT];
     let tables = [&[SERVER, groups::OPTIONS, OPTIONS], &positions[..]].concat();
     let options = Options::parse(
         "Manages the groups of Kafka Streams applications.",
@@ -55,6 +57,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 
 fn check_options(options: &Options) -> Result<(), Stop> {
     check_describe(options)?;
+    options.exclude("topology", &["list", "members", "offsets", "state"])?;
     requires(options, "delete", &["group", "all-groups"])?;
     requires(options, "delete-offsets", &["group"])?;
     requires(options, "delete-offsets", &["input-topic", "all-input-topics"])?;
@@ -99,6 +102,8 @@ async fn act(options: &Options) -> Result<(), Stop> {
         reset(&client, options, &groups).await
     } else if options.has("delete-offsets") {
         delete_offsets(&client, options).await
+    } else if options.has("topology") {
+        topology::describe(&client, &groups).await
     } else {
         for group in groups {
             describe::describe(&client, options, group).await?;

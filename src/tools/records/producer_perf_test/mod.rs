@@ -26,6 +26,9 @@ const OPTIONS: &str = "\
 --payload-file <FILE>           File with values, which are selected randomly.
 --payload-delimiter <TEXT>      Text between the values in the file. Default: a new line.
 --payload-monotonic             Write increasing numbers.
+--key-distribution <KIND>       none (the default), range for the keys 0, 1, 2 and so on in turn, or random.
+--record-key-range <COUNT>      Number of different keys.
+--random-seed <NUMBER>          Seed for random keys and values. Default: 0.
 --throughput <COUNT>            Maximum number of records per second, or -1.
 --print-metrics                 Print the metrics of the producer at the end.
 --transactional-id <ID>         Write in transactions with this id.
@@ -146,8 +149,10 @@ async fn measure(topic: &str, config: &ClientConfig, plan: &Plan, mut payload: P
             producer.begin()?;
             transaction = Some(Instant::now());
         }
-        let value = payload.next(number);
+        let key = payload.key(number);
+        let value = payload.value(number);
         let record = Record {
+            key: key.as_deref().map(str::as_bytes),
             value: Some(value),
             ..Record::default()
         };

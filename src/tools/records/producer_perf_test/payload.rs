@@ -1,14 +1,37 @@
-//! Values of the records.
+//! Keys and values of the records.
 
-use std::hash::{BuildHasher as _, RandomState};
+use std::num::NonZeroU32;
 use std::path::absolute;
 
 use crate::{Options, Stop, bail};
 
 pub struct Payload {
+    keys: Keys,
     kind: Kind,
     random: u64,
     buffer: Vec<u8>,
+}
+
+/// Keys are decimal numbers below a limit.
+#[derive(Clone, Copy)]
+enum Keys {
+    None,
+    InTurn(NonZeroU32),
+    Random(NonZeroU32),
+}
+
+impl Keys {
+    fn new(options: &Options) -> Result<Self, Stop> {
+        let distribution = options.value("key-distribution").unwrap_or("none");
+        match (distribution, options.number("record-key-range")?) {
+            ("none", None) => Ok(Self::None),
+            ("range", Some(count)) => Ok(Self::InTurn(count)),
+            ("random", Some(count)) => Ok(Self::Random(count)),
+            ("none", Some(_)) => Err(options.usage("--record-key-range requires --key-distribution range or random.")),
+            ("range" | "random", None) => Err(options.usage(format!("--key-distribution {distribution} requires --record-key-range."))),
+            _ => Err(options.usage("--key-distribution must be none, range or random.")),
+        }
+    }
 }
 
 enum Kind {
@@ -20,6 +43,7 @@ enum Kind {
 
 impl Payload {
     pub fn new(options: &Options) -> Result<Self, Stop> {
+        let keys = Keys::new(options)?;
         let kind = match (options.value("payload-file"), options.has("payload-monotonic")) {
             (Some(file), _) => {
                 let delimiter = options.value("payload-delimiter").unwrap_or("\\n");
@@ -29,14 +53,25 @@ impl Payload {
             (None, false) => Kind::Letters,
         };
         Ok(Self {
+            keys,
             kind,
-            random: RandomState::new().hash_one(0),
+            random: options.number::<i64>("random-seed")?.unwrap_or(0).cast_unsigned(),
             buffer: vec![0; options.number::<u32>("record-size")?.unwrap_or(0) as usize],
         })
     }
 
+    /// Returns the key of a record.
+    pub fn key(&mut self, number: u64) -> Option<String> {
+        let (number, count) = match self.keys {
+            Keys::None => return None,
+            Keys::InTurn(count) => (number, count),
+            Keys::Random(count) => (next_random(&mut self.random), count),
+        };
+        Some((number % u64::from(count.get())).to_string())
+    }
+
     /// Returns the value of a record.
-    pub fn next(&mut self, number: u64) -> &[u8] {
+    pub fn value(&mut self, number: u64) -> &[u8] {
         match &self.kind {
             Kind::Values(values) => {
                 let index = next_random(&mut self.random) as usize % values.len().max(1);
