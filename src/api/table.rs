@@ -1,4 +1,4 @@
-//! API table: one row per API key of Apache Kafka 4.3.1.
+//! API table: one row per API key of Apache Kafka 4.4.0.
 //!
 //! Columns: key, name, the versions of Kafka's latest stable release, the listeners on which Kafka serves it, the
 //! required permission (resource, operation), the request class, the first version whose response has a
@@ -98,7 +98,7 @@ impl Row {
     }
 }
 
-/// Returns the row of an API key; `None` if Kafka 4.3.1 does not have the key.
+/// Returns the row of an API key; `None` if Kafka 4.4.0 does not have the key.
 pub fn row(key: i16) -> Option<&'static Row> {
     usize::try_from(key).ok().and_then(|key| ROWS.get(key))
 }
@@ -183,7 +183,7 @@ rows! {
     15 DescribeGroups               0..=6  Broker     Group           Describe        Group   1      [groups::describe_groups];
     16 ListGroups                   0..=5  Broker     Group           Describe        Group   1      [groups::list_groups];
     17 SaslHandshake                0..=1  Both       Nothing         Any             Client  -      [sasl::sasl_handshake];
-    18 ApiVersions                  0..=4  Both       Nothing         Any             Client  Third  [cluster::api_versions];
+    18 ApiVersions                  0..=5  Both       Nothing         Any             Client  Third  [cluster::api_versions];
     19 CreateTopics                 2..=7  Both       Topic           Create          Admin   0      [topics::create_topics] Forwarded;
     20 DeleteTopics                 1..=6  Both       Topic           Delete          Admin   0      [topics::delete_topics] Forwarded;
     21 DeleteRecords                0..=2  Broker     Topic           Delete          Admin   0      [data::delete_records];
@@ -193,7 +193,7 @@ rows! {
     25 AddOffsetsToTxn              0..=4  Broker     TransactionalId Write           Txn     0      [txn::add_offsets_to_txn];
     26 EndTxn                       0..=5  Broker     TransactionalId Write           Txn     0      [txn::end_txn];
     27 WriteTxnMarkers              1..=2  Broker     Cluster         ClusterAction   Peer    -      [txn::write_txn_markers];
-    28 TxnOffsetCommit              0..=5  Broker     TransactionalId Write           Txn     0      [txn::txn_offset_commit];
+    28 TxnOffsetCommit              0..=6  Broker     TransactionalId Write           Txn     0      [txn::txn_offset_commit];
     29 DescribeAcls                 1..=3  Both       Cluster         Describe        Admin   0      [acls::describe_acls];
     30 CreateAcls                   1..=3  Both       Cluster         Alter           Admin   0      [acls::create_acls] Forwarded;
     31 DeleteAcls                   1..=3  Both       Cluster         Alter           Admin   0      [acls::delete_acls] Forwarded;
@@ -207,7 +207,7 @@ rows! {
     39 RenewDelegationToken         1..=2  Both       Nothing         Any             Admin   Last   [tokens::renew_delegation_token] ForwardedByHandler;
     40 ExpireDelegationToken        1..=2  Both       Nothing         Any             Admin   Last   [tokens::expire_delegation_token] ForwardedByHandler;
     41 DescribeDelegationToken      1..=3  Both       DelegationToken Describe        Admin   Last   [tokens::describe_delegation_token];
-    42 DeleteGroups                 0..=2  Broker     Group           Delete          Group   0      [groups::delete_groups];
+    42 DeleteGroups                 0..=3  Broker     Group           Delete          Group   0      [groups::delete_groups];
     43 ElectLeaders                 0..=2  Both       Cluster         Alter           Admin   0      [topics::elect_leaders] Forwarded;
     44 IncrementalAlterConfigs      0..=1  Both       Topic           AlterConfigs    Admin   0      [configs::incremental_alter_configs] ForwardedByHandler;
     45 AlterPartitionReassignments  0..=1  Both       Cluster         Alter           Admin   0      [topics::alter_partition_reassignments] Forwarded;
@@ -258,6 +258,8 @@ rows! {
     90 DescribeShareGroupOffsets    0..=1  Broker     Group           Describe        Group   0      [share::describe_share_group_offsets];
     91 AlterShareGroupOffsets       0..=0  Broker     Group           Read            Group   0      [share::alter_share_group_offsets];
     92 DeleteShareGroupOffsets      0..=0  Broker     Group           Delete          Group   0      [share::delete_share_group_offsets];
+    93 StreamsGroupTopologyDescriptionUpdate 0..=0 Broker Group      Read            Group   0      [groups::streams_group_topology_description_update];
+    94 UnregisterController         0..=0  Both       Cluster         Alter           Admin   0      [cluster::unregister_controller] Forwarded;
 }
 
 #[cfg(test)]
@@ -272,7 +274,7 @@ mod tests {
         for (index, row) in rows().iter().enumerate() {
             assert_eq!(usize::try_from(row.key), Ok(index), "{}", row.name);
         }
-        assert_eq!(rows().len(), 93);
+        assert_eq!(rows().len(), 95);
     }
 
     #[test]
@@ -288,7 +290,7 @@ mod tests {
                 continue;
             };
             assert_eq!(message.name, row.name);
-            // The schema contains a newer version of InitProducerId that is not stable in 4.3.1.
+            // The schema contains a newer version of InitProducerId that is not stable in 4.4.0.
             let last = if row.name == "InitProducerId" {
                 5
             } else {

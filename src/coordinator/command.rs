@@ -315,7 +315,8 @@ pub struct CommitOffsets {
     pub group_instance_id: Option<String>,
     /// Negative if the client does not use group management.
     pub generation_id: i32,
-    /// Since version 9, an unknown group returns GROUP_ID_NOT_FOUND instead of ILLEGAL_GENERATION.
+    /// Since OffsetCommit 9 and TxnOffsetCommit 6, an unknown group returns GROUP_ID_NOT_FOUND instead of
+    /// ILLEGAL_GENERATION.
     pub knows_group_id_not_found: bool,
     /// Versions 2 to 4 may set the retention time of the offsets; -1 uses the broker's setting.
     pub retention_ms: i64,

@@ -1,33 +1,33 @@
-//! ApiVersions (18), versions 0-4: the supported API versions of this node, and the features of the cluster.
+//! ApiVersions (18), versions 0-5: the supported API versions of this node, and the features of the cluster.
 //!
-//! Requests above version 4 get UNSUPPORTED_VERSION in the format of version 0, with the supported range of
+//! Requests above version 5 get UNSUPPORTED_VERSION in the format of version 0, with the supported range of
 //! ApiVersions, so that any client can parse the response and retry. Version 3 and newer contain name and version of
 //! the client software. Invalid names are rejected with INVALID_REQUEST, because they appear in metrics and logs.
+//! Version 5 can name the cluster and the node that the client expects. A broker with other ids responds with
+//! REBOOTSTRAP_REQUIRED (KIP-1242).
 
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
-use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_config::Listener;
 use ottla_metadata::{Image, features};
+use ottla_wire::messages::api_versions::ApiVersionsRequest;
 use ottla_wire::{Body, NodeApiVersions, WireError};
 
 use crate::table::{self, Class, Row};
 use crate::{Ctx, Reply};
 
 pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> Reply<ApiVersionsResponse> {
+    if let Err(error) = check(ctx, &request) {
+        return Reply::Now(ApiVersionsResponse::default().with_error_code(error.code()));
+    }
     if ctx.api_version >= 3 {
-        let (name, version) = (&*request.client_software_name, &*request.client_software_version);
-        if !is_software_name(name) || !is_software_name(version) {
-            return Reply::Now(
-                ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code()),
-            );
-        }
         // If the client sends ApiVersions again, the first name and version are kept.
         let _ = ctx
             .connection
             .client_software
-            .set((name.to_owned(), version.to_owned()));
+            .set((request.client_software_name, request.client_software_version));
     }
     let controller = ctx
         .controllers()
@@ -40,11 +40,33 @@ pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> Reply<ApiVersionsRespon
     ))
 }
 
+fn check(ctx: &Ctx, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+    let software = [&request.client_software_name, &request.client_software_version];
+    let has_valid_software = ctx.api_version < 3 || software.iter().all(|text| is_software_name(text));
+    if !has_valid_software || request.cluster_id.is_some() != (request.node_id != -1) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    // Unauthenticated clients must not be able to probe the ids.
+    let checks_ids = !ctx.connection.listener.is_controller && ctx.connection.principal.is_known();
+    match &request.cluster_id {
+        Some(id)
+            if checks_ids && (*id != ctx.node.cluster_id || request.node_id != ctx.node.config.node_id) =>
+        {
+            Err(ErrorCode::RebootstrapRequired)
+        }
+        _ => Ok(()),
+    }
+}
+
 fn response(image: &Image, apis: Vec<ApiVersion>, version: i16) -> ApiVersionsResponse {
     ApiVersionsResponse::default()
         .with_api_keys(apis)
         .with_supported_features(supported_features(version))
-        .with_finalized_features_epoch(image.offset)
+        .with_finalized_features_epoch(if image.features.is_empty() {
+            -1
+        } else {
+            image.offset
+        })
         .with_finalized_features(finalized_features(image))
 }
 

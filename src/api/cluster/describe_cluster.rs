@@ -25,6 +25,18 @@ pub fn handle(ctx: &Ctx, request: DescribeClusterRequest) -> Reply<DescribeClust
     }
     let response = match (request.endpoint_type, ctx.connection.listener.is_controller) {
         (BROKERS, false) => brokers(ctx, &request),
+        (CONTROLLERS, true)
+            if !ctx
+                .image()
+                .features
+                .metadata_version()
+                .has_controller_registration() =>
+        {
+            refused(
+                ErrorCode::UnsupportedVersion,
+                "metadata.version is not known yet, or is too old for requests to controllers",
+            )
+        }
         (CONTROLLERS, true) => controllers(ctx, &request),
         (BROKERS, true) if ctx.api_version == 0 => refused(
             ErrorCode::InvalidRequest,

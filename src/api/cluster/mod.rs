@@ -4,4 +4,5 @@ pub mod api_versions;
 pub mod describe_cluster;
 pub mod describe_quorum;
 pub mod unregister_broker;
+pub mod unregister_controller;
 pub mod update_features;

@@ -1,17 +1,16 @@
-//! DeleteGroups, versions 0-2: deletes empty groups and their offsets. For share groups, the state on the share
+//! DeleteGroups, versions 0-3: deletes empty groups and their offsets. For share groups, the state on the share
 //! coordinators is deleted first.
 
 use std::collections::HashSet;
 
 use futures::future::join_all;
-use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
-use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use kafka_protocol::messages::DeleteGroupsRequest;
 use ottla_base::ErrorCode;
 use ottla_coordinator::{Command, Reply as Answer};
+use ottla_wire::messages::delete_groups::{DeletableGroupResult, DeleteGroupsResponse};
 
 use super::common::{error_of, owned, submit_by_partition};
 use crate::authorizer::{Operation, Resource};
-use crate::conversions::text;
 use crate::share::delete_group_states;
 use crate::{Ctx, Reply};
 
@@ -47,12 +46,17 @@ pub fn handle(ctx: &Ctx, request: DeleteGroupsRequest) -> Reply<DeleteGroupsResp
             .into_iter()
             .map(|id| result(id, ErrorCode::GroupAuthorizationFailed));
         results.extend(refused);
-        DeleteGroupsResponse::default().with_results(results)
+        DeleteGroupsResponse {
+            throttle_time_ms: 0,
+            results,
+        }
     })
 }
 
 fn result(group_id: String, error: ErrorCode) -> DeletableGroupResult {
-    DeletableGroupResult::default()
-        .with_group_id(GroupId(text(group_id)))
-        .with_error_code(error.code())
+    DeletableGroupResult {
+        group_id,
+        error_code: error.code(),
+        error_message: None,
+    }
 }

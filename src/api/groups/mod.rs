@@ -1,5 +1,6 @@
 //! Consumer groups, Kafka Streams groups, and their committed offsets. One file per API.
 
+pub(super) mod commit_topics;
 pub(super) mod common;
 pub mod console_view;
 pub mod consumer_group_describe;
@@ -17,4 +18,5 @@ pub mod offset_delete;
 pub mod offset_fetch;
 pub mod streams_group_describe;
 pub mod streams_group_heartbeat;
+pub mod streams_group_topology_description_update;
 pub mod sync_group;

@@ -36,8 +36,12 @@ impl GroupShard {
         }
         if let Err(error) = self.accept_commit(&request, now) {
             let error = match error {
-                // Transactional producers do not support the error STALE_MEMBER_EPOCH.
-                ErrorCode::StaleMemberEpoch if request.is_transactional => ErrorCode::IllegalGeneration,
+                // TxnOffsetCommit has STALE_MEMBER_EPOCH since the same version as GROUP_ID_NOT_FOUND.
+                ErrorCode::StaleMemberEpoch
+                    if request.is_transactional && !request.knows_group_id_not_found =>
+                {
+                    ErrorCode::IllegalGeneration
+                }
                 other => other,
             };
             return Outcome::reply(token, Reply::Failed(error));

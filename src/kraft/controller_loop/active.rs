@@ -113,7 +113,7 @@ impl Active {
             last_append_ms: now_ms,
             appended_bytes: uncommitted_bytes,
             unsynced: Unsynced::Nothing,
-            periodic_tasks: chores(config, now_ms),
+            periodic_tasks: periodic_tasks(config, now_ms),
         }
     }
 
@@ -446,8 +446,8 @@ fn version_for(image: &Image, records: &[Record]) -> ottla_metadata::MetadataVer
     named.unwrap_or(now)
 }
 
-fn chores(config: &BrokerConfig, now_ms: i64) -> Vec<PeriodicTask> {
-    let chore = |kind, interval_ms: i64| PeriodicTask {
+fn periodic_tasks(config: &BrokerConfig, now_ms: i64) -> Vec<PeriodicTask> {
+    let task = |kind, interval_ms: i64| PeriodicTask {
         kind,
         interval_ms,
         due_ms: now_ms + interval_ms,
@@ -455,13 +455,13 @@ fn chores(config: &BrokerConfig, now_ms: i64) -> Vec<PeriodicTask> {
     let balance_ms = config.i64("leader.imbalance.check.interval.seconds") * 1000;
     let unclean_ms = config.i64("unclean.leader.election.interval.ms");
     let tokens_ms = config.i64("delegation.token.expiry.check.interval.ms");
-    let mut chores = vec![
-        chore(PeriodicTaskKind::FenceStaleBrokers, FENCING_INTERVAL_MS),
-        chore(PeriodicTaskKind::ElectUncleanLeaders, unclean_ms),
-        chore(PeriodicTaskKind::RemoveOldTokens, tokens_ms),
+    let mut tasks = vec![
+        task(PeriodicTaskKind::FenceStaleBrokers, FENCING_INTERVAL_MS),
+        task(PeriodicTaskKind::ElectUncleanLeaders, unclean_ms),
+        task(PeriodicTaskKind::RemoveOldTokens, tokens_ms),
     ];
     if config.bool("auto.leader.rebalance.enable") {
-        chores.push(chore(PeriodicTaskKind::BalanceLeaders, balance_ms));
+        tasks.push(task(PeriodicTaskKind::BalanceLeaders, balance_ms));
     }
-    chores
+    tasks
 }

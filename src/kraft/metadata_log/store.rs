@@ -53,9 +53,9 @@ pub enum MetadataLogError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{dir} is formatted with {feature}={level}, and Ottla supports the features of Apache Kafka 4.3 (metadata.version \
+        "{dir} is formatted with {feature}={level}, and Ottla supports the features of Apache Kafka 4.4 (metadata.version \
          {latest}). The metadata log is still empty: remove meta.properties and __cluster_metadata-0 from that directory and format it \
-         again with --release-version 4.3", latest = MetadataVersion::LATEST.0
+         again with --release-version 4.4", latest = MetadataVersion::LATEST.0
     )]
     FormattedForNewerRelease {
         dir: PathBuf,

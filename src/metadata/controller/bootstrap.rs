@@ -1,9 +1,13 @@
-//! Records that a controller writes when it becomes active: the bootstrap records of an empty log, and its own
-//! registration.
+//! Bootstrap records of an empty log, and the registrations of controllers.
+
+use ottla_base::ErrorCode;
 
 use super::{Controller, Draft, Outcome, Problem};
 use crate::image::Image;
-use crate::records::{BeginTransactionRecord, EndTransactionRecord, Record, RegisterControllerRecord};
+use crate::records::{
+    BeginTransactionRecord, EndTransactionRecord, Record, RegisterControllerRecord,
+    UnregisterControllerRecord,
+};
 
 impl Controller {
     /// Returns the first records of a cluster, from `bootstrap.checkpoint`. They form a metadata transaction, so that a
@@ -41,5 +45,26 @@ impl Controller {
             records: vec![registration.into()],
             response: (),
         }
+    }
+
+    /// Removes the registration of another controller (KIP-1312). The voter set is not affected, and a controller that is
+    /// still running registers again.
+    pub fn unregister_controller(&self, image: &Image, controller_id: i32) -> Result<Outcome<()>, Problem> {
+        if controller_id == self.config.node_id {
+            let message = "Controller cannot unregister itself while it is active.";
+            return Err(Problem::new(ErrorCode::InvalidRequest, message));
+        }
+        if !image.features.metadata_version().has_controller_unregistration() {
+            let message = "Unregistering a controller requires metadata.version 4.4-IV2.";
+            return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
+        }
+        if !image.controllers.contains_key(&controller_id) {
+            let message = format!("Controller ID {controller_id} is not currently registered.");
+            return Err(Problem::new(ErrorCode::ControllerIdNotRegistered, message));
+        }
+        Ok(Outcome {
+            records: vec![UnregisterControllerRecord { controller_id }.into()],
+            response: (),
+        })
     }
 }

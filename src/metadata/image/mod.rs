@@ -33,6 +33,8 @@ use crate::records::{DelegationTokenRecord, Record};
 pub enum ImageError {
     #[error("{record} names broker {broker_id}, which is not registered")]
     UnknownBroker { record: &'static str, broker_id: i32 },
+    #[error("UnregisterControllerRecord names controller {0}, which is not registered")]
+    UnknownController(i32),
     #[error("{record} names topic {topic_id}, which does not exist")]
     UnknownTopic { record: &'static str, topic_id: Uuid },
     #[error("{record} names partition {partition} of topic {topic}, which does not exist")]
@@ -116,6 +118,10 @@ impl Image {
             Record::RegisterController(r) => {
                 let controller = ControllerRegistration::from(r);
                 self.controllers.insert(r.controller_id, Arc::new(controller));
+            }
+            Record::UnregisterController(r) => {
+                let removed = self.controllers.remove(&r.controller_id);
+                removed.ok_or(ImageError::UnknownController(r.controller_id))?;
             }
             Record::Topic(r) => self.topics.create(r, delta)?,
             Record::RemoveTopic(r) => {

@@ -71,6 +71,10 @@ record_schema! {
         end_points: Vec<EndPointRecord>;
         features: Vec<FeatureRangeRecord>;
     }
+
+    pub struct UnregisterControllerRecord: versions 0..=0, flexible 0.. {
+        controller_id: i32;
+    }
 }
 
 impl BrokerRegistrationChangeRecord {

@@ -113,6 +113,7 @@ records! {
     26 RemoveDelegationToken(RemoveDelegationTokenRecord),
     27 RegisterController(RegisterControllerRecord),
     28 ClearElr(ClearElrRecord),
+    29 UnregisterController(UnregisterControllerRecord),
 }
 
 impl Record {

@@ -2,9 +2,12 @@
 //! `static` with `controller.quorum.voters`, both with `--release-version 4.3`, and `release-4.4` without that option.
 
 use ottla_metadata::image::ScramMechanism;
-use ottla_metadata::records::{RemoveUserScramCredentialRecord, UserScramCredentialRecord};
+use ottla_metadata::records::{
+    FeatureLevelRecord, RemoveUserScramCredentialRecord, UserScramCredentialRecord,
+};
 
 use super::*;
+use crate::metadata_log::snapshot_file;
 use crate::metadata_log::store::MetadataLog;
 
 const DYNAMIC_VOTERS: &[(&str, &str)] = &[];
@@ -39,14 +42,18 @@ fn has_user(image: &Image, user: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_starts_with_the_bootstrap_snapshot() {
-    for (kind, extra) in [("dynamic", DYNAMIC_VOTERS), ("static", STATIC_VOTERS)] {
+    for (kind, extra, expected) in [
+        ("dynamic", DYNAMIC_VOTERS, [30, 1, 1]),
+        ("static", STATIC_VOTERS, [30, 1, 1]),
+        ("release-4.4", DYNAMIC_VOTERS, [33, 1, 2]),
+    ] {
         let dir = formatted_by_kafka(kind);
         let node = Node::start(dir.path(), extra).await;
         node.create("t", 1).await;
-        assert_eq!(levels(&node.image()), [30, 1, 1], "{kind}");
+        assert_eq!(levels(&node.image()), expected, "{kind}");
         node.stop().await;
         let image = replayed(dir.path());
-        assert_eq!(levels(&image), [30, 1, 1], "{kind}");
+        assert_eq!(levels(&image), expected, "{kind}");
         assert!(has_user(&image, "alice") && has_user(&image, "bob"), "{kind}");
     }
 }
@@ -101,11 +108,18 @@ async fn a_log_without_levels_gets_them_and_keeps_later_changes() {
 #[tokio::test]
 async fn a_directory_of_a_newer_release_is_refused_before_anything_is_written() {
     let dir = formatted_by_kafka("release-4.4");
+    let newer = FeatureLevelRecord {
+        name: "metadata.version".into(),
+        feature_level: 99,
+    };
+    let path = dir.path().join(FIRST_SNAPSHOT);
+    let head = snapshot_file::read(&path).unwrap().head;
+    snapshot_file::write(&path, &head, [newer.into()].into_iter()).unwrap();
     let dirs = LogDirs::open(&[dir.path().to_owned()], None).unwrap();
     let options = options(dir.path(), &dirs, &[], Arc::new(SystemClock));
     let log = options.log.clone();
     let refused = ControllerLoop::open(options).err().unwrap().to_string();
-    assert!(refused.contains("metadata.version=33"), "{refused}");
-    assert!(refused.contains("--release-version 4.3"), "{refused}");
+    assert!(refused.contains("metadata.version=99"), "{refused}");
+    assert!(refused.contains("--release-version 4.4"), "{refused}");
     assert_eq!(log.log_end_offset(), 0);
 }

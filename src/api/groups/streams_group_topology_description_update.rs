@@ -1,0 +1,32 @@
+//! StreamsGroupTopologyDescriptionUpdate (93), version 0: a member uploads a description of its topology (KIP-1331).
+//!
+//! Apache Kafka passes the description to a Java plugin. Like a broker without that plugin, Ottla never requests a
+//! description in its heartbeat responses, and rejects this request.
+
+use ottla_base::ErrorCode;
+use ottla_wire::messages::streams_group_topology_description_update::{
+    StreamsGroupTopologyDescriptionUpdateRequest as Request,
+    StreamsGroupTopologyDescriptionUpdateResponse as Response,
+};
+
+use super::common::is_streams_protocol_enabled;
+use crate::authorizer::{Operation, Resource};
+use crate::{Ctx, Reply};
+
+pub fn handle(ctx: &Ctx, request: Request) -> Reply<Response> {
+    let (error, message) = if !is_streams_protocol_enabled(ctx) {
+        (ErrorCode::UnsupportedVersion, "Streams groups are disabled.")
+    } else if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
+        (ErrorCode::GroupAuthorizationFailed, "Group authorization failed.")
+    } else {
+        (
+            ErrorCode::UnsupportedVersion,
+            "This broker does not store topology descriptions.",
+        )
+    };
+    Reply::Now(Response {
+        throttle_time_ms: 0,
+        error_code: error.code(),
+        error_message: Some(message.to_owned()),
+    })
+}
