@@ -2,6 +2,8 @@
 
 import json
 import os
+import subprocess
+from urllib.request import urlopen
 
 from harness import check, expect, expect_eq, expect_in
 
@@ -51,6 +53,23 @@ def mistakes(ctx):
     expect(not any(f"{topic}x" in line for line in listed), f"a command has created a misspelled topic: {listed}")
     # An empty variable counts as unset.
     run(ctx, f"topic list -X bootstrap.servers={ctx.broker.bootstrap}", brokers="")
+
+
+@check("commands: produce names the error with which the broker rejects its attempts", tags=("ottla",), own_broker=True)
+def rejected(ctx):
+    program, pipes = os.environ["OTTLA_BIN"], {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen([program, "test-cluster"], **pipes) as cluster:
+        started = json.loads(cluster.stdout.readline())
+
+        def control(**command):
+            urlopen(started["control_url"], json.dumps(command).encode()).close()
+        run(ctx, "topic create orders", brokers=started["bootstrap_servers"])
+        control(command="inject", api="Produce", error="KAFKA_STORAGE_ERROR", always=True)
+        with subprocess.Popen([program, "produce", "orders", "tea", "-b", started["bootstrap_servers"]], stderr=subprocess.PIPE, **pipes) as producer:
+            warning = producer.stderr.readline()
+            control(command="clear_faults")
+            expect_eq(producer.wait(), 0, "exit code after the fault")
+        expect_in("The broker responds with KAFKA_STORAGE_ERROR", warning)
 
 
 @check("commands: changes are printed as JSON", tags=("ottla",))

@@ -177,7 +177,9 @@ fn has_no_segments(directory: &Path) -> bool {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
         entries.map(|entry| entry.path()).collect::<Vec<_>>()
     };
-    let mut files = entries(directory).into_iter().flat_map(|partition| entries(&partition));
+    let mut files = entries(directory)
+        .into_iter()
+        .flat_map(|partition| entries(&partition));
     !files.any(|file| file.extension().is_some_and(|extension| extension == "log"))
 }
 

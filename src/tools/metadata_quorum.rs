@@ -244,7 +244,9 @@ async fn remove(options: &Options) -> Result<(), Stop> {
     let removed = client.remove_voter(id, directory).await;
     removed.map_err(|error| match error.code() {
         // The controller is not a voter, or the quorum is static.
-        Some(ErrorCode::VoterNotFound | ErrorCode::UnsupportedVersion) if unregisters => still_registered(error),
+        Some(ErrorCode::VoterNotFound | ErrorCode::UnsupportedVersion) if unregisters => {
+            still_registered(error)
+        }
         _ => error.into(),
     })?;
     println!("Removed {voter}");

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use ottla_base::{ErrorCode, TopicPartition};
-pub use ottla_wire::messages::streams_group_describe::{Assignment, Member, TopologyDescription, TopologyDescriptionGlobalStore, TopologyDescriptionNode, TopologyDescriptionSubtopology};
+pub use ottla_wire::messages::streams_group_describe::{
+    Assignment, Member, TopologyDescription, TopologyDescriptionGlobalStore, TopologyDescriptionNode,
+    TopologyDescriptionSubtopology,
+};
 use ottla_wire::messages::streams_group_describe::{
     DescribedGroup, StreamsGroupDescribeRequest, Subtopology,
 };

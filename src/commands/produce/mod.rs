@@ -181,7 +181,11 @@ impl Produce {
         let on_completed = move |batch: Completed<'_, ()>| completed.complete(&batch);
         let linger = settings.linger;
         let producer = Arc::new(Producer::open(client, settings, on_completed).await?);
-        tokio::spawn(progress::warn_if_stalled(progress.clone(), producer.clone(), linger));
+        tokio::spawn(progress::warn_if_stalled(
+            progress.clone(),
+            producer.clone(),
+            linger,
+        ));
         Ok(Writer {
             topic: producer.topic(&self.topic).await?,
             producer,

@@ -175,7 +175,11 @@ pub async fn warn_if_stalled(progress: Arc<Progress>, producer: Arc<Producer<()>
     }
     let pending = records(progress.pending());
     let reason = match producer.retry_reason() {
-        Some(error) => format!("The broker responds with {}: {}", error.code.name(), error.message.trim_end_matches('.')),
+        Some(error) => format!(
+            "The broker responds with {}: {}",
+            error.code.name(),
+            error.message.trim_end_matches('.')
+        ),
         None => "The broker does not respond".to_owned(),
     };
     eprintln!("{reason}. Retrying to write {pending}; Ctrl-C twice gives up.");

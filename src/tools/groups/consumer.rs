@@ -6,7 +6,7 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{Client, ClientError, GroupKind, GroupState, ListedGroup, PartitionResults};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
-use crate::groups::reset::{self, CURRENT_AND_EXPORT, RELATIVE_POSITIONS, POSITIONS, Plan};
+use crate::groups::reset::{self, CURRENT_AND_EXPORT, POSITIONS, Plan, RELATIVE_POSITIONS};
 use crate::groups::{
     self, Deletions, check_describe, connect, delete, describe, filter, number, print_deleted, print_error,
     report, requires, rethrown,

@@ -182,7 +182,9 @@ pub async fn undeletable(client: &Client, kind: GroupKind, ids: &[&str]) -> Resu
                 ("java.lang.IllegalArgumentException", "does not exist or ")
             };
             let name = name.to_lowercase();
-            return Some(format!("{exception}: Group '{id}' {missing}is not a {name} group."));
+            return Some(format!(
+                "{exception}: Group '{id}' {missing}is not a {name} group."
+            ));
         };
         match group.state {
             None | Some(GroupState::Empty) => None,

@@ -316,12 +316,13 @@ pub fn print_active(group: &str, state: &str) {
 /// Formats the failure to change offsets.
 pub fn alter_failed(error: ClientError, offsets: &BTreeMap<TopicPartition, i64>) -> Stop {
     match error {
-        ClientError::Api(_) => {
-            let partitions = join(offsets.keys(), ", ");
-            Stop::Failed(format!(
-                "Failed altering group offsets for the following partitions: [{partitions}]"
-            ))
-        }
+        ClientError::Api(_) => Stop::Failed(not_altered(offsets)),
         error => Stop::Failed(exception(error)),
     }
+}
+
+/// Kafka's sentence for offsets that the coordinator has rejected.
+pub fn not_altered(offsets: &BTreeMap<TopicPartition, i64>) -> String {
+    let partitions = join(offsets.keys(), ", ");
+    format!("Failed altering group offsets for the following partitions: [{partitions}]")
 }

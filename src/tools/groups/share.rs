@@ -2,7 +2,9 @@
 
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::groups::ShareOffset;
-use ottla_client::{Client, ClientError, CommittedOffsets, Group, GroupKind, GroupMember, GroupState, OffsetAndEpoch};
+use ottla_client::{
+    Client, ClientError, CommittedOffsets, Group, GroupKind, GroupMember, GroupState, OffsetAndEpoch,
+};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
 use crate::groups::describe::{assignment, explain_state, state_table};
@@ -42,7 +44,14 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     requires(
         options,
         "reset-offsets",
-        &["to-datetime", "to-earliest", "to-latest", "to-offset", "to-current", "from-file"],
+        &[
+            "to-datetime",
+            "to-earliest",
+            "to-latest",
+            "to-offset",
+            "to-current",
+            "from-file",
+        ],
     )?;
     if options.has("reset-offsets") {
         reset::check_options(options)?;
@@ -165,10 +174,11 @@ async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
     };
     let offsets = reset::new_offsets(client, options, id, &partitions, &current).await?;
     if options.has("execute") {
-        client
-            .alter_share_offsets(id, &offsets)
-            .await
-            .map_err(|error| reset::alter_failed(error, &offsets))?;
+        let altered = client.alter_share_offsets(id, &offsets).await;
+        altered.map_err(|error| match error {
+            ClientError::Api(error) => Stop::Failed(format!("{error} {}", reset::not_altered(&offsets))),
+            error => error.into(),
+        })?;
     }
     let mut plan = Plan::new();
     if !offsets.is_empty() {
@@ -186,7 +196,13 @@ async fn start_offsets(client: &Client, group: &str) -> Result<CommittedOffsets,
         let offset = offset.map_err(|error| Stop::Failed(format!("{partition}: {error}")))?;
         if let Some(start) = offset.start {
             let leader_epoch = offset.leader_epoch;
-            starts.insert(partition, OffsetAndEpoch { offset: start, leader_epoch });
+            starts.insert(
+                partition,
+                OffsetAndEpoch {
+                    offset: start,
+                    leader_epoch,
+                },
+            );
         }
     }
     Ok(starts)

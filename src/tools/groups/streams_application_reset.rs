@@ -7,7 +7,7 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{Adjustment, Client, CommittedOffsets, GroupPosition, Topic};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on, connect};
-use crate::groups::reset::{self, RELATIVE_POSITIONS, POSITIONS, plain};
+use crate::groups::reset::{self, POSITIONS, RELATIVE_POSITIONS, plain};
 use crate::groups::streams::is_internal;
 use crate::{Options, Stop, bail};
 

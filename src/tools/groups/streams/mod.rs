@@ -12,7 +12,7 @@ use ottla_client::{Client, GroupKind, GroupState};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
 use crate::groups::consumer::{delete_topic_offsets, print_deleted_offsets};
-use crate::groups::reset::{self, CURRENT_AND_EXPORT, RELATIVE_POSITIONS, POSITIONS, Plan};
+use crate::groups::reset::{self, CURRENT_AND_EXPORT, POSITIONS, Plan, RELATIVE_POSITIONS};
 use crate::groups::{
     self, check_describe, connect, delete, exception, list, number, print_deleted, print_error, report,
     requires, rethrown, selected, undeletable,

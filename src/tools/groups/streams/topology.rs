@@ -23,7 +23,9 @@ pub async fn describe(client: &Client, groups: &[&str]) -> Result<(), Stop> {
                 println!("{}", topology_text(&topology)?);
                 continue;
             }
-            StoredTopology::NotStored => format!("No topology description is stored for streams group '{id}'."),
+            StoredTopology::NotStored => {
+                format!("No topology description is stored for streams group '{id}'.")
+            }
             StoredTopology::PluginFailed => format!(
                 "The broker failed to fetch the topology description for streams group '{id}'. See the broker logs \
                  for details."
@@ -79,7 +81,10 @@ fn subtopology_text(title: &str, nodes: &[&TopologyDescriptionNode]) -> Result<S
 /// Formats the line with the successors or predecessors of a node.
 fn edges<'a>(arrow: &str, names: impl IntoIterator<Item = &'a String>) -> String {
     let names = sorted(names);
-    format!("      {arrow} {}\n", if names.is_empty() { "none" } else { &names })
+    format!(
+        "      {arrow} {}\n",
+        if names.is_empty() { "none" } else { &names }
+    )
 }
 
 fn sorted<'a>(names: impl IntoIterator<Item = &'a String>) -> String {

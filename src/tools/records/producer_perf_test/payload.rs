@@ -27,8 +27,12 @@ impl Keys {
             ("none", None) => Ok(Self::None),
             ("range", Some(count)) => Ok(Self::InTurn(count)),
             ("random", Some(count)) => Ok(Self::Random(count)),
-            ("none", Some(_)) => Err(options.usage("--record-key-range requires --key-distribution range or random.")),
-            ("range" | "random", None) => Err(options.usage(format!("--key-distribution {distribution} requires --record-key-range."))),
+            ("none", Some(_)) => {
+                Err(options.usage("--record-key-range requires --key-distribution range or random."))
+            }
+            ("range" | "random", None) => Err(options.usage(format!(
+                "--key-distribution {distribution} requires --record-key-range."
+            ))),
             _ => Err(options.usage("--key-distribution must be none, range or random.")),
         }
     }
