@@ -1,4 +1,4 @@
-"""Common parts of the benchmarks that compare with Apache Kafka 4.3.1: production settings of both brokers, builds, and evaluation."""
+"""Common parts of the benchmarks that compare with Apache Kafka 4.4.0: production settings of both brokers, builds, and evaluation."""
 
 import json
 import os

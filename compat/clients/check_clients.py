@@ -80,8 +80,18 @@ def java(ctx):
 
 @check("clients: java 2.1, the oldest version that Apache Kafka 4 supports", timeout_s=300)
 def java_oldest(ctx):
+    older_java(ctx)
+
+
+@check("clients: java 3.9 and 4.3", timeout_s=300)
+def java_previous(ctx):
+    for release in ("3.9", "4.3"):
+        older_java(ctx, release)
+
+
+def older_java(ctx, release=None):
     steps = (*(f"codec-{codec}" for codec in CODECS), "group", "transactions", "fenced", "admin")
-    report(ctx.sh(*toolchains.java_oldest(), ctx.broker.bootstrap, ctx.unique("java-oldest"), timeout=120, rc=None), steps)
+    report(ctx.sh(*toolchains.java_oldest(release), ctx.broker.bootstrap, ctx.unique("java-oldest"), timeout=120, rc=None), steps)
 
 
 @check("clients: java admin", timeout_s=600)

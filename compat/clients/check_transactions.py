@@ -42,7 +42,7 @@ def java(ctx, broker, programs):
             report(result, JAVA)
 
 
-@check("clients: java 4.3 and 3.5 with transactions: offsets, fencing, timeouts, isolation", own_broker=True, timeout_s=400)
+@check("clients: java 4.4 and 3.5 with transactions: offsets, fencing, timeouts, isolation", own_broker=True, timeout_s=400)
 def java_side_by_side(ctx):
     java(ctx, ctx.new_broker(SHORT), [("new", None, True), ("old", "3.5", False)])
 

@@ -103,7 +103,7 @@ def meeting(ctx):
         log = worker.process.err
         expect_match(r"Joined group at generation \d+ with protocol version 2 ", log)
         answer = worker.rest("GET", "/")[1]
-        expect_eq(answer["version"], "4.3.1", "version")
+        expect_eq(answer["version"], "4.4.0", "version")
         expect(answer["kafka_cluster_id"], "the cluster's id")
     leaders = {re.findall(r"leaderUrl='([^']*)'", worker.process.err)[-1] for worker in connect.workers}
     expect(len(leaders) == 1, f"one leader: {leaders}")

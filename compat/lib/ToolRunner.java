@@ -25,7 +25,7 @@ import java.util.ArrayList;
 import java.util.Base64;
 import java.util.Collections;
 import java.util.List;
-import org.apache.kafka.common.utils.Exit;
+import org.apache.kafka.common.utils.internals.Exit;
 
 public final class ToolRunner {
     /** Thrown by the exit procedure to leave the tool's main; an Error, so that no "catch (Exception)" swallows it. */

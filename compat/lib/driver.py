@@ -168,7 +168,7 @@ def run_modules(suite, modules):
 
 def parse(argv):
     parser = argparse.ArgumentParser(prog="compat/run", description="Tests Ottla with Apache Kafka's own tools and with the common clients.")
-    parser.add_argument("--peer", action="store_true", help="test Apache Kafka 4.3.1 instead of Ottla, to validate the checks")
+    parser.add_argument("--peer", action="store_true", help="test Apache Kafka 4.4.0 instead of Ottla, to validate the checks")
     parser.add_argument("--only", action="append", default=[], metavar="PATTERN", help="only checks whose module or name contains (or globs to) PATTERN; repeatable")
     parser.add_argument("--skip", action="append", default=[], metavar="PATTERN", help="skip checks that match PATTERN, as for --only")
     parser.add_argument("--list", action="store_true", help="list the checks and stop")

@@ -56,7 +56,8 @@ done
 rm -rf "$new"
 
 for source in "$here"/*.java; do
-  if [ "$source" -nt "$home/classes/$(basename "$source" .java).class" ]; then
+  class=$home/classes/$(basename "$source" .java).class
+  if [ "$source" -nt "$class" ] || [ "$home/libs" -nt "$class" ]; then
     javac -nowarn -cp "$home/libs/*" -d "$home/classes" "$source"
   fi
 done

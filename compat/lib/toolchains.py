@@ -45,11 +45,20 @@ def java():
 
 
 @cache
-def java_oldest():
-    """Builds the program for the Java clients of Kafka 2.1."""
+def java_oldest(release=None):
+    """Builds the program for the Java clients of Kafka 2.1. It also runs with the clients of a later `release`."""
     here = CLIENTS / "java-oldest"
     shared = [CLIENTS / "java" / f"{name}.java" for name in ("Check", "Steps")]
-    return java_command("-Xmx128m", "-cp", java_classes("java-oldest-client", here, maven_jars("kafka-2.1", here / "pom.xml"), shared), "Oldest")
+    class_path = java_classes("java-oldest-client", here, maven_jars("kafka-2.1", here / "pom.xml"), shared)
+    if release:
+        class_path = f"{older_kafka(release)}/*:{TARGET / 'java-oldest-client'}"
+    return java_command("-Xmx128m", "-cp", class_path, "Oldest")
+
+
+@cache
+def older_kafka(release):
+    """Returns the directory with the jars of the broker and the clients of Apache Kafka 3.9 or 4.3."""
+    return maven_jars(f"kafka-{release}", COMPAT / "tools" / f"kafka-{release}.pom.xml")
 
 
 @cache
@@ -61,7 +70,7 @@ def java_consumer():
 
 @cache
 def java_transactions(version=None):
-    """Builds the program for the clients of Apache Kafka 4.3.1, or of 3.5, which do not support KIP-890."""
+    """Builds the program for the clients of Apache Kafka 4.4.0, or of 3.5, which do not support KIP-890."""
     shared = [CLIENTS / "java" / f"{name}.java" for name in ("Check", "Steps")]
     name, jars = ("java-transactions-client", KAFKA_HOME / "libs")
     if version == "3.5":

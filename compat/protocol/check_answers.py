@@ -24,7 +24,7 @@ def _compare(ctx, ask_all, **options):
 
 @check("protocol: topic and configuration APIs respond like Apache Kafka, in every version", tags=("slow",), own_broker=True)
 def topics(ctx):
-    _compare(ctx, _topics)
+    _compare(ctx, lambda pair: (_expected_ids(pair), _topics(pair)))
 
 
 @check("protocol: group and offset APIs respond like Apache Kafka, in every version", tags=("slow",), own_broker=True)
@@ -40,6 +40,16 @@ def consumer_groups(ctx):
 @check("protocol: disabled consumer protocol requests are rejected as by Apache Kafka", tags=("slow",), own_broker=True)
 def no_consumer_groups(ctx):
     _compare(ctx, _no_consumer_groups, **{"group.coordinator.rebalance.protocols": "classic"})
+
+
+def _expected_ids(pair):
+    """ApiVersions with the ids of the cluster and the node that the client expects (KIP-1242)."""
+    for side in (0, 1):
+        pair.ids[side]["cluster"] = pair.settled(side, "DescribeCluster", 0, {})["ClusterId"]
+    software = {"ClientSoftwareName": "compat", "ClientSoftwareVersion": "1"}
+    for cluster in (None, "cluster", "other"):
+        for node_id in (-1, 1, 2):
+            pair.ask("ApiVersions", lambda ids: {**software, "ClusterId": ids.get(cluster, cluster), "NodeId": node_id}, [5], f"{cluster} {node_id}")
 
 
 def _topics(pair):
@@ -81,6 +91,8 @@ def _topics(pair):
     pair.ask("UpdateFeatures", {"FeatureUpdates": [{"Feature": "group.version", "MaxVersionLevel": 1}]})
     pair.ask("UpdateFeatures", {"FeatureUpdates": [{"Feature": "nope", "MaxVersionLevel": 1}], "ValidateOnly": True}, [1, 2])
     pair.ask("UnregisterBroker", {"BrokerId": 77})
+    for controller_id in (1, 77):
+        pair.ask("UnregisterController", {"ControllerId": controller_id})
     pair.ask("DescribeLogDirs", {"Topics": [{"Topic": "t", "Partitions": [0]}]})
     pair.ask("AlterReplicaLogDirs", {"Dirs": [{"Path": "/nosuch", "Topics": [{"Name": "t", "Partitions": [0]}]}]})
     pair.ask("DescribeProducers", {"Topics": [{"Name": "t", "PartitionIndexes": [0, 9]}, {"Name": "nosuch", "PartitionIndexes": [0]}]})

@@ -314,9 +314,31 @@ def new_producer(partition):
     yield "all is stable", [producer[1:] for producer in partition.producers()[1]]
 
 
+def commits_by_topic_id(partition):
+    """TxnOffsetCommit 6 has topic ids and two more errors than version 5 (KIP-1319)."""
+    _, producer, epoch = settled(lambda: partition.begin("ids"))
+    topic_id = partition.call("Metadata", 12, {"Topics": [{"Name": TOPIC}]})["Topics"][0]["TopicId"]
+    member = {"GroupId": "members", "MemberId": "a", "MemberEpoch": 0, "RebalanceTimeoutMs": 30_000, "SubscribedTopicNames": [TOPIC], "TopicPartitions": []}
+    member_epoch = partition.call("ConsumerGroupHeartbeat", 1, member)["MemberEpoch"]
+    partitions = [{"PartitionIndex": index, "CommittedOffset": 7, "CommittedMetadata": ""} for index in (0, 9)]
+    topics = {5: [{"Name": name, "Partitions": partitions} for name in (TOPIC, "nosuch")],
+              6: [{"TopicId": one, "Partitions": partitions} for one in (topic_id, bytes(range(16)))]}
+
+    def commit(version, group, member_id, generation):
+        request = {"TransactionalId": "ids", "GroupId": group, "ProducerId": producer, "ProducerEpoch": epoch, "MemberId": member_id,
+                   "GenerationIdOrMemberEpoch": generation, "Topics": topics[version]}
+        known = {topic.get("Name") == TOPIC or topic.get("TopicId") == topic_id: topic for topic in partition.call("TxnOffsetCommit", version, request)["Topics"]}
+        return [part["ErrorCode"] for topic in (known[True], known[False]) for part in sorted(topic["Partitions"], key=lambda part: part["PartitionIndex"])]
+
+    for version in topics:
+        for sender in (("nosuch", "a", 3), ("members", "a", member_epoch + 5), ("members", "x", 1), ("members", "a", member_epoch), ("", "", -1), (GROUP, "", -1)):
+            yield version, sender, settled(lambda: commit(version, *sender))
+    yield "ends", partition.finish("ids", producer, epoch, COMMIT, 5), settled(partition.fetch_offset, not_yet=(UNSTABLE_OFFSET_COMMIT,))
+
+
 @check("protocol: transaction verification, with the errors for each producer version", tags=("slow",), own_broker=True)
 def verified(ctx):
     kafka, tested = started(ctx, "kafka", VERIFIED), started(ctx, None, VERIFIED)
-    for script in (old_producer, new_producer):
+    for script in (old_producer, new_producer, commits_by_topic_id):
         for theirs, ours in zip(script(kafka), script(tested)):
             expect_eq(ours, theirs, f"answers to {script.__name__}")

@@ -52,7 +52,7 @@ def controller_endpoint(ctx):
     result = ctx.tool("kafka-metadata-quorum", *controller, "describe", "--status")
     expect_match(r"^LeaderId: +1$", result.out, result)
     result = ctx.tool("kafka-features", *controller, "describe")
-    expect_match(r"^Feature: metadata.version\s.*FinalizedVersionLevel: 4.3-IV0\s", result.out, result)
+    expect_match(r"^Feature: metadata.version\s.*FinalizedVersionLevel: 4.4-IV2\s", result.out, result)
 
 
 @check("features: describe")
@@ -60,7 +60,7 @@ def features(ctx):
     result = ctx.tool("kafka-features", "describe")
     rows = [re.sub(r"\s+", " ", re.sub(r"Epoch: \d+", "Epoch: N", line)).strip() for line in result.lines]
     expected = [("eligible.leader.replicas.version", 0, 1, 1), ("group.version", 0, 1, 1), ("kraft.version", 0, 1, 1),
-                ("metadata.version", "3.3-IV3", "4.3-IV0", "4.3-IV0"), ("share.version", 0, 1, 1), ("streams.version", 0, 1, 1),
+                ("metadata.version", "3.3-IV3", "4.4-IV2", "4.4-IV2"), ("share.version", 0, 2, 2), ("streams.version", 0, 1, 1),
                 ("transaction.version", 0, 2, 2)]
     expect_eq(rows, [f"Feature: {name} SupportedMinVersion: {low} SupportedMaxVersion: {high} FinalizedVersionLevel: {now} Epoch: N"
                      for name, low, high, now in expected], "features", result)
@@ -77,8 +77,8 @@ def change_features(ctx):
     expect_in("Invalid update version 1 for feature no.such. Local controller 1 does not support this feature.", result.out, result)
     result = ctx.tool("kafka-features", "upgrade", "--feature", "group.version=9", rc=1)
     expect_in("Could not upgrade group.version to 9.", result.out, result)
-    result = ctx.tool("kafka-features", "upgrade", "--metadata", "4.3-IV0", "--dry-run", rc=None)
-    expect_in("metadata.version can be upgraded to 30.", result.out, result)
+    result = ctx.tool("kafka-features", "upgrade", "--metadata", "4.4-IV2", "--dry-run", rc=None)
+    expect_in("metadata.version can be upgraded to 33.", result.out, result)
 
 
 @check("metadata-quorum: describe --status and --replication")

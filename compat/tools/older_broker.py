@@ -1,10 +1,9 @@
 """Ottla's commands and tools with a broker of Apache Kafka 3.9, which lacks some of the APIs that they use."""
 
 import os
-from pathlib import Path
 
-from build import maven_jars
 from harness import check, expect, expect_in
+from toolchains import older_kafka
 
 RELEASE = "3.9"
 SETTINGS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
@@ -42,7 +41,7 @@ TOO_NEW = [
 @check("commands and tools: Apache Kafka 3.9", own_broker=True, tags=("ottla",))
 def older_broker(ctx):
     broker = ctx.new_broker(SETTINGS, kind="kafka", start=False)
-    broker.jars = maven_jars(f"kafka-{RELEASE}", Path(__file__).parent / f"kafka-{RELEASE}.pom.xml")
+    broker.jars = older_kafka(RELEASE)
     broker.overrides.update({"controller.quorum.voters": f"1@{broker.controller}", "controller.quorum.bootstrap.servers": ""})
     broker.write_properties()
     ctx.product("format", "-t", broker.cluster_id, "--release-version", RELEASE, "-c", broker.properties_path)

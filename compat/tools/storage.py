@@ -7,7 +7,7 @@ from _stopped import stopped
 from harness import check, expect, expect_eq, expect_in, expect_match
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
-FEATURES = {"metadata.version": 30, "eligible.leader.replicas.version": 1, "group.version": 1, "share.version": 1, "streams.version": 1, "transaction.version": 2}
+FEATURES = {"metadata.version": 33, "eligible.leader.replicas.version": 1, "group.version": 1, "share.version": 2, "streams.version": 1, "transaction.version": 2}
 
 
 def unformatted(ctx, kind=None, log_dirs=1):
@@ -20,12 +20,12 @@ def properties(path):
     return dict(line.split("=", 1) for line in path.read_text().splitlines() if "=" in line)
 
 
-@check("format: the files equal those of kafka-storage format", own_broker=True)
+@check("format: meta.properties, voters and feature levels equal those of kafka-storage format", own_broker=True)
 def format_files(ctx):
     broker = unformatted(ctx, log_dirs=2)
     result = ctx.product("format", "-t", CLUSTER_ID, "--standalone", "-c", broker.properties_path)
-    expect_in(f"Formatting data directory {broker.log_dirs[1]} with metadata.version 4.3-IV0.", result.out, result)
-    expect_in(f"Formatting dynamic metadata voter directory {broker.log_dirs[0]} with metadata.version 4.3-IV0.", result.out, result)
+    expect_in(f"Formatting data directory {broker.log_dirs[1]} with metadata.version 4.4-IV2.", result.out, result)
+    expect_in(f"Formatting dynamic metadata voter directory {broker.log_dirs[0]} with metadata.version 4.4-IV2.", result.out, result)
     metas = [properties(folder / "meta.properties") for folder in broker.log_dirs]
     for meta in metas:
         expect_eq({key: meta[key] for key in ("version", "cluster.id", "node.id")}, {"version": "1", "cluster.id": CLUSTER_ID, "node.id": "1"}, "meta.properties")
@@ -38,10 +38,11 @@ def format_files(ctx):
                                   "endpoints": [{"name": "CONTROLLER", "host": "127.0.0.1", "port": broker.controller_port}],
                                   "kRaftVersionFeature": {"minSupportedVersion": 0, "maxSupportedVersion": 1}}], "voters", result)
     expect_in('KRaftVersion {"version":0,"kRaftVersion":1}', result.out, result)
-    for folder in broker.log_dirs:
-        result = ctx.tool("kafka-dump-log", "--cluster-metadata-decoder", "--files", folder / "bootstrap.checkpoint")
+    # Apache Kafka 4.4 stores the levels in the first snapshot. Ottla writes bootstrap.checkpoint, which 4.3 reads as well.
+    for path in [checkpoint] if ctx.peer else [folder / "bootstrap.checkpoint" for folder in broker.log_dirs]:
+        result = ctx.tool("kafka-dump-log", "--cluster-metadata-decoder", "--files", path)
         levels = re.findall(r'"FEATURE_LEVEL_RECORD","version":0,"data":\{"name":"([^"]+)","featureLevel":(\d+)\}', result.out)
-        expect_eq({name: int(level) for name, level in levels}, FEATURES, f"bootstrap.checkpoint of {folder.name}", result)
+        expect_eq({name: int(level) for name, level in levels}, FEATURES, f"levels in {path}", result)
 
 
 @check("format: invalid options, info and random-uuid", own_broker=True)

@@ -9,6 +9,8 @@ import shutil
 import time
 
 from harness import check, eventually, expect, expect_eq, expect_match
+from jvm import java_command
+from toolchains import older_kafka
 
 # Write metadata snapshots within seconds and checkpoint log start offsets at once: with the defaults, kill -9 can undo
 # a DeleteRecords request.
@@ -191,6 +193,21 @@ def back_and_forth(swap, other):
     swap.still_there()
     swap.write("more", 1)
     no_complaints(swap.broker)
+
+
+@check("takeover: Apache Kafka 4.3 and back, because Ottla does not upgrade features", own_broker=True, timeout_s=300)
+def previous_release(ctx):
+    broker = ctx.new_broker(SETTINGS, kind="kafka", log_dirs=2, name="node", start=False)
+    broker.jars = older_kafka("4.3")
+    broker.write_properties()
+    ctx.sh(*java_command("-Xmx128m", "-cp", f"{broker.jars}/*", "kafka.tools.StorageTool"),
+           "format", "-t", broker.cluster_id, "--standalone", "-c", broker.properties_path)
+    swap = Swap(ctx, broker.start())
+    swap.write("seed")
+    swap.remember()
+    expect(("metadata.version", "4.3-IV0") in features(swap), "the metadata version of 4.3")
+    back_and_forth(swap, ctx.suite.kind)
+    finish_transaction(swap)
 
 
 @check("takeover: static voters, formatted for 3.9", own_broker=True)

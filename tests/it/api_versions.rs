@@ -54,7 +54,7 @@ fn every_version_advertises_the_implemented_apis() {
             .find(|feature| &*feature.name == "metadata.version");
         assert_eq!(
             finalized.map(|feature| feature.max_version_level),
-            (version >= 3).then_some(30)
+            (version >= 3).then_some(33)
         );
     }
 }

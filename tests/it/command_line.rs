@@ -263,7 +263,7 @@ fn a_directory_with_foreign_content_is_formatted_by_its_operator() {
     let format = ["format", "-c", "server.properties", "-t", &id, "--standalone"];
     let formatted = run(folder.path(), &format);
     assert!(text(&formatted.stdout).contains(&format!(
-        "Formatting dynamic metadata voter directory {} with metadata.version 4.3-IV0.",
+        "Formatting dynamic metadata voter directory {} with metadata.version 4.4-IV2.",
         data.display()
     )));
     let again = run(folder.path(), &format);

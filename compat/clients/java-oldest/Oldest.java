@@ -23,7 +23,7 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
-import org.apache.kafka.common.errors.ProducerFencedException;
+import org.apache.kafka.common.protocol.Errors;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -166,7 +166,8 @@ public final class Oldest {
             first.beginTransaction();
             first.send(new ProducerRecord<>(topic, "first")).get();
             second.initTransactions();
-            Check.fails(ProducerFencedException.class, () -> first.send(new ProducerRecord<>(topic, "late")).get());
+            // ProducerFencedException in 2.1, InvalidProducerEpochException since KIP-588.
+            Check.fails(Errors.INVALID_PRODUCER_EPOCH.exception().getClass(), () -> first.send(new ProducerRecord<>(topic, "late")).get());
             second.beginTransaction();
             second.send(new ProducerRecord<>(topic, "second")).get();
             second.commitTransaction();

@@ -23,7 +23,7 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * A transactional producer and its consumers. Compiles with the clients of 3.5 and of 4.3, which speak the protocols of before and since
+ * A transactional producer and its consumers. Compiles with the clients of 3.5 and of 4.4, which speak the protocols of before and since
  * KIP-890. Arguments: BOOTSTRAP PREFIX NAME OTHERS RAISES. Programs that run at the same time have the same PREFIX and another NAME;
  * OTHERS are the names of all, joined by commas. RAISES says whether the end of each transaction raises the epoch.
  */

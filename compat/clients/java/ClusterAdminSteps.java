@@ -37,7 +37,7 @@ final class ClusterAdminSteps {
         FeatureMetadata features = kafka.admin.describeFeatures().featureMetadata().get();
         Set<String> all = Set.of("metadata.version", "group.version", "transaction.version", "kraft.version", "share.version", "streams.version", "eligible.leader.replicas.version");
         Check.that(features.supportedFeatures().keySet().containsAll(all), "supported: " + features.supportedFeatures());
-        Check.equal((short) 30, features.finalizedFeatures().get("metadata.version").maxVersionLevel(), "metadata.version (4.3-IV0)");
+        Check.equal((short) 33, features.finalizedFeatures().get("metadata.version").maxVersionLevel(), "metadata.version (4.4-IV2)");
         Check.that(features.finalizedFeaturesEpoch().orElse(-1L) >= 0, "epoch " + features.finalizedFeaturesEpoch());
     }
 

@@ -329,7 +329,7 @@ mod tests {
         let formatted = format(&options(root.path())).unwrap();
         let kinds: Vec<DirectoryKind> = formatted.directories.iter().map(|(_, kind)| *kind).collect();
         assert_eq!(kinds, [DirectoryKind::Data, DirectoryKind::DynamicMetadataVoter]);
-        assert_eq!(formatted.release_version, "4.3-IV0");
+        assert_eq!(formatted.release_version, "4.4-IV2");
         let meta = MetaProperties::read(&root.path().join("a")).unwrap().unwrap();
         let first = root
             .path()

@@ -71,7 +71,7 @@ impl TestController {
         }
     }
 
-    /// One node with the features of Kafka 4.3, registered and unfenced.
+    /// One node with the latest features, registered and unfenced.
     pub(super) fn started() -> Self {
         let mut harness = Self::new();
         let features = crate::features::SUPPORTED
@@ -468,8 +468,38 @@ fn features_go_up_and_carefully_down() {
     assert_eq!(try_it(update("transaction.version", 1, Upgrade)), refused);
     assert_eq!(try_it(update("transaction.version", 1, SafeDowngrade)), Ok(1));
     assert_eq!(try_it(update("metadata.version", 29, SafeDowngrade)), refused);
-    assert_eq!(try_it(update("metadata.version", 31, Upgrade)), refused);
+    assert_eq!(try_it(update("metadata.version", 34, Upgrade)), refused);
+    assert_eq!(try_it(update("metadata.version", 32, SafeDowngrade)), refused);
+    assert_eq!(try_it(update("share.version", 1, SafeDowngrade)), Ok(1));
     assert_eq!(try_it(update("nonsense", 1, Upgrade)), refused);
+}
+
+#[test]
+fn only_other_registered_controllers_can_be_unregistered() {
+    let mut harness = TestController::started();
+    let unregister = |harness: &TestController, id| {
+        let outcome = harness.controller.unregister_controller(&harness.image(), id);
+        outcome
+            .map(|outcome| outcome.records)
+            .map_err(|problem| problem.code)
+    };
+    let registration = |controller_id| {
+        Record::from(crate::records::RegisterControllerRecord {
+            controller_id,
+            ..Default::default()
+        })
+    };
+    harness.write(vec![registration(8), registration(9)]);
+    assert_eq!(unregister(&harness, 9), Err(ErrorCode::InvalidRequest));
+    harness.write(unregister(&harness, 8).unwrap());
+    assert_eq!(Vec::from_iter(harness.image().controllers.keys().copied()), [9]);
+    assert_eq!(unregister(&harness, 8), Err(ErrorCode::ControllerIdNotRegistered));
+    let older = FeatureLevelRecord {
+        name: "metadata.version".into(),
+        feature_level: 32,
+    };
+    harness.write(vec![older.into(), registration(8)]);
+    assert_eq!(unregister(&harness, 8), Err(ErrorCode::UnsupportedVersion));
 }
 
 #[test]

@@ -113,7 +113,13 @@ async fn a_directory_of_a_newer_release_is_refused_before_anything_is_written() 
         feature_level: 99,
     };
     let path = dir.path().join(FIRST_SNAPSHOT);
-    let head = snapshot_file::read(&path).unwrap().head;
+    let head = snapshot_file::Head {
+        epoch: 0,
+        quorum: snapshot_file::read(&path).unwrap().quorum,
+        last_contained_log_timestamp: 0,
+        metadata_version: ottla_metadata::MetadataVersion::LATEST,
+        now_ms: 0,
+    };
     snapshot_file::write(&path, &head, [newer.into()].into_iter()).unwrap();
     let dirs = LogDirs::open(&[dir.path().to_owned()], None).unwrap();
     let options = options(dir.path(), &dirs, &[], Arc::new(SystemClock));
