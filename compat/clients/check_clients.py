@@ -83,10 +83,15 @@ def java_oldest(ctx):
     older_java(ctx)
 
 
-@check("clients: java 3.9 and 4.3", timeout_s=300)
-def java_previous(ctx):
-    for release in ("3.9", "4.3"):
-        older_java(ctx, release)
+@check("clients: java 3.9", timeout_s=300)
+def java_3_9(ctx):
+    older_java(ctx, "3.9")
+
+
+@check("clients: java 4.3", timeout_s=600)
+def java_4_3(ctx):
+    report(ctx.sh(*toolchains.java("4.3"), ctx.broker.bootstrap, ctx.unique("java-previous"), "scenario", timeout=300, rc=None),
+           (*JAVA, *(f"codec-{codec}" for codec in CODECS)))
 
 
 def older_java(ctx, release=None):

@@ -133,7 +133,7 @@ def dialogue(ctx, kind):
     for _ in range(2):
         note(ctx.tool("kafka-cluster", "list-endpoints", "--bootstrap-controller", one.controller).out.replace(str(one.controller_port), "<1>").replace(str(two.controller_port), "<2>"))
         result = ctx.tool("kafka-cluster", "unregister-controller", "--id", 2, broker=one, rc=None)
-        note(f"{result.rc} {result.all.splitlines()[0]}")
+        note(f"{result.rc} {result.out or result.err.splitlines()[-1]}")
     one.stop()
     # The second node of the next quorum uses the same directory.
     shutil.rmtree(two.data_dir)

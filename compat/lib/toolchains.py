@@ -39,14 +39,17 @@ def go(package="."):
 
 
 @cache
-def java():
+def java(release=None):
+    """Builds the program for the Java clients. It also runs with the clients of the previous `release`."""
     class_path = java_classes("java-client", CLIENTS / "java")
+    if release:
+        class_path = f"{older_kafka(release)}/*:{TARGET / 'java-client'}"
     return java_command("-Xmx256m", "-cp", class_path, "Main")
 
 
 @cache
 def java_oldest(release=None):
-    """Builds the program for the Java clients of Kafka 2.1. It also runs with the clients of a later `release`."""
+    """Builds the program for the Java clients of Kafka 2.1. It also runs with the clients of a `release` before 4.0."""
     here = CLIENTS / "java-oldest"
     shared = [CLIENTS / "java" / f"{name}.java" for name in ("Check", "Steps")]
     class_path = java_classes("java-oldest-client", here, maven_jars("kafka-2.1", here / "pom.xml"), shared)

@@ -167,7 +167,7 @@ def metadata_log(ctx):
     for record in records:
         by_type.setdefault(record["type"], []).append(record["data"])
     features = {data["name"]: data["featureLevel"] for data in by_type["FEATURE_LEVEL_RECORD"]}
-    expect_eq(features, {"metadata.version": 30, "eligible.leader.replicas.version": 1, "group.version": 1, "share.version": 1, "streams.version": 1,
+    expect_eq(features, {"metadata.version": 33, "eligible.leader.replicas.version": 1, "group.version": 1, "share.version": 2, "streams.version": 1,
                          "transaction.version": 2}, "features")
     expect_in("REGISTER_CONTROLLER_RECORD", by_type)
     (broker,) = by_type["REGISTER_BROKER_RECORD"]

@@ -22,8 +22,8 @@ AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.Sta
 class Swap:
     """A set of directories that several brokers use in turn. Values that may only increase are checked at every switch."""
 
-    def __init__(self, ctx, broker):
-        self.ctx, self.broker = ctx, broker
+    def __init__(self, ctx, broker, with_defaults=True):
+        self.ctx, self.broker, self.with_defaults = ctx, broker, with_defaults
         self.facts = []
         self.heights = {}
         ctx.tools.classes["takeover-data"] = "TakeoverData"
@@ -38,7 +38,7 @@ class Swap:
     def see(self):
         result = self.data("show")
         expect(result.rc == 0, f"what {self.broker.kind} serves cannot be read", result)
-        return result.lines
+        return [line for line in result.lines if self.with_defaults or not line.endswith(" DEFAULT_CONFIG")]
 
     def remember(self):
         """Saves the current data for the comparison after the next start."""
@@ -202,7 +202,8 @@ def previous_release(ctx):
     broker.write_properties()
     ctx.sh(*java_command("-Xmx128m", "-cp", f"{broker.jars}/*", "kafka.tools.StorageTool"),
            "format", "-t", broker.cluster_id, "--standalone", "-c", broker.properties_path)
-    swap = Swap(ctx, broker.start())
+    # Newer releases have more configuration keys.
+    swap = Swap(ctx, broker.start(), with_defaults=False)
     swap.write("seed")
     swap.remember()
     expect(("metadata.version", "4.3-IV0") in features(swap), "the metadata version of 4.3")
