@@ -24,7 +24,7 @@ def voters(ctx, broker):
     return sorted(voter["id"] for voter in json.loads(status(ctx, broker)["CurrentVoters"]))
 
 
-def change(ctx, what, node, broker, rc=0):
+def change(ctx, what, node, broker, *options, rc=0):
     """Adds or removes a controller. Repeats the request while the leader returns a retriable error."""
     command = {
         "add": ("--command-config", node.properties_path, "add-controller"),
@@ -33,7 +33,7 @@ def change(ctx, what, node, broker, rc=0):
     results = []
 
     def is_answered():
-        results.append(ctx.tool("kafka-metadata-quorum", *command, broker=broker, rc=None))
+        results.append(ctx.tool("kafka-metadata-quorum", *command, *options, broker=broker, rc=None))
         return "TimeoutException" not in results[-1].err and "timed out" not in results[-1].err
     eventually(is_answered, f"the leader responds to: {what} {node.node_id}", timeout_s=60)
     expect_eq(results[-1].rc, rc, f"{what} {node.node_id}: {results[-1]}")
@@ -126,6 +126,11 @@ def dialogue(ctx, kind):
     eventually(lambda: '"id": 2' in status(ctx, one)["CurrentObservers"], "the other node follows", timeout_s=60)
     describe()
     note(change(ctx, "add", two, one).out)
+    note(change(ctx, "remove", two, one, "--unregister").out)
+    expect_eq(outputs[-1].splitlines(), ["Removed KRaft controller 2 with directory id <directory 2>", "Unregistered KRaft controller 2"], "output")
+    change(ctx, "add", two, one)
+    eventually(lambda: len(table(ctx.tool("kafka-cluster", "list-endpoints", "--bootstrap-controller", one.controller).out, "ID")) == 2,
+               "the running controller registers again")
     describe()
     note(change(ctx, "remove", two, one).out)
     describe()

@@ -229,12 +229,7 @@ fn version_name(level: i16) -> Option<String> {
 /// Parses a metadata version or release, such as `4.4-IV2`, `4.4` or `4.4.0`.
 fn parse_version(text: &str) -> Result<i16, Stop> {
     let (unstable_level, unstable_name) = UNSTABLE_VERSION;
-    if text == unstable_name
-        || text
-            .split('.')
-            .take(2)
-            .eq(unstable_name.split(['.', '-']).take(2))
-    {
+    if text == unstable_name {
         return Ok(unstable_level);
     }
     // A level alone is not a version here.
