@@ -91,7 +91,7 @@ fn read_all(folder: &Path, into: &mut String) {
 
 fn coverage() -> String {
     let mut text = summary();
-    text.push_str("| key | API | Apache Kafka 4.3.1 | Ottla |\n|---|---|---|---|\n");
+    text.push_str("| key | API | Apache Kafka 4.4.0 | Ottla |\n|---|---|---|---|\n");
     for row in rows().iter().filter(|row| row.scope != Scope::Gone) {
         let kafka = range(*row.versions.start(), *row.versions.end());
         let ottla = row

@@ -1,7 +1,7 @@
 //! Error codes of the Kafka protocol.
 //!
 //! All crates use this enum. Modules have their own error types, and each of those is mapped to an error code in one
-//! place, its `code()` method. Source: the error table in the protocol guide of Apache Kafka 4.3.
+//! place, its `code()` method. Source: the error table in the protocol guide of Apache Kafka 4.4.
 
 macro_rules! error_codes {
     ($($name:ident = $code:literal, $kafka:literal;)*) => {
@@ -16,7 +16,7 @@ macro_rules! error_codes {
                 self as i16
             }
 
-            /// Returns the error code with this number, or `None` if Kafka 4.3 does not define it.
+            /// Returns the error code with this number, or `None` if Kafka 4.4 does not define it.
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code { $($code => Some(Self::$name),)* _ => None }
             }

@@ -22,7 +22,7 @@ pub(super) struct Banner<'a> {
 impl Banner<'_> {
     pub fn text(&self) -> String {
         let mut lines = vec![format!(
-            "Ottla {} is ready: node {} of cluster {}, for clients of Apache Kafka 4.3",
+            "Ottla {} is ready: node {} of cluster {}, for clients of Apache Kafka 4.4",
             env!("CARGO_PKG_VERSION"),
             self.config.node_id,
             self.cluster_id

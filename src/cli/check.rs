@@ -128,7 +128,7 @@ impl Findings {
         let state = if lock_holder(directory).is_some() {
             "in use"
         } else if was_closed_cleanly(directory) {
-            "closed cleanly, Ottla and Apache Kafka 4.3 can both start on it"
+            "closed cleanly, Ottla and Apache Kafka can both start on it"
         } else {
             "not closed cleanly, the next start checks the newest segments"
         };

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Generates the protocol code that supplements the crate kafka-protocol, from the message schemas in Kafka's clients jar.
 
-    src/wire/generate.py kafka-clients-4.3.1.jar
+    src/wire/generate.py kafka-clients-4.4.0.jar
 
 The jar is on Maven Central; `compat/lib/kafka-home.sh` downloads it to `compat/target/kafka-home/libs`. The output is:
 

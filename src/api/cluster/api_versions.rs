@@ -234,8 +234,8 @@ mod tests {
         let [ottla_wire::Chunk::Bytes(bytes)] = body.chunks() else {
             panic!("{body:?}")
         };
-        // Response of Apache Kafka 4.3.1.
-        assert_eq!(&bytes[..], [0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]);
+        // Error 35, and one API: key 18, versions 0 to 5.
+        assert_eq!(&bytes[..], [0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]);
         assert!(unsupported_version(3).is_none());
     }
 

@@ -6,7 +6,7 @@
 //!
 //! Idempotent producers need IDEMPOTENT_WRITE on the cluster or WRITE on any topic.
 //!
-//! Version 6 (two-phase commit) has a schema but is not stable in Kafka 4.3.1.
+//! Version 6 (two-phase commit) has a schema but is not stable in Kafka 4.4.0.
 
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use ottla_base::ErrorCode;

@@ -1,4 +1,4 @@
-//! Records of the metadata log: all types of Apache Kafka 4.3, and their framing.
+//! Records of the metadata log: all types of Apache Kafka 4.4, and their framing.
 //!
 //! The value of a record is `uvarint frame version (1), uvarint type, uvarint record version, body`; its key is null.
 //! Trailing bytes, other frame versions and unknown types are rejected, as in Kafka: a node that skipped a record would
