@@ -20,7 +20,7 @@ class Schemas:
     def __init__(self, libs, jar="kafka-clients", files=r"common/message/\w+(Request|Response)\.json"):
         with zipfile.ZipFile(next(libs.glob(f"{jar}-[0-9]*.jar"))) as archive:
             names = [n for n in archive.namelist() if re.fullmatch(files, n)]
-            schemas = [_parse(archive.read(name).decode()) for name in names]
+            schemas = [parse_schema(archive.read(name).decode()) for name in names]
         self._by_name = {schema["name"]: schema for schema in schemas}
 
     def __getitem__(self, name):
@@ -129,7 +129,8 @@ class Reader:
             shift += 7
 
 
-def _parse(text):
+def parse_schema(text):
+    """Parses a schema file, which is JSON with comments."""
     text = re.sub(r"^\s*//.*$", "", text, flags=re.M)
     return json.loads(re.sub(r'(?<=[,\[\{\]\}"0-9a-z])\s+//.*$', "", text, flags=re.M))
 
