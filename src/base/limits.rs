@@ -7,3 +7,7 @@ pub const TOPIC_NAME_LENGTH_MAX: usize = 249;
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 /// Maximum decompressed size of a record batch, to protect against decompression bombs.
 pub const DECOMPRESSED_BATCH_BYTES_MAX: usize = 256 << 20;
+/// Maximum number of elements of an array in a message, as in Kafka. Byte fields and records are not limited.
+pub const ARRAY_ELEMENTS_MAX: usize = 1_000_000;
+/// Maximum number of tagged fields of one struct, as in Kafka.
+pub const TAGGED_FIELDS_MAX: u32 = 10_000;

@@ -80,10 +80,13 @@ pub fn encode<R: ResponseBody>(key: i16, version: i16, response: R) -> Result<Bo
 #[cfg(test)]
 mod tests {
     use counting_allocator::allocated;
-    use kafka_protocol::messages::DescribeGroupsResponse;
     use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+    use kafka_protocol::messages::{DescribeGroupsResponse, DescribeLogDirsRequest};
 
     use super::*;
+    use crate::header::RequestHeader;
+    use crate::messages::fetch::FetchRequest;
+    use crate::messages::produce::ProduceRequest;
 
     /// Describing a group that has a member with 1 MB of metadata, a thousand times in one request, must fail instead
     /// of filling the memory.
@@ -98,5 +101,61 @@ mod tests {
         assert!(encode(2).0.is_ok_and(|body| body.len() > 2 << 20));
         let (refused, bytes) = encode(1000);
         assert!(refused.is_err() && bytes < 1 << 20, "{bytes} bytes");
+    }
+
+    fn uvarint(mut value: usize) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        while value > 0x7f {
+            bytes.push(value as u8 | 0x80);
+            value >>= 7;
+        }
+        bytes.push(value as u8);
+        bytes
+    }
+
+    /// Empty tagged fields that no message defines.
+    fn tagged_fields(count: usize) -> Vec<u8> {
+        let fields = (100..100 + count).flat_map(|tag| [uvarint(tag), vec![0]].concat());
+        uvarint(count).into_iter().chain(fields).collect()
+    }
+
+    fn decodes<R: RequestBody>(key: i16, version: i16, parts: &[&[u8]]) -> bool {
+        decode::<R>(key, version, parts.concat().into()).is_ok()
+    }
+
+    #[test]
+    fn arrays_have_at_most_a_million_elements() {
+        for (count, is_valid) in [(1_000_000, true), (1_000_001, false)] {
+            let length = i32::to_be_bytes(count);
+            let elements = |size: usize| vec![0; size * count as usize];
+            // One topic with an empty name and a list of partition indexes.
+            let partitions = [&[0, 0, 0, 1, 0, 0][..], &length, &elements(4)];
+            assert_eq!(decodes::<DescribeLogDirsRequest>(35, 1, &partitions), is_valid);
+            // Topics with empty names and without partitions, after the fixed fields.
+            let topics = elements(6);
+            assert_eq!(
+                decodes::<ProduceRequest>(0, 3, &[&[0; 8], &length, &topics]),
+                is_valid
+            );
+            assert_eq!(
+                decodes::<FetchRequest>(1, 4, &[&[0; 17], &length, &topics]),
+                is_valid
+            );
+        }
+    }
+
+    #[test]
+    fn structs_have_at_most_ten_thousand_tagged_fields() {
+        for (count, is_valid) in [(10_000, true), (10_001, false)] {
+            let tags = tagged_fields(count);
+            assert_eq!(decodes::<DescribeLogDirsRequest>(35, 2, &[&[1], &tags]), is_valid);
+            assert_eq!(decodes::<ProduceRequest>(0, 9, &[&[0; 7], &[1], &tags]), is_valid);
+            assert_eq!(
+                decodes::<FetchRequest>(1, 12, &[&[0; 25], &[1; 3], &tags]),
+                is_valid
+            );
+            let header = [&[0, 35, 0, 2, 0, 0, 0, 0, 0, 0][..], &tags].concat();
+            assert_eq!(RequestHeader::read(&mut header.into()).is_ok(), is_valid);
+        }
     }
 }

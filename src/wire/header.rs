@@ -9,6 +9,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
+use ottla_base::limits::TAGGED_FIELDS_MAX;
 
 use super::{WireError, schema};
 
@@ -130,7 +131,14 @@ fn read_nullable_string(frame: &mut Bytes) -> Result<Option<StrBytes>, WireError
 }
 
 fn skip_tagged_fields(frame: &mut Bytes) -> Result<(), WireError> {
-    for _ in 0..read_uvarint(frame)? {
+    let count = read_uvarint(frame)?;
+    if count > TAGGED_FIELDS_MAX {
+        return Err(WireError::Field {
+            field: "header",
+            problem: schema::Problem::TooManyTags(count),
+        });
+    }
+    for _ in 0..count {
         read_uvarint(frame)?;
         let len = read_uvarint(frame)? as usize;
         if len > frame.remaining() {

@@ -71,6 +71,8 @@ pub enum SchemaError {
     OverlongVarint,
     #[error("invalid length {0}")]
     BadLength(i64),
+    #[error("{0} array elements or tagged fields exceed the limit")]
+    TooManyElements(usize),
     #[error("unexpected null")]
     UnexpectedNull,
     #[error("invalid UTF-8")]

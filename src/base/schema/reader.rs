@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::{Layout, SchemaError};
 use crate::Uuid;
+use crate::limits::TAGGED_FIELDS_MAX;
 
 const VARINT_BYTES_MAX: u32 = 5;
 
@@ -133,6 +134,9 @@ impl<'a> Reader<'a> {
         mut field: impl FnMut(u32, &mut Reader<'a>) -> Result<(), SchemaError>,
     ) -> Result<(), SchemaError> {
         let count = self.uvarint()?;
+        if count > TAGGED_FIELDS_MAX {
+            return Err(SchemaError::TooManyElements(count as usize));
+        }
         for _ in 0..count {
             let tag = self.uvarint()?;
             let len = usize::try_from(self.uvarint()?).map_err(|_| SchemaError::Truncated)?;

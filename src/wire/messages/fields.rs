@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
+use ottla_base::limits::ARRAY_ELEMENTS_MAX;
 use ottla_base::schema::{Layout, Reader, SchemaError};
 
 use crate::TopicKey;
@@ -40,7 +41,11 @@ impl<'a> Fields<'a> {
     }
 
     pub fn count(&mut self) -> Result<usize, SchemaError> {
-        self.reader.count(self.layout)?.ok_or(SchemaError::UnexpectedNull)
+        match self.reader.count(self.layout)? {
+            Some(count @ ..=ARRAY_ELEMENTS_MAX) => Ok(count),
+            Some(count) => Err(SchemaError::TooManyElements(count)),
+            None => Err(SchemaError::UnexpectedNull),
+        }
     }
 
     /// Reads the element count of an array. Fails if the remaining bytes cannot contain as many elements, or if there

@@ -2,6 +2,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+use ottla_base::limits::{ARRAY_ELEMENTS_MAX, TAGGED_FIELDS_MAX};
 use thiserror::Error;
 
 use super::{Field, Kind, Message, answer, message};
@@ -24,6 +25,10 @@ pub enum Problem {
     LongText(usize),
     #[error("array elements exceed the memory limit")]
     TooExpensive,
+    #[error("{0} array elements exceed the limit of {ARRAY_ELEMENTS_MAX}")]
+    TooManyElements(usize),
+    #[error("{0} tagged fields exceed the limit of {TAGGED_FIELDS_MAX}")]
+    TooManyTags(u32),
 }
 
 /// Maximum length of a string in Kafka, even in versions whose encoding allows more. Metadata records and older
@@ -138,12 +143,12 @@ impl<'a> Walk<'a> {
                 self.structure(fields)
             }
             Kind::List(element) => {
-                let count = self.count(nullable)?;
+                let count = self.elements(nullable)?;
                 self.spend(count.saturating_mul(memory_of(element).max(self.listed_bytes_min)))?;
                 (0..count).try_for_each(|_| self.scalar(*element, false))
             }
             Kind::Rows(fields) => {
-                let count = self.count(nullable)?;
+                let count = self.elements(nullable)?;
                 self.spend(count.saturating_mul(memory_of(&field.kind)))?;
                 (0..count).try_for_each(|_| self.structure(fields))
             }
@@ -173,6 +178,9 @@ impl<'a> Walk<'a> {
 
     fn tagged_fields(&mut self, fields: &[Field]) -> Result<(), Problem> {
         let count = self.uvarint()?;
+        if count > TAGGED_FIELDS_MAX {
+            return Err(Problem::TooManyTags(count));
+        }
         let mut unknown = 0;
         for _ in 0..count {
             let tag = self.uvarint()?;
@@ -203,6 +211,14 @@ impl<'a> Walk<'a> {
     fn presence(&mut self) -> Result<bool, Problem> {
         let [byte] = self.array()?;
         Ok(i8::from_be_bytes([byte]) >= 0)
+    }
+
+    /// Reads the length of an array.
+    fn elements(&mut self, nullable: bool) -> Result<usize, Problem> {
+        match self.count(nullable)? {
+            count @ ..=ARRAY_ELEMENTS_MAX => Ok(count),
+            count => Err(Problem::TooManyElements(count)),
+        }
     }
 
     /// Reads the length of an array or byte field. Null counts as empty.
