@@ -1,6 +1,7 @@
-//! Text form of client addresses in Java's notation, which Kafka uses in group records and when it matches ACL hosts.
+//! Client addresses in Java's notation, which Kafka uses in group records and ACL hosts, and address ranges.
 
 use std::net::IpAddr;
+use std::str::FromStr;
 
 /// IPv4 in dotted decimal; IPv6 as eight groups without `::` compression.
 pub fn java_text(address: IpAddr) -> String {
@@ -13,9 +14,138 @@ pub fn java_text(address: IpAddr) -> String {
     }
 }
 
+/// Range of IPv4 or IPv6 addresses in CIDR notation, such as `10.1.0.0/16` (KIP-1276).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AddressRange {
+    /// Any address of the range.
+    address: IpAddr,
+    prefix_bits: u8,
+}
+
+/// Reason why a text is not an address range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RangeError {
+    #[error("expected an IP address, a slash and a prefix length, as in 10.1.0.0/16")]
+    Syntax,
+    #[error("the prefix length must be a number from 0 to {0}")]
+    PrefixLength(u8),
+    #[error("IPv4 addresses must be written in IPv4 notation")]
+    Ipv4Mapped,
+}
+
+impl AddressRange {
+    /// Returns the range that contains only this address.
+    pub fn single(address: IpAddr) -> Self {
+        Self {
+            address,
+            prefix_bits: if address.is_ipv4() { 32 } else { 128 },
+        }
+    }
+
+    /// An IPv4 address is never in an IPv6 range, and vice versa.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        let common_bits = match (self.address, address) {
+            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            _ => return false,
+        };
+        common_bits >= u32::from(self.prefix_bits)
+    }
+}
+
+/// Accepts the same notations as Kafka, including leading zeros, brackets and zones. An Apache Kafka controller may have
+/// stored any of them in an ACL that denies access.
+impl FromStr for AddressRange {
+    type Err = RangeError;
+
+    fn from_str(text: &str) -> Result<Self, RangeError> {
+        let (address, prefix) = text.split_once('/').ok_or(RangeError::Syntax)?;
+        let address = if address.contains(':') {
+            let bare = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+            let bare = bare.unwrap_or(address);
+            bare.split_once('%').map_or(bare, |(address, _zone)| address)
+        } else if is_number(prefix, 2) && address.split('.').all(|octet| is_number(octet, 3)) {
+            address
+        } else {
+            return Err(RangeError::Syntax);
+        };
+        let address: String = address
+            .split_inclusive([':', '.'])
+            .map(without_leading_zeros)
+            .collect();
+        let address: IpAddr = address.parse().map_err(|_| RangeError::Syntax)?;
+        if address.to_canonical() != address {
+            return Err(RangeError::Ipv4Mapped);
+        }
+        let bits_max = Self::single(address).prefix_bits;
+        let bits = prefix
+            .parse::<i32>()
+            .ok()
+            .and_then(|bits| u8::try_from(bits).ok());
+        let prefix_bits = bits
+            .filter(|bits| *bits <= bits_max)
+            .ok_or(RangeError::PrefixLength(bits_max))?;
+        Ok(Self { address, prefix_bits })
+    }
+}
+
+fn is_number(text: &str, digits_max: usize) -> bool {
+    text.len() <= digits_max && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Removes the leading zeros of a number, except for its last digit.
+fn without_leading_zeros(mut text: &str) -> &str {
+    while let Some(rest) = text.strip_prefix('0')
+        && rest.starts_with(|next: char| next.is_ascii_hexdigit())
+    {
+        text = rest;
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
-    use super::java_text;
+    use super::*;
+
+    #[test]
+    fn a_range_contains_the_addresses_with_its_prefix() {
+        for (range, inside, outside) in [
+            ("10.1.0.0/16", "10.1.0.0", "10.0.255.255"),
+            ("10.1.2.3/16", "10.1.255.255", "10.2.0.0"),
+            ("010.001.000.000/09", "10.127.0.1", "10.128.0.1"),
+            ("10.0.0.1/32", "10.0.0.1", "10.0.0.0"),
+            ("0.0.0.0/0", "255.255.255.255", "::1"),
+            ("::/0", "ffff::1", "10.0.0.1"),
+            ("2001:db8::/32", "2001:db8:ffff::1", "2001:db9::"),
+            ("[2001:0DB8::]/+32", "2001:db8::", "2001:db7:ffff::"),
+            ("fe80::1%1/128", "fe80::1", "fe80::"),
+        ] {
+            let parsed: AddressRange = range.parse().expect(range);
+            assert!(parsed.contains(inside.parse().expect(inside)), "{range}");
+            assert!(!parsed.contains(outside.parse().expect(outside)), "{range}");
+        }
+    }
+
+    #[test]
+    fn invalid_ranges_are_rejected() {
+        for (range, error) in [
+            ("10.1.0.0", RangeError::Syntax),
+            ("10.1/16", RangeError::Syntax),
+            ("10.1.0.256/16", RangeError::Syntax),
+            ("0010.1.0.0/16", RangeError::Syntax),
+            ("10.1.0.0/+8", RangeError::Syntax),
+            ("10.1.0.0/16,10.2.0.0/16", RangeError::Syntax),
+            ("localhost/8", RangeError::Syntax),
+            ("/", RangeError::Syntax),
+            ("10.1.0.0/", RangeError::PrefixLength(32)),
+            ("10.1.0.0/33", RangeError::PrefixLength(32)),
+            ("::1/129", RangeError::PrefixLength(128)),
+            ("::1/-1", RangeError::PrefixLength(128)),
+            ("::ffff:10.0.0.0/104", RangeError::Ipv4Mapped),
+        ] {
+            assert_eq!(range.parse::<AddressRange>(), Err(error), "{range}");
+        }
+    }
 
     #[test]
     fn addresses_look_as_java_prints_them() {

@@ -67,7 +67,7 @@ pub struct Grant {
     /// Resources such as topic:orders.
     #[arg(required = true, value_parser = parse_resource)]
     resources: Vec<ResourcePattern>,
-    /// Address from which the user connects.
+    /// Address from which the user connects, or a range such as 10.1.0.0/16.
     #[arg(long, value_name = "IP", default_value = "*")]
     host: String,
 }
@@ -81,7 +81,7 @@ pub struct Removal {
     /// Resources such as topic:orders. All if they are missing.
     #[arg(value_parser = parse_resource)]
     resources: Vec<ResourcePattern>,
-    /// Only permissions for clients at this address.
+    /// Only permissions with exactly this address or range.
     #[arg(long, value_name = "IP")]
     host: Option<String>,
 }

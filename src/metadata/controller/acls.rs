@@ -4,9 +4,11 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use ottla_base::address::AddressRange;
 use ottla_base::{ErrorCode, Uuid};
 
 use super::{Controller, Outcome, Problem};
+use crate::features::MetadataVersion;
 use crate::image::{Acl, AclFilter, Acls, Image};
 use crate::records::{Record, RemoveAccessControlEntryRecord};
 
@@ -26,7 +28,9 @@ const PERMISSION_TYPES: RangeInclusive<i8> = 2..=3;
 impl Controller {
     /// Creating an ACL that already exists succeeds without a new record.
     pub fn create_acls(&mut self, image: &Image, acls: &[Acl]) -> Outcome<Vec<Result<(), Problem>>> {
-        let response: Vec<Result<(), Problem>> = acls.iter().map(check).collect();
+        let version = image.features.metadata_version();
+        let validate = |acl: &Acl| check(acl).and_then(|()| check_host(&acl.host, version));
+        let response: Vec<Result<(), Problem>> = acls.iter().map(validate).collect();
         let valid = acls.iter().zip(&response).filter(|(_, checked)| checked.is_ok());
         let mut missing: HashSet<&Acl> = valid.map(|(acl, _)| acl).collect();
         for acl in image.acls.values() {
@@ -146,6 +150,24 @@ fn check(acl: &Acl) -> Result<(), Problem> {
     Ok(())
 }
 
+/// A host with a slash is an address range (KIP-1276). Any other text is accepted, even if it is not an address.
+fn check_host(host: &str, version: MetadataVersion) -> Result<(), Problem> {
+    if host.is_empty() {
+        return Err(invalid("Host pattern cannot be null or empty".to_owned()));
+    }
+    if !host.contains('/') {
+        return Ok(());
+    }
+    if !version.has_acl_address_ranges() {
+        let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
+        return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
+    }
+    match host.parse::<AddressRange>() {
+        Ok(_) => Ok(()),
+        Err(error) => Err(invalid(format!("Invalid CIDR notation '{host}': {error}"))),
+    }
+}
+
 fn check_filter(filter: &AclFilter) -> Result<(), Problem> {
     // The codes of each kind start with ANY; pattern types also have MATCH.
     let is_known = |code: i8, codes: RangeInclusive<i8>| (1..=*codes.end()).contains(&code);
@@ -168,7 +190,7 @@ fn invalid(message: String) -> Problem {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::TestController;
+    use super::super::tests::{TestController, image_of};
     use super::*;
 
     fn acl(name: &str, operation: i8) -> Acl {
@@ -287,5 +309,28 @@ mod tests {
             let problem = check(&broken).expect_err("a refusal");
             assert_eq!(problem.code, ErrorCode::InvalidRequest, "{broken:?}");
         }
+    }
+
+    #[test]
+    fn address_ranges_must_be_valid_and_need_metadata_version_32() {
+        let acls = ["any text", "10.1.2.3/16", "10.1/16", ""].map(|host| Acl {
+            host: host.to_owned(),
+            ..acl("t", 3)
+        });
+        let create = |level| {
+            let image = image_of(&[], &[("metadata.version", level)]);
+            let outcome = TestController::started().controller.create_acls(&image, &acls);
+            let results = outcome.response.into_iter();
+            let codes: Vec<_> = results
+                .map(|result| result.err().map(|problem| problem.code))
+                .collect();
+            (outcome.records.len(), codes)
+        };
+        let (invalid, too_new) = (
+            Some(ErrorCode::InvalidRequest),
+            Some(ErrorCode::UnsupportedVersion),
+        );
+        assert_eq!(create(31), (1, vec![None, too_new, too_new, invalid]));
+        assert_eq!(create(32), (2, vec![None, None, invalid, invalid]));
     }
 }

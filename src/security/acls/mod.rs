@@ -2,7 +2,7 @@
 //!
 //! - Super users have all permissions.
 //! - An ACL applies if its pattern matches the resource name (literal, prefix, or `*`), its principal is that of the
-//!   client or `User:*`, and its host is the client's address or `*`.
+//!   client or `User:*`, and its host is the client's address, a range that contains it, or `*`.
 //! - A single applicable DENY is sufficient to refuse the operation.
 //! - READ, WRITE, DELETE and ALTER imply DESCRIBE, and ALTER_CONFIGS implies DESCRIBE_CONFIGS, but only for ALLOW.
 //! - Without an applicable ACL the operation is refused, unless the resource has no ACLs at all and

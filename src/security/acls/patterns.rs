@@ -7,7 +7,7 @@
 use std::iter::successors;
 use std::net::IpAddr;
 
-use ottla_base::address::java_text;
+use ottla_base::address::{AddressRange, java_text};
 
 use super::{Client, Operations, Resource};
 
@@ -21,7 +21,7 @@ pub(super) struct Rule {
     /// True for a prefix pattern, false for a literal one.
     pub is_prefix: bool,
     /// `None` for all hosts.
-    pub host: Option<IpAddr>,
+    pub host: Option<AddressRange>,
     pub allows: Operations,
     pub denies: Operations,
 }
@@ -37,18 +37,21 @@ impl Rule {
     }
 
     pub fn is_for(&self, client: Client<'_>) -> bool {
-        self.host.is_none_or(|host| host == client.host)
+        self.host.is_none_or(|host| host.contains(client.host))
     }
 }
 
-/// Parses the host of an ACL; `Some(None)` means all hosts. Kafka compares texts, so a host that is not written as Java
-/// prints addresses matches no client.
-pub(super) fn host(text: &str) -> Option<Option<IpAddr>> {
+/// Parses the host of an ACL; `Some(None)` means all hosts. Kafka compares single addresses as text, so one that is
+/// not written as Java prints addresses matches no client.
+pub(super) fn host(text: &str) -> Option<Option<AddressRange>> {
     if text == ANY_HOST {
         return Some(None);
     }
+    if text.contains('/') {
+        return text.parse().ok().map(Some);
+    }
     let address: IpAddr = text.parse().ok()?;
-    (java_text(address) == text).then_some(Some(address))
+    (java_text(address) == text).then_some(Some(AddressRange::single(address)))
 }
 
 /// Patterns of a principal.

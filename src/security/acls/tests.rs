@@ -103,6 +103,12 @@ READ orders: NotAllowed: ALLOW User:b * READ TOPIC LITERAL orders
 READ orders: AllowedByAcl: ALLOW User:* * READ TOPIC LITERAL orders
 READ orders: AllowedByAcl: ALLOW User:a 10.0.0.1 READ TOPIC LITERAL orders
 READ orders: NotAllowed: ALLOW User:a 10.0.0.2 READ TOPIC LITERAL orders
+READ orders: AllowedByAcl: ALLOW User:a 10.0.0.0/31 READ TOPIC LITERAL orders
+READ orders: NotAllowed: ALLOW User:a 10.0.0.2/31 READ TOPIC LITERAL orders
+READ orders: NotAllowed: ALLOW User:a ::/0 READ TOPIC LITERAL orders
+READ orders: NotAllowed: ALLOW User:a 10.0.0.1/33 READ TOPIC LITERAL orders
+READ orders: DeniedByAcl: ALLOW User:a 10.0.0.1 READ TOPIC LITERAL orders; DENY User:a 10.9.9.9/8 READ TOPIC LITERAL orders
+READ orders: AllowedByAcl: ALLOW User:a 10.0.0.0/8 READ TOPIC LITERAL orders; DENY User:a 10.0.0.0/32 READ TOPIC LITERAL orders
 READ orders: AllowedByAcl: ALLOW User:a * ALL TOPIC LITERAL orders
 READ orders: DeniedByAcl: ALLOW User:a * ALL TOPIC LITERAL orders; DENY User:* * READ TOPIC PREFIXED o
 DESCRIBE orders: AllowedByAcl: ALLOW User:a * ALL TOPIC LITERAL orders; DENY User:* * READ TOPIC PREFIXED o
