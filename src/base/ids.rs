@@ -66,6 +66,22 @@ pub struct TopicIdPartition {
     pub partition: i32,
 }
 
+/// Returns a new random id. As a version 4 UUID, it is never one of the hundred values that Kafka reserves.
+pub fn random_id() -> Uuid {
+    id_without_dash(Uuid::new_v4)
+}
+
+/// Returns the first generated id whose text contains no dash. Tools would parse a leading dash as an option, and a
+/// double click does not select across one.
+pub fn id_without_dash(mut generate: impl FnMut() -> Uuid) -> Uuid {
+    loop {
+        let id = generate();
+        if !uuid_to_string(id).contains('-') {
+            return id;
+        }
+    }
+}
+
 /// Formats an id as Kafka does: 22 characters of URL-safe base64.
 pub fn uuid_to_string(id: Uuid) -> String {
     let mut out = String::with_capacity(22);
@@ -112,6 +128,12 @@ mod tests {
     #[test]
     fn the_metadata_topic_prints_as_kafka_prints_it() {
         assert_eq!(uuid_to_string(METADATA_TOPIC_ID), "AAAAAAAAAAAAAAAAAAAAAQ");
+    }
+
+    #[test]
+    fn new_ids_contain_no_dash() {
+        // More than a quarter of all version 4 UUIDs contain one.
+        assert!((0..1000).all(|_| !uuid_to_string(random_id()).contains('-')));
     }
 
     proptest! {

@@ -11,7 +11,7 @@ use ottla_storage::dirs::MetaProperties;
 use tracing::{info, warn};
 
 use super::system_error::explain;
-use super::{config, format, random_id};
+use super::{config, format};
 
 /// Source of the node's configuration.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +42,7 @@ pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_
     }
     let cluster_id = match cluster_of(config, source)? {
         Some(id) => id.to_owned(),
-        None => uuid_to_string(random_id()),
+        None => uuid_to_string(ottla_base::ids::random_id()),
     };
     let is_configured = !matches!(source, ConfigSource::Nothing);
     if is_configured && !directories.iter().all(|dir| is_empty(dir)) {

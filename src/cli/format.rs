@@ -9,8 +9,8 @@ use ottla_base::ids::uuid_from_string;
 use ottla_config::BrokerConfig;
 use ottla_kraft::format::{FormatError, FormatOptions, Formatted, InitialVoter, format};
 
+use super::config;
 use super::system_error::explain;
-use super::{config, random_id};
 
 #[derive(clap::Args)]
 pub(super) struct Format {
@@ -169,7 +169,7 @@ fn standalone(config: &BrokerConfig) -> Option<InitialVoter> {
         id: config.node_id,
         host: config::local_host(host).to_owned(),
         port,
-        directory_id: random_id(),
+        directory_id: ottla_base::ids::random_id(),
     })
 }
 

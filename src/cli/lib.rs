@@ -35,8 +35,7 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};
 use kafka_names::Called;
-use ottla_base::Uuid;
-use ottla_base::ids::uuid_to_string;
+use ottla_base::ids::{random_id, uuid_to_string};
 
 /// Error message for `-daemon`, an option of `kafka-server-start.sh`.
 const NO_DAEMON: &str = "-daemon is not supported: Ottla runs in the foreground. Use the systemd unit in docs/migration.md, or: \
@@ -196,18 +195,6 @@ enum Command {
     Version,
     #[command(flatten)]
     Cluster(ottla_commands::Command),
-}
-
-/// Generates a random id like Kafka: no reserved ids, and none that starts with a dash, which would look like an
-/// option.
-fn random_id() -> Uuid {
-    const RESERVED: u128 = 100;
-    loop {
-        let id = Uuid::new_v4();
-        if id.as_u128() >= RESERVED && !uuid_to_string(id).starts_with('-') {
-            return id;
-        }
-    }
 }
 
 #[cfg(test)]

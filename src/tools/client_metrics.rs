@@ -1,6 +1,6 @@
 //! `kafka-client-metrics`: subscriptions to the metrics that clients send to brokers (KIP-714).
 
-use ottla_base::{Uuid, ids::uuid_to_string};
+use ottla_base::ids::{random_id, uuid_to_string};
 use ottla_client::Client;
 use ottla_client::configs::{ConfigEntry, ConfigResource, ResourceKind};
 
@@ -61,7 +61,7 @@ async fn execute(client: &Client, options: &Options) -> Result<(), Stop> {
     if options.has("describe") {
         return describe(client, name).await;
     }
-    let name = name.map_or_else(|| uuid_to_string(Uuid::new_v4()), str::to_owned);
+    let name = name.map_or_else(|| uuid_to_string(random_id()), str::to_owned);
     let resource = ConfigResource::new(ResourceKind::ClientMetrics, name);
     let changes = if options.has("alter") {
         let keys = [

@@ -62,7 +62,7 @@ fn command(ctx: &Ctx, request: &ConsumerGroupHeartbeatRequest) -> ConsumerHeartb
     const LEAVES_FOR_A_WHILE: i32 = -2;
     let may_lack_id = ctx.api_version == 0 && matches!(request.member_epoch, JOINS | LEAVES_FOR_A_WHILE);
     let member_id = if request.member_id.is_empty() && may_lack_id {
-        uuid_to_string(Uuid::new_v4())
+        uuid_to_string(ottla_base::ids::random_id())
     } else {
         owned(&request.member_id)
     };

@@ -2,7 +2,8 @@
 
 use kafka_protocol::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_base::{ErrorCode, Uuid};
+use ottla_base::ErrorCode;
+use ottla_base::ids::random_id;
 use ottla_config::Settings;
 
 use super::instance::Instance;
@@ -14,7 +15,7 @@ pub fn handle(
     request: GetTelemetrySubscriptionsRequest,
 ) -> Reply<GetTelemetrySubscriptionsResponse> {
     let id = match request.client_instance_id {
-        id if id.is_nil() => Uuid::new_v4(),
+        id if id.is_nil() => random_id(),
         id => id,
     };
     let subscription = Subscription::of_client(ctx, id);

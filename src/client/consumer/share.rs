@@ -90,7 +90,7 @@ impl ShareConsumer {
             group: group.to_owned(),
             topic: topic.to_owned(),
             topic_id: Uuid::nil(),
-            member_id: uuid_to_string(uuid::Uuid::new_v4()),
+            member_id: uuid_to_string(ottla_base::ids::random_id()),
             member_epoch: JOIN,
             heartbeat_at: Instant::now(),
             assigned: Vec::new(),

@@ -1,6 +1,7 @@
 //! Small seeded random number generator, so that ids and replica placement can be reproduced in tests.
 
 use ottla_base::Uuid;
+use ottla_base::ids::id_without_dash;
 
 /// SplitMix64. Not suitable for secrets.
 #[derive(Clone, Debug)]
@@ -19,16 +20,12 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// Returns a version 4 UUID that Kafka accepts. It is never a reserved id, and its text never starts with a dash,
-    /// because Kafka's tools would parse that as an option.
+    /// Returns an id of the same form as [`ottla_base::ids::random_id`].
     pub fn uuid(&mut self) -> Uuid {
-        loop {
+        id_without_dash(|| {
             let bits = (u128::from(self.next_u64()) << 64) | u128::from(self.next_u64());
-            let id = uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid();
-            if !ottla_base::ids::uuid_to_string(id).starts_with('-') {
-                return id;
-            }
-        }
+            uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid()
+        })
     }
 
     pub fn shuffle<T>(&mut self, items: &mut [T]) {

@@ -82,15 +82,9 @@ impl MetaProperties {
     }
 }
 
-/// Returns a new random directory id. Kafka reserves the first hundred values.
+/// Returns a new random directory id.
 pub fn new_directory_id() -> Uuid {
-    loop {
-        let id = Uuid::new_v4();
-        // Avoid ids that start with a dash, because command line tools would interpret them as options.
-        if id.as_u128() >= 100 && !ids::uuid_to_string(id).starts_with('-') {
-            return id;
-        }
-    }
+    ids::random_id()
 }
 
 struct Fields {

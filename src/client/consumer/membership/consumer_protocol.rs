@@ -44,7 +44,7 @@ struct ConsumerMember<'a> {
 }
 
 pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), ClientError> {
-    member.identity.lock().member_id = uuid_to_string(uuid::Uuid::new_v4());
+    member.identity.lock().member_id = uuid_to_string(ottla_base::ids::random_id());
     let mut member_state = ConsumerMember {
         member,
         changes,
