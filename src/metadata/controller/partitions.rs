@@ -3,7 +3,7 @@
 use ottla_base::ErrorCode;
 use ottla_base::limits::PARTITIONS_PER_REQUEST_MAX;
 
-use super::topics::{check_assignment, new_partition, too_many_partitions};
+use super::topics::{check_assignment, new_partition};
 use super::{Controller, Outcome, Permit, Problem, placement};
 use crate::image::{Image, Topic};
 use crate::records::Record;
@@ -18,7 +18,7 @@ pub struct CreatePartitions {
 }
 
 impl Controller {
-    /// Adds partitions. Each topic succeeds or fails independently.
+    /// Adds partitions. Each topic succeeds or fails independently, unless the request as a whole adds too many.
     pub fn create_partitions(
         &mut self,
         image: &Image,
@@ -26,6 +26,15 @@ impl Controller {
         validate_only: bool,
         permit: Permit<'_>,
     ) -> Outcome<Vec<(String, Result<(), Problem>)>> {
+        let additional = requests
+            .iter()
+            .filter_map(|request| additional_partitions(image.topics.by_name(&request.topic)?, request).ok());
+        if additional.fold(0, usize::saturating_add) > PARTITIONS_PER_REQUEST_MAX {
+            let message = "Excessively large number of additional partitions per request.";
+            let refusal = Problem::new(ErrorCode::PolicyViolation, message);
+            let refuse = |request: &CreatePartitions| (request.topic.clone(), Err(refusal.clone()));
+            return Outcome::nothing(requests.iter().map(refuse).collect());
+        }
         let mut records = Vec::new();
         let mut response = Vec::with_capacity(requests.len());
         for request in requests {
@@ -50,9 +59,6 @@ impl Controller {
             .by_name(&request.topic)
             .ok_or_else(|| Problem::new(ErrorCode::UnknownTopicOrPartition, ""))?;
         let additional = additional_partitions(topic, request)?;
-        if records.len() + additional > PARTITIONS_PER_REQUEST_MAX {
-            return Err(too_many_partitions());
-        }
         if let Some(assignments) = &request.assignments {
             check_count(additional, assignments)?;
         }
@@ -112,4 +118,43 @@ fn check_assignments(
     (first..)
         .zip(assignments)
         .try_for_each(|(id, replicas)| check_assignment(image, id, replicas, Some(replication_factor)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::tests::{TestController, topic};
+    use crate::controller::unlimited;
+
+    #[test]
+    fn a_request_that_adds_too_many_partitions_fails_for_all_topics() {
+        let mut harness = TestController::started();
+        for name in ["a", "b"] {
+            harness.create(topic(name, 1)).unwrap();
+        }
+        let image = harness.image();
+        let mut create = |counts: [i32; 3]| {
+            let requests = ["a", "b", "unknown"].into_iter().zip(counts);
+            let requests = requests.map(|(name, count)| CreatePartitions {
+                topic: name.to_owned(),
+                count,
+                assignments: None,
+            });
+            let requests: Vec<_> = requests.collect();
+            let outcome = harness
+                .controller
+                .create_partitions(&image, &requests, false, &mut unlimited);
+            let results = outcome.response.into_iter();
+            let codes: Vec<_> = results
+                .map(|(_, result)| result.err().map(|problem| problem.code))
+                .collect();
+            (outcome.records.len(), codes)
+        };
+        let unknown = Some(ErrorCode::UnknownTopicOrPartition);
+        assert_eq!(create([2, 10_000, 50_000]), (10_000, vec![None, None, unknown]));
+        assert_eq!(
+            create([2, 10_001, 1]),
+            (0, vec![Some(ErrorCode::PolicyViolation); 3])
+        );
+    }
 }

@@ -109,6 +109,9 @@ fn check_quota(is_by_ip: bool, key: &str, value: f64) -> Result<(), Problem> {
         (false, "request_percentage" | "controller_mutation_rate") => None,
         _ => return invalid(format!("Invalid configuration key {key}")),
     };
+    if !value.is_finite() {
+        return invalid(format!("Quota {key} must be a finite number"));
+    }
     if value <= 0.0 {
         return invalid(format!("Quota {key} must be greater than 0"));
     }
@@ -265,5 +268,18 @@ mod tests {
         assert_eq!((records, refused.len()), (1, 1));
         let quotas = image.client_quotas.get(&user).unwrap();
         assert_eq!(quotas.get("request_percentage"), Some(&1.0));
+    }
+
+    #[test]
+    fn quotas_must_be_finite() {
+        let harness = TestController::started();
+        for value in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
+            let change = set(&entity(&[("user", None)]), &[("request_percentage", Some(value))]);
+            let refusal = "Quota request_percentage must be a finite number".to_owned();
+            assert_eq!(
+                alter(&harness, &mut harness.image(), vec![change]),
+                (0, vec![refusal])
+            );
+        }
     }
 }

@@ -279,16 +279,20 @@ pub(super) fn check_replicas(
     }
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
-    if let Some(pair) = sorted.windows(2).find(|pair| pair.first() == pair.last()) {
-        let id = pair.first().copied().unwrap_or_default();
-        return refuse_assignment(format!(
-            "The manual partition assignment includes the broker {id} more than once."
-        ));
-    }
-    if let Some(id) = sorted.iter().find(|id| !image.brokers.contains_key(*id)) {
-        return refuse_assignment(format!(
-            "The manual partition assignment includes broker {id}, but no such broker is registered."
-        ));
+    let mut previous = None;
+    for id in sorted {
+        let problem = match image.brokers.get(&id) {
+            None => format!("broker {id}, but no such broker is registered"),
+            Some(broker) if broker.is_cordoned() => {
+                format!("broker {id}, but all its log directories are cordoned")
+            }
+            Some(_) if previous == Some(id) => format!("the broker {id} more than once"),
+            Some(_) => {
+                previous = Some(id);
+                continue;
+            }
+        };
+        return refuse_assignment(format!("The manual partition assignment includes {problem}."));
     }
     match replication_factor {
         Some(factor) if factor != replicas.len() => refuse_assignment(format!(
@@ -362,7 +366,7 @@ fn requested_partitions(topic: &CreateTopic, defaults: &EffectiveConfig) -> usiz
     requested.max(1)
 }
 
-pub(super) fn too_many_partitions() -> Problem {
+fn too_many_partitions() -> Problem {
     Problem::new(
         ErrorCode::PolicyViolation,
         format!(
@@ -376,6 +380,7 @@ mod tests {
     use super::*;
     use crate::controller::tests::{TestController, topic};
     use crate::controller::unlimited;
+    use crate::records::RegisterBrokerRecord;
 
     #[test]
     fn topics_without_partitions_consume_the_limit() {
@@ -392,5 +397,35 @@ mod tests {
             .filter_map(|(_, result)| result.as_ref().err());
         let refused = refused.filter(|problem| problem.code == ErrorCode::PolicyViolation);
         assert_eq!(refused.count(), topics.len());
+    }
+
+    #[test]
+    fn manual_assignments_need_a_log_directory_that_is_not_cordoned() {
+        let mut harness = TestController::started();
+        let dirs = [200, 201].map(Uuid::from_u128);
+        let brokers = [(2, &dirs[..1]), (3, &dirs[..])].map(|(broker_id, cordoned)| RegisterBrokerRecord {
+            broker_id,
+            log_dirs: dirs.to_vec(),
+            cordoned_log_dirs: Some(cordoned.to_vec()),
+            ..RegisterBrokerRecord::default()
+        });
+        harness.write(brokers.map(Into::into).to_vec());
+        assert_eq!(check_replicas(&harness.image(), &[2], None), Ok(()));
+        let problem = check_replicas(&harness.image(), &[2, 3], None).unwrap_err();
+        assert_eq!(problem.code, ErrorCode::InvalidReplicaAssignment);
+        assert!(
+            problem
+                .message
+                .ends_with("broker 3, but all its log directories are cordoned.")
+        );
+    }
+
+    #[test]
+    fn topic_ids_contain_no_dash() {
+        let mut harness = TestController::started();
+        for number in 0..50 {
+            let created = harness.create(topic(&format!("t{number}"), 1)).unwrap();
+            assert!(!ottla_base::ids::uuid_to_string(created.id).contains('-'));
+        }
     }
 }
