@@ -38,9 +38,9 @@ pub(super) struct Filter<'a> {
     pub last_records: &'a HashMap<i64, LastRecord>,
     pub now_ms: i64,
     pub delete_retention_ms: i64,
-    /// End of the range to compact. A batch that ends there is retained at least as an empty batch, so that the next
-    /// segment starts where this one ends.
-    pub first_uncleanable: i64,
+    /// A batch that ends at the high watermark is retained at least as an empty batch. Otherwise, consumers would never
+    /// reach the high watermark.
+    pub high_watermark: i64,
     /// Whether tombstones of magic 0 and 1 are retained in the current segment. They have no delete horizon, so the age
     /// of the segment decides.
     pub keeps_legacy_tombstones: bool,
@@ -154,7 +154,7 @@ impl Filter<'_> {
                 Some(offset) => header.last_offset() == offset,
                 None => header.is_control() && header.producer_epoch == last.producer_epoch,
             });
-        is_last_of_producer || header.next_offset() == self.first_uncleanable
+        is_last_of_producer || header.next_offset() == self.high_watermark
     }
 
     /// Retained records of magic 0 and 1 are converted to the current format.

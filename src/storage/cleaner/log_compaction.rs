@@ -218,7 +218,7 @@ impl<'a> LogCompaction<'a> {
             last_records: &last_records,
             now_ms: self.now_ms,
             delete_retention_ms: self.log.config().delete_retention_ms,
-            first_uncleanable: self.dirty.end,
+            high_watermark: self.log.high_watermark(),
             keeps_legacy_tombstones: true,
         };
         let mut is_changed = group.len() > 1;

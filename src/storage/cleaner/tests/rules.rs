@@ -349,3 +349,45 @@ fn a_segment_with_a_damaged_offset_is_not_compacted() {
     assert_eq!(bench.log.gaps().len(), 1);
     assert_eq!(std::fs::read(&path).unwrap(), bytes);
 }
+
+#[test]
+fn an_empty_batch_remains_only_at_the_high_watermark() {
+    let mut bench = Bench::new(compacted());
+    let big = "x".repeat(560);
+    bench.put("a", Some(&big));
+    bench.put("a", None);
+    // This batch starts a new segment, but is not committed.
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(100, Some(b"b"), Some(big.as_bytes()), &[]);
+    let uncommitted = ValidBatch::trusted(&builder.build()).unwrap();
+    let origin = AppendOrigin::Client;
+    bench.log.append_as_leader(uncommitted, 0, origin, 100).unwrap();
+    let counts = |log: &Log| -> Vec<(i64, i32)> {
+        let headers = batches(log).into_iter().map(|(header, _)| header);
+        headers
+            .map(|header| (header.base_offset, header.record_count))
+            .collect()
+    };
+    // The first compaction sets the delete horizon of the tombstone, and the second removes the tombstone.
+    for now_ms in [1000, 5000] {
+        let all = Cleanable {
+            first_dirty: 0,
+            ..Cleanable::of(&bench.log, now_ms).unwrap()
+        };
+        bench.log.clean(&all, &MEMORY, &AtOnce, now_ms).unwrap();
+    }
+    assert_eq!(counts(&bench.log), [(1, 0)]);
+
+    bench.log.raise_high_watermark(3);
+    let all = Cleanable {
+        first_dirty: 0,
+        ..Cleanable::of(&bench.log, 5000).unwrap()
+    };
+    bench.log.clean(&all, &MEMORY, &AtOnce, 5000).unwrap();
+    for clean_shutdown in [false, true, false] {
+        assert_eq!(counts(&bench.log), [(2, 1)]);
+        assert_eq!((bench.log.log_start_offset(), bench.log.log_end_offset()), (0, 3));
+        assert!(bench.log.gaps().is_empty());
+        bench.reopen(clean_shutdown);
+    }
+}
