@@ -20,6 +20,7 @@ fuzz_target!(|data: &[u8]| {
     for client in [true, false] {
         let rules = ValidationRules {
             max_message_bytes: 1 << 20,
+            max_decompressed_message_bytes: usize::MAX,
             compact: false,
             compression: CompressionType::Producer,
             timestamp_type: TimestampType::CreateTime,

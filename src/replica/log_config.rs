@@ -36,6 +36,7 @@ pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogCo
         flush_ms: topic.i64("flush.ms"),
         file_delete_delay_ms: topic.i64("file.delete.delay.ms"),
         max_message_bytes: topic.i32("max.message.bytes"),
+        max_decompressed_message_bytes: topic.i32("max.decompressed.message.bytes"),
         preallocate: topic.bool("preallocate"),
         min_compaction_lag_ms: topic.i64("min.compaction.lag.ms"),
         max_compaction_lag_ms: topic.i64("max.compaction.lag.ms"),

@@ -18,6 +18,9 @@ pub struct LogConfig {
     pub flush_ms: i64,
     pub file_delete_delay_ms: i64,
     pub max_message_bytes: i32,
+    /// Applies only to produced batches. Compaction and ListOffsets ignore it, so that a lower limit cannot make existing
+    /// records unreadable.
+    pub max_decompressed_message_bytes: i32,
     pub preallocate: bool,
     pub min_compaction_lag_ms: i64,
     pub max_compaction_lag_ms: i64,
@@ -50,6 +53,7 @@ impl Default for LogConfig {
             flush_ms: i64::MAX,
             file_delete_delay_ms: 60_000,
             max_message_bytes: 1_048_588,
+            max_decompressed_message_bytes: 2_147_483_639,
             preallocate: false,
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
@@ -71,6 +75,7 @@ impl LogConfig {
     pub(crate) fn client_rules(&self) -> ValidationRules {
         ValidationRules {
             max_message_bytes: usize::try_from(self.max_message_bytes).unwrap_or(0),
+            max_decompressed_message_bytes: usize::try_from(self.max_decompressed_message_bytes).unwrap_or(0),
             compact: self.cleanup_compact,
             compression: self.compression,
             timestamp_type: self.timestamp_type,

@@ -133,6 +133,7 @@ fn bomb(records: usize) -> Bytes {
 fn rules() -> ValidationRules {
     ValidationRules {
         max_message_bytes: 1 << 20,
+        max_decompressed_message_bytes: usize::MAX,
         compact: false,
         compression: CompressionType::Producer,
         timestamp_type: TimestampType::CreateTime,

@@ -66,6 +66,10 @@ pub enum BatchError {
     Decompress(String),
     #[error("decompressed records exceed {0} bytes")]
     DecompressedTooLarge(usize),
+    #[error(
+        "a record has {size_bytes} bytes when decompressed; the topic accepts at most {max_bytes} (max.decompressed.message.bytes)"
+    )]
+    RecordTooLarge { size_bytes: usize, max_bytes: usize },
     #[error("malformed control record: {0}")]
     ControlRecord(&'static str),
 }

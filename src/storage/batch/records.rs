@@ -77,10 +77,7 @@ pub fn find_record(
         .get(HEADER_BYTES..header.size_bytes())
         .ok_or(BatchError::Truncated)?;
     let stream = compression::decoder(header.codec()?, blob, bytes_max);
-    let mut scanner = Scanner::new(
-        stream.map_err(|error| compression::stream_error(&error))?,
-        usize::MAX,
-    );
+    let mut scanner = Scanner::unlimited(stream.map_err(|error| compression::stream_error(&error))?);
     for _ in 0..header.record_count {
         let Some(record) = scanner.next_record()? else {
             break;

@@ -17,9 +17,12 @@ pub(crate) struct ScannedRecord {
     pub has_key: bool,
 }
 
-/// Reads records from a stream and checks their sizes.
-pub(crate) struct Scanner<R> {
+/// Reads records from a stream and checks their sizes. `IS_LIMITED` is a constant so that the limit on the record size
+/// adds nothing to the fast path of uncompressed batches.
+pub(crate) struct Scanner<R, const IS_LIMITED: bool> {
     stream: R,
+    /// Maximum size of a record without its length field.
+    body_bytes_max: usize,
     /// Number of bytes read.
     read: usize,
     /// Number of bytes after which the scanner pauses, so that the caller can continue on another thread.
@@ -30,11 +33,26 @@ pub(crate) struct Scanner<R> {
     left: usize,
 }
 
-impl<R: BufRead> Scanner<R> {
-    /// Creates a scanner that pauses before a record that would exceed `pause_at` bytes.
-    pub fn new(stream: R, pause_at: usize) -> Self {
+impl<R: BufRead> Scanner<R, false> {
+    /// Creates a scanner that never pauses and accepts records of any size.
+    pub fn unlimited(stream: R) -> Self {
+        Self::new(stream, usize::MAX, usize::MAX)
+    }
+}
+
+impl<R: BufRead> Scanner<R, true> {
+    /// Creates a scanner that pauses before a record that would exceed `pause_at` bytes, and rejects larger records than
+    /// `body_bytes_max` before it reads them.
+    pub fn limited(stream: R, pause_at: usize, body_bytes_max: usize) -> Self {
+        Self::new(stream, pause_at, body_bytes_max)
+    }
+}
+
+impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
+    fn new(stream: R, pause_at: usize, body_bytes_max: usize) -> Self {
         Self {
             stream,
+            body_bytes_max,
             read: 0,
             pause_at,
             announced: None,
@@ -49,7 +67,11 @@ impl<R: BufRead> Scanner<R> {
             return Ok(None);
         }
         if self.announced.is_none() {
-            let available = self.stream.fill_buf().map_err(|error| stream_error(&error))?;
+            let mut available = self.stream.fill_buf().map_err(|error| stream_error(&error))?;
+            if IS_LIMITED {
+                // A record that may exceed the limit appears incomplete, so the slow path checks its size.
+                available = available.get(..self.body_bytes_max).unwrap_or(available);
+            }
             if let Some((record, behind)) = sound_record(available) {
                 let size = available.len() - behind.len();
                 self.stream.consume(size);
@@ -87,7 +109,15 @@ impl<R: BufRead> Scanner<R> {
 
     fn body_bytes(&mut self) -> Result<usize, BatchError> {
         self.left = usize::MAX;
-        usize::try_from(self.varint()?).map_err(|_| BatchError::NegativeLength)
+        let size_bytes = usize::try_from(self.varint()?).map_err(|_| BatchError::NegativeLength)?;
+        let max_bytes = self.body_bytes_max;
+        if size_bytes > max_bytes {
+            return Err(BatchError::RecordTooLarge {
+                size_bytes,
+                max_bytes,
+            });
+        }
+        Ok(size_bytes)
     }
 
     fn body(&mut self) -> Result<ScannedRecord, BatchError> {
@@ -265,7 +295,7 @@ mod tests {
     use super::*;
 
     fn scan(stream: impl BufRead, pause_at: usize) -> Vec<Result<ScannedRecord, BatchError>> {
-        let mut scanner = Scanner::new(stream, pause_at);
+        let mut scanner = Scanner::limited(stream, pause_at, usize::MAX);
         let mut found = Vec::new();
         while found.last().is_none_or(Result::is_ok) && found.len() < 100 {
             match scanner.next_record().transpose() {

@@ -32,6 +32,8 @@ const REBUILT_AT_ONCE_BYTES_MAX: usize = 16 << 10;
 #[derive(Clone, Copy, Debug)]
 pub struct ValidationRules {
     pub max_message_bytes: usize,
+    /// Maximum size of a record in a compressed batch, without its length field.
+    pub max_decompressed_message_bytes: usize,
     /// Whether the topic is compacted, so that each record must have a key.
     pub compact: bool,
     pub compression: CompressionType,
@@ -260,11 +262,12 @@ fn check_records(
     pace: &mut WorkBudget<impl LongWork>,
 ) -> Result<Found, ValidationError> {
     if source == Codec::None {
-        return Pass::new(header, Scanner::new(body, usize::MAX), rules, now_ms).finish();
+        return Pass::new(header, Scanner::unlimited(body), rules, now_ms).finish();
     }
     let stream = compression::decoder(source, body, DECOMPRESSED_BATCH_BYTES_MAX)
         .map_err(|error| malformed(&compression::stream_error(&error)))?;
-    let mut pass = Pass::new(header, Scanner::new(stream, pace.quick_bytes()), rules, now_ms);
+    let scanner = Scanner::limited(stream, pace.quick_bytes(), rules.max_decompressed_message_bytes);
+    let mut pass = Pass::new(header, scanner, rules, now_ms);
     let is_over = pass.check_up_to_pause()?;
     pace.spend(pass.scanner.read_bytes());
     if is_over {
@@ -276,18 +279,23 @@ fn check_records(
 }
 
 /// State while checking the records of a batch.
-struct Pass<'a, R> {
+struct Pass<'a, R, const IS_LIMITED: bool> {
     header: &'a BatchHeader,
     rules: &'a ValidationRules,
     times: Times,
-    scanner: Scanner<R>,
+    scanner: Scanner<R, IS_LIMITED>,
     checked: i32,
     found: Found,
     refused: Refused,
 }
 
-impl<'a, R: BufRead> Pass<'a, R> {
-    fn new(header: &'a BatchHeader, scanner: Scanner<R>, rules: &'a ValidationRules, now_ms: i64) -> Self {
+impl<'a, R: BufRead, const IS_LIMITED: bool> Pass<'a, R, IS_LIMITED> {
+    fn new(
+        header: &'a BatchHeader,
+        scanner: Scanner<R, IS_LIMITED>,
+        rules: &'a ValidationRules,
+        now_ms: i64,
+    ) -> Self {
         Self {
             header,
             rules,

@@ -38,6 +38,7 @@ impl LongWork for &Elsewhere {
 fn rules() -> ValidationRules {
     ValidationRules {
         max_message_bytes: 1 << 20,
+        max_decompressed_message_bytes: usize::MAX,
         compact: false,
         compression: CompressionType::Producer,
         timestamp_type: TimestampType::CreateTime,
@@ -363,5 +364,30 @@ proptest! {
             (h.record_count, h.last_offset_delta) = (count, count - 1);
         });
         let _ = validate(framed, &rules(), NOW_MS);
+    }
+}
+
+#[test]
+fn only_records_of_compressed_batches_have_a_size_limit() {
+    // The length field of this record has one byte.
+    let record_bytes = batch(Codec::None, &[NOW_MS]).len() - HEADER_BYTES - 1;
+    for codec in CODECS {
+        let with_limit = |max_decompressed_message_bytes| {
+            let rules = ValidationRules {
+                max_decompressed_message_bytes,
+                ..rules()
+            };
+            validate(batch(codec, &[NOW_MS; 3]), &rules, NOW_MS).map(drop)
+        };
+        assert_eq!(with_limit(record_bytes), Ok(()), "{codec:?}");
+        let too_large = BatchError::RecordTooLarge {
+            size_bytes: record_bytes,
+            max_bytes: record_bytes - 1,
+        };
+        let expected = match codec {
+            Codec::None => Ok(()),
+            _ => Err(invalid(too_large.to_string())),
+        };
+        assert_eq!(with_limit(record_bytes - 1), expected, "{codec:?}");
     }
 }
