@@ -260,6 +260,8 @@ fn check(
             )));
         }
     };
+    // Authorize first, because the errors of the validation reveal parts of the broker's configuration.
+    authorize(ctx, Operation::AlterConfigs, Some(kind), &resource.name)?;
     let changes = resource.keys.iter().map(change).collect::<Result<Vec<_>, _>>()?;
     let name = ConfigResource::new(kind, resource.name.as_str());
     let to_come = match kind {
@@ -267,7 +269,6 @@ fn check(
         ConfigKind::Broker => Some(check_broker(ctx, image, &name, &changes, replaces_all)?),
         _ => None,
     };
-    authorize(ctx, Operation::AlterConfigs, Some(kind), &name.name)?;
     Ok(Some(Checked {
         to_come: to_come.filter(|_| !name.name.is_empty() && !ctx.node.tls.is_empty()),
         name,
