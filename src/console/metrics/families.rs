@@ -124,6 +124,16 @@ families! {
         "Bytes read from disks by the process.";
     DISK_WRITTEN Counter "kafka_server_kafkaserver_linux_disk_write_bytes" []
         "Bytes written to disks by the process.";
+    DISK_CANCELLED Counter "kafka_server_kafkaserver_linux_disk_cancelled_write_bytes" []
+        "Bytes that were deleted or truncated before they were written to a disk.";
+    DISK_RCHAR Counter "kafka_server_kafkaserver_linux_disk_rchar" []
+        "Bytes returned by read system calls, including those from the page cache.";
+    DISK_WCHAR Counter "kafka_server_kafkaserver_linux_disk_wchar" []
+        "Bytes passed to write system calls.";
+    DISK_SYSCR Counter "kafka_server_kafkaserver_linux_disk_syscr" []
+        "Read system calls of the process.";
+    DISK_SYSCW Counter "kafka_server_kafkaserver_linux_disk_syscw" []
+        "Write system calls of the process.";
 
     LOG_SIZE Gauge "kafka_log_log_size" ["topic" "partition"]
         "Size of a replica's log in bytes.";

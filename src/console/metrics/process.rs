@@ -21,9 +21,17 @@ pub(super) fn write(page: &mut Page, node: &Node) {
         }
     }
     let io = fs::read_to_string("/proc/self/io").unwrap_or_default();
-    for (family, field) in [(&DISK_READ, "read_bytes"), (&DISK_WRITTEN, "write_bytes")] {
-        if let Some(bytes) = number(&io, field) {
-            page.one(family, bytes);
+    for (family, field) in [
+        (&DISK_READ, "read_bytes"),
+        (&DISK_WRITTEN, "write_bytes"),
+        (&DISK_CANCELLED, "cancelled_write_bytes"),
+        (&DISK_RCHAR, "rchar"),
+        (&DISK_WCHAR, "wchar"),
+        (&DISK_SYSCR, "syscr"),
+        (&DISK_SYSCW, "syscw"),
+    ] {
+        if let Some(value) = number(&io, field) {
+            page.one(family, value);
         }
     }
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
