@@ -197,12 +197,15 @@ impl BrokerConfig {
     fn read(source: &Source<'_>, container: &ContainerSettings) -> Result<Self, StartError> {
         let mut originals = read_sources(source, container)?;
         resolve_references(&mut originals, source.environment)?;
+        let deprecation = startup_warnings::of_broker_id(&originals);
         copy_node_id(&mut originals);
         let problems = check_values(&originals, source.file);
         if !problems.is_empty() {
             return Err(StartError { problems });
         }
-        Self::assemble(originals, JavaOptions::of(source.environment))
+        let mut config = Self::assemble(originals, JavaOptions::of(source.environment))?;
+        config.notices.warnings.extend(deprecation);
+        Ok(config)
     }
 
     /// Runs the startup checks that Kafka's configuration class does not contain.

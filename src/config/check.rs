@@ -39,7 +39,7 @@ fn node_ids(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
     require(
         same,
         "broker.id",
-        "You must set `node.id` to the same value as `broker.id`.",
+        "`node.id` and `broker.id` must be set to the same value. `broker.id` is deprecated, please use `node.id` instead.",
         problems,
     );
 }

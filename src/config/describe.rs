@@ -88,7 +88,8 @@ pub fn cluster_default(effective: &EffectiveConfig) -> Vec<Entry> {
     effective.cluster().iter().map(entry).collect()
 }
 
-/// Describes a topic, group or subscription: first the known keys, then unknown keys that have a value.
+/// Describes a topic, group or subscription: first the known keys, then unknown keys that have a value. Internal keys
+/// are included only if they are set.
 fn resource(
     scope: Scope,
     own_origin: Origin,
@@ -96,7 +97,7 @@ fn resource(
     default: impl Fn(&ConfigDef) -> Option<Value>,
     inherited: impl Fn(&ConfigDef) -> Vec<Synonym>,
 ) -> Vec<Entry> {
-    let defined = defs::all(scope).filter(|def| !def.internal).map(|def| {
+    let defined = defs::all(scope).filter_map(|def| {
         let own_value = own.get(def.name).map(|text| parse_value(def, text));
         let value = match &own_value {
             Some(Ok(value)) => Some(value.clone()),
@@ -114,16 +115,17 @@ fn resource(
                 },
             );
         }
-        Entry {
+        let origin = first_origin(&synonyms);
+        (!def.internal || origin != Origin::Default).then(|| Entry {
             name: def.name.to_owned(),
             value,
-            origin: first_origin(&synonyms),
+            origin,
             is_sensitive: def.is_sensitive(),
             is_read_only: false,
             synonyms,
             kind: Some(def.kind),
             doc: Some(def.doc),
-        }
+        })
     });
     let is_unknown = |name: &str| defs::find(scope, name).is_none();
     let unknown = own.keys().filter(|name| is_unknown(name)).map(|name| Entry {

@@ -1,8 +1,8 @@
-//! Compares the results of DescribeConfigs with Apache Kafka 4.3.1 for the same configuration.
+//! Compares the results of DescribeConfigs with Apache Kafka for the same configuration.
 //!
-//! The expected results were recorded from a broker that ran with `testdata/kafka-4.3.1-describe.properties`. The
-//! dynamic values below were set through its admin API, and all resources were described with synonyms. The rows have
-//! the format `resource|key|value (~ is null)|source|ro or rw|secret or -|type|synonyms`.
+//! `compat/whats-new VERSION --write` records the expected results from a broker that runs with
+//! `testdata/kafka-describe.properties` and the dynamic values below. The rows have the format
+//! `resource|key|value (~ is null)|source|ro or rw|secret or -|type|synonyms`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use super::describe::{self, Entry};
 use super::effective::{EffectiveConfig, Origin};
 use super::properties;
 
-const FILE: &str = include_str!("testdata/kafka-4.3.1-describe.properties");
-const KAFKA: &str = include_str!("testdata/kafka-4.3.1-describe.txt");
+const FILE: &str = include_str!("testdata/kafka-describe.properties");
+const KAFKA: &str = include_str!("testdata/kafka-describe.txt");
 
 fn effective() -> EffectiveConfig {
     let properties = properties::parse(FILE)
@@ -54,13 +54,16 @@ fn effective() -> EffectiveConfig {
 fn ours() -> Vec<(&'static str, Vec<Entry>)> {
     let effective = effective();
     let topic = BTreeMap::from([("retention.ms", "1000"), ("cleanup.policy", "compact, delete")]);
+    let internal = BTreeMap::from([("internal.segment.bytes", "5000")]);
     let group = BTreeMap::from([
         ("consumer.session.timeout.ms", "50000"),
         ("share.auto.offset.reset", "earliest"),
+        ("streams.task.offset.interval.ms", "20000"),
     ]);
     let metrics = BTreeMap::from([("interval.ms", "1000"), ("match", "client_id=a")]);
     vec![
         ("TOPIC:t", describe::topic(&effective, &topic)),
+        ("TOPIC:internal", describe::topic(&effective, &internal)),
         ("BROKER:1", describe::broker(&effective)),
         ("BROKER:", describe::cluster_default(&effective)),
         ("GROUP:g", describe::group(&effective, &group)),

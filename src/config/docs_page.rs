@@ -12,7 +12,7 @@ use super::synonyms;
 const HEAD: &str = "# Configuration
 
 Generated from `src/config/defs`. Ottla reads the `server.properties` of Apache Kafka and knows every setting of Apache Kafka
-4.3.1, with the same types, defaults and limits. The column *Ottla* shows what a setting does:
+4.4.0, with the same types, defaults and limits. The column *Ottla* shows what a setting does:
 
 - **supported**: Ottla applies the value.
 - **n/a**: the setting concerns a part that Ottla does not have, such as the JVM, its thread pools, or tiered storage. It has no effect.

@@ -1,4 +1,4 @@
-//! Startup warnings for settings that have no effect.
+//! Startup warnings for settings that have no effect or are deprecated.
 
 use std::collections::BTreeMap;
 
@@ -60,6 +60,14 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
     StartupWarnings { warnings, remark }
 }
 
+/// Warns if `broker.id` is set (KIP-1232). `originals` must not yet contain the value that is copied from `node.id`.
+pub(super) fn of_broker_id(originals: &BTreeMap<String, OriginalValue>) -> Option<String> {
+    let location = &originals.get("broker.id")?.location;
+    Some(format!(
+        "{location}: broker.id is deprecated; use node.id instead"
+    ))
+}
+
 fn without_effect(def: &ConfigDef, key: &str, entry: &OriginalValue) -> String {
     let shown = if def.is_sensitive() {
         "[hidden]"
@@ -117,4 +125,22 @@ fn is_undefined_but_read(key: &str) -> bool {
         || key.starts_with("rlmm.config.")
         || key.starts_with("rsm.config.")
         || matches!(key, "super.users" | "allow.everyone.if.no.acl.found")
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::test_config;
+
+    #[test]
+    fn broker_id_is_deprecated() {
+        let notices = |more| {
+            let config = test_config::load(&[("node.id", "4")], more, None).unwrap();
+            config.notices().join("\n")
+        };
+        assert_eq!(notices(&[]), "");
+        assert_eq!(
+            notices(&[("broker.id", "4")]),
+            "--override: broker.id is deprecated; use node.id instead"
+        );
+    }
 }

@@ -19,6 +19,8 @@ use crate::value::parse_value;
 /// Ottla loads no Java classes. It always builds principals like Kafka's default class, so other classes are rejected.
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 const INVALID: &str = "Invalid dynamic configuration";
+/// Default of `log.local.retention.ms` and `log.local.retention.bytes`.
+const SAME_AS_TOTAL_RETENTION: i64 = -2;
 
 /// Checks that the operation is allowed for the key.
 pub fn validate_broker_op(change: &Change) -> Result<(), ConfigError> {
@@ -90,6 +92,7 @@ pub fn validate_broker(
     }
     let by_kafka = check_threads(layers, &after)
         .or_else(|| check_local_retention(&after))
+        .or_else(|| check_remote_copy_lag(&after))
         .or_else(|| check_connections(layers, &after))
         .or_else(|| check_reporters(layers, &after));
     if let Some(why) = by_kafka {
@@ -197,7 +200,6 @@ fn check_threads(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<St
 
 /// Local retention must not exceed total retention.
 fn check_local_retention(after: &EffectiveConfig) -> Option<String> {
-    const AS_MUCH_AS_THE_TOPIC: i64 = -2;
     let limits = [
         (
             "log.local.retention.ms",
@@ -213,12 +215,31 @@ fn check_local_retention(after: &EffectiveConfig) -> Option<String> {
     limits.into_iter().find_map(|(key, of, most)| {
         let local = after.i64(key);
         let why = match local {
-            _ if most < 0 || local == AS_MUCH_AS_THE_TOPIC => return None,
+            _ if most < 0 || local == SAME_AS_TOTAL_RETENTION => return None,
             -1 => format!("Value must not be -1 as {of} value is set as {most}."),
             _ if local > most => format!("Value must not be more than {of} property value: {most}"),
             _ => return None,
         };
         Some(format!("Invalid value {local} for configuration {key}: {why}"))
+    })
+}
+
+/// Segments must be copied to remote storage before the local retention ends (KIP-1241).
+fn check_remote_copy_lag(after: &EffectiveConfig) -> Option<String> {
+    let retentions = [
+        ("ms", after.log_retention_ms()),
+        ("bytes", after.i64("log.retention.bytes")),
+    ];
+    retentions.into_iter().find_map(|(unit, total)| {
+        let (key, local_key) = (format!("log.remote.copy.lag.{unit}"), format!("log.local.retention.{unit}"));
+        let local = match after.i64(&local_key) {
+            SAME_AS_TOTAL_RETENTION => total,
+            local => local,
+        };
+        let lag = after.i64(&key);
+        (0..lag).contains(&local).then(|| {
+            format!("Invalid value {lag} for configuration {key}: Value must not exceed {local_key} (effective value: {local})")
+        })
     })
 }
 
@@ -345,7 +366,7 @@ pub(super) mod tests {
 
     #[test]
     fn refusals_of_kafkas_dynamic_parts() {
-        // Error messages of Apache Kafka 4.3.1.
+        // Error messages of Apache Kafka.
         for (key, value, expected) in [
             (
                 "remote.log.reader.threads",
@@ -394,6 +415,40 @@ pub(super) mod tests {
         }
         let jmx = BTreeMap::from([("metric.reporters", "org.apache.kafka.common.metrics.JmxReporter")]);
         validate_broker(&jmx, false, &effective(&[])).expect("the default");
+    }
+
+    #[test]
+    fn the_remote_copy_lag_must_not_exceed_the_local_retention() {
+        let too_late = refusal(&[("log.remote.copy.lag.ms", "604800001")], false);
+        assert!(too_late.contains("must not exceed log.local.retention.ms (effective value: 604800000)"));
+        let lag = ("log.remote.copy.lag.bytes", "10");
+        let too_large = refusal(&[lag, ("log.local.retention.bytes", "9")], false);
+        assert!(too_large.contains("must not exceed log.local.retention.bytes (effective value: 9)"));
+        for retention in ["-2", "-1", "10"] {
+            let own = BTreeMap::from([lag, ("log.local.retention.bytes", retention)]);
+            validate_broker(&own, false, &effective(&[])).expect(retention);
+        }
+    }
+
+    #[test]
+    fn errors_do_not_reveal_the_values_of_config_providers() {
+        let provider = [
+            ("config.providers", "env"),
+            (
+                "config.providers.env.class",
+                "org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+            ),
+        ];
+        let own = provider
+            .into_iter()
+            .chain([("log.retention.ms", "${env:PATH}")])
+            .collect();
+        let error = validate_broker(&own, true, &effective(&provider)).expect_err("not a number");
+        assert!(
+            error
+                .message
+                .starts_with("Invalid value ${env:PATH} for configuration log.retention.ms")
+        );
     }
 
     #[test]

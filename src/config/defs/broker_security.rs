@@ -66,9 +66,9 @@ config_defs! { SECURITY:
         "SASL mechanism for connections between brokers: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI. Dynamic \
          changes take effect at the next start.";
     "sasl.oauthbearer.allow.unverified.audience" Boolean = "false", Any, Medium ReadOnly Used,
-        "Whether OAuth tokens may be accepted without `sasl.oauthbearer.expected.audience`.";
+        "Whether OAuth tokens for any audience are accepted if `sasl.oauthbearer.expected.audience` is not set.";
     "sasl.oauthbearer.allow.unverified.issuer" Boolean = "false", Any, Medium ReadOnly Used,
-        "Whether OAuth tokens may be accepted without `sasl.oauthbearer.expected.issuer`.";
+        "Suppresses the startup warning if `sasl.oauthbearer.expected.issuer` is not set.";
     "sasl.oauthbearer.assertion.algorithm" String = "RS256",
         OneOfIgnoringCase(&["ES256", "RS256"]), Medium ReadOnly Accepted,
         "Signature algorithm of a client assertion.";

@@ -17,7 +17,7 @@ config_defs! { SERVER:
     "background.threads" Int = "10", AtLeast(1), High ClusterWide NotApplicable,
         "Number of Kafka's background threads; Ottla sizes its own pools.";
     "broker.id" Int = "-1", Any, High ReadOnly Used,
-        "Former name of `node.id`. If both are set, they must be equal.";
+        "Deprecated name of `node.id`. If both are set, they must be equal.";
     "broker.rack" String = null, Any, Medium ReadOnly Used,
         "Rack of this broker, used for replica placement and for fetching from the closest replica.";
     "client.quota.callback.class" Class = null, Any, Low ReadOnly Accepted,

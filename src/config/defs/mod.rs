@@ -87,7 +87,7 @@ mod tests {
     use super::super::value::parse_value;
     use super::*;
 
-    /// Definitions that were extracted by reflection from the jars of Apache Kafka 4.4.0.
+    /// Definitions that `compat/whats-new VERSION --write` extracts from the jars of Apache Kafka.
     const KAFKA: &str = include_str!("../testdata/kafka-configs.txt");
 
     fn kafka_rows() -> Vec<Vec<&'static str>> {

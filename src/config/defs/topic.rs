@@ -47,7 +47,8 @@ config_defs! { TOPIC:
     "max.compaction.lag.ms" Long = "9223372036854775807", AtLeast(1), Medium ClusterWide Used,
         "Maximum time before a record becomes eligible for compaction.";
     "max.decompressed.message.bytes" Int = "2147483639", Between(1, 2_147_483_639), Medium ClusterWide Used,
-        "Maximum size of a record in a compressed batch, after decompression.";
+        "Maximum size of a record in a produced compressed batch, after decompression. Unlike in Apache Kafka, compaction and \
+         ListOffsets still read larger records that are already in the log.";
     "max.message.bytes" Int = "1048588", AtLeast(0), Medium ClusterWide Used,
         "Maximum size of a record batch, after compression.";
     "message.timestamp.after.max.ms" Long = "3600000", AtLeast(0), Medium ClusterWide Used,

@@ -43,8 +43,9 @@ pub struct UnsignedRules {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedRules {
-    /// A token must contain one of these audiences. If empty, the audience is not checked.
-    pub audiences: Vec<String>,
+    /// A token must contain one of these audiences, or have no audience if the list is empty. `None` if the audience is
+    /// not checked.
+    pub audiences: Option<Vec<String>>,
     pub issuer: Option<String>,
     pub clock_skew_s: i64,
     pub scope_claim: String,
@@ -93,7 +94,7 @@ impl Reader<'_> {
         };
         match rules {
             Ok(rules) => {
-                findings.notices.extend(self.unsigned_token_warning(&rules));
+                findings.notices.extend(self.token_warnings(&rules));
                 Some(rules)
             }
             Err(problem) => {
@@ -116,26 +117,36 @@ impl Reader<'_> {
         SettingError::new(self.key(OAUTH, HANDLER), why)
     }
 
-    fn unsigned_token_warning(&self, rules: &TokenRules) -> Option<SettingError> {
+    /// Warns about claims that are not verified. Apache Kafka 4.4 does not start in this case, but 4.3 does, and Ottla
+    /// replaces both.
+    fn token_warnings(&self, rules: &TokenRules) -> Vec<SettingError> {
         let listener = &self.listener.name;
-        let (key, why) = match rules {
-            TokenRules::Unsigned(_) => (
-                self.key(OAUTH, HANDLER),
-                format!(
-                    "listener {listener} accepts unsigned OAUTHBEARER tokens: clients can claim any identity"
-                ),
-            ),
-            TokenRules::Signed(rules, _) if rules.audiences.is_empty() => (
-                "sasl.oauthbearer.expected.audience".to_owned(),
-                format!("listener {listener} accepts only tokens without an audience"),
-            ),
-            TokenRules::Signed(rules, _) if rules.issuer.is_none() => (
-                "sasl.oauthbearer.expected.issuer".to_owned(),
-                format!("listener {listener} accepts tokens of any issuer that uses the same keys"),
-            ),
-            TokenRules::Signed(..) => return None,
+        let TokenRules::Signed(rules, _) = rules else {
+            let why = format!(
+                "listener {listener} accepts unsigned OAUTHBEARER tokens: clients can claim any identity"
+            );
+            return vec![SettingError::new(self.key(OAUTH, HANDLER), why)];
         };
-        Some(SettingError::new(key, why))
+        let warning = |claim: &str, tokens: &str| {
+            let why = format!(
+                "not set, so listener {listener} accepts {tokens}. Set it, or set \
+                 sasl.oauthbearer.allow.unverified.{claim}=true; Apache Kafka 4.4 does not start without one of them"
+            );
+            SettingError::new(format!("sasl.oauthbearer.expected.{claim}"), why)
+        };
+        let mut warnings = Vec::new();
+        if rules.audiences.as_ref().is_some_and(Vec::is_empty) {
+            warnings.push(warning("audience", "only tokens without an audience"));
+        }
+        if rules.issuer.is_none() && !self.allows_unverified("issuer") {
+            warnings.push(warning("issuer", "tokens of any issuer that uses the same keys"));
+        }
+        warnings
+    }
+
+    fn allows_unverified(&self, claim: &str) -> bool {
+        let key = format!("sasl.oauthbearer.allow.unverified.{claim}");
+        self.value(OAUTH, &key).1 == Some(Value::Boolean(true))
     }
 
     fn unsigned(&self, options: Option<&Options>) -> Result<TokenRules, SettingError> {
@@ -190,8 +201,9 @@ impl Reader<'_> {
             self.text(key).ok_or_else(empty)
         };
         let audiences = match self.value(OAUTH, "sasl.oauthbearer.expected.audience").1 {
-            Some(Value::List(audiences)) => audiences,
-            _ => Vec::new(),
+            Some(Value::List(audiences)) if !audiences.is_empty() => Some(audiences),
+            _ if self.allows_unverified("audience") => None,
+            _ => Some(Vec::new()),
         };
         let rules = SignedRules {
             audiences,
@@ -348,7 +360,7 @@ mod tests {
         let TokenRules::Signed(rules, keys) = rules(&config) else {
             panic!("the tokens are signed")
         };
-        assert_eq!(rules.audiences, ["kafka", "others"]);
+        assert_eq!(rules.audiences.unwrap(), ["kafka", "others"]);
         assert_eq!((rules.issuer, rules.clock_skew_s), (None, 30));
         assert_eq!(
             (rules.subject_claim.as_str(), rules.scope_claim.as_str()),
@@ -370,6 +382,35 @@ mod tests {
             };
             assert!(keys.location == KeyLocation::File(PathBuf::from("/etc/keys.json")));
         }
+    }
+
+    #[test]
+    fn a_missing_audience_or_issuer_causes_a_warning_unless_it_is_allowed() {
+        let start = |more: &[(&str, &str)]| {
+            let properties = [&[(SERVER, SIGNED), (KEYS_URL, "file:/keys")], more].concat();
+            let config = load(&properties, &format!("-D{ALLOWED_URLS}=file:/keys")).unwrap();
+            let TokenRules::Signed(rules, _) = rules(&config) else {
+                panic!("the tokens are signed")
+            };
+            let notices = config.notices().join("\n");
+            let warned =
+                ["audience", "issuer"].map(|claim| notices.contains(&format!("unverified.{claim}=true")));
+            (rules.audiences, warned)
+        };
+        let any_audience = ("sasl.oauthbearer.allow.unverified.audience", "true");
+        let any_issuer = (
+            "listener.name.safe.sasl.oauthbearer.allow.unverified.issuer",
+            "true",
+        );
+        assert_eq!(start(&[]), (Some(vec![]), [true, true]));
+        assert_eq!(start(&[any_audience]), (None, [false, true]));
+        assert_eq!(start(&[any_issuer]), (Some(vec![]), [true, false]));
+        let expected = [
+            any_audience,
+            ("sasl.oauthbearer.expected.audience", "kafka"),
+            ("sasl.oauthbearer.expected.issuer", "provider"),
+        ];
+        assert_eq!(start(&expected), (Some(vec!["kafka".to_owned()]), [false, false]));
     }
 
     #[test]

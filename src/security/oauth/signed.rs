@@ -51,7 +51,10 @@ fn judge(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bearer, Ref
     if ends_s < 0 || issued_s < 0 {
         return Err(Claims::wrong("iat", "invalid issue time"));
     }
-    origin(claims, rules)?;
+    if let Some(expected) = &rules.audiences {
+        audience(claims, expected)?;
+    }
+    issuer(claims, rules)?;
     scopes(claims, &rules.scope_claim)?;
     // `sub` and `jti` must be strings, even if another claim contains the principal.
     claims.text("sub")?;
@@ -83,20 +86,20 @@ fn time(claims: &Claims, claim: &str) -> Result<Option<i64>, Refusal> {
     }
 }
 
-/// Checks issuer and audience.
-fn origin(claims: &Claims, rules: &SignedRules) -> Result<(), Refusal> {
-    let is_expected = |audience: &&str| rules.audiences.iter().any(|expected| expected == audience);
+fn audience(claims: &Claims, expected: &[String]) -> Result<(), Refusal> {
+    let is_expected = |audience: &&str| expected.iter().any(|expected| expected == audience);
     match claims.texts("aud")? {
-        None if rules.audiences.is_empty() => {}
-        None => return Err(Claims::wrong("aud", "it is missing")),
-        Some(audiences) if audiences.iter().any(is_expected) => {}
-        Some(_) => {
-            return Err(Claims::wrong(
-                "aud",
-                "does not match sasl.oauthbearer.expected.audience",
-            ));
-        }
+        None if expected.is_empty() => Ok(()),
+        None => Err(Claims::wrong("aud", "it is missing")),
+        Some(audiences) if audiences.iter().any(is_expected) => Ok(()),
+        Some(_) => Err(Claims::wrong(
+            "aud",
+            "does not match sasl.oauthbearer.expected.audience",
+        )),
     }
+}
+
+fn issuer(claims: &Claims, rules: &SignedRules) -> Result<(), Refusal> {
     let issuer = claims.text("iss")?;
     match &rules.issuer {
         Some(expected) if issuer != Some(expected) => Err(Claims::wrong(

@@ -20,7 +20,7 @@ fn data() -> (KeySet, Value) {
 
 fn rules() -> SignedRules {
     SignedRules {
-        audiences: vec!["kafka".to_owned()],
+        audiences: Some(vec!["kafka".to_owned()]),
         issuer: Some("https://idp".to_owned()),
         clock_skew_s: 30,
         scope_claim: "scope".to_owned(),
@@ -87,15 +87,16 @@ fn tokens_are_checked_for_lifetime_and_audience() {
         check(&rules, 1500)
     };
     assert_eq!(
-        with(|rules| rules.audiences = vec!["others".to_owned()]),
+        with(|rules| rules.audiences = Some(vec!["others".to_owned()])),
         claim("aud")
     );
     assert_eq!(
-        with(|rules| rules.audiences.clear()),
+        with(|rules| rules.audiences = Some(Vec::new())),
         claim("aud"),
         "it is for somebody"
     );
     assert_eq!(with(|rules| rules.issuer = Some("else".to_owned())), claim("iss"));
+    assert_eq!(with(|rules| rules.audiences = None), None);
     assert_eq!(with(|rules| rules.issuer = None), None);
     assert_eq!(with(|rules| rules.subject_claim = "iss".to_owned()), None);
     assert_eq!(with(|rules| rules.subject_claim = "azp".to_owned()), claim("azp"));
