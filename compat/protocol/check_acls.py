@@ -16,6 +16,8 @@ OPTIONS = {**AUTHORIZER, "super.users": "User:ANONYMOUS", "offsets.topic.num.par
            "group.consumer.assignment.interval.ms": 0, "group.consumer.max.session.timeout.ms": 3600000,
            "group.consumer.session.timeout.ms": 3600000}
 ADMIN, CLIENT, ELSEWHERE = "127.0.0.1", "127.0.0.2", "127.0.0.3"
+# Address ranges with and without the tested client. No IPv6 range contains it.
+OWN_RANGE, OTHER_RANGE, IPV6_RANGE = "127.0.0.3/31", "127.0.0.4/30", "::/0"
 TOPIC, GROUP, CLUSTER, TRANSACTION = 2, 3, 4, 5
 LITERAL, PREFIXED = 3, 4
 DENY, ALLOW = 2, 3
@@ -67,6 +69,9 @@ def _sets():
     yield "everybody", _everywhere("a-", pattern=PREFIXED, principal="User:*") + _each(CLUSTER, DESCRIBE, principal="User:*")
     yield "somebody else", _everywhere("*", principal="User:other") + _each(CLUSTER, ALL, principal="User:other")
     yield "another address", _everywhere("*", host=ELSEWHERE) + _each(CLUSTER, ALL, host=ELSEWHERE)
+    others = [acl for host in (OTHER_RANGE, IPV6_RANGE) for acl in _everywhere("*", permission=DENY, host=host)]
+    yield "its range", _everywhere("a-", pattern=PREFIXED, host=OWN_RANGE) + others
+    yield "denied to its range", _everywhere("*") + _everywhere("*", WRITE, permission=DENY, host=OWN_RANGE) + _each(CLUSTER, ALL, host=OTHER_RANGE)
     yield "denied to everybody", _everywhere("*") + cluster + _everywhere("a-one", READ, permission=DENY, principal="User:*")
     yield "writing denied by a prefix", [_acl(TOPIC, "a-one", WRITE), _acl(TOPIC, "a", WRITE, permission=DENY, pattern=PREFIXED)]
     yield "writing denied by one name", [_acl(TOPIC, "a-", WRITE, pattern=PREFIXED), _acl(TOPIC, "a-one", WRITE, permission=DENY)]
@@ -112,6 +117,10 @@ def _configs(topics, groups):
     yield "IncrementalAlterConfigs", {"Resources": incremental, "ValidateOnly": True}, None
     absolute = [{"ResourceType": kind, "ResourceName": name, "Configs": [{"Name": key, "Value": value}]} for kind, name, key, value in changed]
     yield "AlterConfigs", {"Resources": absolute, "ValidateOnly": True}, None
+    # The authorization of a broker's configuration precedes its validation.
+    invalid = {"Name": "log.retention.ms", "Value": "soon"}
+    for api, config in (("AlterConfigs", invalid), ("IncrementalAlterConfigs", {**invalid, "ConfigOperation": 0})):
+        yield api, {"Resources": [{"ResourceType": 4, "ResourceName": "1", "Configs": [config]}], "ValidateOnly": True}, None
     yield "ListConfigResources", {"ResourceTypes": [2]}, [1]
     yield "ListConfigResources", {}, [0]
 
@@ -270,7 +279,7 @@ class Cluster:
 
     def set_acls(self, acls):
         """Replaces the ACLs of both brokers and waits until they apply. With Apache Kafka, CreateAcls returns earlier."""
-        old = [_filter(HostFilter=host) for host in (CLIENT, ELSEWHERE)]
+        old = [_filter(HostFilter=host) for host in (CLIENT, ELSEWHERE, OWN_RANGE, OTHER_RANGE, IPV6_RANGE)]
         self.each("DeleteAcls", 3, {"Filters": old})
         made = self.each("CreateAcls", 3, {"Creations": acls})
         expect(all(result["ErrorCode"] == 0 for answer in made for result in answer["Results"]), made)
@@ -348,10 +357,23 @@ def _expressions(cluster, client):
         expect_eq({name for name, id in client.ids[side].items() if id in found}, {"a-one", "b-log"}, "topics of the expression")
 
 
+def _hosts(admin):
+    """The same hosts are accepted, and stored as written. Filters compare them as text."""
+    hosts = ("", "any text", "10.1.0.0/16", "10.1.2.3/16", "0.0.0.0/0", "010.001.0.0/08", "0010.1.0.0/8", "10.1.0.0/33", "10.1.0.0/016", "10.1.0.0/+8",
+             "10.1.0.0/", "10.1/16", "10.1.0.256/8", "10.0.0.0/8,11.0.0.0/8", " 10.0.0.0/8", "*/8", "/", "2001:db8::/32", "2001:0DB8:0::/032", "[::1]/128",
+             "fe80::1%1/64", "::1/+8", "::1/129", "::1/-1", "::1/", "::1/8/8", "1::2::3/8", "::10.0.0.1/120", "::ffff:10.0.0.1/120")
+    for host in hosts:
+        admin.ask("CreateAcls", {"Creations": [_acl(TOPIC, "hosts", READ, host=host)]}, [3], repr(host))
+    for host in ("10.1.0.1", "10.1.0.0/16", None):
+        admin.ask("DeleteAcls", {"Filters": [_filter(ResourceNameFilter="hosts", HostFilter=host)]}, [3], repr(host))
+    admin.expect_no_differences()
+
+
 @check("protocol: ACLs permit and deny the same requests as with Apache Kafka", tags=("slow",), own_broker=True)
 def acls(ctx):
     brokers = _brokers(ctx)
     cluster = Cluster(brokers)
+    _hosts(cluster.admin)
     cluster.ensure_topics("a-one", "b-two", "a-log", "b-log", "a-doomed", "b-doomed")
     for kind, key in ((0, "g"), (1, "t")):
         cluster.each("FindCoordinator", 6, {"KeyType": kind, "CoordinatorKeys": [key]})

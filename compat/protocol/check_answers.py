@@ -4,11 +4,14 @@ Both brokers are new and get the same requests. Values that must differ (ids, po
 messages, only the presence is compared.
 """
 
+import gzip
+import struct
 import time
 
 from _pair import Pair
-from harness import check
-from kafka_codec import NIL
+from batches import record, with_header
+from harness import check, eventually
+from kafka_codec import NIL, Connection, uvarint
 
 OTHER_ID = bytes(range(16))
 OPTIONS = {"group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 3, "group.consumer.assignment.interval.ms": 0}
@@ -100,6 +103,95 @@ def _topics(pair):
     pair.ask("PushTelemetry", {"ClientInstanceId": NIL, "Metrics": b""})
     pair.ask("DeleteTopics", {"TopicNames": ["nosuch"], "TimeoutMs": 5000}, range(1, 6))
     pair.ask("DeleteTopics", {"Topics": [{"Name": "nosuch"}, {"Name": None, "TopicId": OTHER_ID}], "TimeoutMs": 5000}, [6])
+    for ask_more in (_request_limits, _partition_limits, _decompressed_limit, _broker_values, _cordoned):
+        ask_more(pair)
+
+
+def _configure(pair, kind, name, key, value):
+    """Sets a value, and waits until both brokers describe it."""
+    resource = {"ResourceType": kind, "ResourceName": name}
+    pair.ask("IncrementalAlterConfigs", {"Resources": [{**resource, "Configs": [{"Name": key, "ConfigOperation": 0, "Value": value}]}]}, [1], key)
+    for side in (0, 1):
+        described = lambda: pair.settled(side, "DescribeConfigs", 4, {"Resources": [{**resource, "ConfigurationKeys": [key]}]})
+        eventually(lambda: [config["Value"] for config in described()["Results"][0]["Configs"]] == [value], f"{key} is described")
+
+
+def _request_limits(pair):
+    """Requests at and above the limits for array elements and tagged fields. The broker either responds or closes the connection."""
+    def compare(what, api, version, body, header_tags=b""):
+        request = struct.pack(">hhih", pair.schemas[api + "Request"]["apiKey"], version, 1, 0) + header_tags + body
+        responded = []
+        for address in pair.addresses:
+            connection = Connection(pair.schemas, address)
+            connection.socket.sendall(struct.pack(">i", len(request)) + request)
+            responded.append(connection.receive_frame() is not None)
+            connection.close()
+        if responded[0] != responded[1]:
+            pair.differences.append(f"{api} with {what}: responded is {responded[1]}, with Apache Kafka {responded[0]}")
+
+    produce = struct.pack(">hi", 1, 1000)
+    for count in (1_000_000, 1_000_001):
+        length = struct.pack(">i", count)
+        compare(f"{count} partitions", "DescribeLogDirs", 1, struct.pack(">ih", 1, 0) + length + bytes(4 * count))
+        compare(f"{count} bytes", "SaslAuthenticate", 1, length + bytes(count))
+    topics = struct.pack(">i", 1_000_001) + bytes(6 * 1_000_001)
+    compare("too many topics", "Produce", 3, b"\xff\xff" + produce + topics)
+    compare("too many topics", "Fetch", 4, b"\xff" * 4 + bytes(13) + topics)
+    for count in (10_000, 10_001):
+        tags = uvarint(count) + b"".join(uvarint(100 + tag) + b"\0" for tag in range(count))
+        compare(f"{count} tagged fields in the header", "ListGroups", 3, b"\0", tags)
+        compare(f"{count} tagged fields", "ListGroups", 3, tags, b"\0")
+        compare(f"{count} tagged fields", "Produce", 9, b"\0" + produce + b"\1" + tags, b"\0")
+        compare(f"{count} tagged fields", "Fetch", 12, b"\xff" * 4 + bytes(17) + b"\xff" * 4 + b"\1\1\1" + tags, b"\0")
+
+
+def _partition_limits(pair):
+    # Topic t has one partition and topic u has two.
+    for counts in ((5001, 5002, 50_000), (5001, 5003, 1), (2**31 - 1, 2**31 - 1, 1)):
+        topics = [{"Name": name, "Count": count, "Assignments": None} for name, count in zip(("t", "u", "nosuch"), counts)]
+        pair.ask("CreatePartitions", {"Topics": topics, "TimeoutMs": 5000, "ValidateOnly": True}, [3], str(counts))
+    for counts in ((1, 10_000), (2**31 - 1, 2**31 - 1)):
+        topics = [{"Name": f"large-{index}", "NumPartitions": count, "ReplicationFactor": 1} for index, count in enumerate(counts)]
+        pair.ask("CreateTopics", {"Topics": topics, "timeoutMs": 5000, "validateOnly": True}, [7], str(counts))
+
+
+def _decompressed_limit(pair):
+    def produce(value_bytes, codec):
+        """The record has seven more bytes than its value."""
+        records, now = record(0, bytes(value_bytes)), int(time.time() * 1000)
+        data = [{"Index": 0, "Records": with_header(gzip.compress(records) if codec else records, 1, codec, now, now)}]
+        return {"Acks": -1, "TimeoutMs": 5000, "TopicData": [{"Name": "t", "PartitionData": data}]}
+
+    def partition(side, request):
+        return pair.settled(side, "Produce", 12, request)["Responses"][0]["PartitionResponses"][0]
+
+    _configure(pair, 2, "t", "max.decompressed.message.bytes", "1007")
+    for side in (0, 1):
+        eventually(lambda: partition(side, produce(5000, 1))["ErrorCode"] == 87, "the limit applies")
+    for size, codec in ((1000, 1), (1001, 1), (5000, 0)):
+        # Ottla adds an error message that names the limit.
+        kafka, ours = ([partition(side, produce(size, codec))[key] for key in ("ErrorCode", "RecordErrors")] for side in (0, 1))
+        if kafka != ours:
+            pair.differences.append(f"Produce of {size} bytes with codec {codec}: {ours}, with Apache Kafka {kafka}")
+
+
+def _broker_values(pair):
+    for key, value in (("log.remote.copy.lag.ms", "604800000"), ("log.remote.copy.lag.ms", "604800001"), ("log.remote.copy.lag.bytes", "1"),
+                       ("log.retention.ms", "${env:PATH}")):
+        resource = {"ResourceType": 4, "ResourceName": "1", "Configs": [{"Name": key, "ConfigOperation": 0, "Value": value}]}
+        pair.ask("IncrementalAlterConfigs", {"Resources": [resource], "ValidateOnly": True}, [1], f"{key}={value}")
+
+
+def _cordoned(pair):
+    """Manual assignments to a broker whose log directories are all cordoned."""
+    _configure(pair, 4, "1", "cordoned.log.dirs", "*")
+    topic = {"Name": "manual", "NumPartitions": -1, "ReplicationFactor": -1, "Assignments": [{"PartitionIndex": 0, "BrokerIds": [1]}]}
+    create = {"Topics": [topic], "timeoutMs": 5000, "validateOnly": True}
+    for side in (0, 1):
+        eventually(lambda: pair.settled(side, "CreateTopics", 7, create)["Topics"][0]["ErrorCode"], "a heartbeat reports the cordoned directory")
+    pair.ask("CreateTopics", create, [7], "cordoned")
+    pair.ask("CreatePartitions", {"Topics": [{"Name": "t", "Count": 2, "Assignments": [{"BrokerIds": [1]}]}], "TimeoutMs": 5000}, [3], "cordoned")
+    pair.ask("AlterPartitionReassignments", {"Topics": [{"Name": "t", "Partitions": [{"PartitionIndex": 0, "Replicas": [1]}]}]}, [1], "cordoned")
 
 
 def _groups(pair):

@@ -36,7 +36,7 @@ def _changes():
     yield [_entry(_entity(user="alice", client_id="app"), (produced, 5.0)), _entry(_entity(client_id=None, user=None), (produced, 6.0)),
            _entry(_entity(user=None), (produced, 7.0)), _entry(_entity(client_id=None), (produced, 8.0)), _entry(app, (produced, 9.0))]
     yield [_entry(ip, (connections, 5.0)), _entry(_entity(ip=None), (connections, 6.0)), _entry(_entity(ip="::1"), (connections, 7.0))]
-    for number in (0.0, -1.0, 0.5, 1.0000000001, 2147483648.0, 1e19, float("inf")):
+    for number in (0.0, -1.0, 0.5, 1.0000000001, 2147483648.0, 1e19, float("inf"), float("-inf"), float("nan")):
         yield [_entry(alice, (produced, number))]
         yield [_entry(app, (fetched, number))]
         yield [_entry(alice, (requests, number))]
