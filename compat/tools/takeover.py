@@ -9,6 +9,8 @@ import shutil
 import time
 
 from harness import check, eventually, expect, expect_eq, expect_match
+from jvm import java_command
+from toolchains import older_kafka
 
 # Write metadata snapshots within seconds and checkpoint log start offsets at once: with the defaults, kill -9 can undo
 # a DeleteRecords request.
@@ -20,8 +22,8 @@ AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.Sta
 class Swap:
     """A set of directories that several brokers use in turn. Values that may only increase are checked at every switch."""
 
-    def __init__(self, ctx, broker):
-        self.ctx, self.broker = ctx, broker
+    def __init__(self, ctx, broker, with_defaults=True):
+        self.ctx, self.broker, self.with_defaults = ctx, broker, with_defaults
         self.facts = []
         self.heights = {}
         ctx.tools.classes["takeover-data"] = "TakeoverData"
@@ -36,7 +38,7 @@ class Swap:
     def see(self):
         result = self.data("show")
         expect(result.rc == 0, f"what {self.broker.kind} serves cannot be read", result)
-        return result.lines
+        return [line for line in result.lines if self.with_defaults or not line.endswith(" DEFAULT_CONFIG")]
 
     def remember(self):
         """Saves the current data for the comparison after the next start."""
@@ -191,6 +193,22 @@ def back_and_forth(swap, other):
     swap.still_there()
     swap.write("more", 1)
     no_complaints(swap.broker)
+
+
+@check("takeover: Apache Kafka 4.3 and back, because Ottla does not upgrade features", own_broker=True, timeout_s=300)
+def previous_release(ctx):
+    broker = ctx.new_broker(SETTINGS, kind="kafka", log_dirs=2, name="node", start=False)
+    broker.jars = older_kafka("4.3")
+    broker.write_properties()
+    ctx.sh(*java_command("-Xmx128m", "-cp", f"{broker.jars}/*", "kafka.tools.StorageTool"),
+           "format", "-t", broker.cluster_id, "--standalone", "-c", broker.properties_path)
+    # Newer releases have more configuration keys.
+    swap = Swap(ctx, broker.start(), with_defaults=False)
+    swap.write("seed")
+    swap.remember()
+    expect(("metadata.version", "4.3-IV0") in features(swap), "the metadata version of 4.3")
+    back_and_forth(swap, ctx.suite.kind)
+    finish_transaction(swap)
 
 
 @check("takeover: static voters, formatted for 3.9", own_broker=True)
