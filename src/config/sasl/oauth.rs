@@ -138,15 +138,14 @@ impl Reader<'_> {
         if rules.audiences.as_ref().is_some_and(Vec::is_empty) {
             warnings.push(warning("audience", "only tokens without an audience"));
         }
-        if rules.issuer.is_none() && !self.allows_unverified("issuer") {
+        if rules.issuer.is_none() && !self.is_enabled("sasl.oauthbearer.allow.unverified.issuer") {
             warnings.push(warning("issuer", "tokens of any issuer that uses the same keys"));
         }
         warnings
     }
 
-    fn allows_unverified(&self, claim: &str) -> bool {
-        let key = format!("sasl.oauthbearer.allow.unverified.{claim}");
-        self.value(OAUTH, &key).1 == Some(Value::Boolean(true))
+    fn is_enabled(&self, key: &str) -> bool {
+        self.value(OAUTH, key).1 == Some(Value::Boolean(true))
     }
 
     fn unsigned(&self, options: Option<&Options>) -> Result<TokenRules, SettingError> {
@@ -202,7 +201,7 @@ impl Reader<'_> {
         };
         let audiences = match self.value(OAUTH, "sasl.oauthbearer.expected.audience").1 {
             Some(Value::List(audiences)) if !audiences.is_empty() => Some(audiences),
-            _ if self.allows_unverified("audience") => None,
+            _ if self.is_enabled("sasl.oauthbearer.allow.unverified.audience") => None,
             _ => Some(Vec::new()),
         };
         let rules = SignedRules {
