@@ -289,7 +289,7 @@ fn describing_unknown_resources() {
     }
     assert_eq!(
         describe(&mut client, GROUP, "nobody").configs.len(),
-        17,
+        21,
         "a group need not exist"
     );
 }
