@@ -14,14 +14,14 @@ EARLIEST = "share.auto.offset.reset=earliest"
 class Shared:
     """A topic, and a share group that reads it from the beginning."""
 
-    def __init__(self, ctx, kind=None):
+    def __init__(self, ctx, kind=None, settings=(), **options):
         self.ctx, self.group, self.sent = ctx, ctx.unique("share"), []
-        self.broker = ctx.new_broker(PROMPT, kind=kind)
+        self.broker = ctx.new_broker({**PROMPT, **dict(settings)}, kind=kind, **options)
         self.topic = ctx.topic(broker=self.broker)
         self.configure(EARLIEST)
 
-    def configure(self, settings):
-        self.tool("kafka-configs", "--alter", "--entity-type", "groups", "--entity-name", self.group, "--add-config", settings)
+    def configure(self, settings, **options):
+        return self.tool("kafka-configs", "--alter", "--entity-type", "groups", "--entity-name", self.group, "--add-config", settings, **options)
 
     def tool(self, *args, **options):
         return self.ctx.tool(*args, broker=self.broker, **options)
@@ -103,6 +103,46 @@ def administered(ctx):
     eventually(lambda: "Empty" in groups("--describe", "--state").out, "the last member is gone")
     expect_in("was successful", groups("--delete").out)
     expect(shared.group not in shared.tool("kafka-share-groups", "--list").out, "the group is gone")
+
+
+def dead_letters(ctx, shared, queue):
+    """Rejects three records and releases two until their delivery limit. Returns the records that this adds to the queue."""
+    def send(*lines, codec):
+        ctx.produce(shared.topic, [f"source:header\t{line}" for line in lines], "--compression-codec", codec,
+                    "--reader-property", "parse.key=true", "--reader-property", "parse.headers=true", broker=shared.broker)
+    shared.configure("errors.deadletterqueue.copy.record.enable=false")
+    send("k0\tv0", codec="none")
+    shared.read(1, "--reject")
+    shared.all_read()
+    shared.configure("errors.deadletterqueue.copy.record.enable=true")
+    send("k1\tv1", "k2\tv2", codec="gzip")
+    shared.read(2, "--reject")
+    shared.all_read()
+    for line in ("k3\tv3", "k4\tv4"):
+        send(line, codec="none")
+        shared.read(2, "--release")
+        shared.all_read()
+    shown = [arg for field in ("headers", "key", "partition") for arg in ("--formatter-property", f"print.{field}=true")]
+    expect_eq(len(ctx.read(queue, broker=shared.broker)), 5, "records in the queue")
+    lines = ctx.consume(queue, 5, *shown, broker=shared.broker)
+    configs = shared.tool("kafka-configs", "--describe", "--entity-type", "topics", "--entity-name", queue).out
+    # Apache Kafka writes the records of one acknowledgement in any order.
+    return sorted(line.replace(shared.topic, "TOPIC").replace(shared.group, "GROUP") for line in lines), sorted(configs.splitlines())
+
+
+@check("share groups: rejected and undeliverable records reach the dead-letter queue as with Apache Kafka", own_broker=True, timeout_s=300)
+def dead_letter_queue(ctx):
+    found = []
+    for kind in ("kafka", ctx.suite.kind):
+        shared = Shared(ctx, kind=kind, settings={"errors.deadletterqueue.auto.create.topics.enable": "true"}, name=f"broker{len(found)}")
+        refused = shared.configure("errors.deadletterqueue.topic.name=__queue", rc=1)
+        expect_in("DLQ topic name must not start with '__'", refused.all)
+        shared.configure("errors.deadletterqueue.topic.name=dlq.queue,share.delivery.count.limit=2")
+        found.append(dead_letters(ctx, shared, "dlq.queue"))
+        shared.broker.stop()
+    expect_in("Offset delivery count exceeded the threshold.\tk4\tv4", found[0][0][4])
+    expect_eq(found[1][0], found[0][0], "records in the queue")
+    expect_eq(found[1][1], found[0][1], "settings of the created topic")
 
 
 def stay(ctx, kill):

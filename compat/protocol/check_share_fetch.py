@@ -127,7 +127,28 @@ def deliveries(ctx):
     members.say("a", "leaves", epoch=-1, topic=None)
     members.say("a", "has left", epoch=-1, topic=None)
     members.fetch("b", "leaves", epoch=-1, topic=None)
+    added_partition(pair, members)
     pair.expect_no_differences()
+
+
+def added_partition(pair, members):
+    """A partition that is added to a topic of the group is read from offset 0, although the group starts at the latest offset."""
+    configure(pair, {"share.auto.offset.reset": "latest"})
+    pair.ask("CreatePartitions", {"Topics": [{"Name": "t", "Count": 2, "Assignments": None}], "TimeoutMs": 10_000}, [3])
+    data = {"Name": "t", "PartitionData": [{"Index": 1, "Records": batch([b"early"])}]}
+    beat = {"GroupId": "g", "MemberId": "c", "MemberEpoch": 0, "SubscribedTopicNames": ["t"]}
+    offsets = {"Groups": [{"GroupId": "g", "Topics": [{"TopicName": "t", "Partitions": [1]}]}]}
+    for side in (0, 1):
+        def is_written():
+            answer = pair.settled(side, "Produce", 9, {"TransactionalId": None, "Acks": -1, "TimeoutMs": 10_000, "TopicData": [data]})
+            return answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0
+
+        def starts_at_zero():
+            pair.settled(side, "ShareGroupHeartbeat", 1, beat)
+            return pair.settled(side, "DescribeShareGroupOffsets", 1, offsets)["Groups"][0]["Topics"][0]["Partitions"][0]["StartOffset"] == 0
+        eventually(is_written, f"a record in the new partition on broker {side}")
+        eventually(starts_at_zero, f"start offset 0 in the new partition on broker {side}")
+    members.fetch("c", "reads the new partition", partition=1)
 
 
 @check("share fetch: repeatedly released records are delivered alone and then archived, as by Apache Kafka", tags=("slow",), own_broker=True, timeout_s=300)
@@ -245,10 +266,11 @@ def refused(ctx):
     for said in ([(5, 4, ACCEPT)], [(0, 1, ACCEPT), (0, 1, ACCEPT)], [(2, 3, ACCEPT), (0, 1, ACCEPT)], [(0, 1)], [(0, 3, ACCEPT, ACCEPT)], [(0, 1, 5)], [(0, 1, -1)],
                  [(0, 1, RENEW)], [(-5, 1, ACCEPT)], [(0, 4, ACCEPT), (4, 5, ACCEPT)], [(40, 41, ACCEPT)], []):
         members.say("a", str(said), *said)
-    # Tested only here, because Apache Kafka returns UNKNOWN_SERVER_ERROR (-1) if such a topic is fetched.
     members.say("a", "of a topic that there is not", (0, 1, ACCEPT), topic="nosuch")
     members.say("a", "of a partition that there is not", (0, 1, ACCEPT), partition=7)
+    members.fetch_none("b", "of an unknown topic id", topic="nosuch")
+    members.fetch("b", "closes its session", epoch=-1, topic=None)
     for member in ("b", "c", "d"):
-        members.fetch_none(member, "opens a session")
+        members.fetch_none(member, "opens a session", epoch=0)
     members.fetch_none("e", "one too many")
     pair.expect_no_differences()

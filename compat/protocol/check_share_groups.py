@@ -11,6 +11,8 @@ from jvm import own_tools
 OPTIONS = {
     "group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 1, "share.coordinator.state.topic.num.partitions": 1,
     "group.share.assignment.interval.ms": 0, "group.share.session.timeout.ms": 600_000, "group.share.max.session.timeout.ms": 600_000,
+    # By default, Apache Kafka may put the records of two operations into one batch, and `records` would sort them together.
+    "group.coordinator.append.linger.ms": 0,
 }
 
 
@@ -160,7 +162,15 @@ def states(ctx):
     write(3, 2, 13, (15, 17, 2, 3), (14, 14, 2, 1), done=8)
     ask("ReadShareGroupState", "overlapping", Partition=0, LeaderEpoch=4)
     write(4, 2, 21)
-    ask("ReadShareGroupState", "all done", Partition=0, LeaderEpoch=-1)
+    ask("ReadShareGroupState", "all done", Partition=0, LeaderEpoch=4)
+    write(4, 2, 21, (22, 23, 2, 1), (24, 24, 3, 1), done=2)
+    for start, done in ((21, 1), (19, 5)):
+        write(4, 2, start, (19, 21, 0, 1), done=done)
+        ask("ReadShareGroupStateSummary", f"after a late write at {start}", Partition=0, LeaderEpoch=4)
+    write(-1, 2, 22)
+    write(4, -1, 22)
+    ask("ReadShareGroupState", "negative epoch", Partition=0, LeaderEpoch=-1)
+    ask("InitializeShareGroupState", "negative epoch", Partition=0, StateEpoch=-1, StartOffset=5)
     ask("ReadShareGroupState", "late", Partition=0, LeaderEpoch=3)
     ask("InitializeShareGroupState", "late", Partition=0, StateEpoch=1, StartOffset=5)
     ask("InitializeShareGroupState", "again", Partition=0, StateEpoch=3, StartOffset=5)

@@ -6,7 +6,9 @@ use arc_swap::ArcSwap;
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::Clock;
 use ottla_config::{BrokerConfig, SettingError};
-use ottla_coordinator_runtime::{GroupCoordinator, MarkerWriter, SharePersister, TransactionCoordinator};
+use ottla_coordinator_runtime::{
+    DeadLetterWriter, GroupCoordinator, MarkerWriter, SharePersister, TransactionCoordinator,
+};
 use ottla_credentials::TlsListeners;
 use ottla_kraft::ControllerLink;
 use ottla_kraft::controller_client::Controllers;
@@ -56,6 +58,8 @@ pub struct Node {
     pub fetch: FetchState,
     /// Share sessions and the records that members of share groups have acquired.
     pub shares: Arc<ShareFetchState>,
+    /// Writes to the dead-letter queues of share groups.
+    pub dead_letters: Arc<DeadLetterWriter>,
     pub cpu_permits: CpuPermits,
     /// SASL configuration of the listeners: `Logins::open(&config)`.
     pub logins: Logins,

@@ -212,6 +212,9 @@ impl ErrorCode {
             Self::GroupSubscribedToTopic => {
                 "Deleting offsets of a topic is forbidden while the consumer group is actively subscribed to it."
             }
+            Self::FencedStateEpoch => {
+                "The coordinator rejected the request because the state epoch did not match."
+            }
             other => other.name(),
         }
     }

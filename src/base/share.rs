@@ -9,7 +9,7 @@ record_schema! {
     pub struct StateBatch {
         first_offset: i64;
         last_offset: i64;
-        /// 0 available, 2 acknowledged, 4 archived.
+        /// 0 available, 2 acknowledged, 3 archiving, 4 archived.
         delivery_state: i8;
         delivery_count: i16;
     }

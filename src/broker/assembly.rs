@@ -18,8 +18,8 @@ use ottla_config::{Address, BrokerConfig, Settings};
 use ottla_coordinator_runtime::transaction_coordinator::cluster::{ClusterMarkers, ClusterVerifier};
 use ottla_coordinator_runtime::transaction_coordinator::markers::{LocalMarkers, MarkerSender};
 use ottla_coordinator_runtime::{
-    GroupCoordinator, GroupOptions, MarkerWriter, OtherBrokers, ShareCoordinator, ShareOptions,
-    SharePersister, TransactionCoordinator, TransactionOptions,
+    DeadLetterWriter, GroupCoordinator, GroupOptions, MarkerWriter, OtherBrokers, ShareCoordinator,
+    ShareOptions, SharePersister, TransactionCoordinator, TransactionOptions,
 };
 use ottla_credentials::TlsListeners;
 use ottla_kraft::ControllerLink;
@@ -30,6 +30,7 @@ use ottla_peers::fetch_session::FollowedPeer;
 use ottla_peers::{Peer, PeerSettings};
 use ottla_quota::{ClientQuotas, Windows};
 use ottla_replica::replication::{self, Leader, Replication};
+use ottla_replica::share::SharePartitions;
 use ottla_replica::{ReplicaManager, TransactionVerifier};
 
 use super::peer_settings::PeerSettingsResult;
@@ -79,6 +80,8 @@ pub(super) fn assemble(
         marker_sender(config, brokers, controller, markers.clone()),
     );
     let share_persister = share_persister(config, clock, controller, brokers, &replicas);
+    let dead_letters = dead_letter_writer(config, clock, controller, brokers, &replicas);
+    let shares = SharePartitions::new(share_persister.clone(), dead_letters.clone(), clock.clone());
     Arc::new(Node {
         cluster_id: cluster_id.unwrap_or_default(),
         config: config.clone(),
@@ -93,7 +96,8 @@ pub(super) fn assemble(
         transactions,
         markers,
         fetch: FetchState::new(config),
-        shares: ShareFetchState::new(config, share_persister.clone(), clock.clone()),
+        shares: ShareFetchState::new(config, shares),
+        dead_letters,
         share_persister,
         cpu_permits: CpuPermits::new(machine::memory_bytes()),
         logins: listener_security.logins,
@@ -169,6 +173,24 @@ fn share_persister(
         config: config.clone(),
         controller: controller.clone(),
     })
+}
+
+fn dead_letter_writer(
+    config: &BrokerConfig,
+    clock: &Arc<dyn Clock>,
+    controller: &ControllerLink,
+    brokers: &PeerSettingsResult,
+    replicas: &Arc<ReplicaManager>,
+) -> Arc<DeadLetterWriter> {
+    let others = brokers.as_ref().ok();
+    Arc::new(DeadLetterWriter::new(
+        config.node_id,
+        replicas.clone(),
+        others.map(|settings| other_brokers(config, settings, controller)),
+        controller.clone(),
+        clock.clone(),
+        request_timeout(config),
+    ))
 }
 
 /// Creates the sender of transaction markers.

@@ -2,9 +2,11 @@
 //!
 //! Reading order: [`coordinator_loop`] (one task per partition: load, append, answer after the commit) with
 //! [`group_coordinator`], [`transaction_coordinator`] and [`share_coordinator`]; [`other_brokers`] (requests to other
-//! nodes) and [`local_markers`] (transaction markers for partitions of this node).
+//! nodes), [`local_markers`] (transaction markers for partitions of this node) and [`dead_letter_queue`] (records that
+//! share groups could not process).
 
 mod coordinator_loop;
+mod dead_letter_queue;
 pub mod group_coordinator;
 mod local_markers;
 mod other_brokers;
@@ -12,6 +14,7 @@ pub mod share_coordinator;
 pub mod transaction_coordinator;
 
 pub use coordinator_loop::InTransaction;
+pub use dead_letter_queue::{DeadLetterCounts, DeadLetterWriter};
 pub use group_coordinator::{GroupCoordinator, GroupOptions};
 pub use local_markers::{MarkerWriter, TxnMarker};
 pub use other_brokers::OtherBrokers;

@@ -11,7 +11,7 @@
 //! Reading order: [`peer`], `connection` (frames), `connect` (TCP and TLS), `login` (SASL), [`security`],
 //! [`http_client`], `oauth_token` and `kerberos_tickets` (credentials of this node), [`active_controller`],
 //! `controller_calls`, [`brokers`], [`quorum`] (votes), [`fetch`] with [`fetch_session`], [`list_offsets`],
-//! [`fetch_snapshot`], [`transactions`], [`share_group_state`].
+//! [`fetch_snapshot`], [`transactions`], [`share_group_state`], `produce`.
 
 pub mod active_controller;
 pub mod brokers;
@@ -28,6 +28,7 @@ pub mod list_offsets;
 mod login;
 mod oauth_token;
 mod peer;
+mod produce;
 pub mod quorum;
 mod security;
 pub mod share_group_state;

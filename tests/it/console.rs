@@ -264,6 +264,10 @@ fn docs_list_all_metrics() {
     for family in ALL {
         let kind = format!("{:?}", family.kind).to_lowercase();
         assert_eq!(kinds[family.name], kind, "{}", family.name);
+        if family.labels == ["group"] {
+            // The metrics of a dead-letter queue have samples after its first use: see `groups::dead_letters`.
+            continue;
+        }
         let of_family = |name: &&String| {
             let rest = name.strip_prefix(family.name);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('{'))

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use ottla_base::{Clock, ErrorCode, TopicIdPartition};
+use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_config::{BrokerConfig, Settings};
-use ottla_replica::share::{SharePartitions, ShareStates};
+use ottla_replica::share::SharePartitions;
 use ottla_wire::service::ConnectionInfo;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -65,10 +65,10 @@ pub struct PartitionResult {
 
 impl ShareFetchState {
     /// Must be called within the Tokio runtime that runs the tasks of the sessions.
-    pub fn new(config: &BrokerConfig, states: Arc<dyn ShareStates>, clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub fn new(config: &BrokerConfig, partitions: Arc<SharePartitions>) -> Arc<Self> {
         let max = config.i32("group.share.max.share.sessions");
         Arc::new(Self {
-            partitions: SharePartitions::new(states, clock),
+            partitions,
             sessions: Mutex::new(Sessions {
                 by_member: HashMap::new(),
                 max: usize::try_from(max).unwrap_or(0),

@@ -4,7 +4,8 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use ottla_base::{ManualClock, Uuid};
 use ottla_config::{Listener, SecurityProtocol, Source};
-use ottla_replica::share::states::{SharePartitionKey, ShareState, ShareStateChange};
+use ottla_replica::share::dead_letters::{DeadLetterQueues, DeadLetters};
+use ottla_replica::share::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates};
 
 use super::*;
 
@@ -28,6 +29,12 @@ impl ShareStates for NoStates {
     }
 }
 
+impl DeadLetterQueues for NoStates {
+    fn write(self: Arc<Self>, _: DeadLetters) -> BoxFuture<'static, ()> {
+        ready(()).boxed()
+    }
+}
+
 fn shares(max: usize) -> Arc<ShareFetchState> {
     let overrides = [
         ("node.id".to_owned(), "1".to_owned()),
@@ -39,7 +46,12 @@ fn shares(max: usize) -> Arc<ShareFetchState> {
         environment: &|_| None,
     };
     let config = BrokerConfig::load(&source).unwrap();
-    ShareFetchState::new(&config, Arc::new(NoStates), Arc::new(ManualClock::at(0)))
+    let partitions = SharePartitions::new(
+        Arc::new(NoStates),
+        Arc::new(NoStates),
+        Arc::new(ManualClock::at(0)),
+    );
+    ShareFetchState::new(&config, partitions)
 }
 
 fn connection() -> ConnectionInfo {

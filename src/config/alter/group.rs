@@ -35,6 +35,14 @@ pub fn validate_group(own: &BTreeMap<&str, &str>, effective: &EffectiveConfig) -
             )));
         }
     }
+    if group
+        .string(DEAD_LETTER_QUEUE)
+        .is_some_and(|name| name.starts_with("__"))
+    {
+        return Err(ConfigError::invalid(format!(
+            "{DEAD_LETTER_QUEUE}: DLQ topic name must not start with '__'"
+        )));
+    }
     for (session, heartbeat) in SESSIONS {
         if group.i32(session) <= group.i32(heartbeat) {
             return Err(ConfigError::invalid(format!(
@@ -141,6 +149,8 @@ const BOUNDS: &[Bound] = &[
     ),
 ];
 
+const DEAD_LETTER_QUEUE: &str = "errors.deadletterqueue.topic.name";
+
 const SESSIONS: &[(&str, &str)] = &[
     ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"),
     ("share.session.timeout.ms", "share.heartbeat.interval.ms"),
@@ -179,6 +189,15 @@ mod tests {
         assert_eq!(
             validate_group(&own, &wide).expect_err("a refusal").message,
             "consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms"
+        );
+    }
+
+    #[test]
+    fn a_dead_letter_queue_is_not_an_internal_topic() {
+        validate_group(&BTreeMap::from([(DEAD_LETTER_QUEUE, "_queue")]), &effective(&[])).expect("valid");
+        assert_eq!(
+            refusal(&[(DEAD_LETTER_QUEUE, "__queue")]),
+            "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'"
         );
     }
 

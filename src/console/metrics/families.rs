@@ -199,6 +199,14 @@ families! {
         "Groups coordinated by this node.";
     GROUPS_LEFT_OUT Gauge "ottla_consumergroups_left_out" []
         "Groups omitted from the output after 100,000 committed offsets.";
+    DEAD_LETTER_RECORDS Counter "kafka_server_sharegroupmetrics_deadletterqueuerecordcount_count" ["group"]
+        "Records that this node has written to the dead-letter queue of a share group.";
+    DEAD_LETTER_REQUESTS Counter "kafka_server_sharegroupmetrics_deadletterqueuetotalproducerequests_total" ["group"]
+        "Attempts to write a batch to the dead-letter queue.";
+    DEAD_LETTER_FAILURES Counter "kafka_server_sharegroupmetrics_deadletterqueuefailedproducerequests_total" ["group"]
+        "Batches for the dead-letter queue whose last attempt has failed.";
+    DEAD_LETTERS_DROPPED Counter "ottla_deadletterqueue_dropped_records_total" ["group"]
+        "Records that were archived without reaching the dead-letter queue, including those for a missing or unsuitable topic.";
 
     PROCESS_CPU Counter "process_cpu_seconds_total" []
         "CPU time in seconds.";

@@ -39,6 +39,7 @@ pub async fn scrape(sources: &Arc<Sources>, idle_share: f64, place: BlockingPerm
         if let Some(groups) = &groups {
             groups::write(&mut page, &sources.node, groups);
         }
+        groups::write_dead_letters(&mut page, &sources.node);
         process::write(&mut page, &sources.node);
         page.into_text()
     });

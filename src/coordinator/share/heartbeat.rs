@@ -178,13 +178,17 @@ impl MemberUpdate<'_> {
         if missing.is_empty() {
             return None;
         }
+        let start_offsets = missing.iter().map(|(topic, partitions)| {
+            // New partitions of a topic that the group already reads start at 0, so that no record is skipped. With -1,
+            // the partition leader applies `share.auto.offset.reset`.
+            let is_known = states.initialized.contains_key(topic) || states.initializing.contains_key(topic);
+            let start_offset = if is_known { 0 } else { -1 };
+            let partitions = partitions.iter().map(|partition| (*partition, start_offset));
+            (*topic, partitions.collect())
+        });
+        let start_offsets: BTreeMap<_, _> = start_offsets.collect();
         states.start_initialization(&missing, self.topics);
         self.records.push(group.states_record(&states, self.topics));
-        let anywhere = |partitions: BTreeSet<i32>| partitions.into_iter().map(|partition| (partition, -1));
-        let start_offsets: BTreeMap<_, _> = missing
-            .into_iter()
-            .map(|(topic, partitions)| (topic, anywhere(partitions).collect()))
-            .collect();
         Some(NewStates {
             state_epoch: epoch,
             start_offsets,

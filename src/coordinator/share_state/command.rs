@@ -34,8 +34,7 @@ pub enum StateOperation {
         state_epoch: i32,
         start_offset: i64,
     },
-    /// Returns the state. A leader epoch of -1 means that the caller is not the partition leader. A new leader epoch
-    /// fences writes of the previous leader.
+    /// Returns the state. A new leader epoch fences writes of the previous leader.
     Read {
         leader_epoch: i32,
     },
@@ -49,7 +48,7 @@ pub enum StateOperation {
 pub struct StateChange {
     pub state_epoch: i32,
     pub leader_epoch: i32,
-    /// -1 keeps the current start offset.
+    /// Ignored if it is less than the current start offset.
     pub start_offset: i64,
     /// -1 if the caller does not count completed deliveries.
     pub delivery_complete_count: i32,

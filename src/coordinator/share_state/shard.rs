@@ -128,7 +128,7 @@ impl ShareStateShard {
                 (state.map(|_| ShareStateRecord::Snapshot(of, None)), Reply::Done)
             }
             (StateOperation::Read { leader_epoch }, Some(state)) => {
-                let is_new = leader_epoch != -1 && leader_epoch != state.leader_epoch;
+                let is_new = leader_epoch != state.leader_epoch;
                 let change = StateChange {
                     start_offset: state.current.start_offset,
                     delivery_complete_count: state.current.delivery_complete_count,
@@ -178,21 +178,24 @@ impl ShareStateShard {
 /// Checks the leader epoch and the state epoch of the request.
 fn check(state: Option<&PartitionState>, act: &StateOperation) -> Result<(), ErrorCode> {
     let (leader_epoch, state_epoch) = match act {
-        StateOperation::Initialize { state_epoch, .. } => (-1, *state_epoch),
-        StateOperation::Read { leader_epoch } => (*leader_epoch, -1),
-        StateOperation::Write(change) => (change.leader_epoch, change.state_epoch),
+        StateOperation::Initialize { state_epoch, .. } => (None, Some(*state_epoch)),
+        StateOperation::Read { leader_epoch } => (Some(*leader_epoch), None),
+        StateOperation::Write(change) => (Some(change.leader_epoch), Some(change.state_epoch)),
         StateOperation::Delete | StateOperation::Summarize => return Ok(()),
     };
+    if leader_epoch.into_iter().chain(state_epoch).any(i32::is_negative) {
+        return Err(ErrorCode::InvalidRequest);
+    }
     let Some(state) = state else {
         return match act {
             StateOperation::Initialize { .. } => Ok(()),
             _ => Err(ErrorCode::InvalidRequest),
         };
     };
-    if leader_epoch != -1 && leader_epoch < state.leader_epoch {
+    if leader_epoch.is_some_and(|epoch| epoch < state.leader_epoch) {
         return Err(ErrorCode::FencedLeaderEpoch);
     }
-    if state_epoch != -1 && state_epoch < state.state_epoch {
+    if state_epoch.is_some_and(|epoch| epoch < state.state_epoch) {
         return Err(ErrorCode::FencedStateEpoch);
     }
     Ok(())

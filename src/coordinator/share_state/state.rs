@@ -1,5 +1,7 @@
 //! State of one share partition and its conversion from and to records.
 
+use std::cmp::Ordering;
+
 use super::batches::combine;
 use super::command::{StateChange, StateRead, StateSummary};
 use crate::records::share_state::{ShareSnapshotValue, ShareStateKey, ShareStateRecord, ShareUpdateValue};
@@ -51,23 +53,31 @@ impl PartitionState {
         limits: Limits,
     ) -> ShareStateRecord {
         let current = &self.current;
+        // A write that arrives late must not undo the progress of a newer one.
+        let start_offset = change.start_offset.max(current.start_offset);
+        let delivery_complete_count = match change.start_offset.cmp(&current.start_offset) {
+            Ordering::Less => current.delivery_complete_count,
+            Ordering::Equal => change
+                .delivery_complete_count
+                .max(current.delivery_complete_count),
+            Ordering::Greater => change.delivery_complete_count,
+        };
         if self.updates < limits.updates_per_snapshot {
             let value = ShareUpdateValue {
                 snapshot_epoch: current.snapshot_epoch,
                 leader_epoch,
-                start_offset: change.start_offset,
-                delivery_complete_count: change.delivery_complete_count,
-                state_batches: combine(&[], &change.batches, change.start_offset),
+                start_offset,
+                delivery_complete_count,
+                state_batches: combine(&[], &change.batches, start_offset),
             };
             return ShareStateRecord::Update(key, Some(value));
         }
-        let start_offset = moved(current.start_offset, change.start_offset);
         let value = ShareSnapshotValue {
             snapshot_epoch: current.snapshot_epoch.saturating_add(1),
             state_epoch: current.state_epoch,
             leader_epoch,
             start_offset,
-            delivery_complete_count: change.delivery_complete_count,
+            delivery_complete_count,
             create_timestamp: limits.now_ms,
             write_timestamp: limits.now_ms,
             state_batches: combine(&current.state_batches, &change.batches, start_offset),

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 
+use super::dead_letters::Cause;
 use super::offset_ranges::{DeliveryState, OffsetRange, Outcome};
-use super::records::{Records, released_state};
+use super::records::{Records, discarded_state, released_state};
 use super::settings::ShareSettings;
 
 /// Acknowledgement type of a record, with Kafka's numbers.
@@ -157,7 +158,8 @@ impl Records {
                 }
                 Acknowledgement::Accept => Outcome::Acknowledged,
                 Acknowledgement::Release => released_state(run.delivery_count, settings),
-                Acknowledgement::Gap | Acknowledgement::Reject => Outcome::Archived,
+                Acknowledgement::Reject => discarded_state(Cause::Rejected, settings),
+                Acknowledgement::Gap => Outcome::Archived,
             };
             run.acknowledgement = Some((write, outcome));
             must_write = true;
@@ -174,9 +176,10 @@ fn check_run(member: &str, run: &OffsetRange) -> Result<(), Refusal> {
         }
         DeliveryState::Acquired { .. } if run.acknowledgement.is_some() => Err(Refusal::AlreadyAcknowledged),
         DeliveryState::Acquired { .. } => Ok(()),
-        DeliveryState::Available | DeliveryState::Acknowledged | DeliveryState::Archived => {
-            Err(Refusal::NotHeld)
-        }
+        DeliveryState::Available
+        | DeliveryState::Acknowledged
+        | DeliveryState::Archiving(_)
+        | DeliveryState::Archived => Err(Refusal::NotHeld),
     }
 }
 

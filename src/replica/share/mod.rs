@@ -2,12 +2,13 @@
 //! and each record goes to one member.
 //!
 //! Reading order: [`records`] (delivery state of the records, a state machine without I/O) with [`acquire`],
-//! [`acknowledge`] and [`offset_ranges`]; [`settings`]; [`states`] (interface to the persisted state); [`partition`]
-//! (connects the state machine to the log and the coordinator), [`reading`] (reads from the log), [`partitions`] (all
-//! share partitions).
+//! [`acknowledge`], [`dead_letters`] and [`offset_ranges`]; [`settings`]; [`states`] (interface to the persisted
+//! state); [`partition`] (connects the state machine to the log and the coordinator), [`reading`] (reads from the log),
+//! [`partitions`] (all share partitions).
 
 pub mod acknowledge;
 pub mod acquire;
+pub mod dead_letters;
 pub mod offset_ranges;
 pub mod partition;
 pub mod partitions;
@@ -18,6 +19,7 @@ pub mod states;
 
 pub use acknowledge::{AcknowledgedBatch, Acknowledgement};
 pub use acquire::{AcquireRequest, AcquiredRecords};
+pub use dead_letters::DeadLetterQueues;
 pub use partition::{AcknowledgeError, SharePartition};
 pub use partitions::SharePartitions;
 pub use reading::{AcquiredData, ShareRead, UnacquiredBatches};

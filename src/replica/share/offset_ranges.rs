@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::dead_letters::Cause;
+
 /// Delivery state of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeliveryState {
@@ -16,6 +18,8 @@ pub enum DeliveryState {
         until_ms: i64,
     },
     Acknowledged,
+    /// The record is archived after it has been written to the dead-letter queue.
+    Archiving(Cause),
     Archived,
     /// There is no record at this offset.
     Absent,
@@ -26,6 +30,7 @@ pub enum DeliveryState {
 pub enum Outcome {
     Available,
     Acknowledged,
+    Archiving(Cause),
     Archived,
 }
 
@@ -35,12 +40,19 @@ impl Outcome {
         match self {
             Self::Available => 0,
             Self::Acknowledged => 2,
+            Self::Archiving(_) => 3,
             Self::Archived => 4,
         }
     }
 
-    pub fn of_code(code: i8) -> Option<Self> {
-        let all = [Self::Available, Self::Acknowledged, Self::Archived];
+    /// Returns the state with this code. The code does not contain the `cause` of the state `Archiving`.
+    pub fn of_code(code: i8, cause: Cause) -> Option<Self> {
+        let all = [
+            Self::Available,
+            Self::Acknowledged,
+            Self::Archiving(cause),
+            Self::Archived,
+        ];
         all.into_iter().find(|outcome| outcome.code() == code)
     }
 }
@@ -50,6 +62,7 @@ impl From<Outcome> for DeliveryState {
         match outcome {
             Outcome::Available => Self::Available,
             Outcome::Acknowledged => Self::Acknowledged,
+            Outcome::Archiving(cause) => Self::Archiving(cause),
             Outcome::Archived => Self::Archived,
         }
     }
@@ -82,6 +95,12 @@ impl OffsetRange {
             DeliveryState::Acknowledged | DeliveryState::Archived | DeliveryState::Absent
         );
         is_done && self.acknowledgement.is_none() && !self.is_unsaved
+    }
+
+    /// Whether the records are on their way to the dead-letter queue, or will be after a pending write.
+    pub fn is_archiving(&self) -> bool {
+        matches!(self.state, DeliveryState::Archiving(_))
+            || matches!(self.acknowledgement, Some((_, Outcome::Archiving(_))))
     }
 
     /// Returns the member that has acquired the records and not acknowledged them yet, and the expiry time of its lock.

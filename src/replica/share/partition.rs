@@ -1,5 +1,5 @@
 //! Share partition: one partition for one share group, on the partition's leader. It connects the state machine of
-//! [`super::records`] to a log, a clock and a coordinator.
+//! [`super::records`] to a log, a clock, a coordinator and a dead-letter queue.
 //!
 //! A share partition exists for at most one leader epoch. It ends earlier if the coordinator reports that the state was
 //! changed elsewhere. Later requests create a new one ([`super::partitions`]).
@@ -20,6 +20,7 @@ use tokio::time::sleep;
 
 use super::acknowledge::{AcknowledgedBatch, Refusal};
 use super::acquire::{AcquireRequest, AcquiredRecords, LogBatch};
+use super::dead_letters::{DeadLetterQueues, DeadLetterRange, DeadLetters};
 use super::partitions::SharePartitions;
 use super::records::{Records, Write};
 use super::settings::ShareSettings;
@@ -34,6 +35,7 @@ pub struct SharePartition {
     partition: Weak<Partition>,
     leader_epoch: i32,
     states: Arc<dyn ShareStates>,
+    dead_letters: Arc<dyn DeadLetterQueues>,
     clock: Arc<dyn Clock>,
     /// Registry from which this share partition is removed when it ends.
     registry: Weak<SharePartitions>,
@@ -94,6 +96,7 @@ impl SharePartition {
             partition: Arc::downgrade(partition),
             leader_epoch,
             states: Arc::clone(&owner.states),
+            dead_letters: Arc::clone(&owner.dead_letters),
             clock: Arc::clone(&owner.clock),
             registry: Arc::downgrade(owner),
             state: Mutex::new(State::Loading),
@@ -139,6 +142,7 @@ impl SharePartition {
             State::Over(error) => Err(*error),
             State::Active(active) => {
                 active.is_left = false;
+                active.settings = *settings;
                 active.records.log_starts_at(log_start);
                 Ok(active.records.next_read_offset(settings))
             }
@@ -172,6 +176,7 @@ impl SharePartition {
     ) -> impl Future<Output = Result<(), AcknowledgeError>> + Send + use<> {
         let result = match &mut *self.state.lock() {
             State::Active(active) => {
+                active.settings = *settings;
                 let now_ms = self.clock.monotonic_ms();
                 let result = active.records.acknowledge(member, batches, settings, now_ms);
                 result
@@ -222,7 +227,7 @@ impl SharePartition {
         true
     }
 
-    /// Ends this share partition after it was replaced by a new one.
+    /// Ends this share partition after its leader epoch has ended or a new one has replaced it.
     pub(super) fn retire(&self) {
         *self.state.lock() = State::Over(ErrorCode::NotLeaderOrFollower);
         self.waiters.wake();
@@ -255,6 +260,9 @@ impl SharePartition {
                 Err(error) => State::Over(error),
             };
         }
+        if let State::Active(active) = &mut *state {
+            self.write_dead_letters(active);
+        }
         drop(state);
         self.waiters.wake();
     }
@@ -272,7 +280,7 @@ impl SharePartition {
                 first.map_err(|error| error.code())?
             }
         };
-        let records = Records::load(start, state).ok_or(ErrorCode::UnknownServerError)?;
+        let records = Records::load(start, state, settings).ok_or(ErrorCode::UnknownServerError)?;
         Ok((records, state.state_epoch))
     }
 
@@ -376,6 +384,7 @@ impl SharePartition {
             Err(error) if is_final(error) => Some(error),
             _ => {
                 self.write(active);
+                self.write_dead_letters(active);
                 self.watch_locks(active);
                 let is_left = active.is_left && active.records.has_no_pending_writes();
                 is_left.then_some(ErrorCode::NotLeaderOrFollower)
@@ -385,6 +394,36 @@ impl SharePartition {
             *state = State::Over(error);
         }
         end.is_some()
+    }
+
+    /// Sends records to the dead-letter queue. If such a write is in flight, they wait until it finishes.
+    fn write_dead_letters(self: &Arc<Self>, active: &mut Active) {
+        if let Some(ranges) = active.records.take_dead_letters() {
+            tokio::spawn(Arc::clone(self).archive(ranges));
+        }
+    }
+
+    async fn archive(self: Arc<Self>, ranges: Vec<DeadLetterRange>) {
+        if let Ok(source) = self.led() {
+            let letters = DeadLetters {
+                group_id: self.key.group_id.clone(),
+                source,
+                leader_epoch: self.leader_epoch,
+                ranges,
+            };
+            self.dead_letters.clone().write(letters).await;
+        }
+        if self.led().is_err() {
+            // The write may have stopped early. The records keep their state, so that the next leader writes them.
+            self.retire();
+            if let Some(owner) = self.registry.upgrade() {
+                owner.remove(&self);
+            }
+        } else if let State::Active(active) = &mut *self.state.lock() {
+            active.records.dead_letters_written();
+            self.write(active);
+            self.write_dead_letters(active);
+        }
     }
 }
 

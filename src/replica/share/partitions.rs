@@ -10,6 +10,7 @@ use ottla_base::log_limit::LogLimit;
 use ottla_base::{Clock, ErrorCode, TopicIdPartition};
 use parking_lot::Mutex;
 
+use super::dead_letters::DeadLetterQueues;
 use super::partition::SharePartition;
 use super::settings::ShareSettings;
 use super::states::{SharePartitionKey, ShareStates};
@@ -20,6 +21,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Registry of share partitions. Lock order: `groups` before the state of a share partition.
 pub struct SharePartitions {
     pub(super) states: Arc<dyn ShareStates>,
+    pub(super) dead_letters: Arc<dyn DeadLetterQueues>,
     pub(super) clock: Arc<dyn Clock>,
     groups: Mutex<HashMap<String, Group>>,
     failed_loads: FailedLoads,
@@ -37,9 +39,14 @@ pub(super) struct FailedLoads {
 type Group = HashMap<TopicIdPartition, Arc<SharePartition>>;
 
 impl SharePartitions {
-    pub fn new(states: Arc<dyn ShareStates>, clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub fn new(
+        states: Arc<dyn ShareStates>,
+        dead_letters: Arc<dyn DeadLetterQueues>,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             states,
+            dead_letters,
             clock,
             groups: Mutex::default(),
             failed_loads: FailedLoads::default(),

@@ -12,8 +12,10 @@
 //! An acknowledgement takes effect when it is written. Until then the member keeps the record, and no other member can
 //! acquire it. One write is in flight at a time; acknowledgements that arrive meanwhile go into the next one.
 //!
-//! Delivery is implemented in [`super::acquire`], acknowledgement in [`super::acknowledge`].
+//! Delivery is implemented in [`super::acquire`], acknowledgement in [`super::acknowledge`], and the way to the
+//! dead-letter queue in [`super::dead_letters`].
 
+use super::dead_letters::{Cause, DeadLetterRange};
 use super::offset_ranges::{DeliveryState, OffsetRange, OffsetRanges, Outcome};
 use super::settings::ShareSettings;
 use super::states::{ShareState, StateBatch};
@@ -28,6 +30,8 @@ pub struct Records {
     /// Whether there are changes for the next write.
     pub(super) has_unwritten_changes: bool,
     is_writing: bool,
+    /// Records that are being written to the dead-letter queue.
+    pub(super) dead_letters_in_flight: Vec<DeadLetterRange>,
 }
 
 /// Changes to persist. They take effect when the write succeeds.
@@ -49,21 +53,28 @@ impl Records {
             write: 0,
             has_unwritten_changes: false,
             is_writing: false,
+            dead_letters_in_flight: Vec::new(),
         }
     }
 
     /// Restores the state that the coordinator has stored. Returns `None` if it is inconsistent. `start` is the group's
     /// start offset.
-    pub fn load(start: i64, state: &ShareState) -> Option<Self> {
+    pub fn load(start: i64, state: &ShareState, settings: &ShareSettings) -> Option<Self> {
         let mut records = Self::new(start);
         for batch in &state.batches {
             if batch.first_offset < records.next || batch.last_offset < batch.first_offset {
                 return None;
             }
+            // The cause is not stored. Kafka derives it from the delivery count as well.
+            let cause = if batch.delivery_count >= settings.delivery_count_max {
+                Cause::DeliveryLimit
+            } else {
+                Cause::Rejected
+            };
             let run = OffsetRange {
                 last: batch.last_offset,
                 batch: (batch.first_offset, batch.last_offset),
-                state: Outcome::of_code(batch.delivery_state)?.into(),
+                state: Outcome::of_code(batch.delivery_state, cause)?.into(),
                 delivery_count: batch.delivery_count,
                 acknowledgement: None,
                 is_unsaved: false,
@@ -121,11 +132,16 @@ impl Records {
 
     /// Releases records whose locks have expired. Returns whether there were any.
     pub fn expire(&mut self, now_ms: i64, settings: &ShareSettings) -> bool {
-        let mut has_expired = false;
+        let (write, mut has_expired) = (self.write, false);
         self.runs.change_all(|run| {
             if run.acquired_by().is_some_and(|(_, until_ms)| until_ms <= now_ms) {
-                run.state = released_state(run.delivery_count, settings).into();
-                run.is_unsaved = true;
+                let outcome = released_state(run.delivery_count, settings);
+                run.state = outcome.into();
+                match outcome {
+                    // The write to the dead-letter queue waits for this write, as after an acknowledgement.
+                    Outcome::Archiving(_) => run.acknowledgement = Some((write, outcome)),
+                    _ => run.is_unsaved = true,
+                }
                 has_expired = true;
             }
         });
@@ -134,10 +150,14 @@ impl Records {
     }
 
     /// Applies a new log start offset. The records before it are dropped, even if members have acquired them.
+    ///
+    /// `start` stops at a record that is on its way to the dead-letter queue. A later call advances it further.
     pub fn log_starts_at(&mut self, offset: i64) {
         if offset <= self.start {
             return;
         }
+        let archiving = self.runs.iter().find(|(_, run)| run.is_archiving());
+        let offset = archiving.map_or(offset, |(first, _)| first.min(offset));
         self.runs.remove_before(offset);
         self.start = offset;
         self.next = self.next.max(offset);
@@ -164,9 +184,9 @@ impl Records {
         Some(write)
     }
 
-    /// Whether no changes are pending. Changes of a failed write do not count.
+    /// Whether no changes and no writes to the dead-letter queue are pending. Changes of a failed write do not count.
     pub fn has_no_pending_writes(&self) -> bool {
-        !self.is_writing && !self.has_unwritten_changes
+        !self.is_writing && !self.has_unwritten_changes && self.dead_letters_in_flight.is_empty()
     }
 
     /// Completes a write. If it failed, members keep the records that they had acquired.
@@ -216,13 +236,13 @@ impl Records {
         batches
     }
 
-    /// Returns the number of offsets that need no further delivery, including those in the current write.
+    /// Returns the number of acknowledged and archived offsets, including those in the current write.
     fn complete_count(&self) -> i32 {
         let complete = self
             .runs
             .iter()
             .filter(|(_, run)| match (&run.state, run.acknowledgement) {
-                (_, Some((_, outcome))) => outcome != Outcome::Available,
+                (_, Some((_, outcome))) => matches!(outcome, Outcome::Acknowledged | Outcome::Archived),
                 (DeliveryState::Acknowledged | DeliveryState::Archived, None) => true,
                 _ => false,
             });
@@ -247,9 +267,18 @@ impl Records {
 /// Returns the new state of a record that was released or whose lock expired.
 pub(super) fn released_state(delivery_count: i16, settings: &ShareSettings) -> Outcome {
     if delivery_count >= settings.delivery_count_max {
-        Outcome::Archived
+        discarded_state(Cause::DeliveryLimit, settings)
     } else {
         Outcome::Available
+    }
+}
+
+/// Returns the new state of a record that was not processed and is not delivered again.
+pub(super) fn discarded_state(cause: Cause, settings: &ShareSettings) -> Outcome {
+    if settings.has_dead_letter_queue {
+        Outcome::Archiving(cause)
+    } else {
+        Outcome::Archived
     }
 }
 
@@ -263,7 +292,7 @@ fn unwritten_change(run: &OffsetRange, write: u64) -> Option<(Outcome, i16)> {
         // The record was released and delivered again before the first delivery was written.
         (DeliveryState::Acquired { .. }, _) => Some((Outcome::Available, count - 1)),
         (DeliveryState::Archived, _) => Some((Outcome::Archived, count)),
-        (DeliveryState::Acknowledged | DeliveryState::Absent, _) => None,
+        (DeliveryState::Acknowledged | DeliveryState::Archiving(_) | DeliveryState::Absent, _) => None,
     }
 }
 

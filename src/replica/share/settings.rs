@@ -2,7 +2,11 @@
 
 use ottla_config::{EffectiveConfig, Settings, ShareOffsetReset};
 use ottla_metadata::Image;
+use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::{ConfigKind, ConfigResource};
+
+/// First level of `share.version` with dead-letter queues.
+const DEAD_LETTER_QUEUES_FROM: i16 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareSettings {
@@ -16,6 +20,8 @@ pub struct ShareSettings {
     pub may_renew: bool,
     pub reads_committed: bool,
     pub offset_reset: ShareOffsetReset,
+    /// Whether rejected and undeliverable records go to a dead-letter queue before they are archived.
+    pub has_dead_letter_queue: bool,
 }
 
 impl ShareSettings {
@@ -49,6 +55,7 @@ impl ShareSettings {
             "group.share.max.record.lock.duration.ms",
         );
         let offset_reset = group.string("share.auto.offset.reset");
+        let queue = group.string("errors.deadletterqueue.topic.name");
         Self {
             record_locks_max: record_locks_max.into(),
             delivery_count_max: i16::try_from(delivery_count_max).unwrap_or(i16::MAX),
@@ -58,6 +65,8 @@ impl ShareSettings {
             offset_reset: offset_reset
                 .and_then(|text| ShareOffsetReset::parse(&text))
                 .unwrap_or(ShareOffsetReset::Latest),
+            has_dead_letter_queue: queue.is_some_and(|name| !name.is_empty())
+                && image.features.level(SHARE_VERSION) >= DEAD_LETTER_QUEUES_FROM,
         }
     }
 }

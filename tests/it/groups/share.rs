@@ -15,6 +15,7 @@ use crate::node::Node;
 use crate::records::{Topic, batch, create_topic, produce_request};
 
 const MEMBER: &str = "AAAAAAAAAAAAAAAAAAAAEQ";
+pub const GROUP_RESOURCE: i8 = 32;
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 
@@ -32,7 +33,13 @@ fn released_records_are_redelivered_but_accepted_ones_are_not() {
     let mut client = node.client();
     find_coordinator(&mut client);
     let topic = create_topic(&mut client, "t");
-    begin_with_the_first_record(&mut client);
+    configure(
+        &mut client,
+        GROUP_RESOURCE,
+        "g",
+        "share.auto.offset.reset",
+        "earliest",
+    );
     let four = produce_request(&topic, 13, -1, batch(&["a", "b", "c", "d"]));
     client.call(13, &four);
     join(&mut client, &topic);
@@ -61,20 +68,20 @@ fn released_records_are_redelivered_but_accepted_ones_are_not() {
     assert_eq!(offsets, [1, 2], "{given:?}");
 }
 
-fn begin_with_the_first_record(client: &mut Client) {
-    let reset = AlterableConfig::default()
-        .with_name(text("share.auto.offset.reset"))
-        .with_value(Some(text("earliest")));
+pub fn configure(client: &mut Client, resource_type: i8, resource: &str, key: &str, value: &str) {
+    let config = AlterableConfig::default()
+        .with_name(text(key))
+        .with_value(Some(text(value)));
     let resource = AlterConfigsResource::default()
-        .with_resource_type(32)
-        .with_resource_name(text("g"))
-        .with_configs(vec![reset]);
+        .with_resource_type(resource_type)
+        .with_resource_name(text(resource))
+        .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     assert_eq!(client.call(1, &request).responses[0].error_code, 0);
 }
 
 /// Sends heartbeats until the member has an assignment. The share state of the partition is then initialized.
-fn join(client: &mut Client, topic: &Topic) {
+pub fn join(client: &mut Client, topic: &Topic) {
     let deadline = Instant::now() + PATIENCE;
     let mut says = ShareGroupHeartbeatRequest::default()
         .with_group_id(group("g"))
@@ -98,7 +105,7 @@ fn join(client: &mut Client, topic: &Topic) {
 }
 
 /// Acknowledges records, and fetches until there are new ones.
-fn read(client: &mut Client, topic: &Topic, epoch: i32, said: &[(i64, i64, i8)]) -> Vec<Acquired> {
+pub fn read(client: &mut Client, topic: &Topic, epoch: i32, said: &[(i64, i64, i8)]) -> Vec<Acquired> {
     let deadline = Instant::now() + PATIENCE;
     let mut request = fetch(topic, epoch, said);
     loop {
@@ -119,7 +126,7 @@ fn read(client: &mut Client, topic: &Topic, epoch: i32, said: &[(i64, i64, i8)])
     }
 }
 
-fn fetch(topic: &Topic, epoch: i32, said: &[(i64, i64, i8)]) -> ShareFetchRequest {
+pub fn fetch(topic: &Topic, epoch: i32, said: &[(i64, i64, i8)]) -> ShareFetchRequest {
     let said = said.iter().map(|(first, last, kind)| {
         AcknowledgementBatch::default()
             .with_first_offset(*first)

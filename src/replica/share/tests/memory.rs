@@ -1,4 +1,4 @@
-//! In-memory share coordinator that stores the state of every offset.
+//! In-memory share coordinator that stores the state of every offset, and a dead-letter queue that the test controls.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -7,7 +7,9 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ottla_base::ErrorCode;
 use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
 
+use crate::share::dead_letters::{DeadLetterQueues, DeadLetterRange, DeadLetters};
 use crate::share::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates, StateBatch};
 
 /// Stored state of one partition.
@@ -105,5 +107,19 @@ impl ShareStates for MemoryStates {
             Ok(())
         }
         .boxed()
+    }
+}
+
+/// A write to the dead-letter queue. It returns when the sender is dropped.
+pub type QueueWrite = (Vec<DeadLetterRange>, oneshot::Sender<()>);
+
+/// Passes every write to the test.
+pub struct ManualQueue(pub mpsc::Sender<QueueWrite>);
+
+impl DeadLetterQueues for ManualQueue {
+    fn write(self: Arc<Self>, letters: DeadLetters) -> BoxFuture<'static, ()> {
+        let (done, is_done) = oneshot::channel();
+        self.0.try_send((letters.ranges, done)).unwrap();
+        is_done.map(drop).boxed()
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of the delivery state of share partitions. `model`: random operations against a simple model; `memory`: an
-//! in-memory coordinator; `threads`: with a log and a coordinator.
+//! in-memory coordinator; `threads`: with a log and a coordinator; `dead_letters`: groups with a dead-letter queue.
 
+mod dead_letters;
 pub mod memory;
 mod model;
 mod threads;
@@ -26,6 +27,7 @@ pub fn settings() -> ShareSettings {
         may_renew: true,
         reads_committed: false,
         offset_reset: ShareOffsetReset::Earliest,
+        has_dead_letter_queue: false,
     }
 }
 
@@ -300,7 +302,7 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
     };
     let known = state(&[batch(10, 14, 2), batch(15, 19, 0), batch(30, 34, 4)]);
     let mut bench = Bench {
-        records: Records::load(5, &known).unwrap(),
+        records: Records::load(5, &known, &settings()).unwrap(),
         settings: settings(),
     };
     bench.records.check();
@@ -313,7 +315,7 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
     let taken = bench.take(&wish("a", 500), &found);
     assert_eq!(taken, [(5, 9, 1), (15, 19, 2), (20, 29, 1), (35, 39, 1)]);
     assert_eq!(bench.bounds(), (5, 40));
-    let done = Records::load(5, &state(&[batch(5, 9, 2)])).unwrap();
+    let done = Records::load(5, &state(&[batch(5, 9, 2)]), &settings()).unwrap();
     assert_eq!((done.start(), done.next()), (10, 10));
     for nonsense in [
         batch(4, 9, 0),
@@ -321,9 +323,12 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
         batch(5, 9, 1),
         batch(5, i64::MAX, 0),
     ] {
-        assert!(Records::load(5, &state(&[nonsense])).is_none(), "{nonsense:?}");
+        assert!(
+            Records::load(5, &state(&[nonsense]), &settings()).is_none(),
+            "{nonsense:?}"
+        );
     }
-    assert!(Records::load(5, &state(&[batch(5, 9, 0), batch(9, 9, 0)])).is_none());
+    assert!(Records::load(5, &state(&[batch(5, 9, 0), batch(9, 9, 0)]), &settings()).is_none());
 }
 
 #[test]

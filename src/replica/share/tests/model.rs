@@ -2,7 +2,8 @@
 //! failed writes, logs that lose records at the start or in the middle, and leader crashes.
 //!
 //! Invariants: no record is acquired by two members at once, no record is delivered again after its acknowledgement was
-//! confirmed, no record is lost, and the memory is bounded by the number of records in flight.
+//! confirmed, no record is lost, and the memory is bounded by the number of records in flight. A record that is stored as
+//! archiving keeps that state until it is in the dead-letter queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,11 +12,13 @@ use proptest::prelude::*;
 
 use super::memory::Remembered;
 use super::*;
+use crate::share::dead_letters::DeadLetterRange;
 use crate::share::records::Write;
 use crate::share::states::ShareStateChange;
 
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 const LOG_END: i64 = 600;
+const ARCHIVING: i8 = 3;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -49,6 +52,10 @@ enum Step {
         batch: prop::sample::Index,
     },
     Crash,
+    /// Enables or disables the dead-letter queue.
+    ToggleQueue,
+    BeginDeadLetters,
+    EndDeadLetters,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -72,6 +79,9 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..15_i64).prop_map(|by| Step::LogStart { by }),
         1 => any::<prop::sample::Index>().prop_map(|batch| Step::Compact { batch }),
         1 => Just(Step::Crash),
+        1 => Just(Step::ToggleQueue),
+        2 => Just(Step::BeginDeadLetters),
+        2 => Just(Step::EndDeadLetters),
     ]
 }
 
@@ -90,6 +100,10 @@ struct Model {
     delivered: BTreeSet<i64>,
     /// Pending acknowledgements, with the number of the write that contains them.
     pending: Vec<(u64, BTreeSet<i64>, Acknowledgement)>,
+    /// Offsets that were stored as archiving, and offsets in the dead-letter queue.
+    archiving: BTreeSet<i64>,
+    dead_letters: BTreeSet<i64>,
+    dead_letters_in_flight: Option<Vec<DeadLetterRange>>,
 }
 
 impl Model {
@@ -120,6 +134,9 @@ impl Model {
             done: BTreeSet::new(),
             delivered: BTreeSet::new(),
             pending: Vec::new(),
+            archiving: BTreeSet::new(),
+            dead_letters: BTreeSet::new(),
+            dead_letters_in_flight: None,
         }
     }
 
@@ -165,6 +182,13 @@ impl Model {
                 }
             }
             Step::Crash => self.crash(),
+            Step::ToggleQueue => self.settings.has_dead_letter_queue ^= true,
+            Step::BeginDeadLetters => {
+                if let Some(ranges) = self.records.take_dead_letters() {
+                    assert_eq!(self.dead_letters_in_flight.replace(ranges), None);
+                }
+            }
+            Step::EndDeadLetters => self.end_dead_letters(),
         }
         self.records.check();
         let bound = 3 * usize::try_from(self.records.in_flight()).unwrap() + 1;
@@ -172,7 +196,9 @@ impl Model {
     }
 
     fn fetch(&mut self, member: usize, records_max: i64, counts_records: bool, batches_max: usize) {
-        let Some(from) = self.records.next_read_offset(&self.settings) else {
+        self.raise_log_start(0);
+        let from = self.records.next_read_offset(&self.settings);
+        let Some(from) = from.filter(|from| *from >= self.log_start) else {
             return;
         };
         let found = self.read(from, batches_max);
@@ -190,6 +216,7 @@ impl Model {
                 let before = self.held.insert(offset, (member, self.now_ms + LOCK_MS, false));
                 assert_eq!(before, None, "{offset} is with two members");
                 assert!(!self.done.contains(&offset), "{offset} was done with");
+                assert!(!self.archiving.contains(&offset), "{offset} is a dead letter");
                 self.delivered.insert(offset);
                 count += 1;
             }
@@ -262,10 +289,35 @@ impl Model {
         };
         if is_done {
             self.coordinator.change(&change_of(&write));
+            self.check_archiving();
         }
         self.records.written(write.number, is_done);
         self.settle(write.number, is_done);
         self.records.expire(self.now_ms, &self.settings);
+    }
+
+    fn check_archiving(&mut self) {
+        let stored = self.coordinator.offsets.iter();
+        let stored = stored.filter(|(_, (state, _))| *state == ARCHIVING);
+        let stored: BTreeSet<i64> = stored.map(|(offset, _)| *offset).collect();
+        for offset in self.archiving.difference(&stored) {
+            assert!(self.dead_letters.contains(offset), "{offset} is not in the queue");
+        }
+        self.archiving.extend(stored);
+    }
+
+    fn end_dead_letters(&mut self) {
+        let Some(ranges) = self.dead_letters_in_flight.take() else {
+            return;
+        };
+        for offset in ranges
+            .iter()
+            .flat_map(|range| range.first_offset..=range.last_offset)
+        {
+            assert!(self.delivered.contains(&offset) && !self.held.contains_key(&offset));
+            self.dead_letters.insert(offset);
+        }
+        self.records.dead_letters_written();
     }
 
     /// Confirms or rejects the acknowledgements of a write. Members whose locks have expired lose their records.
@@ -308,24 +360,35 @@ impl Model {
         let log_start = self.log_start;
         self.log.retain(|batch| batch.last >= log_start);
         self.records.log_starts_at(log_start);
-        self.held.retain(|offset, _| *offset >= log_start);
+        let start = self.records.start().min(log_start);
+        self.held.retain(|offset, _| *offset >= start);
         for entry in &mut self.pending {
-            entry.1.retain(|offset| *offset >= log_start);
+            entry.1.retain(|offset| *offset >= start);
         }
     }
 
     fn crash(&mut self) {
         self.under_way = None;
+        self.dead_letters_in_flight = None;
         self.held.clear();
         self.pending.clear();
         let start = self.coordinator.start_offset;
-        self.records = Records::load(start, &self.coordinator.state()).unwrap();
+        self.records = Records::load(start, &self.coordinator.state(), &self.settings).unwrap();
         self.records.log_starts_at(self.log_start);
     }
 
     /// All members leave, and one member processes all remaining records.
     fn finish(&mut self) {
-        self.run(&Step::Crash);
+        for step in [
+            Step::Crash,
+            Step::BeginDeadLetters,
+            Step::EndDeadLetters,
+            Step::BeginWrite,
+            Step::EndWrite { is_done: true },
+        ] {
+            self.run(&step);
+        }
+        assert!(self.archiving.is_subset(&self.dead_letters));
         for _ in 0..2000 {
             self.fetch(0, 500, false, 100);
             if self.held.is_empty() {

@@ -7,10 +7,11 @@ use ottla_metadata::records::PartitionChangeRecord;
 use ottla_storage::batch::control::{EndTxn, end_txn_marker};
 use ottla_storage::batch::{BatchBuilder, BatchOptions, ValidBatch};
 use ottla_storage::{AppendOrigin, Blocking, TransactionStart};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-use super::memory::MemoryStates;
+use super::memory::{ManualQueue, MemoryStates, QueueWrite};
 use super::*;
 use crate::share::{AcknowledgeError, SharePartition, SharePartitions, ShareRead, UnacquiredBatches};
 use crate::test_node::{NODE_ID, TOPIC_ID, TestNode, batch};
@@ -20,6 +21,7 @@ struct Bench {
     node: TestNode,
     partition: Arc<Partition>,
     states: MemoryStates,
+    queue: mpsc::Receiver<QueueWrite>,
     shares: Arc<SharePartitions>,
     settings: ShareSettings,
 }
@@ -29,11 +31,17 @@ impl Bench {
     fn new(batches: usize) -> Self {
         let (node, partition) = TestNode::with_leader();
         let states = MemoryStates::default();
-        let shares = SharePartitions::new(Arc::new(states.clone()), node.clock.clone());
+        let (writes, queue) = mpsc::channel(1);
+        let shares = SharePartitions::new(
+            Arc::new(states.clone()),
+            Arc::new(ManualQueue(writes)),
+            node.clock.clone(),
+        );
         let bench = Self {
             node,
             partition,
             states,
+            queue,
             shares,
             settings: settings(),
         };
@@ -301,4 +309,47 @@ async fn deleted_partitions_release_their_files() {
         share.next_read_offset(&settings()),
         Err(ErrorCode::NotLeaderOrFollower)
     );
+}
+
+impl Bench {
+    /// Rejects offset 0 in a group with a dead-letter queue, and returns the write to the queue.
+    async fn reject_first(&mut self) -> (Arc<SharePartition>, QueueWrite) {
+        self.settings.has_dead_letter_queue = true;
+        let share = self.share().await;
+        self.take(&share, "a", 10);
+        let rejected = self.acknowledge(&share, "a", acknowledged(0, 0, &[Reject]));
+        rejected.await.unwrap();
+        (share, self.queue.recv().await.unwrap())
+    }
+
+    /// Lets the other tasks finish, and returns the stored state of offset 0.
+    async fn stored_state(&self, share: &SharePartition) -> i8 {
+        for _ in 0..20 {
+            yield_now().await;
+        }
+        self.states.partitions.lock()[share.key()].offsets[&0].0
+    }
+}
+
+#[tokio::test]
+async fn dead_letters_are_archived_after_the_last_member_has_left() {
+    let mut bench = Bench::new(1);
+    let (share, write) = bench.reject_first().await;
+    bench.shares.leave("g");
+    assert_eq!(bench.stored_state(&share).await, 3);
+    drop(write);
+    assert_eq!(bench.stored_state(&share).await, 4);
+    assert!(bench.shares.get("g", &bench.partition.id()).is_none());
+}
+
+#[tokio::test]
+async fn the_next_leader_repeats_an_interrupted_write_to_the_dead_letter_queue() {
+    let mut bench = Bench::new(1);
+    let (share, (ranges, done)) = bench.reject_first().await;
+    bench.node.lead_by(NODE_ID);
+    drop(done);
+    assert_eq!(bench.stored_state(&share).await, 3);
+    let next = bench.share().await;
+    assert_eq!(bench.queue.recv().await.unwrap().0, ranges);
+    assert_eq!(bench.stored_state(&next).await, 4);
 }

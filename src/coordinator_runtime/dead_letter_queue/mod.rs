@@ -1,0 +1,315 @@
+//! Writer for the dead-letter queues of share groups (KIP-1191). `ottla_replica::share::dead_letters` selects the
+//! records.
+//!
+//! `topic` checks the group's queue, `batch` builds the records, and `originals` reads their keys and values from the
+//! source partition. Every attempt repeats all three, so a write that waits for a retry holds no records in memory.
+//!
+//! The permissions of the group's members do not matter. A leader on another broker receives a Produce request with the
+//! principal of this broker. Appends on this broker are not authorized, like those of the coordinators.
+
+mod batch;
+mod originals;
+#[cfg(test)]
+mod tests;
+mod topic;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use ottla_base::log_limit::LogLimit;
+use ottla_base::{Clock, ErrorCode};
+use ottla_kraft::ControllerLink;
+use ottla_metadata::Image;
+use ottla_metadata::controller::unlimited;
+use ottla_peers::PeerError;
+use ottla_replica::share::dead_letters::{DeadLetterQueues, DeadLetterRange, DeadLetters};
+use ottla_replica::{Acks, ReplicaManager};
+use ottla_storage::AppendOrigin;
+use ottla_storage::batch::{AtOnce, ValidationError, WorkBudget, validate};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+use tracing::{error, info};
+
+use self::batch::{Batch, BatchSpec};
+use self::originals::Originals;
+use self::topic::{Queue, QueueError};
+use crate::OtherBrokers;
+
+/// Attempts for each batch, as in Kafka.
+const ATTEMPTS_MAX: u32 = 5;
+/// Delay before the second attempt. It doubles for each further one.
+const FIRST_BACKOFF: Duration = Duration::from_secs(1);
+/// Maximum number of batches in memory, for all groups together.
+const BATCHES_IN_FLIGHT_MAX: usize = 16;
+
+pub struct DeadLetterWriter {
+    node_id: i32,
+    replicas: Arc<ReplicaManager>,
+    /// `None` if no connections to other brokers are configured; such a node is the only broker.
+    others: Option<OtherBrokers>,
+    controller: ControllerLink,
+    clock: Arc<dyn Clock>,
+    /// How long an append waits for its replicas: `request.timeout.ms`.
+    timeout: Duration,
+    batch_permits: Semaphore,
+    counts: Mutex<BTreeMap<String, DeadLetterCounts>>,
+    log_limit: LogLimit,
+}
+
+/// Metrics of one group.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DeadLetterCounts {
+    pub written_records: u64,
+    /// Records that were archived although they could not be written.
+    pub dropped_records: u64,
+    /// Attempts to append a batch.
+    pub produce_requests: u64,
+    /// Batches whose last attempt has failed.
+    pub failed_produce_requests: u64,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum WriteError {
+    #[error(transparent)]
+    Queue(#[from] QueueError),
+    #[error("failed to create the topic: {0}")]
+    Create(ErrorCode),
+    #[error("failed to append to the topic: {0}")]
+    Produce(ErrorCode),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error("the topic does not accept the records: {0}")]
+    Invalid(#[from] ValidationError),
+    #[error("the log directory of the source partition is offline")]
+    SourceOffline,
+    #[error("this broker no longer leads the source partition")]
+    SourceMoved,
+}
+
+impl WriteError {
+    fn is_retriable(&self) -> bool {
+        match self {
+            Self::Queue(error) => matches!(error, QueueError::NoLeader(_) | QueueError::NotCreated(_)),
+            // Kafka retries fewer errors, and loses the records if the leader does not know a new topic yet.
+            Self::Create(code) | Self::Produce(code) => matches!(
+                code,
+                ErrorCode::NotLeaderOrFollower
+                    | ErrorCode::LeaderNotAvailable
+                    | ErrorCode::UnknownTopicOrPartition
+                    | ErrorCode::NotEnoughReplicas
+                    | ErrorCode::NotEnoughReplicasAfterAppend
+                    | ErrorCode::KafkaStorageError
+                    | ErrorCode::RequestTimedOut
+                    | ErrorCode::NetworkException
+                    | ErrorCode::NotController
+                    | ErrorCode::ThrottlingQuotaExceeded
+            ),
+            Self::Peer(error) => !error.is_refusal(),
+            Self::SourceOffline => true,
+            Self::Invalid(_) | Self::SourceMoved => false,
+        }
+    }
+}
+
+impl DeadLetterQueues for DeadLetterWriter {
+    fn write(self: Arc<Self>, mut letters: DeadLetters) -> BoxFuture<'static, ()> {
+        async move {
+            while !letters.ranges.is_empty() {
+                match with_retries(|| self.write_batch(&letters)).await {
+                    Ok(remaining) => letters.ranges = remaining,
+                    Err(error) => return self.give_up(&letters, &error),
+                }
+            }
+        }
+        .boxed()
+    }
+}
+
+impl DeadLetterWriter {
+    pub fn new(
+        node_id: i32,
+        replicas: Arc<ReplicaManager>,
+        others: Option<OtherBrokers>,
+        controller: ControllerLink,
+        clock: Arc<dyn Clock>,
+        timeout: Duration,
+    ) -> Self {
+        Self {
+            node_id,
+            replicas,
+            others,
+            controller,
+            clock,
+            timeout,
+            batch_permits: Semaphore::new(BATCHES_IN_FLIGHT_MAX),
+            counts: Mutex::default(),
+            log_limit: LogLimit::default(),
+        }
+    }
+
+    /// Returns the metrics of the groups that have used their queue on this node.
+    pub fn counts(&self) -> BTreeMap<String, DeadLetterCounts> {
+        self.counts.lock().clone()
+    }
+
+    /// Makes one attempt to write the first records. Returns the records that did not fit into the batch.
+    async fn write_batch(&self, letters: &DeadLetters) -> Result<Vec<DeadLetterRange>, WriteError> {
+        check_source(letters)?;
+        let queue = self.queue(letters).await?;
+        let _permit = self.batch_permits.acquire().await;
+        let batch = self.build(letters, &queue).await?;
+        // After a leader change, the source log may have been truncated while it was read.
+        check_source(letters)?;
+        self.count(&letters.group_id, |counts| counts.produce_requests += 1);
+        if queue.leader == self.node_id {
+            self.append(&queue, batch.bytes).await?;
+        } else {
+            self.produce(&queue, batch.bytes).await?;
+        }
+        self.count(&letters.group_id, |counts| {
+            counts.written_records += batch.record_count;
+        });
+        Ok(batch.remaining)
+    }
+
+    /// Returns the queue for these records, and creates its topic if that is necessary and allowed.
+    async fn queue(&self, letters: &DeadLetters) -> Result<Queue, WriteError> {
+        let find = || {
+            let (config, partition) = (self.replicas.config(), letters.source.id().partition);
+            Queue::find(&config, &self.image(), &letters.group_id, partition)
+        };
+        let name = match find() {
+            Err(QueueError::NotCreated(name)) => name,
+            found => return Ok(found?),
+        };
+        let created = self
+            .controller
+            .create_topics(vec![topic::create(name)], unlimited);
+        for (topic, result) in created.await.map_err(WriteError::Create)? {
+            match result {
+                Ok(_) => info!(topic, group_id = letters.group_id, "created dead-letter queue"),
+                Err(problem) if problem.code == ErrorCode::TopicAlreadyExists => {}
+                Err(problem) => return Err(WriteError::Create(problem.code)),
+            }
+        }
+        Ok(find()?)
+    }
+
+    async fn build(&self, letters: &DeadLetters, queue: &Queue) -> Result<Batch, WriteError> {
+        let spec = BatchSpec {
+            group_id: letters.group_id.clone(),
+            source: letters.source.name().clone(),
+            ranges: letters.ranges.clone(),
+            bytes_max: queue.batch_bytes_max,
+            now_ms: self.clock.now_ms(),
+        };
+        let copies_records = queue.copies_records;
+        let batch = letters.source.look_up(move |log| {
+            let mut originals = copies_records.then(|| Originals::new(log, spec.bytes_max));
+            spec.build(|offset| originals.as_mut()?.get(offset))
+        });
+        batch.await.ok_or(WriteError::SourceOffline)
+    }
+
+    /// Appends a batch to a partition of this broker, under the same rules as the batch of a producer.
+    async fn append(&self, queue: &Queue, batch: Bytes) -> Result<(), WriteError> {
+        let partition = self
+            .replicas
+            .by_name(&queue.partition.topic, queue.partition.partition)
+            .ok_or(WriteError::Produce(ErrorCode::NotLeaderOrFollower))?;
+        let (rules, now_ms) = (partition.client_rules(), self.clock.now_ms());
+        // The validation compresses the batch if the topic has a `compression.type`.
+        let validated =
+            spawn_blocking(move || validate(batch, &rules, now_ms, &mut WorkBudget::new(usize::MAX, AtOnce)));
+        let cancelled = |_| WriteError::Produce(ErrorCode::RequestTimedOut);
+        let batch = validated.await.map_err(cancelled)??;
+        let deadline = Instant::now() + self.timeout;
+        let committed = async {
+            let appended = partition.append_queued(batch, AppendOrigin::Client, Acks::All, now_ms);
+            let info = appended.await.map_err(|error| error.code())?;
+            let synced = partition.sync_if_required(&info).await;
+            synced.map_err(|error| error.code())?;
+            partition.wait_committed(&info, deadline).await
+        };
+        committed.await.map_err(WriteError::Produce)
+    }
+
+    async fn produce(&self, queue: &Queue, batch: Bytes) -> Result<(), WriteError> {
+        let others = self.others.as_ref();
+        let leader = others.and_then(|others| others.get(&self.image(), queue.leader));
+        let leader = leader.ok_or(WriteError::Produce(ErrorCode::LeaderNotAvailable))?;
+        let request = leader.peer.produce(&queue.partition, batch, leader.limit);
+        leader.unless_fenced(request).await?.map_err(WriteError::Produce)
+    }
+
+    fn give_up(&self, letters: &DeadLetters, error: &WriteError) {
+        if check_source(letters).is_err() {
+            // The records are not lost: the next leader writes them.
+            return;
+        }
+        let ranges = letters.ranges.iter();
+        let records: u64 = ranges
+            .map(|range| range.last_offset.abs_diff(range.first_offset) + 1)
+            .sum();
+        let has_produced = matches!(
+            error,
+            WriteError::Produce(_) | WriteError::Peer(_) | WriteError::Invalid(_)
+        );
+        self.count(&letters.group_id, |counts| {
+            counts.dropped_records += records;
+            counts.failed_produce_requests += u64::from(has_produced);
+        });
+        if let Some(suppressed) = self.log_limit.admit(std::time::Instant::now()) {
+            error!(
+                group_id = letters.group_id,
+                partition = %letters.source.name(),
+                first_offset = letters.ranges.first().map(|range| range.first_offset),
+                records,
+                %error,
+                suppressed,
+                "failed to write to the dead-letter queue; archiving the records anyway"
+            );
+        }
+    }
+
+    fn count(&self, group_id: &str, change: impl FnOnce(&mut DeadLetterCounts)) {
+        let image = self.image();
+        let mut counts = self.counts.lock();
+        if !counts.contains_key(group_id) {
+            // Limits the map to the groups that have a queue.
+            counts.retain(|group_id, _| topic::is_configured(&image, group_id));
+        }
+        change(counts.entry(group_id.to_owned()).or_default());
+    }
+
+    fn image(&self) -> Arc<Image> {
+        self.controller.published().borrow().clone()
+    }
+}
+
+fn check_source(letters: &DeadLetters) -> Result<(), WriteError> {
+    let checked = letters.source.check_leader(letters.leader_epoch);
+    checked.map_err(|_| WriteError::SourceMoved)
+}
+
+async fn with_retries<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, WriteError>
+where
+    F: Future<Output = Result<T, WriteError>>,
+{
+    let mut backoff = FIRST_BACKOFF;
+    for _ in 1..ATTEMPTS_MAX {
+        match attempt().await {
+            Err(error) if error.is_retriable() => {}
+            result => return result,
+        }
+        sleep(backoff).await;
+        backoff *= 2;
+    }
+    attempt().await
+}

@@ -1,0 +1,79 @@
+//! Reads the records whose keys and values are copied to a dead-letter queue. One batch of the source log is in memory
+//! at a time.
+
+use std::error::Error;
+use std::iter::Peekable;
+
+use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
+use ottla_storage::batch::{AnyBatch, Record, Records, records};
+use ottla_storage::batch_iter::BatchIter;
+use ottla_storage::{Log, ReadBound, ReadOptions};
+use tracing::warn;
+
+/// Decompressed size up to which the records of a batch are copied, unless the queue accepts larger batches. Kafka's
+/// limit is the `max.message.bytes` of the queue.
+pub(super) const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
+
+pub(super) struct Originals<'a> {
+    log: &'a Log,
+    decompressed_bytes_max: usize,
+    /// Remaining records of the current batch; `None` if it has none to copy.
+    records: Option<Peekable<Records>>,
+    /// Offset from which the next batch must be read.
+    next_offset: i64,
+}
+
+impl<'a> Originals<'a> {
+    pub fn new(log: &'a Log, queue_bytes_max: usize) -> Self {
+        Self {
+            log,
+            decompressed_bytes_max: queue_bytes_max
+                .clamp(DECOMPRESSED_BYTES_MAX, DECOMPRESSED_BATCH_BYTES_MAX),
+            records: None,
+            next_offset: log.log_start_offset(),
+        }
+    }
+
+    /// Returns the record at `offset`, or `None` if it was deleted or cannot be read. Offsets must increase from call
+    /// to call. Blocks on disk I/O.
+    pub fn get(&mut self, offset: i64) -> Option<Record> {
+        if offset >= self.next_offset
+            && let Err(error) = self.read_batch(offset)
+        {
+            let partition = self.log.topic_partition();
+            warn!(%partition, offset, %error, "failed to read records; their dead letters have no key and value");
+        }
+        let records = self.records.as_mut()?;
+        loop {
+            let record =
+                records.next_if(|record| record.as_ref().is_ok_and(|record| record.offset <= offset));
+            let record = record?.ok()?;
+            if record.offset == offset {
+                return Some(record);
+            }
+        }
+    }
+
+    /// Reads the batch that contains `offset`, or the next one if compaction has removed it.
+    fn read_batch(&mut self, offset: i64) -> Result<(), Box<dyn Error>> {
+        self.records = None;
+        // A failed read is not repeated for every further offset.
+        self.next_offset = i64::MAX;
+        let read = self.log.read(&ReadOptions {
+            skip_damage: true,
+            ..ReadOptions::new(offset, 1, ReadBound::LogEnd)
+        });
+        let Some(slice) = read?.slice else {
+            return Ok(());
+        };
+        let mut batches = BatchIter::batches(&slice.file, slice.position, slice.position + slice.len as u64);
+        let Some((placed, bytes)) = batches.next_complete().transpose()? else {
+            return Ok(());
+        };
+        self.next_offset = placed.batch.next_offset();
+        if !matches!(placed.batch, AnyBatch::Current(header) if header.is_control()) {
+            self.records = Some(records(bytes, self.decompressed_bytes_max)?.peekable());
+        }
+        Ok(())
+    }
+}

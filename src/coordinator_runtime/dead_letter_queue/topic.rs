@@ -1,0 +1,114 @@
+//! Finds and checks the topic that a share group uses as its dead-letter queue. As in Kafka, the checks run before
+//! every write and not when the group is configured.
+
+use ottla_base::TopicPartition;
+use ottla_config::{EffectiveConfig, Settings};
+use ottla_metadata::Image;
+use ottla_metadata::controller::CreateTopic;
+use ottla_metadata::image::{ConfigKind, ConfigResource};
+
+const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name";
+const COPY_RECORD: &str = "errors.deadletterqueue.copy.record.enable";
+const GROUP_ENABLE: &str = "errors.deadletterqueue.group.enable";
+const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+
+/// The partition of a dead-letter queue that receives the records of one source partition.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Queue {
+    pub partition: TopicPartition,
+    pub leader: i32,
+    /// `max.message.bytes` of the topic.
+    pub batch_bytes_max: usize,
+    pub copies_records: bool,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum QueueError {
+    #[error("the group no longer sets {TOPIC_NAME}")]
+    NotConfigured,
+    #[error("the topic name {0} starts with __, which is reserved for internal topics")]
+    Internal(String),
+    #[error("the topic name {name} does not start with {prefix} ({PREFIX})")]
+    Prefix { name: String, prefix: String },
+    #[error("topic {0} does not set {GROUP_ENABLE}=true")]
+    NotEnabled(String),
+    #[error("topic {0} does not exist; create it, or set {AUTO_CREATE}=true")]
+    Missing(String),
+    /// The broker may create the topic.
+    #[error("topic {0} does not exist yet")]
+    NotCreated(String),
+    #[error("partition {0} has no leader")]
+    NoLeader(TopicPartition),
+}
+
+impl Queue {
+    pub fn find(
+        broker: &EffectiveConfig,
+        image: &Image,
+        group_id: &str,
+        source_partition: i32,
+    ) -> Result<Self, QueueError> {
+        let own = image
+            .configs
+            .get(&ConfigResource::new(ConfigKind::Group, group_id));
+        let group = broker.group(own.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        let name = group.string(TOPIC_NAME).filter(|name| !name.is_empty());
+        let name = name.ok_or(QueueError::NotConfigured)?;
+        if name.starts_with("__") {
+            return Err(QueueError::Internal(name));
+        }
+        let prefix = broker.string(PREFIX).unwrap_or_default();
+        if !name.starts_with(&prefix) {
+            return Err(QueueError::Prefix { name, prefix });
+        }
+        let Some(topic) = image.topics.by_name(&name) else {
+            return Err(if broker.bool(AUTO_CREATE) {
+                QueueError::NotCreated(name)
+            } else {
+                QueueError::Missing(name)
+            });
+        };
+        let own = image.configs.get(&ConfigResource::new(ConfigKind::Topic, &name));
+        let settings = broker.topic(own.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        if !settings.bool(GROUP_ENABLE) {
+            return Err(QueueError::NotEnabled(name));
+        }
+        let partition_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        let partition = TopicPartition {
+            topic: topic.name.clone(),
+            partition: source_partition % partition_count.max(1),
+        };
+        let state = image.partition(&name, partition.partition);
+        let Some(state) = state.filter(|state| state.has_leader()) else {
+            return Err(QueueError::NoLeader(partition));
+        };
+        Ok(Self {
+            partition,
+            leader: state.leader,
+            batch_bytes_max: usize::try_from(settings.i32("max.message.bytes")).unwrap_or(0),
+            copies_records: group.bool(COPY_RECORD),
+        })
+    }
+}
+
+pub(super) fn is_configured(image: &Image, group_id: &str) -> bool {
+    let own = image
+        .configs
+        .get(&ConfigResource::new(ConfigKind::Group, group_id));
+    own.contains_key(TOPIC_NAME)
+}
+
+/// Returns the request that creates a queue, with the same settings as in Kafka.
+pub(super) fn create(name: String) -> CreateTopic {
+    let configs = [(GROUP_ENABLE, "true"), ("message.timestamp.type", "CreateTime")];
+    CreateTopic {
+        name,
+        partitions: -1,
+        replication_factor: -1,
+        configs: configs
+            .map(|(key, value)| (key.to_owned(), Some(value.to_owned())))
+            .into(),
+        ..CreateTopic::default()
+    }
+}

@@ -1,0 +1,44 @@
+//! Produce (0) for records that a broker writes itself: those of dead-letter queues.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{ProduceRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use ottla_base::{ErrorCode, TopicPartition};
+
+use super::fetch::error;
+use super::{Peer, PeerError};
+
+/// Last version that identifies topics by name.
+const VERSION_MAX: i16 = 12;
+const ACKS_ALL: i16 = -1;
+
+impl Peer {
+    /// Appends a batch to a partition that the peer leads. Returns when all in-sync replicas have it.
+    pub async fn produce(
+        &self,
+        partition: &TopicPartition,
+        batch: Bytes,
+        limit: Duration,
+    ) -> Result<Result<(), ErrorCode>, PeerError> {
+        let data = PartitionProduceData::default()
+            .with_index(partition.partition)
+            .with_records(Some(batch));
+        let topic = TopicProduceData::default()
+            .with_name(TopicName(StrBytes::from_string(partition.topic.to_string())))
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_acks(ACKS_ALL)
+            .with_timeout_ms(i32::try_from(limit.as_millis()).unwrap_or(i32::MAX))
+            .with_topic_data(vec![topic]);
+        let response = self.call_up_to(VERSION_MAX, &request, limit).await?;
+        let topic = response.responses.first();
+        Ok(match topic.and_then(|topic| topic.partition_responses.first()) {
+            Some(result) if result.error_code == 0 => Ok(()),
+            Some(result) => Err(error(result.error_code)),
+            None => Err(ErrorCode::UnknownServerError),
+        })
+    }
+}

@@ -1,0 +1,85 @@
+//! Dead-letter queues (KIP-1191): the states of a record on its way to the queue, and the interface to the queue.
+//!
+//! If the group has a queue, a record that is rejected or reaches the delivery limit is archived in three steps:
+//!
+//! 1. The state `Archiving` is persisted. The start offset does not pass such a record.
+//! 2. The record is written to the queue.
+//! 3. The state `Archived` is persisted, even if step 2 has failed.
+//!
+//! A leader that loads the state `Archiving` continues with step 2, so the queue may receive a record twice.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use super::offset_ranges::DeliveryState;
+use super::records::Records;
+use crate::partition::Partition;
+
+/// Reason why a record goes to the dead-letter queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Rejected,
+    DeliveryLimit,
+}
+
+/// Range of records for the dead-letter queue. Both offsets are inclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeadLetterRange {
+    pub first_offset: i64,
+    pub last_offset: i64,
+    pub delivery_count: i16,
+    pub cause: Cause,
+}
+
+/// Records of one share partition for the dead-letter queue.
+pub struct DeadLetters {
+    pub group_id: String,
+    pub source: Arc<Partition>,
+    /// Leader epoch of `source`. The write stops when the epoch ends, because the next leader repeats it.
+    pub leader_epoch: i32,
+    /// Sorted by offset, without overlaps.
+    pub ranges: Vec<DeadLetterRange>,
+}
+
+/// Writer for the dead-letter queues of all groups.
+pub trait DeadLetterQueues: Send + Sync {
+    /// Returns when the records are committed in the group's queue, or when the implementation has given up. The caller
+    /// has at most one write in flight for each share partition.
+    fn write(self: Arc<Self>, letters: DeadLetters) -> BoxFuture<'static, ()>;
+}
+
+impl Records {
+    /// Returns the records to write to the queue, or `None` if there are none or such a write is in flight. The caller
+    /// must then call [`Self::dead_letters_written`].
+    pub fn take_dead_letters(&mut self) -> Option<Vec<DeadLetterRange>> {
+        if !self.dead_letters_in_flight.is_empty() {
+            return None;
+        }
+        let ranges = self
+            .runs
+            .iter()
+            .filter_map(|(first_offset, run)| match run.state {
+                DeliveryState::Archiving(cause) if run.acknowledgement.is_none() => Some(DeadLetterRange {
+                    first_offset,
+                    last_offset: run.last,
+                    delivery_count: run.delivery_count,
+                    cause,
+                }),
+                _ => None,
+            });
+        self.dead_letters_in_flight = ranges.collect();
+        (!self.dead_letters_in_flight.is_empty()).then(|| self.dead_letters_in_flight.clone())
+    }
+
+    /// Archives the records of the last [`Self::take_dead_letters`].
+    pub fn dead_letters_written(&mut self) {
+        for range in std::mem::take(&mut self.dead_letters_in_flight) {
+            self.runs.change(range.first_offset, range.last_offset, |run| {
+                run.state = DeliveryState::Archived;
+                run.is_unsaved = true;
+            });
+            self.has_unwritten_changes = true;
+        }
+    }
+}
