@@ -169,6 +169,15 @@ mod tests {
     }
 
     #[test]
+    fn a_dead_letter_queue_is_not_an_internal_topic() {
+        validate_group(&BTreeMap::from([(DEAD_LETTER_QUEUE, "_queue")]), &effective(&[])).expect("valid");
+        assert_eq!(
+            refusal(&[(DEAD_LETTER_QUEUE, "__queue")]),
+            "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'"
+        );
+    }
+
+    #[test]
     fn bounds_are_the_brokers() {
         validate_group(
             &BTreeMap::from([("consumer.session.timeout.ms", "50000")]),
@@ -189,15 +198,6 @@ mod tests {
         assert_eq!(
             validate_group(&own, &wide).expect_err("a refusal").message,
             "consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms"
-        );
-    }
-
-    #[test]
-    fn a_dead_letter_queue_is_not_an_internal_topic() {
-        validate_group(&BTreeMap::from([(DEAD_LETTER_QUEUE, "_queue")]), &effective(&[])).expect("valid");
-        assert_eq!(
-            refusal(&[(DEAD_LETTER_QUEUE, "__queue")]),
-            "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'"
         );
     }
 

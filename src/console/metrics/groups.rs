@@ -1,4 +1,4 @@
-//! Metrics of groups: committed offsets, lag and dead-letter queues.
+//! Metrics of groups: committed offsets and lag.
 
 use ottla_api::Node;
 use ottla_api::groups::console_view::Committed;
@@ -13,30 +13,6 @@ struct Offset<'a> {
     partition: String,
     committed: i64,
     lag: Option<i64>,
-}
-
-pub(super) fn write_dead_letters(page: &mut Page, node: &Node) {
-    let groups = node.dead_letters.counts();
-    let values = groups.values().map(|counts| {
-        [
-            counts.written_records,
-            counts.produce_requests,
-            counts.failed_produce_requests,
-            counts.dropped_records,
-        ]
-    });
-    let families = [
-        &DEAD_LETTER_RECORDS,
-        &DEAD_LETTER_REQUESTS,
-        &DEAD_LETTER_FAILURES,
-        &DEAD_LETTERS_DROPPED,
-    ];
-    for (column, family) in families.into_iter().enumerate() {
-        let mut samples = page.family(family);
-        for (group_id, values) in groups.keys().zip(values.clone()) {
-            samples.with(&[group_id], values[column]);
-        }
-    }
 }
 
 pub(super) fn write(page: &mut Page, node: &Node, (groups, left_out): &(Vec<Committed>, usize)) {

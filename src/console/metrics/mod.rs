@@ -4,6 +4,7 @@
 //! Nearly all values are calculated during the scrape, from offsets, logs and the cluster metadata. Request handling
 //! only updates a few counters. A scrape takes no lock that would delay requests.
 
+mod dead_letters;
 pub mod families;
 mod groups;
 mod page;
@@ -39,7 +40,7 @@ pub async fn scrape(sources: &Arc<Sources>, idle_share: f64, place: BlockingPerm
         if let Some(groups) = &groups {
             groups::write(&mut page, &sources.node, groups);
         }
-        groups::write_dead_letters(&mut page, &sources.node);
+        dead_letters::write(&mut page, &sources.node);
         process::write(&mut page, &sources.node);
         page.into_text()
     });

@@ -1,0 +1,30 @@
+//! Metrics of the dead-letter queues of share groups.
+
+use ottla_api::Node;
+
+use super::Page;
+use super::families::*;
+
+pub(super) fn write(page: &mut Page, node: &Node) {
+    let groups = node.dead_letters.counts();
+    let values = groups.values().map(|counts| {
+        [
+            counts.written_records,
+            counts.produce_requests,
+            counts.failed_produce_requests,
+            counts.dropped_records,
+        ]
+    });
+    let families = [
+        &DEAD_LETTER_RECORDS,
+        &DEAD_LETTER_REQUESTS,
+        &DEAD_LETTER_FAILURES,
+        &DEAD_LETTERS_DROPPED,
+    ];
+    for (column, family) in families.into_iter().enumerate() {
+        let mut samples = page.family(family);
+        for (group_id, values) in groups.keys().zip(values.clone()) {
+            samples.with(&[group_id], values[column]);
+        }
+    }
+}
