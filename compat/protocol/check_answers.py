@@ -251,6 +251,14 @@ def _consumer_groups(pair):
     describe("left", "static")
     pair.ask("DeleteGroups", {"GroupsNames": ["static"]}, [2])
 
+    # The group epoch changes with the assignor of the group.
+    pair.ask("ConsumerGroupHeartbeat", {**first, "GroupId": "assignor"}, [1], "without a preferred assignor")
+    for assignor in ("uniform", "range"):
+        beat(f"prefers {assignor}", [1], GroupId="assignor", MemberId="a", MemberEpoch=2, ServerAssignor=assignor)
+    unreadable = {"GroupId": "assignor", "SessionTimeoutMs": 10_000, "RebalanceTimeoutMs": 10_000, "MemberId": "", "ProtocolType": "consumer",
+                  "Protocols": [{"Name": "range", "Metadata": b"x"}]}
+    pair.ask("JoinGroup", unreadable, [3], "unreadable metadata")
+
     # Members leave.
     for member in ("a", "b"):
         beat(f"{member} leaves", [1], MemberId=member, MemberEpoch=-1)

@@ -11,6 +11,7 @@ OPTIONS = {
     "group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 1, "group.streams.initial.rebalance.delay.ms": 0,
     "group.streams.assignment.interval.ms": 0, "group.streams.session.timeout.ms": 600_000, "group.streams.max.session.timeout.ms": 600_000,
 }
+GROUP_RESOURCE = 32
 CHANGELOG = {"Name": "app-c", "Partitions": 0, "ReplicationFactor": 0, "TopicConfigs": [{"Key": "cleanup.policy", "Value": "compact"}]}
 REPARTITION = {"Name": "app-r", "Partitions": 0, "ReplicationFactor": 1, "TopicConfigs": [
     {"Key": "cleanup.policy", "Value": "delete"}, {"Key": "retention.ms", "Value": "-1"}]}
@@ -27,6 +28,12 @@ def topology(*subtopologies, epoch=0):
 
 # A topology that reads `in`, repartitions by another key, and stores the counts.
 COUNTS = topology(subtopology("0", ["in"], sinks=["app-r"]), subtopology("1", [], repartitioned=[REPARTITION], changelogs=[CHANGELOG]))
+# A stateful topology with two tasks whose changelog topic exists from the start.
+STATEFUL = topology(subtopology("0", ["in"], changelogs=[{**CHANGELOG, "Name": "state"}]))
+
+
+def offsets(*pairs):
+    return [{"SubtopologyId": "0", "Partition": partition, "Offset": offset} for partition, offset in pairs]
 
 
 class Members:
@@ -40,16 +47,30 @@ class Members:
                  "ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": []}
         self.beat(member, f"{member} joins {note}", group=group, **{**joins, **says})
 
-    def beat(self, member, note, epoch=0, active=None, standby=(), group="app", **says):
+    def beat(self, member, note, epoch=0, active=None, standby=(), group="app", versions=None, **says):
         """A StreamsGroupHeartbeat. `active` and `standby` contain the tasks of the member as (subtopology, partitions)."""
         def tasks(all_of):
             return [{"SubtopologyId": name, "Partitions": partitions} for name, partitions in all_of]
         has = {} if active is None else {"ActiveTasks": tasks(active), "StandbyTasks": tasks(standby), "WarmupTasks": []}
         message = {"GroupId": group, "MemberId": member, "MemberEpoch": epoch, "EndpointInformationEpoch": 0, "RebalanceTimeoutMs": -1, **has, **says}
-        self.pair.ask("StreamsGroupHeartbeat", message, note=note)
+        self.pair.ask("StreamsGroupHeartbeat", message, versions, note)
 
     def describe(self, note, *groups):
-        self.pair.ask("StreamsGroupDescribe", {"GroupIds": list(groups or ["app"]), "IncludeAuthorizedOperations": True}, note=note)
+        request = {"GroupIds": list(groups or ["app"]), "IncludeAuthorizedOperations": True}
+        self.pair.ask("StreamsGroupDescribe", request, note=note)
+        self.pair.ask("StreamsGroupDescribe", {**request, "IncludeTopologyDescription": True}, [1], note)
+
+    def configure(self, group, key, value):
+        """Sets a group config, and waits until the brokers have applied it or have rejected it."""
+        resource = {"ResourceType": GROUP_RESOURCE, "ResourceName": group}
+        request = {"Resources": [{**resource, "Configs": [{"Name": key, "ConfigOperation": 0, "Value": value}]}]}
+        kafka, tested = (self.pair.settled(side, "IncrementalAlterConfigs", 1, request)["Responses"][0] for side in (0, 1))
+        expect_eq(tested, kafka, f"response to {key}={value}")
+        for side in () if kafka["ErrorCode"] else (0, 1):
+            def is_applied():
+                described = self.pair.settled(side, "DescribeConfigs", 4, {"Resources": [{**resource, "ConfigurationKeys": [key]}]})
+                return [config["Value"] for config in described["Results"][0]["Configs"]] == [value]
+            eventually(is_applied, f"{key}={value} on broker {side}")
 
     def ready(self, member, group="app"):
         """Sends heartbeats in epoch 2 until the group has its internal topics, which the brokers create asynchronously, and the member has
@@ -68,6 +89,7 @@ def scene(ctx, **options):
     pair = Pair([broker.bootstrap for broker in brokers])
     pair.create("in", partitions=2)
     pair.create("three", partitions=3)
+    pair.create("state", partitions=2)
     pair.ask("FindCoordinator", {"CoordinatorKeys": ["app"], "KeyType": 0}, [6])
     return brokers, pair, Members(pair)
 
@@ -86,7 +108,7 @@ def two_members(members):
 
 @check("streams groups: all APIs respond like Apache Kafka", tags=("slow",), own_broker=True, timeout_s=300)
 def answers(ctx):
-    _, pair, members = scene(ctx)
+    _, pair, members = scene(ctx, **{"group.streams.max.size": 3})
     refused(members)
     two_members(members)
     members.describe("b waits")
@@ -112,6 +134,10 @@ def answers(ctx):
     pair.ask("DeleteGroups", {"GroupsNames": ["app"]}, [2])
     members.describe("deleted")
     topics(pair, members)
+    for scenario in SCENARIOS:
+        scenario(members)
+    full_group(members)
+    invalid_configs(members)
     pair.ask("UpdateFeatures", {"FeatureUpdates": [{"Feature": "streams.version", "MaxVersionLevel": 0, "UpgradeType": 2}]}, [2])
     members.join("a", "without streams.version")
     members.describe("without streams.version")
@@ -124,7 +150,8 @@ def refused(members):
     by_regex = topology({**subtopology("0", []), "SourceTopicRegex": ["i.*"]})
     one = [{"SubtopologyId": "0", "Partitions": [0]}]
     for wrong in ({"RackId": ""}, {"RebalanceTimeoutMs": -1}, {"ActiveTasks": one}, {"StandbyTasks": one}, {"WarmupTasks": one}, {"ActiveTasks": None},
-                  {"Topology": None}, {"Topology": bad_changelog}, {"Topology": by_regex}, {"InstanceId": "i"}, {"TaskOffsets": []}, {"TaskEndOffsets": []},
+                  {"Topology": None}, {"Topology": bad_changelog}, {"Topology": by_regex}, {"InstanceId": ""},
+                  {"ActiveTasks": None, "StandbyTasks": None, "WarmupTasks": None}, {"TaskOffsets": offsets((0, 1), (0, 2))},
                   {"Topology": topology(subtopology("0", ["__consumer_offsets"]))}, {"Topology": topology(subtopology("0", ["a/b"]))}, {"MemberEpoch": -3}):
         members.join("a", str(wrong)[:60], group="wrong", **wrong)
     members.join("", "nameless", group="wrong")
@@ -133,6 +160,87 @@ def refused(members):
         members.beat("a", f"no such group, epoch {epoch}", epoch=epoch, group="wrong")
     members.beat("a", "a topology at the wrong time", epoch=1, group="wrong", Topology=COUNTS)
     members.describe("none", "wrong", "")
+
+
+def static_members(members):
+    group = {"group": "static", "versions": [1]}
+    instance = {**group, "InstanceId": "i"}
+    joins = {**instance, "told": STATEFUL, "ProcessId": "p"}
+    members.join("s1", **joins, UserEndpoint={"Host": "old", "Port": 1})
+    members.join("s2", "while s1 is present", **joins)
+    for epoch in (2, -1, -2):
+        members.beat("s2", f"with the instance id of s1, epoch {epoch}", epoch=epoch, **instance)
+        members.beat("s1", f"with an unknown instance id, epoch {epoch}", epoch=epoch, **group, InstanceId="j")
+    members.beat("s1", "leaves temporarily", epoch=-2, **instance)
+    members.beat("s1", "sends a heartbeat while absent", epoch=2, **instance)
+    members.describe("s1 is absent", "static")
+    members.join("s2", "with another endpoint", **joins, UserEndpoint={"Host": "new", "Port": 1})
+    members.beat("s1", "is fenced", epoch=2, **instance)
+    members.describe("no rebalance", "static")
+    members.beat("s2", "leaves temporarily", epoch=-2, **instance)
+    members.join("s3", "in another rack, without an endpoint", **joins, RackId="rack")
+    members.beat("s3", "leaves temporarily", epoch=-2, **instance)
+    members.join("s3", "with the same member id", **joins)
+    members.join("s3", "with another instance id", **{**joins, "InstanceId": "j"})
+    members.beat("s3", "has released its first instance id", epoch=3, **instance)
+    members.describe("one rebalance", "static")
+    members.beat("s3", "leaves permanently", epoch=-1, **group, InstanceId="j")
+    members.describe("empty", "static")
+
+
+def role_changes(members):
+    """Task 1 moves from a to b. Each member then has the standby of the other task, until a leaves."""
+    group = {"group": "roles", "versions": [1]}
+    members.configure("roles", "streams.num.standby.replicas", "1")
+    members.join("a", told=STATEFUL, **group)
+    members.join("b", told=STATEFUL, **group)
+    members.beat("a", "demotes task 1", epoch=2, **group)
+    members.describe("demoted", "roles")
+    members.beat("a", "confirms", epoch=2, active=[("0", [0])], standby=[("0", [1])], **group)
+    members.beat("b", "receives task 1", epoch=3, active=[], standby=[("0", [0])], **group)
+    members.beat("a", "leaves", epoch=-1, **group)
+    members.beat("b", "promotes task 0", epoch=3, active=[("0", [1])], standby=[("0", [0])], **group)
+    members.describe("promoted", "roles")
+
+
+def local_state(members):
+    """The task that a has to revoke goes to the member with the highest offset."""
+    group = {"group": "offsets", "versions": [1]}
+    members.join("a", told=STATEFUL, **group)
+    members.join("b", told=STATEFUL, **group, TaskOffsets=offsets((1, 5), (7, 1)), TaskEndOffsets=offsets((1, 20)))
+    members.describe("b has offsets", "offsets")
+    members.beat("b", "replaces its offsets", epoch=3, **group, TaskOffsets=offsets((1, 6)))
+    members.beat("b", "reports a task twice", epoch=3, **group, TaskEndOffsets=offsets((1, 6), (1, 6)))
+    members.join("c", told=STATEFUL, **group, TaskOffsets=offsets((1, 9)))
+    members.describe("c has the highest offset", "offsets")
+
+
+def settings(members):
+    for key, value in (("streams.rack.aware.assignment.tags", "zone,rack"), ("streams.task.offset.interval.ms", "20000"),
+                       ("streams.acceptable.recovery.lag", "7"), ("streams.assignor.name", "sticky")):
+        members.configure("settings", key, value)
+    members.join("a", "without a tag", group="settings", told=STATEFUL, ClientTags=[{"Key": "zone", "Value": "z"}])
+    members.beat("a", "has all tags", epoch=2, group="settings", versions=[1], ClientTags=[{"Key": key, "Value": "z"} for key in ("rack", "zone")])
+
+
+SCENARIOS = (static_members, role_changes, local_state, settings)
+
+
+def full_group(members):
+    """Requires group.streams.max.size=3. Responses to a join contain no tasks here, because the source topic does not exist."""
+    joins = {"group": "full", "versions": [1], "told": topology(subtopology("0", ["nosuch"]))}
+    for member in "abcd":
+        members.join(member, InstanceId=member, **joins)
+    members.beat("a", "leaves temporarily", epoch=-2, group="full", versions=[1], InstanceId="a")
+    members.join("e", "replaces a in a full group", InstanceId="a", **joins)
+    members.join("b", "again in a full group", **joins)
+
+
+def invalid_configs(members):
+    for key, value in (("streams.session.timeout.ms", "1"), ("share.delivery.count.limit", "11"), ("streams.num.standby.replicas", "3"),
+                       ("streams.task.offset.interval.ms", "1"), ("streams.num.warmup.replicas", "21"), ("streams.assignor.name", "other"),
+                       ("streams.rack.aware.assignment.tags", "zone, zone"), ("streams.rack.aware.assignment.tags", "zone,")):
+        members.configure("invalid", key, value)
 
 
 def commits(pair):
@@ -206,6 +314,8 @@ def tools(ctx):
     for member in ("a", "b"):
         members.beat(member, "leaves", epoch=-1)
     compare(ctx, brokers, EMPTY)
+    for scenario in SCENARIOS:
+        scenario(members)
     for broker in brokers:
         broker.stop()
     kafka, tested = (records(ctx, broker) for broker in brokers)

@@ -296,6 +296,24 @@ def by_broker_killed(ctx):
     data.none_lost()
 
 
+@check("streams: group.protocol=streams: a static instance restarts without a rebalance", own_broker=True, timeout_s=300)
+def by_broker_static(ctx):
+    broker, data = scene(ctx)
+    ctx.tool("kafka-configs", "--alter", "--entity-type", "groups", "--entity-name", data.prefix, "--add-config", "streams.session.timeout.ms=60000", broker=broker)
+    epochs = []
+    for _ in range(2):
+        data.send()
+        app = App(ctx, broker, data.prefix, **BY_BROKER, **{"group.instance.id": "static"})
+        data.settled()
+        app.leave()
+        expect_eq(len(streams_group(ctx, broker, data, "--members")), 2, "members while the instance is stopped")
+        state = ctx.tool("kafka-streams-groups", "--describe", "--group", data.prefix, "--state", "--verbose", broker=broker)
+        # The last columns are the group epoch, the assignment epoch and the number of members.
+        epochs.append(state.lines[-1].split()[-3:])
+    expect_eq(epochs[1], epochs[0], "epochs and members after the restart")
+    data.exact()
+
+
 @check("streams: group.protocol=streams, exactly once: Apache Kafka's node is taken over and returned", own_broker=True, timeout_s=300)
 def by_broker_swapped(ctx):
     swap(ctx, **BY_BROKER)

@@ -164,7 +164,7 @@ def groups(ctx):
     # Without a name, all groups with a config are described, even if they have no members.
     expect_in(f"Dynamic configs for group {group} are:", configs(ctx, "--describe", "--entity-type", "groups").out)
     refused(ctx, "groups", group, "consumer.session.timeout.ms=1", "InvalidConfigurationException",
-            "consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms")
+            "consumer.session.timeout.ms must be in the range 45000 to 60000 inclusive.")
     refused(ctx, "groups", group, "no.such=1", "InvalidConfigurationException", "Unknown group config name: no.such")
     alter(ctx, "groups", group, "--delete-config", "consumer.session.timeout.ms")
     expect_in(f"The group '{group}' doesn't exist and doesn't have dynamic config.", describe(ctx, "groups", group).out)

@@ -253,8 +253,8 @@ rows! {
     85 WriteShareGroupState         0..=1  Broker     Cluster         ClusterAction   Peer    -      [share::write_share_group_state];
     86 DeleteShareGroupState        0..=0  Broker     Cluster         ClusterAction   Peer    -      [share::delete_share_group_state];
     87 ReadShareGroupStateSummary   0..=1  Broker     Cluster         ClusterAction   Peer    -      [share::read_share_group_state_summary];
-    88 StreamsGroupHeartbeat        0..=0  Broker     Group           Read            Group   0      [groups::streams_group_heartbeat];
-    89 StreamsGroupDescribe         0..=0  Broker     Group           Describe        Group   0      [groups::streams_group_describe];
+    88 StreamsGroupHeartbeat        0..=1  Broker     Group           Read            Group   0      [groups::streams_group_heartbeat];
+    89 StreamsGroupDescribe         0..=1  Broker     Group           Describe        Group   0      [groups::streams_group_describe];
     90 DescribeShareGroupOffsets    0..=1  Broker     Group           Describe        Group   0      [share::describe_share_group_offsets];
     91 AlterShareGroupOffsets       0..=0  Broker     Group           Read            Group   0      [share::alter_share_group_offsets];
     92 DeleteShareGroupOffsets      0..=0  Broker     Group           Delete          Group   0      [share::delete_share_group_offsets];

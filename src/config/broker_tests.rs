@@ -209,6 +209,7 @@ fn settings_that_are_unsafe_to_ignore_are_rejected() {
         "listener.security.protocol.map=PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT\ninter.broker.listener.name=PLAINTEXT\n\
          sasl.enabled.mechanisms=DIGEST-MD5",
         "group.consumer.assignors=uniform,com.example.Assignor",
+        "group.streams.assignors=com.example.Assignor",
     ] {
         let message = refusal(extra);
         let key = extra.split('=').next().unwrap_or_default();
@@ -505,6 +506,22 @@ fn settings_of_groups_that_contradict_each_other_stop_the_start() {
         (
             "group.streams.num.standby.replicas=3",
             "group.streams.max.standby.replicas must be greater than or equal to group.streams.num.standby.replicas",
+        ),
+        (
+            "group.streams.num.warmup.replicas=21",
+            "group.streams.max.warmup.replicas must be greater than or equal to",
+        ),
+        (
+            "group.streams.task.offset.interval.ms=14999",
+            "group.streams.task.offset.interval.ms must be greater than or equal to",
+        ),
+        (
+            "group.streams.rack.aware.assignment.tags=zone,zone",
+            "must not contain duplicate tag keys",
+        ),
+        (
+            "group.consumer.assignors=range,org.apache.kafka.coordinator.group.assignor.RangeAssignor",
+            "the assignor range is listed twice",
         ),
     ] {
         let refused = refusal(extra);

@@ -198,15 +198,6 @@ fn not_done(class: &str) -> String {
     format!("Ottla does not support the class {class}; remove the setting")
 }
 
-const ASSIGNORS_KEY: &str = "group.consumer.assignors";
-/// Kafka's built-in assignors, by name and by class. Kafka also accepts custom Java classes, which Ottla cannot load.
-const ASSIGNORS: &[&str] = &[
-    "uniform",
-    "range",
-    "org.apache.kafka.coordinator.group.assignor.UniformAssignor",
-    "org.apache.kafka.coordinator.group.assignor.RangeAssignor",
-];
-
 /// Rejects settings that would be dangerous to accept and ignore.
 pub(super) fn refusals(config: &BrokerConfig) -> Vec<SettingError> {
     let mut problems = Vec::new();
@@ -223,12 +214,7 @@ pub(super) fn refusals(config: &BrokerConfig) -> Vec<SettingError> {
         }
     }
     problems.extend(authorizer(config));
-    for name in config.list(ASSIGNORS_KEY) {
-        if !ASSIGNORS.contains(&name.as_str()) {
-            let why = format!("unsupported assignor {name}; Ottla supports uniform and range");
-            problems.push(SettingError::new(ASSIGNORS_KEY, why));
-        }
-    }
+    problems.extend(group_rules::assignor_problems(config));
     if config.bool("remote.log.storage.system.enable") {
         let why = "Ottla does not support tiered storage; records that exist only in remote storage would be missing";
         problems.push(SettingError::new("remote.log.storage.system.enable", why));

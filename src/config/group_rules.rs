@@ -1,12 +1,34 @@
 //! Consistency rules for group settings. They prevent configurations in which members always miss their session
 //! timeout, such as a heartbeat interval of 60 s with a session timeout of 30 s.
 
+use std::collections::HashSet;
+
+use super::broker::BrokerConfig;
 use super::error::SettingError;
 use super::settings::Settings;
+use super::value::split_list;
 
 const PROTOCOLS: [&str; 3] = ["consumer", "share", "streams"];
 
-pub(super) fn problems(config: &impl Settings) -> Vec<SettingError> {
+/// Name and Java class of one of Kafka's built-in assignors. Kafka also accepts custom classes, which Ottla cannot load.
+type Assignor = (&'static str, &'static str);
+
+const CONSUMER_ASSIGNORS: &[Assignor] = &[
+    (
+        "uniform",
+        "org.apache.kafka.coordinator.group.assignor.UniformAssignor",
+    ),
+    (
+        "range",
+        "org.apache.kafka.coordinator.group.assignor.RangeAssignor",
+    ),
+];
+const STREAMS_ASSIGNORS: &[Assignor] = &[(
+    "sticky",
+    "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor",
+)];
+
+pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
     let mut problems = Vec::new();
     let mut at_least = |key: String, least: String| {
         if config.i32(&key) < config.i32(&least) {
@@ -30,6 +52,17 @@ pub(super) fn problems(config: &impl Settings) -> Vec<SettingError> {
         "group.streams.max.standby.replicas".to_owned(),
         "group.streams.num.standby.replicas".to_owned(),
     );
+    at_least(
+        "group.streams.max.warmup.replicas".to_owned(),
+        "group.streams.num.warmup.replicas".to_owned(),
+    );
+    at_least(
+        "group.streams.task.offset.interval.ms".to_owned(),
+        "group.streams.min.task.offset.interval.ms".to_owned(),
+    );
+    let tags = "group.streams.rack.aware.assignment.tags";
+    let duplicates = config.raw_value(tags).and_then(|text| duplicate_tags(tags, text));
+    problems.extend(duplicates.map(|why| SettingError::new(tags, why)));
     for protocol in PROTOCOLS {
         let heartbeat = format!("group.{protocol}.heartbeat.interval.ms");
         let session = format!("group.{protocol}.session.timeout.ms");
@@ -39,4 +72,53 @@ pub(super) fn problems(config: &impl Settings) -> Vec<SettingError> {
         }
     }
     problems
+}
+
+/// Returns an error message if a list of client tags has duplicates. It takes the text, because parsing removes them.
+pub(super) fn duplicate_tags(key: &str, text: &str) -> Option<String> {
+    let mut seen = HashSet::new();
+    let is_distinct = split_list(text).into_iter().all(|tag| seen.insert(tag));
+    (!is_distinct).then(|| format!("{key} must not contain duplicate tag keys."))
+}
+
+/// Rejects assignors that Ottla does not have, and assignors that are listed both by name and by class.
+pub(super) fn assignor_problems(config: &impl Settings) -> Vec<SettingError> {
+    let mut problems = Vec::new();
+    for (key, known) in [
+        ("group.consumer.assignors", CONSUMER_ASSIGNORS),
+        ("group.streams.assignors", STREAMS_ASSIGNORS),
+    ] {
+        let mut seen = HashSet::new();
+        for entry in config.list(key) {
+            let why = match assignor_name(known, &entry) {
+                Some(name) if seen.insert(name) => continue,
+                Some(name) => format!("the assignor {name} is listed twice; remove one of the entries"),
+                None => {
+                    let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
+                    format!(
+                        "unsupported assignor {entry}; Ottla supports {}",
+                        names.join(" and ")
+                    )
+                }
+            };
+            problems.push(SettingError::new(key, why));
+        }
+    }
+    problems
+}
+
+/// Returns the names of the assignors that a streams group can select.
+pub(super) fn streams_assignors(config: &impl Settings) -> Vec<&'static str> {
+    let entries = config.list("group.streams.assignors");
+    entries
+        .iter()
+        .filter_map(|entry| assignor_name(STREAMS_ASSIGNORS, entry))
+        .collect()
+}
+
+fn assignor_name(known: &[Assignor], entry: &str) -> Option<&'static str> {
+    let found = known
+        .iter()
+        .find(|(name, class)| entry == *name || entry == *class);
+    found.map(|(name, _)| *name)
 }

@@ -29,6 +29,8 @@ pub enum Command {
     /// In an `Arc`, because the command is sent to all coordinator partitions, and the filters can be as large as a
     /// request.
     List(Arc<ListGroups>),
+    /// Counts the committed offsets of all groups, for metrics.
+    CountOffsets,
     DeleteGroups(Vec<String>),
     CommitOffsets(CommitOffsets),
     FetchOffsets(FetchOffsets),
@@ -82,6 +84,7 @@ pub enum Reply {
     Left(Vec<LeftMember>),
     Described(Vec<DescribedGroup>),
     Listed(Vec<ListedGroup>),
+    OffsetCount(usize),
     DeletedGroups(Vec<(String, ErrorCode)>),
     /// Reply to offset commits and deletions: one error per partition.
     Offsets(Vec<TopicErrors>),

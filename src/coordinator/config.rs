@@ -69,6 +69,12 @@ pub struct StreamsGroupConfig {
     pub initial_rebalance_delay_ms: i32,
     /// `group.streams.num.standby.replicas`
     pub num_standby_replicas: i32,
+    /// `group.streams.task.offset.interval.ms`
+    pub task_offset_interval_ms: i32,
+    /// `group.streams.acceptable.recovery.lag`
+    pub acceptable_recovery_lag: i64,
+    /// `group.streams.rack.aware.assignment.tags`
+    pub rack_aware_tags: Vec<String>,
     /// `group.streams.max.size`; cannot be set per group.
     pub max_size: usize,
 }
@@ -108,6 +114,9 @@ impl Default for StreamsGroupConfig {
             assignment_interval_ms: 1_000,
             initial_rebalance_delay_ms: 3_000,
             num_standby_replicas: 0,
+            task_offset_interval_ms: 60_000,
+            acceptable_recovery_lag: 10_000,
+            rack_aware_tags: Vec::new(),
             max_size: i32::MAX as usize,
         }
     }

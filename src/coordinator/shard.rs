@@ -205,6 +205,7 @@ impl GroupShard {
             Command::Heartbeat(request) => self.heartbeat(&request, token, now),
             Command::Describe(ids) => Outcome::reply(token, Reply::Described(self.describe(ids))),
             Command::List(filter) => Outcome::reply(token, Reply::Listed(self.list(&filter))),
+            Command::CountOffsets => Outcome::reply(token, Reply::OffsetCount(self.offsets.count())),
             Command::DeleteGroups(ids) => self.delete_groups(ids, token),
             Command::CommitOffsets(request) => self.commit_offsets(request, token, now),
             Command::FetchOffsets(request) => Outcome::reply(token, self.fetch_offsets(request)),

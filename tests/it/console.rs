@@ -148,6 +148,9 @@ kafka_topic_partition_current_offset{topic="kept",partition="0"} 4
 kafka_consumergroup_lag{consumergroup="readers",topic="kept",partition="0"} 3
 kafka_consumergroup_lag_sum{consumergroup="readers",topic="kept"} 3
 kafka_consumergroup_members{consumergroup="readers"} 0
+kafka_server_group_coordinator_metrics_offset_count 1
+kafka_server_group_coordinator_metrics_classic_group_count{state="Empty"} 1
+kafka_server_group_coordinator_metrics_classic_group_count{state="Stable"} 0
 kafka_server_replicamanager_leadercount 3
 kafka_server_replicamanager_underreplicatedpartitions 0
 kafka_controller_kafkacontroller_activecontrollercount 1

@@ -211,10 +211,20 @@ fn classic_group(group: DescribedGroup) -> Group {
     }
 }
 
-/// Returns the committed offsets of all groups on this node, for metrics, without checking permissions. The second
-/// value is the number of groups that are left out because of the limit.
-pub async fn committed(node: &Node) -> (Vec<Committed>, usize) {
-    let (mut committed, mut offsets, mut left_out) = (Vec::new(), 0, 0);
+/// The groups that this node coordinates, for metrics.
+#[derive(Debug, Default)]
+pub struct Coordinated {
+    pub groups: Vec<Committed>,
+    /// Number of groups that are not in `groups` because of the limit. The counts below include them.
+    pub left_out: usize,
+    pub offset_count: usize,
+    /// Number of classic groups by state.
+    pub classic_groups: HashMap<&'static str, usize>,
+}
+
+/// Returns all groups on this node with their committed offsets, without checking permissions.
+pub async fn coordinated(node: &Node) -> Coordinated {
+    let (mut all, mut offsets) = (Coordinated::default(), 0);
     let mut shared = Vec::new();
     for partition in node.groups.led_partitions() {
         let list = Command::List(Arc::default());
@@ -223,9 +233,15 @@ pub async fn committed(node: &Node) -> (Vec<Committed>, usize) {
             continue;
         };
         let members = member_counts(node, partition, &groups).await;
+        if let Answer::OffsetCount(count) = node.groups.submit_to(partition, Command::CountOffsets).await {
+            all.offset_count += count;
+        }
         for group in groups {
+            if group.group_type.eq_ignore_ascii_case("classic") {
+                *all.classic_groups.entry(group.state).or_default() += 1;
+            }
             if offsets >= OFFSETS_MAX {
-                left_out += 1;
+                all.left_out += 1;
                 continue;
             }
             let members = members.get(&group.group_id).copied().unwrap_or(0);
@@ -243,7 +259,7 @@ pub async fn committed(node: &Node) -> (Vec<Committed>, usize) {
             };
             let positions = group_lag::committed(topics);
             offsets += positions.len();
-            committed.push(Committed {
+            all.groups.push(Committed {
                 group,
                 members,
                 offsets: positions,
@@ -251,8 +267,8 @@ pub async fn committed(node: &Node) -> (Vec<Committed>, usize) {
         }
     }
     // Query all share groups concurrently, because each query may wait for other nodes.
-    committed.extend(join_all(shared).await);
-    (committed, left_out)
+    all.groups.extend(join_all(shared).await);
+    all
 }
 
 async fn of_share_group(
@@ -321,6 +337,7 @@ mod tests {
     use ottla_base::Uuid;
     use ottla_coordinator::command::{DescribedStreamsMember, DescribedTopology};
     use ottla_coordinator::records::{InternalTopic, Subtopology};
+    use ottla_coordinator::streams::task_offsets::ReportedOffsets;
     use ottla_coordinator::streams::tasks::{TaskId, TaskSets};
     use ottla_metadata::Delta;
     use ottla_metadata::records::{PartitionRecord, Record, TopicRecord};
@@ -377,6 +394,7 @@ mod tests {
             process_id: "p".into(),
             user_endpoint: None,
             client_tags: Vec::new(),
+            offsets: ReportedOffsets::default(),
             assignment: TaskSets {
                 active: [1, 3].map(task).into(),
                 ..TaskSets::default()

@@ -1,18 +1,24 @@
-//! StreamsGroupDescribe, version 0: state, epochs, topology and members of Kafka Streams groups.
+//! StreamsGroupDescribe, versions 0-1: state, epochs, topology and members of Kafka Streams groups.
 
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::{DescribedStreamsGroup, DescribedStreamsMember, DescribedTopology};
 use ottla_coordinator::records::{self, InternalTopic};
-use ottla_coordinator::streams::tasks::TaskSets;
+use ottla_coordinator::streams::ASSIGNOR_NAME;
+use ottla_coordinator::streams::task_offsets::TaskOffsets;
+use ottla_coordinator::streams::tasks::{TaskId, TaskSets};
 use ottla_coordinator::{Command, Reply as Answer};
 use ottla_wire::messages::streams_group_describe::{
     Assignment, DescribedGroup, Endpoint, KeyValue, Member, StreamsGroupDescribeRequest,
-    StreamsGroupDescribeResponse, Subtopology, TopicInfo, Topology,
+    StreamsGroupDescribeResponse, Subtopology, TaskOffset, TopicInfo, Topology,
 };
 
 use super::common::{error_of, is_streams_protocol_enabled, submit_by_partition, task_ids};
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, Reply, operations};
+
+// Values of TopologyDescriptionStatus. Kafka stores topology descriptions only with a Java plugin (KIP-1331).
+const DESCRIPTION_NOT_REQUESTED: i8 = 0;
+const DESCRIPTION_NOT_STORED: i8 = 1;
 
 pub fn handle(ctx: &Ctx, request: StreamsGroupDescribeRequest) -> Reply<StreamsGroupDescribeResponse> {
     let ids = request.group_ids;
@@ -34,6 +40,11 @@ pub fn handle(ctx: &Ctx, request: StreamsGroupDescribeRequest) -> Reply<StreamsG
         }
     }
     let with_operations = request.include_authorized_operations;
+    let description_status = if request.include_topology_description {
+        DESCRIPTION_NOT_STORED
+    } else {
+        DESCRIPTION_NOT_REQUESTED
+    };
     let replies = submit_by_partition(ctx, allowed, Command::DescribeStreamsGroups);
     let ctx = ctx.clone();
     Reply::later(async move {
@@ -44,7 +55,7 @@ pub fn handle(ctx: &Ctx, request: StreamsGroupDescribeRequest) -> Reply<StreamsG
                         None => not_found(id),
                         Some(one) => {
                             let operations = operations::group_operations(&ctx, with_operations, &id);
-                            without_secrets(&ctx, group(one, operations))
+                            without_secrets(&ctx, group(one, operations, description_status))
                         }
                     });
                     groups.extend(responses);
@@ -101,7 +112,7 @@ fn without_secrets(ctx: &Ctx, group: DescribedGroup) -> DescribedGroup {
     }
 }
 
-fn group(group: DescribedStreamsGroup, authorized_operations: i32) -> DescribedGroup {
+fn group(group: DescribedStreamsGroup, authorized_operations: i32, description_status: i8) -> DescribedGroup {
     DescribedGroup {
         error_code: ErrorCode::None.code(),
         error_message: None,
@@ -112,6 +123,8 @@ fn group(group: DescribedStreamsGroup, authorized_operations: i32) -> DescribedG
         topology: group.topology.map(topology),
         members: group.members.into_iter().map(member).collect(),
         authorized_operations,
+        topology_description_status: description_status,
+        assignor_name: Some(ASSIGNOR_NAME.to_owned()),
         ..DescribedGroup::default()
     }
 }
@@ -162,10 +175,21 @@ fn member(member: DescribedStreamsMember) -> Member {
             port: endpoint.port,
         }),
         client_tags: member.client_tags.into_iter().map(pair).collect(),
+        task_offsets: task_offsets(member.offsets.offsets),
+        task_end_offsets: task_offsets(member.offsets.end_offsets),
         assignment: assignment(&member.assignment),
         target_assignment: assignment(&member.target_assignment),
         ..Member::default()
     }
+}
+
+fn task_offsets(offsets: TaskOffsets) -> Vec<TaskOffset> {
+    let offset = |(task, offset): (TaskId, i64)| TaskOffset {
+        subtopology_id: task.subtopology.to_string(),
+        partition: task.partition,
+        offset,
+    };
+    offsets.into_iter().map(offset).collect()
 }
 
 fn assignment(tasks: &TaskSets) -> Assignment {

@@ -1,5 +1,5 @@
-//! StreamsGroupHeartbeat, version 0: the protocol of Kafka Streams group members (KIP-1071). Members send the topology
-//! when they join, and receive tasks and errors about the topics of the group.
+//! StreamsGroupHeartbeat, versions 0-1: the protocol of Kafka Streams group members (KIP-1071). Members send the
+//! topology when they join, and receive tasks and errors about the topics of the group.
 //!
 //! Missing internal topics are created with the permissions and quota of the client. The response waits briefly for the
 //! creation so that it can report errors. Later results appear in the next heartbeat.
@@ -13,12 +13,12 @@ use ottla_coordinator::command::{
     EndpointPartitions, StreamsHeartbeat, StreamsHeartbeatResponse, StreamsStatus, StreamsStatusCode,
 };
 use ottla_coordinator::records::{self, InternalTopic, StreamsGroupTopologyValue};
-use ottla_coordinator::streams::tasks::{self, TaskSets, Tasks};
+use ottla_coordinator::streams::tasks::{self, TaskId, TaskSets, Tasks};
 use ottla_coordinator::{Command, Reply as Answer};
 use ottla_metadata::controller::{CreateTopic, Problem};
 use ottla_wire::messages::streams_group_heartbeat::{
     Endpoint, EndpointToPartitions, KeyValue, Status, StreamsGroupHeartbeatRequest,
-    StreamsGroupHeartbeatResponse, Subtopology, TaskIds, TopicInfo, TopicPartition, Topology,
+    StreamsGroupHeartbeatResponse, Subtopology, TaskIds, TaskOffset, TopicInfo, TopicPartition, Topology,
 };
 
 use super::common::{client_host, error_of, is_streams_protocol_enabled, task_ids};
@@ -49,6 +49,12 @@ pub fn handle(ctx: &Ctx, request: StreamsGroupHeartbeatRequest) -> Reply<Streams
                 if let Some(problem) = create_missing(&ctx, missing).await {
                     explain(&mut reply.status, &problem);
                 }
+                if ctx.api_version == 0 {
+                    // This status code was added in version 1.
+                    reply
+                        .status
+                        .retain(|status| status.code != StreamsStatusCode::MissingClientTags);
+                }
                 response(member_id, *reply)
             }
             Answer::StreamsHeartbeat(Err(refusal)) => failed(refusal.error, Some(refusal.message)),
@@ -68,27 +74,9 @@ fn admit(ctx: &Ctx, request: &StreamsGroupHeartbeatRequest) -> Result<(), (Error
     if let Some(topology) = &request.topology {
         admit_topics(ctx, topology)?;
     }
-    let is_unsupported = [
-        (request.instance_id.is_some(), "Static members"),
-        (
-            request.task_offsets.is_some() || request.task_end_offsets.is_some(),
-            "Offsets of tasks",
-        ),
-        (
-            request
-                .warmup_tasks
-                .as_ref()
-                .is_some_and(|tasks| !tasks.is_empty()),
-            "Warm-up tasks",
-        ),
-        (
-            has_regex(request.topology.as_ref()),
-            "Source topic regular expressions",
-        ),
-    ];
-    if let Some((_, what)) = is_unsupported.into_iter().find(|(is_requested, _)| *is_requested) {
-        let message = format!("{what} are not supported in groups of Kafka Streams, as in Apache Kafka 4.3.");
-        return Err((ErrorCode::InvalidRequest, Some(message)));
+    if has_regex(request.topology.as_ref()) {
+        let message = "Regular expressions for source topics are not supported, as in Apache Kafka 4.4.";
+        return Err((ErrorCode::InvalidRequest, Some(message.to_owned())));
     }
     let roles = [
         &request.active_tasks,
@@ -146,6 +134,7 @@ fn command(ctx: &Ctx, request: StreamsGroupHeartbeatRequest) -> StreamsHeartbeat
         group_id: request.group_id,
         member_id: request.member_id,
         member_epoch: request.member_epoch,
+        instance_id: request.instance_id,
         endpoint_epoch: request.endpoint_information_epoch,
         rack_id: request.rack_id,
         client_id: ctx.client_id().to_owned(),
@@ -163,8 +152,21 @@ fn command(ctx: &Ctx, request: StreamsGroupHeartbeatRequest) -> StreamsHeartbeat
             port: endpoint.port,
         }),
         client_tags: tags.map(|tags| tags.into_iter().map(|tag| (tag.key, tag.value)).collect()),
+        task_offsets: request.task_offsets.map(task_offsets),
+        task_end_offsets: request.task_end_offsets.map(task_offsets),
         shutdown_application: request.shutdown_application,
     }
+}
+
+fn task_offsets(offsets: Vec<TaskOffset>) -> Vec<(TaskId, i64)> {
+    let pair = |one: TaskOffset| {
+        let task = TaskId {
+            subtopology: one.subtopology_id.into(),
+            partition: one.partition,
+        };
+        (task, one.offset)
+    };
+    offsets.into_iter().map(pair).collect()
 }
 
 fn owned_tasks(tasks: Option<Vec<TaskIds>>) -> Tasks {
@@ -295,6 +297,8 @@ fn response(member_id: String, reply: StreamsHeartbeatResponse) -> StreamsGroupH
         member_id,
         member_epoch: reply.member_epoch,
         heartbeat_interval_ms: reply.heartbeat_interval_ms,
+        task_offset_interval_ms: reply.task_offset_interval_ms,
+        acceptable_recovery_lag: reply.acceptable_recovery_lag,
         status: Some(reply.status.into_iter().map(status).collect()),
         active_tasks: tasks.map(|tasks| task_ids(&tasks.active)),
         standby_tasks: tasks.map(|tasks| task_ids(&tasks.standby)),

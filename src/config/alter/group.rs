@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use crate::defs::{self, Scope};
 use crate::effective::EffectiveConfig;
 use crate::error::ConfigError;
+use crate::group_rules;
 use crate::settings::Settings;
 use crate::value::parse_value;
+
+const TAGS_KEY: &str = "streams.rack.aware.assignment.tags";
 
 /// Validates the complete set of values that are set on a group.
 pub fn validate_group(own: &BTreeMap<&str, &str>, effective: &EffectiveConfig) -> Result<(), ConfigError> {
@@ -17,23 +20,17 @@ pub fn validate_group(own: &BTreeMap<&str, &str>, effective: &EffectiveConfig) -
         parse_value(def, text)?;
     }
     let group = effective.group(own.iter().map(|(name, text)| (*name, *text)));
-    for bound in BOUNDS
-        .iter()
-        .filter(|bound| !bound.only_own || own.contains_key(bound.key))
-    {
-        let value = group.i32(bound.key);
-        if let Some(least) = bound.least.filter(|least| value < effective.i32(least)) {
-            return Err(ConfigError::invalid(format!(
-                "{} must be greater than or equal to {least}",
-                bound.key
-            )));
-        }
-        if let Some(most) = bound.most.filter(|most| value > effective.i32(most)) {
-            return Err(ConfigError::invalid(format!(
-                "{} must be less than or equal to {most}",
-                bound.key
-            )));
-        }
+    let duplicates = own
+        .get(TAGS_KEY)
+        .and_then(|text| group_rules::duplicate_tags(TAGS_KEY, text));
+    if let Some(message) = duplicates {
+        return Err(ConfigError::invalid(message));
+    }
+    for bound in BOUNDS.iter().filter(|bound| own.contains_key(bound.key)) {
+        bound.check(group.i32(bound.key), effective)?;
+    }
+    if let Some(name) = own.get("streams.assignor.name") {
+        check_streams_assignor(name.trim(), effective)?;
     }
     for (session, heartbeat) in SESSIONS {
         if group.i32(session) <= group.i32(heartbeat) {
@@ -45,13 +42,37 @@ pub fn validate_group(own: &BTreeMap<&str, &str>, effective: &EffectiveConfig) -
     Ok(())
 }
 
+fn check_streams_assignor(name: &str, effective: &EffectiveConfig) -> Result<(), ConfigError> {
+    let names = group_rules::streams_assignors(effective);
+    if names.contains(&name) {
+        return Ok(());
+    }
+    Err(ConfigError::invalid(format!(
+        "streams.assignor.name '{name}' is not a registered task assignor. Registered assignors are: [{}].",
+        names.join(", ")
+    )))
+}
+
 /// A group key and the broker keys that define its minimum and maximum.
 struct Bound {
     key: &'static str,
     least: Option<&'static str>,
     most: Option<&'static str>,
-    /// Check the bounds only if the group overrides the value, because the broker's default may be out of bounds.
-    only_own: bool,
+}
+
+impl Bound {
+    fn check(&self, value: i32, broker: &EffectiveConfig) -> Result<(), ConfigError> {
+        let limit = |key: Option<&str>| key.map(|key| broker.i32(key));
+        let rule = match (limit(self.least), limit(self.most)) {
+            (Some(least), Some(most)) if value < least || value > most => {
+                format!("in the range {least} to {most} inclusive.")
+            }
+            (Some(least), None) if value < least => format!("greater than or equal to {least}"),
+            (None, Some(most)) if value > most => format!("less than or equal to {most}"),
+            _ => return Ok(()),
+        };
+        Err(ConfigError::invalid(format!("{} must be {rule}", self.key)))
+    }
 }
 
 const fn between(key: &'static str, least: &'static str, most: &'static str) -> Bound {
@@ -59,16 +80,6 @@ const fn between(key: &'static str, least: &'static str, most: &'static str) -> 
         key,
         least: Some(least),
         most: Some(most),
-        only_own: false,
-    }
-}
-
-const fn own_between(key: &'static str, least: &'static str, most: &'static str) -> Bound {
-    Bound {
-        key,
-        least: Some(least),
-        most: Some(most),
-        only_own: true,
     }
 }
 
@@ -83,7 +94,7 @@ const BOUNDS: &[Bound] = &[
         "group.consumer.min.session.timeout.ms",
         "group.consumer.max.session.timeout.ms",
     ),
-    own_between(
+    between(
         "consumer.assignment.interval.ms",
         "group.consumer.min.assignment.interval.ms",
         "group.consumer.max.assignment.interval.ms",
@@ -113,7 +124,7 @@ const BOUNDS: &[Bound] = &[
         "group.share.min.partition.max.record.locks",
         "group.share.max.partition.max.record.locks",
     ),
-    own_between(
+    between(
         "share.assignment.interval.ms",
         "group.share.min.assignment.interval.ms",
         "group.share.max.assignment.interval.ms",
@@ -132,13 +143,22 @@ const BOUNDS: &[Bound] = &[
         key: "streams.num.standby.replicas",
         least: None,
         most: Some("group.streams.max.standby.replicas"),
-        only_own: false,
     },
-    own_between(
+    between(
         "streams.assignment.interval.ms",
         "group.streams.min.assignment.interval.ms",
         "group.streams.max.assignment.interval.ms",
     ),
+    Bound {
+        key: "streams.task.offset.interval.ms",
+        least: Some("group.streams.min.task.offset.interval.ms"),
+        most: None,
+    },
+    Bound {
+        key: "streams.num.warmup.replicas",
+        least: None,
+        most: Some("group.streams.max.warmup.replicas"),
+    },
 ];
 
 const SESSIONS: &[(&str, &str)] = &[
@@ -168,11 +188,11 @@ mod tests {
         assert_eq!(refusal(&[("session", "1")]), "Unknown group config name: session");
         assert_eq!(
             refusal(&[("consumer.session.timeout.ms", "44999")]),
-            "consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms"
+            "consumer.session.timeout.ms must be in the range 45000 to 60000 inclusive."
         );
         assert_eq!(
             refusal(&[("streams.num.standby.replicas", "3")]),
-            "streams.num.standby.replicas must be less than or equal to group.streams.max.standby.replicas"
+            "streams.num.standby.replicas must be less than or equal to 2"
         );
         let wide = effective(&[("group.consumer.max.heartbeat.interval.ms", "50000")]);
         let own = BTreeMap::from([("consumer.heartbeat.interval.ms", "45000")]);
@@ -180,6 +200,32 @@ mod tests {
             validate_group(&own, &wide).expect_err("a refusal").message,
             "consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms"
         );
+    }
+
+    #[test]
+    fn streams_settings_are_validated() {
+        for (key, value, message) in [
+            (
+                "streams.task.offset.interval.ms",
+                "14999",
+                "must be greater than or equal to 15000",
+            ),
+            (
+                "streams.num.warmup.replicas",
+                "21",
+                "must be less than or equal to 20",
+            ),
+            (TAGS_KEY, "zone, zone", "must not contain duplicate tag keys."),
+            (
+                "streams.assignor.name",
+                "other",
+                "'other' is not a registered task assignor. Registered assignors are: [sticky].",
+            ),
+        ] {
+            assert_eq!(refusal(&[(key, value)]), format!("{key} {message}"));
+        }
+        let valid = BTreeMap::from([("streams.assignor.name", "sticky"), (TAGS_KEY, "zone,rack")]);
+        validate_group(&valid, &effective(&[])).expect("valid");
     }
 
     #[test]

@@ -197,6 +197,10 @@ families! {
         "Sum of the lag of a topic.";
     GROUPS Gauge "kafka_coordinator_group_groupmetadatamanager_numgroups" []
         "Groups coordinated by this node.";
+    CLASSIC_GROUPS Gauge "kafka_server_group_coordinator_metrics_classic_group_count" ["state"]
+        "Classic groups coordinated by this node.";
+    OFFSET_COUNT Gauge "kafka_server_group_coordinator_metrics_offset_count" []
+        "Committed offsets of the groups coordinated by this node.";
     GROUPS_LEFT_OUT Gauge "ottla_consumergroups_left_out" []
         "Groups omitted from the output after 100,000 committed offsets.";
 

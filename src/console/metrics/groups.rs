@@ -1,10 +1,18 @@
 //! Metrics of groups: committed offsets and lag.
 
 use ottla_api::Node;
-use ottla_api::groups::console_view::Committed;
+use ottla_api::groups::console_view::{Committed, Coordinated};
 
 use super::Page;
 use super::families::*;
+
+const CLASSIC_STATES: [&str; 5] = [
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Stable",
+    "Dead",
+    "Empty",
+];
 
 /// One committed offset.
 struct Offset<'a> {
@@ -15,9 +23,18 @@ struct Offset<'a> {
     lag: Option<i64>,
 }
 
-pub(super) fn write(page: &mut Page, node: &Node, (groups, left_out): &(Vec<Committed>, usize)) {
-    page.one(&GROUPS, groups.len() + left_out);
-    page.one(&GROUPS_LEFT_OUT, left_out);
+pub(super) fn write(page: &mut Page, node: &Node, coordinated: &Coordinated) {
+    let groups = &coordinated.groups;
+    page.one(&GROUPS, groups.len() + coordinated.left_out);
+    page.one(&GROUPS_LEFT_OUT, coordinated.left_out);
+    page.one(&OFFSET_COUNT, coordinated.offset_count);
+    let mut classic = page.family(&CLASSIC_GROUPS);
+    for state in CLASSIC_STATES {
+        classic.with(
+            &[state],
+            coordinated.classic_groups.get(state).copied().unwrap_or(0),
+        );
+    }
     let mut members = page.family(&GROUP_MEMBERS);
     for group in groups {
         members.with(&[&group.group.group_id], group.members);

@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 
 use ottla_base::ErrorCode;
 
+use crate::modern_group::LEAVE_STATIC_EPOCH;
 use crate::records::{InternalTopic, KeyValue, StreamsGroupTopologyValue, Subtopology, UserEndpoint};
-use crate::streams::tasks::TaskSets;
+use crate::streams::task_offsets::ReportedOffsets;
+use crate::streams::tasks::{TaskId, TaskSets};
 
 /// StreamsGroupHeartbeat request. Omitted fields have not changed since the last heartbeat.
 #[derive(Clone, Debug)]
 pub struct StreamsHeartbeat {
     pub group_id: String,
     pub member_id: String,
-    /// 0 to join, -1 to leave.
+    /// 0 to join, -1 to leave, -2 for a static member to leave temporarily.
     pub member_epoch: i32,
+    pub instance_id: Option<String>,
     /// Epoch of the endpoint information that the member last received.
     pub endpoint_epoch: i32,
     pub rack_id: Option<String>,
@@ -28,6 +31,10 @@ pub struct StreamsHeartbeat {
     pub process_id: Option<String>,
     pub user_endpoint: Option<UserEndpoint>,
     pub client_tags: Option<BTreeMap<String, String>>,
+    /// Sum of the changelog offsets of each task for which the member has local state.
+    pub task_offsets: Option<Vec<(TaskId, i64)>>,
+    /// Sum of the changelog end offsets of each task.
+    pub task_end_offsets: Option<Vec<(TaskId, i64)>>,
     /// The member requests a shutdown of the whole application.
     pub shutdown_application: bool,
 }
@@ -37,17 +44,23 @@ impl StreamsHeartbeat {
     pub fn validate(&self) -> Result<(), StreamsHeartbeatError> {
         let invalid = |message: &str| Err(StreamsHeartbeatError::new(ErrorCode::InvalidRequest, message));
         let is_joining = self.member_epoch == 0;
-        if self.group_id.is_empty() || self.member_id.is_empty() || self.rack_id.as_deref() == Some("") {
+        let has_empty_id = [&self.instance_id, &self.rack_id]
+            .iter()
+            .any(|id| id.as_deref() == Some(""));
+        if self.group_id.is_empty() || self.member_id.is_empty() || has_empty_id {
             return invalid("Ids must not be empty.");
         }
-        if self.member_epoch < -1 {
-            return invalid("MemberEpoch must be 0 to join, -1 to leave, or the current epoch.");
+        if self.member_epoch < LEAVE_STATIC_EPOCH {
+            return invalid("MemberEpoch must be 0 to join, -1 or -2 to leave, or the current epoch.");
+        }
+        if self.member_epoch == LEAVE_STATIC_EPOCH && self.instance_id.is_none() {
+            return invalid("A member that leaves with MemberEpoch -2 must provide InstanceId.");
         }
         if is_joining && self.rebalance_timeout_ms == -1 {
             return invalid("A joining member must provide RebalanceTimeoutMs.");
         }
-        if is_joining && self.owned.as_ref().is_some_and(|owned| !owned.is_empty()) {
-            return invalid("A joining member must not own tasks.");
+        if is_joining && self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
+            return invalid("A joining member must provide empty lists of tasks.");
         }
         match &self.topology {
             Some(topology) if is_joining => crate::streams::check_topology(topology),
@@ -82,6 +95,8 @@ impl StreamsHeartbeatError {
 pub struct StreamsHeartbeatResponse {
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
+    pub task_offset_interval_ms: i32,
+    pub acceptable_recovery_lag: i64,
     pub status: Vec<StreamsStatus>,
     /// The member's new assignment; `None` if the response does not include one.
     pub tasks: Option<TaskSets>,
@@ -115,6 +130,7 @@ pub enum StreamsStatusCode {
     MissingInternalTopics = 3,
     ShutdownApplication = 4,
     AssignmentDelayed = 5,
+    MissingClientTags = 6,
 }
 
 impl StreamsStatusCode {
@@ -155,6 +171,7 @@ pub struct DescribedStreamsMember {
     pub process_id: String,
     pub user_endpoint: Option<UserEndpoint>,
     pub client_tags: Vec<KeyValue>,
+    pub offsets: ReportedOffsets,
     pub assignment: TaskSets,
     pub target_assignment: TaskSets,
 }

@@ -157,13 +157,11 @@ impl ConsumerGroup {
     /// Returns the assignor that most members prefer. `changed` replaces the stored version of that member.
     pub fn preferred_assignor<'a>(&'a self, changed: Option<&'a Member>) -> Option<&'a str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        let others = self
-            .members()
-            .filter(|member| changed.is_none_or(|changed| changed.id != member.id));
-        for assignor in others
-            .chain(changed)
-            .filter_map(|m| m.details.assignor.as_deref())
-        {
+        let members: Vec<&Member> = match changed {
+            Some(changed) => self.other_members(changed).chain([changed]).collect(),
+            None => self.members().collect(),
+        };
+        for assignor in members.iter().filter_map(|m| m.details.assignor.as_deref()) {
             *votes.entry(assignor).or_default() += 1;
         }
         let most = votes.values().max().copied()?;

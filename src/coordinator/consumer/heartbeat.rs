@@ -3,9 +3,10 @@
 
 use ottla_base::ErrorCode;
 
-use super::member::{LEAVE_STATIC_EPOCH, Member};
+use super::member::Member;
 use super::member_update::MemberUpdate;
 use crate::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
+use crate::modern_group::LEAVE_STATIC_EPOCH;
 use crate::modern_group::assignment::{self, Owned, Partitions};
 use crate::records::Record;
 
@@ -20,15 +21,14 @@ pub(super) struct HeartbeatResult {
 
 impl MemberUpdate<'_> {
     pub fn heartbeat(mut self, request: &ConsumerHeartbeat) -> Result<HeartbeatResult, ErrorCode> {
-        let group = self.group;
-        let is_full = group.members().len() >= self.config.max_size;
-        if is_full && group.member(&request.member_id).is_none() {
+        let instance_id = request.instance_id.as_deref();
+        if self
+            .group
+            .is_full_for(&request.member_id, instance_id, self.config.max_size)
+        {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
-        let member = match &request.instance_id {
-            None => self.dynamic_member(request)?,
-            Some(instance_id) => self.static_member(request, instance_id)?,
-        };
+        let member = self.member(request)?;
         let mut updated = member.clone();
         apply_request(&mut updated, request);
         let mut subscribed = self.subscribe(&member, updated)?;
@@ -75,28 +75,16 @@ impl MemberUpdate<'_> {
         }
     }
 
-    fn dynamic_member(&self, request: &ConsumerHeartbeat) -> Result<Member, ErrorCode> {
-        match self.group.member(&request.member_id) {
-            Some(member) => {
-                validate_epoch(member, request)?;
-                Ok(member.clone())
-            }
-            None if request.member_epoch == 0 => Ok(Member::new(request.member_id.as_str().into())),
-            None => Err(ErrorCode::UnknownMemberId),
-        }
-    }
-
-    /// Returns the static member of a join. A rejoining member replaces its previous instance and keeps its assignment.
-    fn static_member(&mut self, request: &ConsumerHeartbeat, instance_id: &str) -> Result<Member, ErrorCode> {
-        let existing = self.group.static_member(instance_id);
+    /// Returns the member as it was before this heartbeat. A joining static member replaces its previous instance and
+    /// keeps its assignment.
+    fn member(&mut self, request: &ConsumerHeartbeat) -> Result<Member, ErrorCode> {
+        let instance_id = request.instance_id.as_deref();
         if request.member_epoch != 0 {
-            let member = existing.ok_or(ErrorCode::UnknownMemberId)?;
-            if *member.id != *request.member_id {
-                return Err(ErrorCode::FencedInstanceId);
-            }
+            let member = self.group.sender(&request.member_id, instance_id)?;
             validate_epoch(member, request)?;
             return Ok(member.clone());
         }
+        let existing = instance_id.and_then(|id| self.group.static_member(id));
         let Some(existing) = existing else {
             let member = self.group.member(&request.member_id).cloned();
             return Ok(member.unwrap_or_else(|| Member::new(request.member_id.as_str().into())));

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_base::ErrorCode;
 
 use super::group::ConsumerGroup;
-use super::member::{LEAVE_STATIC_EPOCH, Member};
+use super::member::Member;
 use super::regex::regex_key;
 use crate::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
-use crate::modern_group::assignment;
-use crate::modern_group::metadata_hash;
 use crate::modern_group::topics::Topics;
+use crate::modern_group::{LEAVE_STATIC_EPOCH, assignment, metadata_hash};
 use crate::records::Record;
 
 pub(super) enum Leaving<'a> {
@@ -23,18 +22,9 @@ pub(super) fn leaving<'a>(
     group: &'a ConsumerGroup,
     request: &ConsumerHeartbeat,
 ) -> Result<Leaving<'a>, ErrorCode> {
-    let Some(instance_id) = &request.instance_id else {
-        let member = group.member(&request.member_id);
-        return member.map(Leaving::ForGood).ok_or(ErrorCode::UnknownMemberId);
-    };
-    let member = group
-        .static_member(instance_id)
-        .ok_or(ErrorCode::UnknownMemberId)?;
-    if *member.id != *request.member_id {
-        return Err(ErrorCode::FencedInstanceId);
-    }
+    let member = group.sender(&request.member_id, request.instance_id.as_deref())?;
     match request.member_epoch {
-        LEAVE_STATIC_EPOCH => Ok(Leaving::ForAWhile(member)),
+        LEAVE_STATIC_EPOCH if request.instance_id.is_some() => Ok(Leaving::ForAWhile(member)),
         _ => Ok(Leaving::ForGood(member)),
     }
 }
@@ -77,6 +67,8 @@ pub(super) fn remove(group: &ConsumerGroup, leaving: &[&Member], topics: &Topics
     let staying = group.members().filter(|member| !leaving.contains(&*member.id));
     let names = group.names_subscribed_by(staying);
     let hash = metadata_hash::of_topics(names, topics);
-    records.push(group.epoch_record(group.epoch.saturating_add(1), hash));
+    let epoch = group.epoch.saturating_add(1);
+    records.push(group.epoch_record(epoch, hash));
+    records.extend(group.empty_assignment_record(leaving.len(), epoch));
     records
 }

@@ -7,8 +7,6 @@ use crate::records::{
     Record,
 };
 
-/// Epoch that a static member sends to leave the group temporarily.
-pub const LEAVE_STATIC_EPOCH: i32 = -2;
 /// Code of [`MemberState::Stable`] in records.
 const STABLE: i8 = 0;
 

@@ -48,12 +48,20 @@ impl MemberUpdate<'_> {
         let has_new_regex = before.regex() != member.regex();
         // A new regular expression does not change the assignment until its matching topics are known.
         let is_resolved = has_new_regex && self.change_regex(before, &member)?;
-        let epoch = self.update_epoch(&member, has_new_topics || is_resolved);
+        let has_new_assignor = before.details.assignor != member.details.assignor
+            && self.assignor_name(None) != self.assignor_name(Some(&member));
+        let epoch = self.update_epoch(&member, has_new_topics || is_resolved || has_new_assignor);
         Ok(Subscribed {
             member,
             epoch,
             has_changed: has_new_topics || has_new_regex,
         })
+    }
+
+    /// Returns the name of the group's assignor, with the preference of `updated` if it is given.
+    fn assignor_name<'a>(&'a self, updated: Option<&'a Member>) -> &'a str {
+        let preferred = self.group.preferred_assignor(updated);
+        preferred.unwrap_or(self.config.default_assignor.name())
     }
 
     /// Moves the member towards its target assignment, which is recomputed if necessary. `owned` contains the
@@ -73,24 +81,17 @@ impl MemberUpdate<'_> {
         subscribed: &mut Subscribed,
         owned: Option<&Partitions>,
     ) -> Result<(), ErrorCode> {
-        let target = self.previous_target(&subscribed.member);
+        let target = self.group.inherited_target(&subscribed.member);
         self.reconcile(subscribed, self.group.assignment_epoch, &target, owned)
     }
 
     /// Replaces the previous instance of a static member and keeps its assignment.
     pub fn replace(&mut self, old: &Member, new_id: Arc<str>) -> Member {
-        let member = Member {
-            id: new_id,
-            epoch: 0,
-            previous_epoch: 0,
-            ..old.clone()
-        };
-        let id = &self.group.id;
-        self.records.extend(self.group.member_tombstones(&old.id));
-        self.records.push(member.metadata_record(id));
-        let target = self.group.target(&old.id);
-        self.records.push(self.group.target_record(&member.id, &target));
-        self.records.push(member.current_assignment_record(id));
+        let (group, member) = (self.group, old.successor(new_id));
+        let metadata = member.metadata_record(&group.id);
+        let current = member.current_assignment_record(&group.id);
+        self.records
+            .extend(group.replacement_records(&old.id, &member.id, metadata, current));
         member
     }
 
@@ -143,7 +144,7 @@ impl MemberUpdate<'_> {
         if !bumps && group.details.hash_checked_at == Some(self.topics.version()) {
             return group.epoch;
         }
-        let others = group.members().filter(|member| !is_replaced_by(member, updated));
+        let others = group.other_members(updated);
         let names = group.names_subscribed_by(others.chain([updated]));
         let hash = metadata_hash::of_topics(names, self.topics);
         if !bumps && hash == group.metadata_hash {
@@ -170,37 +171,24 @@ impl MemberUpdate<'_> {
         let (group, epoch) = (self.group, *epoch);
         let is_too_early = group.is_assignment_recent(self.now_ms, self.config.assignment_interval_ms);
         if group.assignment_epoch >= epoch || is_too_early || self.is_oversized {
-            return Ok((group.assignment_epoch, self.previous_target(updated)));
+            return Ok((group.assignment_epoch, group.inherited_target(updated)));
         }
-        let assignor = match group.preferred_assignor(Some(updated)) {
-            None => self.config.default_assignor,
-            Some(name) => Assignor::by_name(name).ok_or(ErrorCode::UnknownServerError)?,
-        };
+        let assignor = Assignor::by_name(self.assignor_name(Some(updated)));
+        let assignor = assignor.ok_or(ErrorCode::UnknownServerError)?;
         let mut subscriptions = Subscriptions::new(group, self.topics);
         let mut members: Members = group
-            .members()
-            .filter(|member| !is_replaced_by(member, updated))
+            .other_members(updated)
             .map(|member| {
                 let spec = subscriptions.spec(member, group.target(&member.id));
                 (member.id.clone(), spec)
             })
             .collect();
-        let spec = subscriptions.spec(updated, self.previous_target(updated));
+        let spec = subscriptions.spec(updated, group.inherited_target(updated));
         members.insert(updated.id.clone(), spec);
         let assignment = assignor.assign(&members, self.topics);
         self.records
             .extend(group.assignment_records(&assignment, epoch, self.now_ms));
         Ok((epoch, assignment.get(&updated.id).cloned().unwrap_or_default()))
-    }
-
-    /// Returns the previous target of the member, or of the static member that it replaces.
-    fn previous_target(&self, member: &Member) -> Partitions {
-        let replaced = member
-            .instance_id
-            .as_deref()
-            .and_then(|instance_id| self.group.static_member(instance_id));
-        let id: &Arc<str> = replaced.map_or(&member.id, |replaced| &replaced.id);
-        self.group.target(id)
     }
 }
 
@@ -234,9 +222,4 @@ impl<'a> Subscriptions<'a> {
             target,
         }
     }
-}
-
-/// Returns whether `updated` is the same member or has the same instance id.
-fn is_replaced_by(member: &Member, updated: &Member) -> bool {
-    member.id == updated.id || (member.instance_id.is_some() && member.instance_id == updated.instance_id)
 }

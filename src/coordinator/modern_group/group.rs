@@ -203,6 +203,12 @@ impl<T: GroupType> ModernGroup<T> {
         T::target_metadata_record(self.key(), Some(value))
     }
 
+    /// Returns the record that advances the assignment epoch to the new group epoch if the `leaving` members are the
+    /// last ones. It has no timestamp, so the assignment interval does not delay the next member.
+    pub fn empty_assignment_record(&self, leaving: usize, epoch: i32) -> Option<Record> {
+        (self.members.len() == leaving).then(|| self.target_metadata_record(epoch, 0))
+    }
+
     /// Returns the records of a new target assignment: the changed targets, followed by the assignment epoch.
     pub fn assignment_records<'a>(
         &'a self,

@@ -7,6 +7,7 @@
 //! towards its target. These steps are in `consumer`, `share` and `streams`. Reading order:
 //!
 //! - [`group`], [`member`]: the state of a group; [`GroupType`]: what distinguishes the three group types.
+//! - `static_members`: members with an instance id, in consumer and streams groups.
 //! - `groups`: the groups of one type, and the replay of their records.
 //! - `timers`: session and rebalance timeouts; `pending_write`: writes the changes of a group; `shard`: settings and topics of groups.
 //! - [`topics`]: topic metadata; `metadata_hash`: detects changes of the subscribed topics; [`assignment`]: sets of partitions.
@@ -18,6 +19,7 @@ pub(crate) mod member;
 pub(crate) mod metadata_hash;
 pub(crate) mod pending_write;
 mod shard;
+mod static_members;
 mod timers;
 pub mod topics;
 
@@ -25,4 +27,5 @@ pub(crate) use group::{GroupState, GroupType, ModernGroup};
 pub(crate) use groups::ModernGroups;
 pub(crate) use member::{LEAVE_EPOCH, Member, MemberState, member_key};
 pub(crate) use pending_write::GroupOutcome;
+pub(crate) use static_members::LEAVE_STATIC_EPOCH;
 pub(crate) use timers::{MemberTimers, TIMER_RETRY_MS, Wait};

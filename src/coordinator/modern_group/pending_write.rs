@@ -144,8 +144,11 @@ impl GroupShard {
     /// new session is kept.
     fn cancel_timers_of(&mut self, removed: &[MemberKey]) {
         for key in removed {
-            let group = self.consumer.groups.get(key.group.as_str());
-            if group.and_then(|group| group.member(&key.member)).is_none() {
+            let consumer = self.consumer.groups.get(key.group.as_str());
+            let streams = self.streams.groups.get(key.group.as_str());
+            let has_rejoined = consumer.is_some_and(|group| group.member(&key.member).is_some())
+                || streams.is_some_and(|group| group.member(&key.member).is_some());
+            if !has_rejoined {
                 self.member_timers.cancel_all(&key.group, &key.member);
             }
         }

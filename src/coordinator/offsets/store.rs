@@ -51,6 +51,15 @@ impl OffsetStore {
         self.by_group.get(group)
     }
 
+    /// Returns the number of committed offsets, without those of open transactions.
+    pub fn count(&self) -> usize {
+        self.by_group
+            .values()
+            .flat_map(Topics::values)
+            .map(Partitions::len)
+            .sum()
+    }
+
     pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&Committed> {
         self.by_group.get(group)?.get(topic)?.get(&partition)
     }

@@ -8,6 +8,8 @@ record_schema! {
         metadata_hash: i64;
         validated_topology_epoch: i32 = -1, tag 0;
         last_assignment_configs: Option<Vec<KeyValue>>, tag 1;
+        stored_description_topology_epoch: i32 = -1, tag 2;
+        failed_description_topology_epoch: i32 = -1, tag 3;
     }
 
     pub struct KeyValue {

@@ -97,6 +97,16 @@ fn streams_groups() {
 }
 
 #[test]
+fn streams_groups_static_members() {
+    run::<ScriptedCoordinator>("streams_static.txt");
+}
+
+#[test]
+fn streams_groups_local_state() {
+    run::<ScriptedCoordinator>("streams_state.txt");
+}
+
+#[test]
 fn streams_groups_topics() {
     run::<ScriptedCoordinator>("streams_topics.txt");
 }

@@ -36,6 +36,7 @@ pub fn reply(reply: &Reply) -> String {
             join(members, member)
         }
         Reply::Described(groups) => join(groups, described),
+        Reply::OffsetCount(count) => count.to_string(),
         Reply::Listed(groups) => {
             let mut groups: Vec<String> = groups
                 .iter()

@@ -10,7 +10,7 @@ use super::print;
 use super::scripted_coordinator::ScriptedCoordinator;
 use crate::modern_group::GroupState;
 use crate::streams::group::StreamsGroup;
-use crate::streams::tasks::{OwnedTasks, Tasks};
+use crate::streams::tasks::{TaskId, Tasks};
 
 /// Longer than any session timeout, so inactive members have expired.
 const FOR_EVER_MS: i64 = 2_000_000;
@@ -79,8 +79,15 @@ fn streams_line() -> impl Strategy<Value = String> {
         format!("stream {id} process={process}")
     });
     let id = member.prop_map(|member| member[..1].to_owned());
+    // The static members s and t are two runs of one instance, in the process of a and b.
+    let static_id = prop::sample::select(vec!["s", "t"]);
     prop_oneof![
         4 => joins,
+        3 => static_id.clone().prop_map(|id| format!("stream {id} process=p instance=i")),
+        4 => static_id.clone().prop_map(|id| format!("honest {id}")),
+        3 => (static_id, prop::sample::select(vec![-1, -2, -2]))
+            .prop_map(|(id, epoch)| format!("stream-beat {id} epoch={epoch} instance=i")),
+        1 => (id.clone(), 0..5, 0..9).prop_map(|(id, task, offset)| format!("stream-beat {id} offsets=0:{task}@{offset}")),
         9 => id.clone().prop_map(|id| format!("honest {id}")),
         2 => id.clone().prop_map(|id| format!("stream-beat {id}")),
         2 => id.prop_map(|id| format!("stream-beat {id} epoch=-1")),
@@ -115,31 +122,40 @@ fn run_streams_line(world: &mut ScriptedCoordinator, line: &str) {
         }
     };
     let has = member.assigned.sets();
+    let instance = member.instance_id.as_ref();
+    let instance = instance.map_or_else(String::new, |id| format!(" instance={id}"));
     let line = format!(
-        "stream-beat {id} owns={} copies={}",
+        "stream-beat {id} owns={} copies={}{instance}",
         tasks(&has.active),
         tasks(&has.standby)
     );
     world.run(&line);
 }
 
-/// Checks that no task is active on two members or assigned twice within a process.
+/// Checks that no task is active on two members or assigned twice within a process, and that no two members have the
+/// same instance id.
 fn check_tasks(group: &StreamsGroup) {
-    let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
+    let (mut active, mut in_process, mut instances) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for member in group.members() {
-        let owned = [&member.assigned, &member.pending_revocation];
-        for tasks in owned.map(OwnedTasks::sets) {
-            for task in &tasks.active {
-                assert!(active.insert(task.clone()), "{task:?} is active twice");
-            }
-            for task in tasks.all() {
-                let place = (member.details.process_id.clone(), task.clone());
-                assert!(
-                    in_process.insert(place),
-                    "{task:?} is twice at {}",
-                    member.details.process_id
-                );
-            }
+        assert!(
+            member.instance_id.iter().all(|id| instances.insert(id)),
+            "two members of one instance"
+        );
+        let (assigned, revoked) = (member.assigned.sets(), member.pending_revocation.sets());
+        for task in assigned.active.iter().chain(&revoked.active) {
+            assert!(active.insert(task.clone()), "{task:?} is active twice");
+        }
+        // An active task that becomes a standby of the same member is both revoked and assigned.
+        let is_demoted = |task: &&TaskId| revoked.active.contains(*task) && assigned.standby.contains(*task);
+        for task in assigned
+            .all()
+            .chain(revoked.all().filter(|task| !is_demoted(task)))
+        {
+            let process = &member.details.process_id;
+            assert!(
+                in_process.insert((process, task.clone())),
+                "{task:?} is twice at {process}"
+            );
         }
     }
 }
@@ -159,8 +175,10 @@ proptest! {
         world.run("release");
         world.run("topics t:5 c:5");
         world.run("stream a process=p");
+        // A static member that is away returns. If it is present, the join fails.
+        world.run("stream s process=p instance=i");
         for _ in 0..12 {
-            for id in ["a", "b", "c", "d"] {
+            for id in ["a", "b", "c", "d", "s", "t"] {
                 run_streams_line(&mut world, &format!("honest {id}"));
             }
         }

@@ -4,6 +4,7 @@
 //!   `app=` selects a [`topology`], and `endpoint=h:1` sets the endpoint for queries.
 //! - `stream-beat a ...` sends any other heartbeat. `owns=0:0/1:1` are active tasks, `copies=` standby tasks. Without
 //!   either, the request does not contain the owned tasks; `owns=-` is an empty set.
+//! - Both take `instance=i`, `tags=zone,rack` for client tags, and `offsets=0:1@5/0:2@7` and `ends=` for task offsets.
 
 use super::args::Args;
 use super::scripted_coordinator::ScriptedCoordinator;
@@ -18,6 +19,14 @@ pub fn config(config: StreamsGroupConfig, args: &Args<'_>) -> StreamsGroupConfig
         assignment_interval_ms: args.number("streams_interval", config.assignment_interval_ms),
         initial_rebalance_delay_ms: args.number("streams_delay", config.initial_rebalance_delay_ms),
         num_standby_replicas: args.number("standbys", config.num_standby_replicas),
+        rack_aware_tags: match args.get("required_tags") {
+            Some(_) => args
+                .list("required_tags")
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+            None => config.rack_aware_tags.clone(),
+        },
         max_size: args.number("streams_max_size", config.max_size),
         ..config
     }
@@ -52,6 +61,7 @@ impl ScriptedCoordinator {
             group_id: args.text("group", "g"),
             member_id: args.name().to_owned(),
             member_epoch: args.number("epoch", client.map_or(1, |client| client.generation)),
+            instance_id: args.get("instance").map(str::to_owned),
             endpoint_epoch: args.number("endpoints", 0),
             rack_id: args.get("rack").map(str::to_owned),
             client_id: args.name().to_owned(),
@@ -65,7 +75,12 @@ impl ScriptedCoordinator {
             }),
             process_id: args.get("process").map(str::to_owned),
             user_endpoint: args.get("endpoint").map(endpoint),
-            client_tags: None,
+            client_tags: args.get("tags").map(|_| {
+                let tags = args.list("tags").into_iter();
+                tags.map(|tag| (tag.to_owned(), "x".to_owned())).collect()
+            }),
+            task_offsets: args.get("offsets").map(offsets),
+            task_end_offsets: args.get("ends").map(offsets),
             shutdown_application: args.get("shutdown").is_some(),
         }
     }
@@ -81,6 +96,17 @@ fn tasks(text: Option<&str>) -> Tasks {
         }
     };
     pairs.map(task).collect()
+}
+
+fn offsets(text: &str) -> Vec<(TaskId, i64)> {
+    let offset = |pair: &str| {
+        let (task, offset) = pair.split_once('@').expect("task@offset");
+        (
+            tasks(Some(task)).pop_first().expect("a task"),
+            offset.parse().expect("a number"),
+        )
+    };
+    text.split('/').filter(|pair| *pair != "-").map(offset).collect()
 }
 
 fn endpoint(text: &str) -> UserEndpoint {

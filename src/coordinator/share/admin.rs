@@ -48,6 +48,8 @@ impl ShareGroup {
 pub(crate) fn removal(group: &ShareGroup, member: &Member, topics: &Topics) -> Vec<Record> {
     let hash = metadata_hash::of_topics(group.subscribed(&member.id, None), topics);
     let mut records = group.member_tombstones(&member.id).to_vec();
-    records.push(group.epoch_record(group.epoch.saturating_add(1), hash));
+    let epoch = group.epoch.saturating_add(1);
+    records.push(group.epoch_record(epoch, hash));
+    records.extend(group.empty_assignment_record(1, epoch));
     records
 }

@@ -53,6 +53,12 @@ impl StreamsGroup {
             process_id: member.details.process_id.to_string(),
             user_endpoint: member.details.user_endpoint.clone(),
             client_tags: pairs(&member.details.client_tags),
+            offsets: self
+                .details
+                .task_offsets
+                .get(&member.id)
+                .cloned()
+                .unwrap_or_default(),
             assignment: member.assigned.sets(),
             target_assignment: self.target(&member.id),
         }
@@ -89,11 +95,13 @@ fn described_topology(topology: &Topology, configured: Option<&Configured>) -> D
 /// members.
 pub(crate) fn removal(group: &StreamsGroup, member: &Member) -> Vec<Record> {
     let mut records = group.member_tombstones(&member.id).to_vec();
+    let epoch = group.epoch.saturating_add(1);
     records.push(group.epoch_record(
-        group.epoch.saturating_add(1),
+        epoch,
         group.metadata_hash,
         group.details.validated_topology_epoch,
         &group.details.assignment_configs,
     ));
+    records.extend(group.empty_assignment_record(1, epoch));
     records
 }

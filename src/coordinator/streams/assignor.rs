@@ -1,20 +1,26 @@
 //! The "sticky" assignor of streams groups. Tasks stay with their member as long as the distribution is fair.
-//! Otherwise, they move to a process with a standby of their state, or to the process with the lowest load.
+//! Otherwise, they move to a member with a standby or with local state, or to the process with the lowest load.
 //!
 //! If several processes or members are equally suitable, Kafka selects the first in the iteration order of its hash
 //! maps. Here, the one with the smallest id is selected.
 
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::task_offsets::TaskOffsets;
 use super::tasks::{TaskId, TaskSets, Tasks};
 
-/// A member and its previous target tasks.
+/// Name of the assignor in `group.streams.assignors`.
+pub const ASSIGNOR_NAME: &str = "sticky";
+
+/// A member and the state that it has.
 pub struct MemberSpec<'a> {
     pub id: &'a Arc<str>,
     pub process_id: &'a Arc<str>,
-    pub previous: &'a TaskSets,
+    /// The current assignment, which may differ from the previous target.
+    pub current: TaskSets,
+    pub offsets: Option<&'a TaskOffsets>,
 }
 
 /// A subtopology: its tasks, and whether they are stateful. Stateless tasks need no standbys.
@@ -57,6 +63,30 @@ fn tasks(subtopologies: &[SubtopologySpec<'_>], only_stateful: bool) -> Vec<Task
     tasks.collect()
 }
 
+/// Returns the members with a standby or with local state of each task. Members with a standby come first, and within
+/// both kinds those with the highest offsets.
+fn members_with_state<'a>(members: &'a [MemberSpec<'a>]) -> BTreeMap<&'a TaskId, Vec<MemberIndex>> {
+    let mut candidates = Vec::new();
+    for (index, member) in members.iter().enumerate() {
+        let standby = &member.current.standby;
+        let reported = member.offsets.into_iter().flat_map(TaskOffsets::keys);
+        for task in standby
+            .iter()
+            .chain(reported.filter(|task| !standby.contains(*task)))
+        {
+            let offset = member.offsets.and_then(|offsets| offsets.get(task));
+            let rank = (standby.contains(task), offset.copied().unwrap_or_default());
+            candidates.push((Reverse(rank), index, task));
+        }
+    }
+    candidates.sort_by_key(|(rank, index, _)| (*rank, *index));
+    let mut by_task: BTreeMap<&TaskId, Vec<MemberIndex>> = BTreeMap::new();
+    for (_, index, task) in candidates {
+        by_task.entry(task).or_default().push(index);
+    }
+    by_task
+}
+
 /// Index of a member in [`Assignment::members`].
 type MemberIndex = usize;
 
@@ -64,7 +94,8 @@ struct Assignment<'a> {
     members: Vec<MemberLoad<'a>>,
     processes: Vec<ProcessLoad>,
     previous_active: BTreeMap<&'a TaskId, MemberIndex>,
-    previous_standby: BTreeMap<&'a TaskId, Vec<MemberIndex>>,
+    /// See [`members_with_state`].
+    with_state: BTreeMap<&'a TaskId, Vec<MemberIndex>>,
     active_quota: Quota,
     total_quota: Quota,
 }
@@ -130,13 +161,9 @@ impl<'a> Assignment<'a> {
     ) -> Self {
         let mut by_process: BTreeMap<&Arc<str>, Vec<MemberIndex>> = BTreeMap::new();
         let mut previous_active = BTreeMap::new();
-        let mut previous_standby: BTreeMap<&TaskId, Vec<MemberIndex>> = BTreeMap::new();
         for (index, member) in specs.iter().enumerate() {
             by_process.entry(member.process_id).or_default().push(index);
-            previous_active.extend(member.previous.active.iter().map(|task| (task, index)));
-            for task in &member.previous.standby {
-                previous_standby.entry(task).or_default().push(index);
-            }
+            previous_active.extend(member.current.active.iter().map(|task| (task, index)));
         }
         let process_of = |spec: &MemberSpec<'_>| by_process.keys().position(|id| *id == spec.process_id);
         let members = specs.iter().map(|spec| MemberLoad {
@@ -166,7 +193,7 @@ impl<'a> Assignment<'a> {
                 })
                 .collect(),
             previous_active,
-            previous_standby,
+            with_state: members_with_state(specs),
         }
     }
 
@@ -178,19 +205,18 @@ impl<'a> Assignment<'a> {
             !self.assign_to_previous_owner(previous, task)
         });
         tasks.retain(|task| {
-            let copies = self.previous_standby.get(task);
-            let previous = copies.and_then(|copies| self.least_loaded(copies.iter().copied(), None));
+            let previous = self.best_with_state(task);
             !self.assign_to_previous_owner(previous, task)
         });
         tasks.sort();
         for task in tasks {
-            if let Some(member) = self.least_loaded(0..self.members.len(), None) {
+            if let Some(member) = self.least_loaded(None) {
                 self.assign(member, task, true);
             }
         }
     }
 
-    /// Assigns an active task to its previous owner or to a previous standby, unless this exceeds the quota.
+    /// Assigns an active task to its previous owner or to a member with its state, unless this exceeds the quota.
     fn assign_to_previous_owner(&mut self, member: Option<MemberIndex>, task: &TaskId) -> bool {
         let quota = self.active_quota.per_member;
         let has_room = |index: &MemberIndex| self.members.get(*index).is_some_and(|m| m.tasks < quota);
@@ -220,7 +246,7 @@ impl<'a> Assignment<'a> {
         left.sort_by(|(a, _), (b, _)| b.cmp(a));
         for (task, replicas) in left {
             for _ in 0..replicas {
-                let Some(member) = self.least_loaded(0..self.members.len(), Some(&task)) else {
+                let Some(member) = self.least_loaded(Some(&task)) else {
                     tracing::debug!(?task, "not enough processes for all standby tasks");
                     break;
                 };
@@ -229,7 +255,7 @@ impl<'a> Assignment<'a> {
         }
     }
 
-    /// Returns the member that previously had the task or a standby of it, if it can take a standby.
+    /// Returns the member that previously had the task or has its state, if it can take a standby.
     fn previous_owner(&self, task: &TaskId) -> Option<MemberIndex> {
         let can_take = |member: &MemberIndex| {
             let capacity = self.total_quota.per_member;
@@ -237,11 +263,29 @@ impl<'a> Assignment<'a> {
                 && self.members.get(*member).is_some_and(|m| m.tasks < capacity)
         };
         let active = self.previous_active.get(task).copied();
-        active.filter(can_take).or_else(|| {
-            let copies = self.previous_standby.get(task)?;
-            self.least_loaded(copies.iter().copied(), Some(task))
-                .filter(can_take)
-        })
+        active
+            .filter(can_take)
+            .or_else(|| self.best_with_state(task).filter(can_take))
+    }
+
+    /// Returns the highest-ranked member with state of the task, among the processes that do not have the task yet. A
+    /// lower-ranked member is preferred only if both the member and its process have less load.
+    fn best_with_state(&self, task: &TaskId) -> Option<MemberIndex> {
+        let ranked = self.with_state.get(task)?.iter().copied();
+        let free = ranked.filter(|member| self.has_no_copy_of(*member, task));
+        let with_load = free.filter_map(|index| {
+            let member = self.members.get(index)?;
+            Some((self.processes.get(member.process)?, member.tasks, index))
+        });
+        let best = with_load.reduce(|best, next| {
+            let ((best_process, best_tasks, _), (process, tasks, _)) = (best, next);
+            if process.compare(best_process).is_lt() && tasks < best_tasks {
+                next
+            } else {
+                best
+            }
+        });
+        best.map(|(_, _, index)| index)
     }
 
     fn has_no_copy_of(&self, member: MemberIndex, task: &TaskId) -> bool {
@@ -254,11 +298,8 @@ impl<'a> Assignment<'a> {
 
     /// Returns the least loaded member of the least loaded process. With `task`, only processes that do not have this
     /// task are considered.
-    fn least_loaded(
-        &self,
-        members: impl Iterator<Item = MemberIndex>,
-        task: Option<&TaskId>,
-    ) -> Option<MemberIndex> {
+    fn least_loaded(&self, task: Option<&TaskId>) -> Option<MemberIndex> {
+        let members = 0..self.members.len();
         let free = members.filter(|member| task.is_none_or(|task| self.has_no_copy_of(*member, task)));
         let with_load = free.filter_map(|index| {
             let member = self.members.get(index)?;

@@ -11,19 +11,20 @@ use crate::modern_group::topics::Topics;
 use crate::records::Subtopology;
 
 /// Returns the partitions of all members with an endpoint. `updated` replaces the stored version of that member.
+/// Warm-up tasks count as standby tasks.
 pub fn of_members(
     group: &StreamsGroup,
     updated: &Member,
     topology: &Topology,
     topics: &Topics,
 ) -> Vec<EndpointPartitions> {
-    let others = group.members().filter(|member| member.id != updated.id);
+    let others = group.other_members(updated);
     let inputs = inputs(topology, topics);
     let endpoint = |member: &Member| {
         Some(EndpointPartitions {
             endpoint: member.details.user_endpoint.clone()?,
             active: partitions(member.assigned.active.keys(), &inputs),
-            standby: partitions(&member.assigned.standby, &inputs),
+            standby: partitions(member.assigned.standby.union(&member.assigned.warmup), &inputs),
         })
     };
     others.chain([updated]).filter_map(endpoint).collect()

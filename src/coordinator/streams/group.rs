@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::configure::Configured;
 use super::member::{Member, StreamsMemberDetails, pairs};
+use super::task_offsets::ReportedOffsets;
 use super::tasks::{self, OwnedTasks, TaskId, TaskSets};
 use super::topology::{Topology, input_topics};
 use crate::modern_group::{GroupState, GroupType, ModernGroup};
@@ -26,8 +27,28 @@ pub struct StreamsGroupDetails {
     /// Assignor configuration with which the last target assignment was computed.
     pub assignment_configs: BTreeMap<String, String>,
     pub topology: Option<Arc<Topology>>,
+    pub description_epochs: DescriptionEpochs,
     pub memory: VolatileState,
+    /// Offsets by member id; kept in memory only.
+    pub task_offsets: HashMap<Arc<str>, ReportedOffsets>,
     owners: Owners,
+}
+
+/// Topology epochs for which a plugin of Apache Kafka has stored a topology description, or has failed to (KIP-1331).
+/// Ottla has no such plugin, but preserves the values for the case that Apache Kafka coordinates the group again.
+#[derive(Clone, Copy, Debug)]
+pub struct DescriptionEpochs {
+    pub stored: i32,
+    pub failed: i32,
+}
+
+impl Default for DescriptionEpochs {
+    fn default() -> Self {
+        Self {
+            stored: -1,
+            failed: -1,
+        }
+    }
 }
 
 /// State that is not persisted, because it can be recomputed or may be lost.
@@ -36,7 +57,7 @@ pub struct VolatileState {
     pub configured: Option<Arc<Configured>>,
     /// Version of the topic metadata for which the metadata hash was last confirmed.
     pub hash_checked_at: Option<i64>,
-    /// Incremented when the tasks of a member with an endpoint change.
+    /// Incremented when the endpoint of a member changes, or the tasks of a member with an endpoint.
     pub endpoint_epoch: i32,
     /// The member that requested a shutdown of the application; kept while the group has members.
     pub shutdown_requested_by: Option<Arc<str>>,
@@ -126,16 +147,14 @@ impl StreamsGroup {
             .is_some_and(|owner| **owner == *process)
     }
 
-    /// Returns whether the process has a standby or warm-up task for the same state.
-    pub fn is_copied_at(&self, task: &TaskId, process: &str) -> bool {
-        let copies = [
-            self.details.owners.standby.get(task),
-            self.details.owners.warmup.get(task),
-        ];
-        copies
-            .into_iter()
-            .flatten()
-            .any(|processes| processes.contains(process))
+    pub fn is_standby_at(&self, task: &TaskId, process: &str) -> bool {
+        let processes = self.details.owners.standby.get(task);
+        processes.is_some_and(|processes| processes.contains(process))
+    }
+
+    pub fn is_warmup_at(&self, task: &TaskId, process: &str) -> bool {
+        let processes = self.details.owners.warmup.get(task);
+        processes.is_some_and(|processes| processes.contains(process))
     }
 
     pub fn epoch_record(
@@ -150,6 +169,8 @@ impl StreamsGroup {
             metadata_hash,
             validated_topology_epoch,
             last_assignment_configs: Some(pairs(assignment_configs)),
+            stored_description_topology_epoch: self.details.description_epochs.stored,
+            failed_description_topology_epoch: self.details.description_epochs.failed,
         };
         Record::StreamsGroupMetadata(self.key(), Some(value))
     }

@@ -15,18 +15,20 @@ use super::endpoints;
 use super::group::{StreamsGroup, VolatileState};
 use super::member::Member;
 use super::reconcile::Reconciliation;
+use super::task_offsets::ReportedOffsets;
 use super::tasks::{self, TaskSets};
 use super::topology::Topology;
 use crate::command::{
     StreamsHeartbeat, StreamsHeartbeatError, StreamsHeartbeatResponse, StreamsStatus, StreamsStatusCode,
 };
 use crate::config::StreamsGroupConfig;
-use crate::modern_group::metadata_hash;
 use crate::modern_group::topics::Topics;
+use crate::modern_group::{LEAVE_STATIC_EPOCH, metadata_hash};
 use crate::records::Record;
 
-/// The only configuration that affects the assignment, as named in the group's record.
+// The settings that cause a new assignment when they change, as named in the group's record.
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
+const RACK_AWARE_TAGS: &str = "rack.aware.assignment.tags";
 
 pub(super) struct MemberUpdate<'a> {
     pub group: &'a StreamsGroup,
@@ -41,6 +43,8 @@ pub(super) struct MemberUpdate<'a> {
     pub is_oversized: bool,
     pub records: Vec<Record>,
     pub status: Vec<StreamsStatus>,
+    /// Task offsets of the member, if its request has changed them.
+    pub offsets: Option<ReportedOffsets>,
 }
 
 /// Result of a heartbeat.
@@ -51,6 +55,7 @@ pub(super) struct HeartbeatResult {
     /// The member has a new assignment, so its revocation timeout must be started or stopped.
     pub reconciled: bool,
     pub memory: VolatileState,
+    pub offsets: Option<ReportedOffsets>,
 }
 
 impl MemberUpdate<'_> {
@@ -58,8 +63,7 @@ impl MemberUpdate<'_> {
         let stored = self.member(request)?;
         let mut member = stored.clone();
         apply_request(&mut member, request);
-        let has_member_changed = member != stored;
-        if has_member_changed {
+        if member != stored {
             self.records.push(member.metadata_record(&self.group.id));
         }
         let topology = self.topology(&member, request)?;
@@ -68,28 +72,19 @@ impl MemberUpdate<'_> {
         if configured.is_ready() {
             check_tasks(request, &configured)?;
         }
+        self.offsets = self.group.offsets_after(request)?;
+        let has_member_changed = self.needs_rebalance(request, &stored, &member);
         let epoch = self.epoch(has_member_changed, hash, &topology, &configured);
-        let (target_epoch, target) = self.target(epoch, &member, &topology, &configured);
-        let before = member.clone();
-        let reconciliation = Reconciliation {
-            group: self.group,
-            target_epoch,
-            target: &target,
-            owned: request.owned.as_ref(),
-        };
-        reconciliation.apply(&mut member).map_err(|_| fenced(&before))?;
-        let reconciled = member != before;
-        if reconciled {
-            self.records
-                .push(member.current_assignment_record(&self.group.id));
-        }
+        let target = self.target(epoch, &member, &topology, &configured);
+        let reconciled = self.reconcile(&mut member, target, request)?;
         if request.shutdown_application {
             memory
                 .shutdown_requested_by
                 .get_or_insert_with(|| member.id.clone());
         }
-        let has_new_tasks = request.member_epoch == 0 || member.assigned != stored.assigned;
-        if has_new_tasks && member.details.user_endpoint.is_some() {
+        let has_new_tasks = member.assigned != stored.assigned;
+        let endpoint = &member.details.user_endpoint;
+        if *endpoint != stored.details.user_endpoint || (has_new_tasks && endpoint.is_some()) {
             memory.endpoint_epoch = memory.endpoint_epoch.wrapping_add(1);
         }
         let knows_endpoints = memory.endpoint_epoch == request.endpoint_epoch;
@@ -97,11 +92,14 @@ impl MemberUpdate<'_> {
             .then(|| endpoints::of_members(self.group, &member, &topology, self.topics));
         self.status.extend(configured.problem.clone());
         self.status.extend(shutdown_status(&memory));
+        self.status.extend(missing_tags_status(self.config, &member));
         let response = StreamsHeartbeatResponse {
             member_epoch: member.epoch,
             heartbeat_interval_ms: self.config.heartbeat_interval_ms,
+            task_offset_interval_ms: self.config.task_offset_interval_ms,
+            acceptable_recovery_lag: self.config.acceptable_recovery_lag,
             status: self.status,
-            tasks: changed_tasks(request, &member, has_new_tasks),
+            tasks: changed_tasks(request, &member, request.member_epoch == 0 || has_new_tasks),
             // The in-memory state of a new group is only kept after the first records of the group are written, so the
             // endpoint epoch is still 0.
             endpoint_epoch: if self.is_new_group {
@@ -118,7 +116,41 @@ impl MemberUpdate<'_> {
             member,
             reconciled,
             memory,
+            offsets: self.offsets,
         })
+    }
+
+    /// Moves the member towards its target. Returns whether its current assignment has changed.
+    fn reconcile(
+        &mut self,
+        member: &mut Member,
+        (target_epoch, target): (i32, TaskSets),
+        request: &StreamsHeartbeat,
+    ) -> Result<bool, StreamsHeartbeatError> {
+        let before = member.clone();
+        let reconciliation = Reconciliation {
+            group: self.group,
+            target_epoch,
+            target: &target,
+            owned: request.owned.as_ref(),
+        };
+        reconciliation.apply(member).map_err(|_| fenced(&before))?;
+        let has_changed = *member != before;
+        if has_changed {
+            self.records
+                .push(member.current_assignment_record(&self.group.id));
+        }
+        Ok(has_changed)
+    }
+
+    /// Returns whether the changes of a member require a new assignment. A static member can restart with another
+    /// client id, host or endpoint without one.
+    fn needs_rebalance(&self, request: &StreamsHeartbeat, stored: &Member, updated: &Member) -> bool {
+        if request.instance_id.is_none() {
+            return updated != stored;
+        }
+        let is_new = stored.instance_id.is_none() && self.group.member(&stored.id).is_none();
+        is_new || updated.differs_for_assignor(stored)
     }
 
     /// Returns the group epoch after this heartbeat.
@@ -162,20 +194,12 @@ impl MemberUpdate<'_> {
         self.records
     }
 
-    fn member(&self, request: &StreamsHeartbeat) -> Result<Member, StreamsHeartbeatError> {
-        let Some(member) = self.group.member(&request.member_id) else {
-            if request.member_epoch != 0 {
-                return Err(unknown(request));
-            }
-            if self.group.members().len() >= self.config.max_size {
-                let message = format!("Group {} has reached its maximum size.", self.group.id);
-                return Err(StreamsHeartbeatError::new(
-                    ErrorCode::GroupMaxSizeReached,
-                    message,
-                ));
-            }
-            return Ok(Member::new(request.member_id.as_str().into()));
-        };
+    /// Returns the member as it was before this heartbeat.
+    fn member(&mut self, request: &StreamsHeartbeat) -> Result<Member, StreamsHeartbeatError> {
+        if request.member_epoch == 0 {
+            return self.joining_member(request);
+        }
+        let member = sender(self.group, request)?;
         let owned = request.owned.as_ref();
         let owns_only_assigned = || owned.is_some_and(|owned| owned.is_part_of(&member.assigned));
         if member.accepts_epoch(request.member_epoch, owns_only_assigned) {
@@ -183,6 +207,41 @@ impl MemberUpdate<'_> {
         } else {
             Err(fenced(member))
         }
+    }
+
+    /// Returns the member of a join. A static member replaces its previous instance and keeps its tasks.
+    fn joining_member(&mut self, request: &StreamsHeartbeat) -> Result<Member, StreamsHeartbeatError> {
+        let (group, id) = (self.group, request.member_id.as_str());
+        let instance_id = request.instance_id.as_deref();
+        if group.is_full_for(id, instance_id, self.config.max_size) {
+            let message = format!("Group {} has reached its maximum size.", group.id);
+            return Err(StreamsHeartbeatError::new(
+                ErrorCode::GroupMaxSizeReached,
+                message,
+            ));
+        }
+        let Some(old) = instance_id.and_then(|instance_id| group.static_member(instance_id)) else {
+            return Ok(group
+                .member(id)
+                .cloned()
+                .unwrap_or_else(|| Member::new(id.into())));
+        };
+        if old.epoch != LEAVE_STATIC_EPOCH {
+            let message = format!(
+                "Member {} has the same instance id and has not left the group.",
+                old.id
+            );
+            return Err(StreamsHeartbeatError::new(
+                ErrorCode::UnreleasedInstanceId,
+                message,
+            ));
+        }
+        let member = old.successor(id.into());
+        let metadata = member.metadata_record(&group.id);
+        let current = member.current_assignment_record(&group.id);
+        self.records
+            .extend(group.replacement_records(&old.id, id, metadata, current));
+        Ok(member)
     }
 
     /// Returns the topology of the group. The first member sets it. Topology updates are not supported yet, as in
@@ -264,17 +323,17 @@ impl MemberUpdate<'_> {
             return (group.assignment_epoch, TaskSets::default());
         }
         if group.assignment_epoch >= epoch {
-            return (group.assignment_epoch, group.target(&member.id));
+            return (group.assignment_epoch, group.inherited_target(member));
         }
         if self.is_oversized {
             self.delay(
                 "The last assignment was too large for a batch of __consumer_offsets (max.message.bytes).",
             );
-            return (group.assignment_epoch, group.target(&member.id));
+            return (group.assignment_epoch, group.inherited_target(member));
         }
         if group.is_assignment_recent(self.now_ms, self.config.assignment_interval_ms) {
             self.delay("The next assignment is delayed.");
-            return (group.assignment_epoch, group.target(&member.id));
+            return (group.assignment_epoch, group.inherited_target(member));
         }
         let standbys = usize::try_from(self.config.num_standby_replicas).unwrap_or_default();
         let mut assignment = self.assign(epoch, Some(member), topology, configured, standbys);
@@ -295,14 +354,21 @@ impl MemberUpdate<'_> {
         standbys: usize,
     ) -> BTreeMap<Arc<str>, TaskSets> {
         let group = self.group;
-        let nothing = TaskSets::default();
-        let mut members: BTreeMap<&Arc<str>, &Member> =
-            group.members().map(|member| (&member.id, member)).collect();
-        members.extend(updated.map(|member| (&member.id, member)));
-        let specs = members.values().map(|member| MemberSpec {
-            id: &member.id,
-            process_id: &member.details.process_id,
-            previous: group.targets.get(&member.id).unwrap_or(&nothing),
+        let mut members: Vec<&Member> = match updated {
+            Some(updated) => group.other_members(updated).chain([updated]).collect(),
+            None => group.members().collect(),
+        };
+        members.sort_by_key(|member| &member.id);
+        let specs = members.iter().map(|member| {
+            let is_updated = updated.is_some_and(|updated| updated.id == member.id);
+            let reported = self.offsets.as_ref().filter(|_| is_updated);
+            let reported = reported.or_else(|| group.details.task_offsets.get(&member.id));
+            MemberSpec {
+                id: &member.id,
+                process_id: &member.details.process_id,
+                current: member.assigned.sets(),
+                offsets: reported.map(|reported| &reported.offsets),
+            }
         });
         let subtopologies = topology.subtopologies.values().map(|one| SubtopologySpec {
             id: &one.subtopology_id,
@@ -319,8 +385,10 @@ impl MemberUpdate<'_> {
         });
         let (specs, subtopologies): (Vec<_>, Vec<_>) = (specs.collect(), subtopologies.collect());
         let assignment = assignor::assign(&specs, &subtopologies, standbys);
-        self.records
-            .extend(group.assignment_records(&assignment, epoch, self.now_ms));
+        // The replacement of a static member has already written the target that it inherits.
+        let records = group.assignment_records(&assignment, epoch, self.now_ms);
+        let records: Vec<Record> = records.filter(|record| !self.records.contains(record)).collect();
+        self.records.extend(records);
         assignment
     }
 }
@@ -340,13 +408,33 @@ fn shutdown_status(memory: &VolatileState) -> Option<StreamsStatus> {
     Some(StreamsStatusCode::ShutdownApplication.with(message))
 }
 
-fn assignment_configs(config: &StreamsGroupConfig) -> BTreeMap<String, String> {
-    let standbys = config.num_standby_replicas.to_string();
-    BTreeMap::from([(STANDBY_REPLICAS.to_owned(), standbys)])
+fn missing_tags_status(config: &StreamsGroupConfig, member: &Member) -> Option<StreamsStatus> {
+    let required = config.rack_aware_tags.iter().map(String::as_str);
+    let missing: Vec<&str> = required
+        .filter(|tag| !member.details.client_tags.contains_key(*tag))
+        .collect();
+    (!missing.is_empty()).then(|| {
+        StreamsStatusCode::MissingClientTags.with(format!(
+            "The member lacks client tags for rack-aware assignment: {}. Set them with client.tag.<name>.",
+            missing.join(", ")
+        ))
+    })
 }
 
-/// Applies a heartbeat request to a member. Omitted fields remain unchanged.
+fn assignment_configs(config: &StreamsGroupConfig) -> BTreeMap<String, String> {
+    let standbys = config.num_standby_replicas.to_string();
+    let mut configs = BTreeMap::from([(STANDBY_REPLICAS.to_owned(), standbys)]);
+    if !config.rack_aware_tags.is_empty() {
+        configs.insert(RACK_AWARE_TAGS.to_owned(), config.rack_aware_tags.join(","));
+    }
+    configs
+}
+
+/// Applies a heartbeat request to a member. Omitted fields remain unchanged, except for the endpoint in a join.
 fn apply_request(member: &mut Member, request: &StreamsHeartbeat) {
+    if request.instance_id.is_some() {
+        member.instance_id.clone_from(&request.instance_id);
+    }
     if request.rack_id.is_some() {
         member.rack_id.clone_from(&request.rack_id);
     }
@@ -359,7 +447,7 @@ fn apply_request(member: &mut Member, request: &StreamsHeartbeat) {
     if let Some(process_id) = &request.process_id {
         member.details.process_id = process_id.as_str().into();
     }
-    if request.user_endpoint.is_some() {
+    if request.user_endpoint.is_some() || request.member_epoch == 0 {
         member.details.user_endpoint.clone_from(&request.user_endpoint);
     }
     if let Some(tags) = &request.client_tags {
@@ -385,12 +473,21 @@ fn check_tasks(request: &StreamsHeartbeat, configured: &Configured) -> Result<()
     }
 }
 
-pub(super) fn unknown(request: &StreamsHeartbeat) -> StreamsHeartbeatError {
-    let message = format!(
-        "Member {} is not a member of group {}.",
-        request.member_id, request.group_id
-    );
-    StreamsHeartbeatError::new(ErrorCode::UnknownMemberId, message)
+/// Returns the member that sent a heartbeat other than a join.
+pub(super) fn sender<'a>(
+    group: &'a StreamsGroup,
+    request: &StreamsHeartbeat,
+) -> Result<&'a Member, StreamsHeartbeatError> {
+    let id = &request.member_id;
+    group.sender(id, request.instance_id.as_deref()).map_err(|error| {
+        let message = match error {
+            ErrorCode::FencedInstanceId => {
+                format!("The instance id of member {id} belongs to another member.")
+            }
+            _ => format!("Member {id} is not a member of group {}.", group.id),
+        };
+        StreamsHeartbeatError::new(error, message)
+    })
 }
 
 fn fenced(member: &Member) -> StreamsHeartbeatError {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::group::Streams;
 use super::tasks::{self, OwnedTasks};
-use crate::modern_group::{self, MemberState, member_key};
+use crate::modern_group::{self, LEAVE_STATIC_EPOCH, MemberState, member_key};
 use crate::records::{
     KeyValue, Record, StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMemberMetadataValue, UserEndpoint,
 };
@@ -25,6 +25,24 @@ pub struct StreamsMemberDetails {
 }
 
 impl Member {
+    /// Returns the static member as it is stored during a temporary absence. Its active tasks have epoch 0, so the
+    /// member that replaces it can commit their offsets with any epoch.
+    pub fn away(&self) -> Self {
+        let mut member = self.clone();
+        member.epoch = LEAVE_STATIC_EPOCH;
+        member.pending_revocation = OwnedTasks::default();
+        member.assigned.active.values_mut().for_each(|epoch| *epoch = 0);
+        member
+    }
+
+    /// Returns whether a property differs that an assignor may use.
+    pub fn differs_for_assignor(&self, other: &Self) -> bool {
+        self.rack_id != other.rack_id
+            || self.details.topology_epoch != other.details.topology_epoch
+            || self.details.process_id != other.details.process_id
+            || self.details.client_tags != other.details.client_tags
+    }
+
     pub fn metadata_record(&self, group: &str) -> Record {
         let value = StreamsGroupMemberMetadataValue {
             instance_id: self.instance_id.clone(),

@@ -7,13 +7,13 @@
 //! - [`tasks`]: tasks and their assignment; `topology`: the topology as the application sends it.
 //! - `configure`: the topology applied to the existing topics: number of tasks, and missing internal topics.
 //! - `member`, `group`: the state. It is derived from records, except for [`group::VolatileState`].
-//! - `assignor`: the target assignment of a group.
+//! - `assignor`: the target assignment of a group; [`task_offsets`]: the local state that members report.
 //! - `reconcile`: a member's next step towards its target.
 //! - `heartbeat`: one step of a group on behalf of one member; `endpoints`: partitions by process, for queries.
 //! - `shard`: calls these; `replay`: reading the records.
 //! - `commit`: checks of offset commits and fetches; `admin`: describe.
 //!
-//! As in Kafka 4.3, static members, warm-up tasks and source topics by regular expression are not supported yet.
+//! As in Kafka 4.4, the assignor creates no warm-up tasks, and source topics by regular expression are not supported.
 
 mod admin;
 mod assignor;
@@ -26,10 +26,12 @@ pub(crate) mod member;
 mod reconcile;
 mod replay;
 mod shard;
+pub mod task_offsets;
 pub mod tasks;
 mod topology;
 
 pub(crate) use admin::removal;
+pub use assignor::ASSIGNOR_NAME;
 pub(crate) use group::Streams;
 pub(crate) use replay::group_of;
 pub(crate) use topology::check as check_topology;

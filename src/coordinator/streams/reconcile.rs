@@ -3,12 +3,14 @@
 //!
 //! The state of a task is stored on disk in a directory that belongs to one process. A process is therefore not
 //! assigned a task while another member in the same process still owns it, as an active or a standby task.
-
-use std::collections::BTreeMap;
+//!
+//! A task that only changes its role within a member is not revoked first, because the member would have to close and
+//! reopen its state. An active task becomes a standby in the response that revokes it. A standby stays assigned until
+//! the member receives the active task.
 
 use super::group::StreamsGroup;
 use super::member::Member;
-use super::tasks::{OwnedTasks, TaskId, TaskSets, Tasks};
+use super::tasks::{OwnedTasks, TaskId, TaskSets};
 use crate::modern_group::MemberState;
 
 pub struct Reconciliation<'a> {
@@ -67,6 +69,8 @@ impl Reconciliation<'_> {
         if !revoked.is_empty() && self.may_own(&revoked) {
             return member.start_revocation(epoch, retained, revoked);
         }
+        retained.standby.retain(|task| !added.active.contains_key(task));
+        retained.warmup.retain(|task| !added.active.contains_key(task));
         retained.active.extend(added.active);
         retained.standby.extend(added.standby);
         retained.warmup.extend(added.warmup);
@@ -74,11 +78,15 @@ impl Reconciliation<'_> {
     }
 
     fn difference(&self, member: &Member) -> Difference {
-        let (group, process) = (self.group, &*member.details.process_id);
         let mut difference = Difference::default();
-        let (retained, revoked): (BTreeMap<TaskId, i32>, BTreeMap<TaskId, i32>) = member
-            .assigned
-            .active
+        self.compare_active(member, &mut difference);
+        self.compare_replicas(member, &mut difference);
+        difference
+    }
+
+    fn compare_active(&self, member: &Member, difference: &mut Difference) {
+        let current = &member.assigned.active;
+        (difference.retained.active, difference.revoked.active) = current
             .clone()
             .into_iter()
             .partition(|(task, _)| self.target.active.contains(task));
@@ -86,37 +94,134 @@ impl Reconciliation<'_> {
             .target
             .active
             .iter()
-            .filter(|task| !retained.contains_key(*task))
+            .filter(|task| !current.contains_key(*task))
         {
-            if group.is_active_anywhere(task) || group.is_copied_at(task, process) {
+            if self.group.is_active_anywhere(task) || self.is_replica_of_other_member(member, task) {
                 difference.is_incomplete = true;
             } else {
                 difference.added.active.insert(task.clone(), self.target_epoch);
             }
         }
-        (difference.retained.active, difference.revoked.active) = (retained, revoked);
-        let mut copies = |has: &Tasks, target: &Tasks| {
-            let (retained, revoked): (Tasks, Tasks) =
-                has.iter().cloned().partition(|task| target.contains(task));
-            let is_free =
-                |task: &&TaskId| !group.is_active_at(task, process) && !group.is_copied_at(task, process);
-            let missing: Vec<&TaskId> = target.difference(&retained).collect();
-            let added: Tasks = missing.iter().copied().filter(is_free).cloned().collect();
-            difference.is_incomplete |= added.len() < missing.len();
-            (retained, revoked, added)
+    }
+
+    /// Compares the standby and warm-up tasks.
+    fn compare_replicas(&self, member: &Member, difference: &mut Difference) {
+        let (current, target) = (&member.assigned, self.target);
+        let Difference {
+            retained,
+            revoked,
+            added,
+            is_incomplete,
+        } = difference;
+        (retained.standby, revoked.standby) = (current.standby.iter().cloned())
+            .partition(|task| target.standby.contains(task) || target.active.contains(task));
+        (retained.warmup, revoked.warmup) = (current.warmup.iter().cloned())
+            .partition(|task| target.warmup.contains(task) || target.active.contains(task));
+        let process = &*member.details.process_id;
+        for task in target.standby.difference(&current.standby) {
+            let is_demoted = current.active.contains_key(task);
+            let is_active_here = self.group.is_active_at(task, process) && !is_demoted;
+            if is_active_here || self.is_replica_of_other_member(member, task) {
+                *is_incomplete = true;
+            } else if is_demoted || revoked.warmup.remove(task) {
+                retained.standby.insert(task.clone());
+            } else {
+                added.standby.insert(task.clone());
+            }
+        }
+        for task in target.warmup.difference(&current.warmup) {
+            if self.group.is_active_at(task, process) || self.is_replica_of_other_member(member, task) {
+                *is_incomplete = true;
+            } else if revoked.standby.remove(task) {
+                retained.warmup.insert(task.clone());
+            } else {
+                added.warmup.insert(task.clone());
+            }
+        }
+    }
+
+    /// Returns whether the member's process has a standby or warm-up task that is not assigned to the member itself.
+    fn is_replica_of_other_member(&self, member: &Member, task: &TaskId) -> bool {
+        let (process, current) = (&*member.details.process_id, &member.assigned);
+        (self.group.is_standby_at(task, process) && !current.standby.contains(task))
+            || (self.group.is_warmup_at(task, process) && !current.warmup.contains(task))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns task 0 in one of the roles "active", "standby" and "warmup".
+    fn in_role(role: &str) -> TaskSets {
+        let task = TaskId {
+            subtopology: "0".into(),
+            partition: 0,
         };
-        let standby = copies(&member.assigned.standby, &self.target.standby);
-        let warmup = copies(&member.assigned.warmup, &self.target.warmup);
-        (
-            difference.retained.standby,
-            difference.revoked.standby,
-            difference.added.standby,
-        ) = standby;
-        (
-            difference.retained.warmup,
-            difference.revoked.warmup,
-            difference.added.warmup,
-        ) = warmup;
-        difference
+        let tasks = |name| (role == name).then(|| task.clone()).into_iter().collect();
+        TaskSets {
+            active: tasks("active"),
+            standby: tasks("standby"),
+            warmup: tasks("warmup"),
+        }
+    }
+
+    /// Returns a member in its own process, with task 0 in this role.
+    fn member(id: &str, role: &str) -> Member {
+        let TaskSets {
+            active,
+            standby,
+            warmup,
+        } = in_role(role);
+        let active = active.into_iter().map(|task| (task, 1)).collect();
+        let mut member = Member::new(id.into());
+        member.details.process_id = id.into();
+        member.assign(
+            1,
+            OwnedTasks {
+                active,
+                standby,
+                warmup,
+            },
+            true,
+        );
+        member
+    }
+
+    /// Reconciles the first member with a target that contains task 0 in this role.
+    fn step(members: &[Member], role: &str) -> (MemberState, TaskSets) {
+        let mut group = StreamsGroup::new("g".into());
+        members.iter().for_each(|member| group.insert(member.clone()));
+        let mut member = members[0].clone();
+        let reconciliation = Reconciliation {
+            group: &group,
+            target_epoch: 2,
+            target: &in_role(role),
+            owned: None,
+        };
+        reconciliation.apply(&mut member).unwrap();
+        (member.state, member.assigned.sets())
+    }
+
+    #[test]
+    fn a_replica_stays_assigned_until_the_active_task_is_released() {
+        for role in ["standby", "warmup"] {
+            let members = [member("a", role), member("b", "active")];
+            assert_eq!(
+                step(&members, "active"),
+                (MemberState::UnreleasedPartitions, in_role(role))
+            );
+            assert_eq!(
+                step(&members[..1], "active"),
+                (MemberState::Stable, in_role("active"))
+            );
+        }
+    }
+
+    #[test]
+    fn standby_and_warmup_tasks_change_their_role_in_one_step() {
+        for (from, to) in [("standby", "warmup"), ("warmup", "standby")] {
+            assert_eq!(step(&[member("a", from)], to), (MemberState::Stable, in_role(to)));
+        }
     }
 }

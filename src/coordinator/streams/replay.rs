@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::group::Streams;
+use super::group::{DescriptionEpochs, Streams};
 use super::member::{self, Member};
 use super::tasks::{self, TaskSets};
 use super::topology::Topology;
@@ -36,6 +36,10 @@ impl ModernGroups<Streams> {
                     let configs = value.last_assignment_configs.unwrap_or_default();
                     group.details.validated_topology_epoch = value.validated_topology_epoch;
                     group.details.assignment_configs = member::map(configs);
+                    group.details.description_epochs = DescriptionEpochs {
+                        stored: value.stored_description_topology_epoch,
+                        failed: value.failed_description_topology_epoch,
+                    };
                 });
             }
             Record::StreamsGroupTopology(key, value) => {
@@ -53,8 +57,11 @@ impl ModernGroups<Streams> {
             Record::StreamsGroupMemberMetadata(key, value) => {
                 let update = value.map(|value| |member: &mut Member| member.replay_metadata(value));
                 self.replay_member(&key, update);
-                // A requested shutdown ends when the last member has left.
                 self.change(&key.group, false, |group| {
+                    if group.member(&key.member).is_none() {
+                        group.details.task_offsets.remove(key.member.as_str());
+                    }
+                    // A requested shutdown ends when the last member has left.
                     if group.is_empty() {
                         group.details.memory.shutdown_requested_by = None;
                     }
@@ -75,5 +82,42 @@ fn target(value: StreamsGroupTargetAssignmentMemberValue) -> TaskSets {
         active: tasks::from_record(value.active_tasks),
         standby: tasks::from_record(value.standby_tasks),
         warmup: tasks::from_record(value.warmup_tasks),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::{GroupKey, StreamsGroupMetadataValue};
+    use crate::streams::group::StreamsGroup;
+    use crate::{GroupShard, Machine};
+
+    #[test]
+    fn description_epochs_are_preserved() {
+        let rewritten = |group: &StreamsGroup| {
+            let record = group.epoch_record(3, 0, 0, &group.details.assignment_configs);
+            let encoded = record.encode().unwrap();
+            match GroupShard::decode(&encoded.key, encoded.value.as_deref()).unwrap() {
+                Record::StreamsGroupMetadata(_, Some(value)) => (
+                    value.stored_description_topology_epoch,
+                    value.failed_description_topology_epoch,
+                ),
+                other => panic!("{other:?}"),
+            }
+        };
+        assert_eq!(rewritten(&StreamsGroup::new("g".into())), (-1, -1));
+        let value = StreamsGroupMetadataValue {
+            stored_description_topology_epoch: -2,
+            failed_description_topology_epoch: 4,
+            ..StreamsGroupMetadataValue::default()
+        };
+        let mut groups = ModernGroups::<Streams>::default();
+        let key = GroupKey {
+            group: "g".to_owned(),
+        };
+        groups
+            .replay(Record::StreamsGroupMetadata(key, Some(value)))
+            .unwrap();
+        assert_eq!(rewritten(&groups.groups["g"]), (-2, 4));
     }
 }

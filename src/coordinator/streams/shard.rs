@@ -6,12 +6,12 @@ use ottla_base::ErrorCode;
 
 use super::admin;
 use super::group::StreamsGroup;
-use super::heartbeat::{HeartbeatResult, MemberUpdate, unknown};
+use super::heartbeat::{HeartbeatResult, MemberUpdate, sender};
 use crate::classic::State;
 use crate::command::{JoinGroup, Joined, Reply};
 use crate::command::{StreamsHeartbeat, StreamsHeartbeatError, StreamsHeartbeatResponse};
 use crate::machine::{Now, Outcome, Token};
-use crate::modern_group::{GroupOutcome, Wait};
+use crate::modern_group::{GroupOutcome, LEAVE_STATIC_EPOCH, Wait};
 use crate::records::{GroupKey, Record};
 use crate::shard::GroupShard;
 
@@ -45,8 +45,11 @@ impl GroupShard {
         request: &StreamsHeartbeat,
     ) -> Result<Answered, StreamsHeartbeatError> {
         let group = self.streams.groups.get_mut(id).ok_or_else(|| no_group(id))?;
-        let member = group.member(&request.member_id).ok_or_else(|| unknown(request))?;
-        let step = GroupOutcome::records(admin::removal(group, member));
+        let member = sender(group, request)?;
+        let step = GroupOutcome::records(match request.member_epoch {
+            LEAVE_STATIC_EPOCH => vec![member.away().current_assignment_record(id)],
+            _ => admin::removal(group, member),
+        });
         if request.shutdown_application {
             let member = member.id.clone();
             group.details.memory.shutdown_requested_by.get_or_insert(member);
@@ -54,6 +57,8 @@ impl GroupShard {
         let response = StreamsHeartbeatResponse {
             member_epoch: request.member_epoch,
             heartbeat_interval_ms: 0,
+            task_offset_interval_ms: 0,
+            acceptable_recovery_lag: -1,
             status: Vec::new(),
             tasks: None,
             endpoint_epoch: 0,
@@ -88,6 +93,7 @@ impl GroupShard {
             is_oversized: self.is_oversized(id, now),
             records,
             status: Vec::new(),
+            offsets: None,
         };
         let HeartbeatResult {
             records,
@@ -95,6 +101,7 @@ impl GroupShard {
             member,
             reconciled,
             memory,
+            offsets,
         } = update.heartbeat(request)?;
         if begins && !is_waiting {
             let delay_ms = config.initial_rebalance_delay_ms;
@@ -103,6 +110,9 @@ impl GroupShard {
         }
         if let Some(group) = self.streams.groups.get_mut(id) {
             group.details.memory = memory;
+            if let Some(offsets) = offsets {
+                group.store_offsets(member.id.clone(), offsets);
+            }
         }
         let timeout_ms = config.session_timeout_ms;
         self.member_timers
@@ -169,6 +179,7 @@ impl GroupShard {
             is_oversized: false,
             records: Vec::new(),
             status: Vec::new(),
+            offsets: None,
         };
         let step = GroupOutcome::records(update.first_assignment(&configured));
         self.write_outcome(id, step)

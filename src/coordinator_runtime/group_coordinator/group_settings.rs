@@ -91,6 +91,9 @@ pub(super) fn managed_config(config: &impl Settings) -> ManagedConfig {
             assignment_interval_ms: config.i32("group.streams.assignment.interval.ms"),
             initial_rebalance_delay_ms: config.i32("group.streams.initial.rebalance.delay.ms"),
             num_standby_replicas: config.i32("group.streams.num.standby.replicas"),
+            task_offset_interval_ms: config.i32("group.streams.task.offset.interval.ms"),
+            acceptable_recovery_lag: config.i64("group.streams.acceptable.recovery.lag"),
+            rack_aware_tags: config.list("group.streams.rack.aware.assignment.tags"),
             max_size: size(config, "group.streams.max.size"),
         },
         share: ShareGroupConfig {
@@ -189,6 +192,10 @@ impl Bounded<'_> {
                 "streams.num.standby.replicas",
                 "group.streams.max.standby.replicas",
             ),
+            task_offset_interval_ms: (self.group.i32("streams.task.offset.interval.ms"))
+                .max(self.broker.i32("group.streams.min.task.offset.interval.ms")),
+            acceptable_recovery_lag: self.group.i64("streams.acceptable.recovery.lag"),
+            rack_aware_tags: self.group.list("streams.rack.aware.assignment.tags"),
             ..broker
         }
     }

@@ -140,7 +140,7 @@ impl GroupShard {
         if self.config.consumer_migration == MigrationPolicy::Disabled {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        if group.members().len() >= max_size && group.member(member_id).is_none() {
+        if group.is_full_for(member_id, request.group_instance_id.as_deref(), max_size) {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
         if request.protocol_type == PROTOCOL_TYPE && group.supports_classic(&request.protocols) {
@@ -173,7 +173,7 @@ fn member_id(request: &JoinGroup) -> Arc<str> {
 fn subscription(protocols: &[Protocol]) -> Result<(String, Subscription), ErrorCode> {
     let first = protocols.first().ok_or(ErrorCode::InconsistentGroupProtocol)?;
     let decoded = consumer_protocol::decode::<Subscription>(&first.metadata);
-    let (_, subscription) = decoded.map_err(|_| ErrorCode::UnknownServerError)?;
+    let (_, subscription) = decoded.map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
     Ok((first.name.clone(), subscription))
 }
 

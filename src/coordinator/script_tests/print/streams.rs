@@ -72,12 +72,14 @@ pub fn described((id, group): &(String, Option<DescribedStreamsGroup>)) -> Strin
     };
     let member = |member: &DescribedStreamsMember| {
         format!(
-            "{} at {} epoch {} has [{}] target [{}]",
+            "{} at {} epoch {} has [{}] target [{}]{}{}",
             member.member_id,
             member.process_id,
             member.member_epoch,
             sets(&member.assignment),
-            sets(&member.target_assignment)
+            sets(&member.target_assignment),
+            offsets("offsets", &member.offsets.offsets),
+            offsets("ends", &member.offsets.end_offsets),
         )
     };
     format!(
@@ -95,6 +97,15 @@ pub fn described((id, group): &(String, Option<DescribedStreamsGroup>)) -> Strin
             )),
         join(&group.members, member)
     )
+}
+
+fn offsets(label: &str, offsets: &BTreeMap<TaskId, i64>) -> String {
+    let one = |(task, offset): (&TaskId, &i64)| format!(" {}:{}@{offset}", task.subtopology, task.partition);
+    if offsets.is_empty() {
+        String::new()
+    } else {
+        format!(" {label}{}", offsets.iter().map(one).collect::<String>())
+    }
 }
 
 pub fn state(shard: &GroupShard, id: &str) -> String {

@@ -20,7 +20,8 @@ fn assigned(members: &mut Members, subtopologies: &[SubtopologySpec<'_>], standb
         .map(|(id, (process_id, previous))| MemberSpec {
             id,
             process_id,
-            previous,
+            current: previous.clone(),
+            offsets: None,
         })
         .collect();
     let assignment = assign(&specs, subtopologies, standbys);
@@ -90,6 +91,54 @@ fn a_process_with_more_members_gets_more() {
             .map(|line| line.matches('_').count())
             .collect::<Vec<_>>(),
         [2, 2, 2]
+    );
+}
+
+/// Assigns two stateful tasks to the members a, b and c, each in its own process. Each member is given as the
+/// partitions of its standby tasks and as its offsets by partition. Returns the member that receives task 0.
+fn owner_of_first_task(states: [(&[i32], &[(i32, i64)]); 3]) -> String {
+    let task = |partition: i32| TaskId {
+        subtopology: "0".into(),
+        partition,
+    };
+    let ids: [Arc<str>; 3] = ["a", "b", "c"].map(Into::into);
+    let offsets: [TaskOffsets; 3] = states.map(|(_, offsets)| {
+        offsets
+            .iter()
+            .map(|(partition, offset)| (task(*partition), *offset))
+            .collect()
+    });
+    let specs = [0, 1, 2].map(|index| MemberSpec {
+        id: &ids[index],
+        process_id: &ids[index],
+        current: TaskSets {
+            standby: states[index].0.iter().copied().map(task).collect(),
+            ..TaskSets::default()
+        },
+        offsets: Some(&offsets[index]),
+    });
+    let assignment = assign(&specs, &[part("0", 2, true)], 0);
+    let owner = assignment.iter().find(|(_, sets)| sets.active.contains(&task(0)));
+    owner.unwrap().0.to_string()
+}
+
+#[test]
+fn standbys_rank_before_local_state_and_higher_offsets_before_lower() {
+    assert_eq!(
+        owner_of_first_task([(&[], &[]), (&[], &[(0, 5)]), (&[], &[])]),
+        "b"
+    );
+    assert_eq!(
+        owner_of_first_task([(&[], &[]), (&[], &[(0, 5)]), (&[], &[(0, 9)])]),
+        "c"
+    );
+    assert_eq!(
+        owner_of_first_task([(&[], &[]), (&[0], &[]), (&[], &[(0, 9)])]),
+        "b"
+    );
+    assert_eq!(
+        owner_of_first_task([(&[0], &[(0, 1)]), (&[0], &[(0, 5)]), (&[], &[(0, 9)])]),
+        "b"
     );
 }
 

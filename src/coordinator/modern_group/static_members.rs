@@ -1,0 +1,77 @@
+//! Static members of consumer and streams groups (`group.instance.id`).
+//!
+//! A static member can leave temporarily and keeps its assignment until its session expires. The next member that joins
+//! with the same instance id replaces it without a rebalance.
+
+use std::sync::Arc;
+
+use ottla_base::ErrorCode;
+
+use super::{GroupType, Member, ModernGroup};
+use crate::records::Record;
+
+/// Epoch that a static member sends to leave the group temporarily.
+pub const LEAVE_STATIC_EPOCH: i32 = -2;
+
+impl<T: GroupType> Member<T> {
+    /// Returns the member that replaces this static member.
+    pub fn successor(&self, id: Arc<str>) -> Self {
+        Self {
+            id,
+            epoch: 0,
+            previous_epoch: 0,
+            ..self.clone()
+        }
+    }
+}
+
+impl<T: GroupType> ModernGroup<T> {
+    /// Returns the member that sent a request other than a join.
+    pub fn sender(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Member<T>, ErrorCode> {
+        let member = match instance_id {
+            Some(instance_id) => self.static_member(instance_id),
+            None => self.member(member_id),
+        };
+        match member {
+            Some(member) if *member.id == *member_id => Ok(member),
+            Some(_) => Err(ErrorCode::FencedInstanceId),
+            None => Err(ErrorCode::UnknownMemberId),
+        }
+    }
+
+    /// Returns whether the member would make the group larger than `max_size`. Known members and instances do not.
+    pub fn is_full_for(&self, member_id: &str, instance_id: Option<&str>, max_size: usize) -> bool {
+        self.members().len() >= max_size
+            && self.member(member_id).is_none()
+            && instance_id.and_then(|id| self.static_member(id)).is_none()
+    }
+
+    /// Returns all members except the stored version of `updated` and the static member that it replaces.
+    pub fn other_members<'a>(&'a self, updated: &'a Member<T>) -> impl Iterator<Item = &'a Member<T>> {
+        self.members().filter(|member| {
+            let is_same_instance = member.instance_id.is_some() && member.instance_id == updated.instance_id;
+            member.id != updated.id && !is_same_instance
+        })
+    }
+
+    /// Returns the stored target of the member, or of the static member that it replaces.
+    pub fn inherited_target(&self, member: &Member<T>) -> T::Target {
+        let instance_id = member.instance_id.as_deref();
+        let replaced = instance_id.and_then(|id| self.static_member(id));
+        self.target(&replaced.unwrap_or(member).id)
+    }
+
+    /// Returns the records that replace the static member `old` by `new`, given the metadata record and the current
+    /// assignment record of `new`.
+    pub fn replacement_records(
+        &self,
+        old: &str,
+        new: &str,
+        metadata: Record,
+        current: Record,
+    ) -> Vec<Record> {
+        let mut records = self.member_tombstones(old).to_vec();
+        records.extend([metadata, self.target_record(new, &self.target(old)), current]);
+        records
+    }
+}

@@ -1,0 +1,99 @@
+//! Task offsets that members report in their heartbeats. The assignor uses them to find members with local state.
+//!
+//! They are kept in memory only, so a new coordinator has none until the members report them again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_base::ErrorCode;
+
+use super::group::StreamsGroup;
+use super::tasks::TaskId;
+use crate::command::{StreamsHeartbeat, StreamsHeartbeatError};
+
+/// Memory limit for one list of offsets. Unlike the other properties of a member, offsets are not limited by the size
+/// of a record batch. The limit is sufficient for all tasks of the largest topology.
+const LIST_BYTES_MAX: usize = 8 << 20;
+/// Estimated memory of an entry without its subtopology id.
+const ENTRY_BYTES: usize = 64;
+
+/// Sum of the offsets of all changelog partitions, by task.
+pub type TaskOffsets = BTreeMap<TaskId, i64>;
+
+/// The last offsets that a member has reported.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReportedOffsets {
+    pub offsets: TaskOffsets,
+    pub end_offsets: TaskOffsets,
+}
+
+impl StreamsGroup {
+    /// Returns the offsets of a member after its heartbeat, or `None` if the request contains none. An omitted list
+    /// remains unchanged.
+    pub(super) fn offsets_after(
+        &self,
+        request: &StreamsHeartbeat,
+    ) -> Result<Option<ReportedOffsets>, StreamsHeartbeatError> {
+        if request.task_offsets.is_none() && request.task_end_offsets.is_none() {
+            return Ok(None);
+        }
+        let stored = self.details.task_offsets.get(request.member_id.as_str());
+        let mut reported = stored.cloned().unwrap_or_default();
+        if let Some(offsets) = &request.task_offsets {
+            reported.offsets = by_task(offsets)?;
+        }
+        if let Some(offsets) = &request.task_end_offsets {
+            reported.end_offsets = by_task(offsets)?;
+        }
+        Ok(Some(reported))
+    }
+
+    pub(super) fn store_offsets(&mut self, member: Arc<str>, reported: ReportedOffsets) {
+        let mut all = std::mem::take(&mut self.details.task_offsets);
+        // A join whose records could not be written leaves an entry without a member.
+        if self.member(&member).is_none() {
+            all.retain(|id, _| self.member(id).is_some());
+        }
+        all.insert(member, reported);
+        self.details.task_offsets = all;
+    }
+}
+
+fn by_task(list: &[(TaskId, i64)]) -> Result<TaskOffsets, StreamsHeartbeatError> {
+    let invalid = |message| Err(StreamsHeartbeatError::new(ErrorCode::InvalidRequest, message));
+    let bytes = list.iter().map(|(task, _)| ENTRY_BYTES + task.subtopology.len());
+    if bytes.sum::<usize>() > LIST_BYTES_MAX {
+        return invalid(format!("The list of {} task offsets is too large.", list.len()));
+    }
+    let mut offsets = TaskOffsets::new();
+    for (task, offset) in list {
+        if offsets.insert(task.clone(), *offset).is_some() {
+            return invalid(format!(
+                "Task {}_{} has more than one offset.",
+                task.subtopology, task.partition
+            ));
+        }
+    }
+    Ok(offsets)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_size_of_a_list_is_limited() {
+        let list = |subtopology: &str, tasks: i32| -> Vec<(TaskId, i64)> {
+            let subtopology: Arc<str> = subtopology.into();
+            let task = |partition| TaskId {
+                subtopology: subtopology.clone(),
+                partition,
+            };
+            (0..tasks).map(|partition| (task(partition), 1)).collect()
+        };
+        assert_eq!(by_task(&list("0", 50_000)).unwrap().len(), 50_000);
+        for too_large in [list("0", 200_000), list(&"0".repeat(30_000), 300)] {
+            assert_eq!(by_task(&too_large).unwrap_err().error, ErrorCode::InvalidRequest);
+        }
+    }
+}
