@@ -80,8 +80,23 @@ def java(ctx):
 
 @check("clients: java 2.1, the oldest version that Apache Kafka 4 supports", timeout_s=300)
 def java_oldest(ctx):
+    older_java(ctx)
+
+
+@check("clients: java 3.9", timeout_s=300)
+def java_3_9(ctx):
+    older_java(ctx, "3.9")
+
+
+@check("clients: java 4.3", timeout_s=600)
+def java_4_3(ctx):
+    report(ctx.sh(*toolchains.java("4.3"), ctx.broker.bootstrap, ctx.unique("java-previous"), "scenario", timeout=300, rc=None),
+           (*JAVA, *(f"codec-{codec}" for codec in CODECS)))
+
+
+def older_java(ctx, release=None):
     steps = (*(f"codec-{codec}" for codec in CODECS), "group", "transactions", "fenced", "admin")
-    report(ctx.sh(*toolchains.java_oldest(), ctx.broker.bootstrap, ctx.unique("java-oldest"), timeout=120, rc=None), steps)
+    report(ctx.sh(*toolchains.java_oldest(release), ctx.broker.bootstrap, ctx.unique("java-oldest"), timeout=120, rc=None), steps)
 
 
 @check("clients: java admin", timeout_s=600)

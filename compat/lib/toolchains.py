@@ -39,17 +39,29 @@ def go(package="."):
 
 
 @cache
-def java():
+def java(release=None):
+    """Builds the program for the Java clients. It also runs with the clients of the previous `release`."""
     class_path = java_classes("java-client", CLIENTS / "java")
+    if release:
+        class_path = f"{older_kafka(release)}/*:{TARGET / 'java-client'}"
     return java_command("-Xmx256m", "-cp", class_path, "Main")
 
 
 @cache
-def java_oldest():
-    """Builds the program for the Java clients of Kafka 2.1."""
+def java_oldest(release=None):
+    """Builds the program for the Java clients of Kafka 2.1. It also runs with the clients of a `release` before 4.0."""
     here = CLIENTS / "java-oldest"
     shared = [CLIENTS / "java" / f"{name}.java" for name in ("Check", "Steps")]
-    return java_command("-Xmx128m", "-cp", java_classes("java-oldest-client", here, maven_jars("kafka-2.1", here / "pom.xml"), shared), "Oldest")
+    class_path = java_classes("java-oldest-client", here, maven_jars("kafka-2.1", here / "pom.xml"), shared)
+    if release:
+        class_path = f"{older_kafka(release)}/*:{TARGET / 'java-oldest-client'}"
+    return java_command("-Xmx128m", "-cp", class_path, "Oldest")
+
+
+@cache
+def older_kafka(release):
+    """Returns the directory with the jars of the broker and the clients of Apache Kafka 3.9 or 4.3."""
+    return maven_jars(f"kafka-{release}", COMPAT / "tools" / f"kafka-{release}.pom.xml")
 
 
 @cache
@@ -61,7 +73,7 @@ def java_consumer():
 
 @cache
 def java_transactions(version=None):
-    """Builds the program for the clients of Apache Kafka 4.3.1, or of 3.5, which do not support KIP-890."""
+    """Builds the program for the clients of Apache Kafka 4.4.0, or of 3.5, which do not support KIP-890."""
     shared = [CLIENTS / "java" / f"{name}.java" for name in ("Check", "Steps")]
     name, jars = ("java-transactions-client", KAFKA_HOME / "libs")
     if version == "3.5":
