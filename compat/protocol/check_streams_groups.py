@@ -12,6 +12,11 @@ OPTIONS = {
     "group.streams.assignment.interval.ms": 0, "group.streams.session.timeout.ms": 600_000, "group.streams.max.session.timeout.ms": 600_000,
 }
 GROUP_RESOURCE = 32
+GROUP_CONFIGS = [
+    ("roles", "streams.num.standby.replicas", "1"), ("settings", "streams.rack.aware.assignment.tags", "zone,rack"),
+    ("settings", "streams.task.offset.interval.ms", "20000"), ("settings", "streams.acceptable.recovery.lag", "7"),
+    ("settings", "streams.assignor.name", "sticky"),
+]
 CHANGELOG = {"Name": "app-c", "Partitions": 0, "ReplicationFactor": 0, "TopicConfigs": [{"Key": "cleanup.policy", "Value": "compact"}]}
 REPARTITION = {"Name": "app-r", "Partitions": 0, "ReplicationFactor": 1, "TopicConfigs": [
     {"Key": "cleanup.policy", "Value": "delete"}, {"Key": "retention.ms", "Value": "-1"}]}
@@ -37,23 +42,23 @@ def offsets(*pairs):
 
 
 class Members:
-    """Members of groups. Both brokers get the same requests."""
+    """Members of groups. Both brokers get the same requests. Heartbeats change the group, so each is sent in only one version."""
 
-    def __init__(self, pair):
-        self.pair = pair
+    def __init__(self, pair, version):
+        self.pair, self.version = pair, version
 
     def join(self, member, note="", group="app", told=COUNTS, **says):
         joins = {"MemberEpoch": 0, "Topology": told, "RebalanceTimeoutMs": 30_000, "ProcessId": f"p{member}",
                  "ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": []}
         self.beat(member, f"{member} joins {note}", group=group, **{**joins, **says})
 
-    def beat(self, member, note, epoch=0, active=None, standby=(), group="app", versions=None, **says):
+    def beat(self, member, note, epoch=0, active=None, standby=(), group="app", **says):
         """A StreamsGroupHeartbeat. `active` and `standby` contain the tasks of the member as (subtopology, partitions)."""
         def tasks(all_of):
             return [{"SubtopologyId": name, "Partitions": partitions} for name, partitions in all_of]
         has = {} if active is None else {"ActiveTasks": tasks(active), "StandbyTasks": tasks(standby), "WarmupTasks": []}
         message = {"GroupId": group, "MemberId": member, "MemberEpoch": epoch, "EndpointInformationEpoch": 0, "RebalanceTimeoutMs": -1, **has, **says}
-        self.pair.ask("StreamsGroupHeartbeat", message, versions, note)
+        self.pair.ask("StreamsGroupHeartbeat", message, [self.version], note)
 
     def describe(self, note, *groups):
         request = {"GroupIds": list(groups or ["app"]), "IncludeAuthorizedOperations": True}
@@ -61,16 +66,11 @@ class Members:
         self.pair.ask("StreamsGroupDescribe", {**request, "IncludeTopologyDescription": True}, [1], note)
 
     def configure(self, group, key, value):
-        """Sets a group config, and waits until the brokers have applied it or have rejected it."""
+        """Sets a group config, and compares the responses including their messages."""
         resource = {"ResourceType": GROUP_RESOURCE, "ResourceName": group}
         request = {"Resources": [{**resource, "Configs": [{"Name": key, "ConfigOperation": 0, "Value": value}]}]}
         kafka, tested = (self.pair.settled(side, "IncrementalAlterConfigs", 1, request)["Responses"][0] for side in (0, 1))
         expect_eq(tested, kafka, f"response to {key}={value}")
-        for side in () if kafka["ErrorCode"] else (0, 1):
-            def is_applied():
-                described = self.pair.settled(side, "DescribeConfigs", 4, {"Resources": [{**resource, "ConfigurationKeys": [key]}]})
-                return [config["Value"] for config in described["Results"][0]["Configs"]] == [value]
-            eventually(is_applied, f"{key}={value} on broker {side}")
 
     def ready(self, member, group="app"):
         """Sends heartbeats in epoch 2 until the group has its internal topics, which the brokers create asynchronously, and the member has
@@ -79,19 +79,23 @@ class Members:
         for side in (0, 1):
             def has_tasks():
                 message = {"GroupId": group, "MemberId": member, "MemberEpoch": 2, "EndpointInformationEpoch": 0, **nothing}
-                return self.pair.settled(side, "StreamsGroupHeartbeat", 0, message)["MemberEpoch"] == 3
+                return self.pair.settled(side, "StreamsGroupHeartbeat", self.version, message)["MemberEpoch"] == 3
             eventually(has_tasks, f"tasks of {member} on broker {side}")
         self.describe("ready", group)
 
 
-def scene(ctx, **options):
+def scene(ctx, version=1, **options):
     brokers = [ctx.new_broker({**OPTIONS, **options}, kind="kafka", name="kafka"), ctx.new_broker({**OPTIONS, **options}, name="tested")]
     pair = Pair([broker.bootstrap for broker in brokers])
     pair.create("in", partitions=2)
     pair.create("three", partitions=3)
     pair.create("state", partitions=2)
     pair.ask("FindCoordinator", {"CoordinatorKeys": ["app"], "KeyType": 0}, [6])
-    return brokers, pair, Members(pair)
+    members = Members(pair, version)
+    # Brokers apply these before the later creation of internal topics, for which `two_members` waits.
+    for group, key, value in GROUP_CONFIGS:
+        members.configure(group, key, value)
+    return brokers, pair, members
 
 
 def two_members(members):
@@ -163,7 +167,7 @@ def refused(members):
 
 
 def static_members(members):
-    group = {"group": "static", "versions": [1]}
+    group = {"group": "static"}
     instance = {**group, "InstanceId": "i"}
     joins = {**instance, "told": STATEFUL, "ProcessId": "p"}
     members.join("s1", **joins, UserEndpoint={"Host": "old", "Port": 1})
@@ -190,8 +194,7 @@ def static_members(members):
 
 def role_changes(members):
     """Task 1 moves from a to b. Each member then has the standby of the other task, until a leaves."""
-    group = {"group": "roles", "versions": [1]}
-    members.configure("roles", "streams.num.standby.replicas", "1")
+    group = {"group": "roles"}
     members.join("a", told=STATEFUL, **group)
     members.join("b", told=STATEFUL, **group)
     members.beat("a", "demotes task 1", epoch=2, **group)
@@ -205,7 +208,7 @@ def role_changes(members):
 
 def local_state(members):
     """The task that a has to revoke goes to the member with the highest offset."""
-    group = {"group": "offsets", "versions": [1]}
+    group = {"group": "offsets"}
     members.join("a", told=STATEFUL, **group)
     members.join("b", told=STATEFUL, **group, TaskOffsets=offsets((1, 5), (7, 1)), TaskEndOffsets=offsets((1, 20)))
     members.describe("b has offsets", "offsets")
@@ -216,11 +219,8 @@ def local_state(members):
 
 
 def settings(members):
-    for key, value in (("streams.rack.aware.assignment.tags", "zone,rack"), ("streams.task.offset.interval.ms", "20000"),
-                       ("streams.acceptable.recovery.lag", "7"), ("streams.assignor.name", "sticky")):
-        members.configure("settings", key, value)
     members.join("a", "without a tag", group="settings", told=STATEFUL, ClientTags=[{"Key": "zone", "Value": "z"}])
-    members.beat("a", "has all tags", epoch=2, group="settings", versions=[1], ClientTags=[{"Key": key, "Value": "z"} for key in ("rack", "zone")])
+    members.beat("a", "has all tags", epoch=2, group="settings", ClientTags=[{"Key": key, "Value": "z"} for key in ("rack", "zone")])
 
 
 SCENARIOS = (static_members, role_changes, local_state, settings)
@@ -228,10 +228,10 @@ SCENARIOS = (static_members, role_changes, local_state, settings)
 
 def full_group(members):
     """Requires group.streams.max.size=3. Responses to a join contain no tasks here, because the source topic does not exist."""
-    joins = {"group": "full", "versions": [1], "told": topology(subtopology("0", ["nosuch"]))}
+    joins = {"group": "full", "told": topology(subtopology("0", ["nosuch"]))}
     for member in "abcd":
         members.join(member, InstanceId=member, **joins)
-    members.beat("a", "leaves temporarily", epoch=-2, group="full", versions=[1], InstanceId="a")
+    members.beat("a", "leaves temporarily", epoch=-2, group="full", InstanceId="a")
     members.join("e", "replaces a in a full group", InstanceId="a", **joins)
     members.join("b", "again in a full group", **joins)
 
@@ -302,7 +302,7 @@ def switched_off(ctx):
 
 @check("streams groups: records and the output of the console tools equal Apache Kafka's", tags=("slow",), own_broker=True, timeout_s=300)
 def tools(ctx):
-    brokers, pair, members = scene(ctx)
+    brokers, pair, members = scene(ctx, version=0)
     two_members(members)
     members.beat("b", "takes the rest", epoch=4, active=[])
     for side, broker in enumerate(brokers):

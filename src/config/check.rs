@@ -17,6 +17,7 @@ pub(super) fn rules(config: &BrokerConfig) -> Vec<SettingError> {
     quorum(config, &mut problems);
     problems.extend(cordoned(config, config));
     problems.extend(group_rules::problems(config));
+    problems.extend(group_rules::tags_problem(config));
     problems
 }
 

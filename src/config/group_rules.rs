@@ -28,7 +28,7 @@ const STREAMS_ASSIGNORS: &[Assignor] = &[(
     "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor",
 )];
 
-pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
+pub(super) fn problems(config: &impl Settings) -> Vec<SettingError> {
     let mut problems = Vec::new();
     let mut at_least = |key: String, least: String| {
         if config.i32(&key) < config.i32(&least) {
@@ -60,9 +60,6 @@ pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
         "group.streams.task.offset.interval.ms".to_owned(),
         "group.streams.min.task.offset.interval.ms".to_owned(),
     );
-    let tags = "group.streams.rack.aware.assignment.tags";
-    let duplicates = config.raw_value(tags).and_then(|text| duplicate_tags(tags, text));
-    problems.extend(duplicates.map(|why| SettingError::new(tags, why)));
     for protocol in PROTOCOLS {
         let heartbeat = format!("group.{protocol}.heartbeat.interval.ms");
         let session = format!("group.{protocol}.session.timeout.ms");
@@ -72,6 +69,12 @@ pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
         }
     }
     problems
+}
+
+/// Rejects duplicates in the broker's list of required client tags.
+pub(super) fn tags_problem(config: &BrokerConfig) -> Option<SettingError> {
+    let key = "group.streams.rack.aware.assignment.tags";
+    duplicate_tags(key, config.raw_value(key)?).map(|why| SettingError::new(key, why))
 }
 
 /// Returns an error message if a list of client tags has duplicates. It takes the text, because parsing removes them.
