@@ -26,6 +26,7 @@ public final class StreamsApp {
     private final AtomicLong records = new AtomicLong();
     private final CountDownLatch closed = new CountDownLatch(1);
     private final long slowNanos;
+    private final boolean isStatic;
     private final KafkaStreams streams;
 
     public static void main(String[] args) throws Exception {
@@ -45,6 +46,7 @@ public final class StreamsApp {
             config.put(pair[0], pair[1]);
         }
         slowNanos = Long.parseLong((String) config.getOrDefault("slow", "0")) * 1000;
+        isStatic = config.containsKey("group.instance.id");
         config.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, args[0]);
         config.put(StreamsConfig.APPLICATION_ID_CONFIG, args[1]);
         config.put(StreamsConfig.STATE_DIR_CONFIG, args[3]);
@@ -98,10 +100,10 @@ public final class StreamsApp {
         return "tasks " + active + " " + standby;
     }
 
-    /** Leaves the group, so that the tasks move at once. */
+    /** Leaves the group, so that the tasks move at once. A static instance keeps its tasks for its next start. */
     @SuppressWarnings("deprecation") // of the newer form, the older release knows nothing
     private void close() {
-        boolean done = streams.close(new KafkaStreams.CloseOptions().leaveGroup(true).timeout(CLOSE));
+        boolean done = streams.close(new KafkaStreams.CloseOptions().leaveGroup(!isStatic).timeout(CLOSE));
         closed.countDown();
         say(done ? "closed" : "failed to close in time");
     }
