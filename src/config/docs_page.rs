@@ -148,6 +148,7 @@ fn readers(folder: &Path, into: &mut String) {
                     "broker.rs",
                     "client.rs",
                     "console.rs",
+                    "group_rules.rs",
                     "kerberos.rs",
                     "peer_connections.rs",
                     "listeners.rs",

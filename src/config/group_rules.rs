@@ -1,7 +1,7 @@
 //! Consistency rules for group settings. They prevent configurations in which members always miss their session
 //! timeout, such as a heartbeat interval of 60 s with a session timeout of 30 s.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use super::broker::BrokerConfig;
 use super::error::SettingError;
@@ -110,13 +110,19 @@ pub(super) fn assignor_problems(config: &impl Settings) -> Vec<SettingError> {
     problems
 }
 
-/// Returns the names of the assignors that a streams group can select.
-pub(super) fn streams_assignors(config: &impl Settings) -> Vec<&'static str> {
-    let entries = config.list("group.streams.assignors");
-    entries
+/// Returns an error message if the values of a group select a task assignor that the broker does not list.
+pub(super) fn unknown_streams_assignor(own: &BTreeMap<&str, &str>, broker: &impl Settings) -> Option<String> {
+    let key = "streams.assignor.name";
+    let name = own.get(key)?.trim();
+    let entries = broker.list("group.streams.assignors");
+    let names: Vec<&str> = entries
         .iter()
         .filter_map(|entry| assignor_name(STREAMS_ASSIGNORS, entry))
-        .collect()
+        .collect();
+    (!names.contains(&name)).then(|| {
+        let names = names.join(", ");
+        format!("{key} '{name}' is not a registered task assignor. Registered assignors are: [{names}].")
+    })
 }
 
 fn assignor_name(known: &[Assignor], entry: &str) -> Option<&'static str> {

@@ -29,8 +29,8 @@ pub fn validate_group(own: &BTreeMap<&str, &str>, effective: &EffectiveConfig) -
     for bound in BOUNDS.iter().filter(|bound| own.contains_key(bound.key)) {
         bound.check(group.i32(bound.key), effective)?;
     }
-    if let Some(name) = own.get("streams.assignor.name") {
-        check_streams_assignor(name.trim(), effective)?;
+    if let Some(message) = group_rules::unknown_streams_assignor(own, effective) {
+        return Err(ConfigError::invalid(message));
     }
     for (session, heartbeat) in SESSIONS {
         if group.i32(session) <= group.i32(heartbeat) {
@@ -40,17 +40,6 @@ pub fn validate_group(own: &BTreeMap<&str, &str>, effective: &EffectiveConfig) -
         }
     }
     Ok(())
-}
-
-fn check_streams_assignor(name: &str, effective: &EffectiveConfig) -> Result<(), ConfigError> {
-    let names = group_rules::streams_assignors(effective);
-    if names.contains(&name) {
-        return Ok(());
-    }
-    Err(ConfigError::invalid(format!(
-        "streams.assignor.name '{name}' is not a registered task assignor. Registered assignors are: [{}].",
-        names.join(", ")
-    )))
 }
 
 /// A group key and the broker keys that define its minimum and maximum.
