@@ -119,6 +119,7 @@ fn a_topology_gets_its_topics_and_its_tasks() {
     let request = StreamsGroupDescribeRequest {
         group_ids: vec!["app".to_owned(), "nobody".to_owned()],
         include_authorized_operations: true,
+        include_topology_description: false,
     };
     let before: StreamsGroupDescribeResponse = call(&mut client, DESCRIBE, &request);
     let group = before
