@@ -13,7 +13,7 @@ use ottla_coordinator::command::{AlterTopic, ShareStatesReply, ShareStatesStep};
 
 use super::common::{initialize_states, is_share_protocol_enabled, step};
 use crate::authorizer::{Operation, Resource};
-use crate::conversions::{error_message, topic_name};
+use crate::conversions::{error_message, message, topic_name};
 use crate::groups::common::owned;
 use crate::{Ctx, Reply};
 
@@ -56,6 +56,11 @@ pub fn handle(ctx: &Ctx, request: AlterShareGroupOffsetsRequest) -> Reply<AlterS
         let (results, states) = match altering.await {
             Ok(ShareStatesReply::Altering(results, states)) => (results, states),
             Ok(_) => return failed(ErrorCode::UnknownServerError),
+            // A missing group is created, so this group has another type. Apache Kafka's tool prints the message.
+            Err(error @ ErrorCode::GroupIdNotFound) => {
+                let reason = format!("Group {group_id} is not a share group.");
+                return failed(error).with_error_message(message(&reason));
+            }
             Err(error) => return failed(error),
         };
         let problems = initialize_states(&node, &group_id, states).await;

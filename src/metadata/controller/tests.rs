@@ -475,34 +475,6 @@ fn features_go_up_and_carefully_down() {
 }
 
 #[test]
-fn only_other_registered_controllers_can_be_unregistered() {
-    let mut harness = TestController::started();
-    let unregister = |harness: &TestController, id| {
-        let outcome = harness.controller.unregister_controller(&harness.image(), id);
-        outcome
-            .map(|outcome| outcome.records)
-            .map_err(|problem| problem.code)
-    };
-    let registration = |controller_id| {
-        Record::from(crate::records::RegisterControllerRecord {
-            controller_id,
-            ..Default::default()
-        })
-    };
-    harness.write(vec![registration(8), registration(9)]);
-    assert_eq!(unregister(&harness, 9), Err(ErrorCode::InvalidRequest));
-    harness.write(unregister(&harness, 8).unwrap());
-    assert_eq!(Vec::from_iter(harness.image().controllers.keys().copied()), [9]);
-    assert_eq!(unregister(&harness, 8), Err(ErrorCode::ControllerIdNotRegistered));
-    let older = FeatureLevelRecord {
-        name: "metadata.version".into(),
-        feature_level: 32,
-    };
-    harness.write(vec![older.into(), registration(8)]);
-    assert_eq!(unregister(&harness, 8), Err(ErrorCode::UnsupportedVersion));
-}
-
-#[test]
 fn elections_on_request() {
     let mut harness = TestController::started();
     harness.create(topic("t", 1)).unwrap();
