@@ -94,9 +94,11 @@ fn a_process_with_more_members_gets_more() {
     );
 }
 
-/// Assigns two stateful tasks to the members a, b and c, each in its own process. Each member is given as the
-/// partitions of its standby tasks and as its offsets by partition. Returns the member that receives task 0.
-fn owner_of_first_task(states: [(&[i32], &[(i32, i64)]); 3]) -> String {
+/// Partitions of the standby tasks of a member, and its offsets by partition.
+type LocalState<'a> = (&'a [i32], &'a [(i32, i64)]);
+
+/// Assigns two stateful tasks to the members a, b and c, each in its own process. Returns the member that receives task 0.
+fn owner_of_first_task(states: [LocalState; 3]) -> String {
     let task = |partition: i32| TaskId {
         subtopology: "0".into(),
         partition,
