@@ -8,14 +8,19 @@ use std::cell::Cell;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
 
 use nix::libc;
 use ottla_base::page_cache::read_now;
 
 use crate::error::{Result, StorageError};
 
-/// Page size.
-const PAGE_BYTES: usize = 4096;
+/// Size of a memory page. ARM64 kernels use 4, 16 or 64 KiB.
+#[allow(unsafe_code)]
+static PAGE_BYTES: LazyLock<usize> = LazyLock::new(|| {
+    // SAFETY: the call has no preconditions. It cannot fail for this name.
+    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
+});
 
 /// Whether a look-up may wait for the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +92,6 @@ pub(crate) fn read_exact_at(
 /// Number of pages whose residency is checked with one system call, which costs little more than checking one page.
 /// Most indexes are not larger.
 const STRETCH_PAGES: usize = 64;
-const STRETCH_BYTES: usize = STRETCH_PAGES * PAGE_BYTES;
 
 /// Last checked range of a memory map, with one bit for each page in memory.
 #[derive(Default)]
@@ -96,13 +100,19 @@ pub(crate) struct ResidentPages(Cell<Option<(usize, u64)>>);
 impl ResidentPages {
     /// Returns whether the byte at `at` is in memory.
     pub fn contains(&self, map: &[u8], at: usize) -> bool {
-        let stretch = at / STRETCH_BYTES;
+        self.contains_with(map, at, *PAGE_BYTES, resident_pages)
+    }
+
+    /// Tests replace the page size and the system call, to simulate other kernels.
+    fn contains_with(&self, map: &[u8], at: usize, page_bytes: usize, check: impl Fn(&[u8]) -> u64) -> bool {
+        let page = at / page_bytes;
+        let stretch = page / STRETCH_PAGES;
         let resident = match self.0.get() {
             Some((known, resident)) if known == stretch => resident,
-            _ => resident_pages(map.get(stretch * STRETCH_BYTES..).unwrap_or_default()),
+            _ => check(map.get(stretch * STRETCH_PAGES * page_bytes..).unwrap_or_default()),
         };
         self.0.set(Some((stretch, resident)));
-        resident >> (at % STRETCH_BYTES / PAGE_BYTES) & 1 == 1
+        resident >> (page % STRETCH_PAGES) & 1 == 1
     }
 }
 
@@ -114,7 +124,7 @@ fn resident_pages(map: &[u8]) -> u64 {
         return u64::MAX;
     }
     let mut pages = [0u8; STRETCH_PAGES];
-    let len = map.len().min(STRETCH_BYTES);
+    let len = map.len().min(STRETCH_PAGES * *PAGE_BYTES);
     // SAFETY: the range is within `map`, and `pages` has an element for each of its pages.
     let told = unsafe { libc::mincore(map.as_ptr().cast_mut().cast(), len, pages.as_mut_ptr()) };
     if told != 0 {
@@ -133,10 +143,12 @@ mod tests {
 
     use super::*;
 
+    const FILE_PAGES: usize = 256;
+
     /// Returns a file that is not in the page cache, if the file system supports evicting it.
     fn cold_file() -> File {
         let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
-        file.write_all(&vec![7; 1 << 20]).unwrap();
+        file.write_all(&vec![7; FILE_PAGES * *PAGE_BYTES]).unwrap();
         file.sync_all().unwrap();
         posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
         file
@@ -153,7 +165,8 @@ mod tests {
         }
         read(Blocking::Forbidden).unwrap();
         assert_eq!(buffer, [7; 8192]);
-        let beyond = read_exact_at(&file, &mut [0], 1 << 20, Blocking::Forbidden);
+        let end = file.metadata().unwrap().len();
+        let beyond = read_exact_at(&file, &mut [0], end, Blocking::Forbidden);
         assert_eq!(beyond.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
     }
 
@@ -176,12 +189,33 @@ mod tests {
         let map = unsafe { Mmap::map(&file) }.unwrap();
         map.advise(Advice::Random).unwrap();
         for page in [3, 4, 40, 63, 64] {
-            std::hint::black_box(map[page * PAGE_BYTES]);
+            std::hint::black_box(map[page * *PAGE_BYTES]);
         }
-        let from = |page: usize| resident_pages(&map[page * PAGE_BYTES..]);
+        let from = |page: usize| resident_pages(&map[page * *PAGE_BYTES..]);
         for page in 0..STRETCH_PAGES {
             assert_eq!(from(0) >> page & 1, from(page) & 1, "{page}");
         }
         assert!([3, 4, 40, 63].iter().all(|page| from(0) >> page & 1 == 1));
+    }
+
+    #[test]
+    fn residency_follows_the_page_size_of_the_kernel() {
+        let in_memory = [1, 63, 64, 130];
+        for page_bytes in [4 << 10, 16 << 10, 64 << 10] {
+            let map = vec![0; FILE_PAGES * page_bytes];
+            let mincore = |rest: &[u8]| {
+                assert_eq!(rest.len() % page_bytes, 0, "not at the start of a page");
+                let first = FILE_PAGES - rest.len() / page_bytes;
+                let bits = (0..STRETCH_PAGES).filter(|bit| in_memory.contains(&(first + bit)));
+                bits.map(|bit| 1u64 << bit).sum()
+            };
+            let resident = ResidentPages::default();
+            for page in 0..FILE_PAGES {
+                for at in [page * page_bytes, (page + 1) * page_bytes - 1] {
+                    let found = resident.contains_with(&map, at, page_bytes, mincore);
+                    assert_eq!(found, in_memory.contains(&page), "{page_bytes} {at}");
+                }
+            }
+        }
     }
 }
