@@ -27,8 +27,11 @@ class Daemon:
     """A dockerd that the checks have started. It has the interface of the entries of Ctx.processes."""
 
     def __init__(self, log_path):
+        # By default, dockerd changes the firewall to drop forwarded packets, including those between the network namespaces of other
+        # checks. Without its rules, published ports work through its proxy, but containers cannot reach other hosts.
+        command = ["dockerd", "--iptables=false", "--ip-forward=false"]
         with open(log_path, "wb") as log:
-            self.process = subprocess.Popen(["dockerd"], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def stop(self):
         self.process.terminate()

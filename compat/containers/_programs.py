@@ -19,9 +19,12 @@ ENVIRONMENT = {
 }
 
 
+def java_jars():
+    return maven_jars("testcontainers-jars", HERE / "java" / "pom.xml")
+
+
 def java():
-    jars = maven_jars("testcontainers-jars", HERE / "java" / "pom.xml")
-    return java_command("-Xmx256m", "-cp", java_classes("testcontainers-java", HERE / "java", jars), "FirstRecord")
+    return java_command("-Xmx256m", "-cp", java_classes("testcontainers-java", HERE / "java", java_jars()), "FirstRecord")
 
 
 def python():
@@ -29,7 +32,7 @@ def python():
 
     def install():
         run([sys.executable, "-m", "venv", "--clear", venv])
-        run([venv / "bin" / "pip", "install", "--quiet", "--only-binary", ":all:", "-r", requirements])
+        run([venv / "bin" / "pip", "install", "--quiet", "--no-compile", "--only-binary", ":all:", "-r", requirements])
 
     once(venv.name, [requirements], install)
     return [venv / "bin" / "python", HERE / "python" / "first_record.py"]
@@ -53,14 +56,15 @@ def node():
 def go():
     need("go")
     program = TARGET / "testcontainers-go"
+    # With the same versions and flags as ../clients/go, the two programs share the compiled client. GOGC makes the compiler faster.
     with alone():
-        run(["go", "build", "-o", program, "."], cwd=HERE / "go", env={"CGO_ENABLED": "0"})
+        run(["go", "build", "-ldflags=-s -w", "-o", program, "."], cwd=HERE / "go", env={"CGO_ENABLED": "0", "GOGC": "800"})
     return [program]
 
 
 def rust():
     need("cargo")
     target = TARGET / "testcontainers-rust"
-    with alone():
-        run(["cargo", "build", "--locked", "--manifest-path", HERE / "rust" / "Cargo.toml"], env={"CARGO_TARGET_DIR": str(target)})
+    # Cargo locks its own directory. The shared lock would stop the other checks for more than a minute.
+    run(["cargo", "build", "--locked"], cwd=HERE / "rust", env={"CARGO_TARGET_DIR": str(target)})
     return [target / "debug" / "first-record"]
