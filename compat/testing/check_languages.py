@@ -6,12 +6,13 @@ import shutil
 import signal
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import toolchains
 from build import maven_jars, need
 from harness import check, expect, expect_eq, expect_in
-from jvm import COMPAT, java_command
+from jvm import COMPAT
 
 PACKAGES = COMPAT.parent / "docker" / "test-brokers"
 
@@ -59,11 +60,13 @@ def go(ctx):
     ctx.sh("go", "test", "-count=1", "-vet=off", "-timeout=3m", cwd=PACKAGES / "go" / "example", env={"CGO_ENABLED": "0"}, timeout=180)
 
 
-@check("testing: the JUnit and Spring Boot examples pass with the jar", tags=["ottla"], own_broker=True, timeout_s=600)
+@check("testing: the JUnit and Spring Boot examples pass with the jar and Maven", tags=["ottla"], own_broker=True, timeout_s=600)
 def java(ctx):
-    example, classes = PACKAGES / "java" / "example", ctx.work_dir / "classes"
-    jars = maven_jars("testing-example", example / "pom.xml")
-    class_path = f"{build_package(ctx, 'java', '--junit-jars', jars)}:{jars}/*:{classes}"
-    ctx.sh("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", class_path, "-d", classes, *example.glob("*.java"))
-    ctx.sh(*java_command("-Xmx256m", "-cp", class_path, "org.junit.platform.console.ConsoleLauncher"),
-           "execute", "--select-package=example", "--fail-if-no-tests", "--disable-ansi-colors")
+    need("mvn")
+    project = shutil.copytree(PACKAGES / "java" / "example", ctx.work_dir / "example")
+    jar = build_package(ctx, "java", "--junit-jars", maven_jars("testing-junit", PACKAGES / "java" / "pom.xml"))
+    quick_jvm = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+    maven = partial(ctx.sh, "mvn", "-B", env={"MAVEN_OPTS": quick_jvm}, timeout=180)
+    maven("install:install-file", f"-Dfile={jar}", "-DgroupId=ottla", "-DartifactId=ottla-testing", "-Dversion=local", "-Dpackaging=jar")
+    result = maven("test", f"-DargLine={quick_jvm}", cwd=project)
+    expect_in("Tests run: 4, Failures: 0, Errors: 0, Skipped: 0", result.out, result)
