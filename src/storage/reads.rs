@@ -109,7 +109,10 @@ impl ResidentPages {
         let stretch = page / STRETCH_PAGES;
         let resident = match self.0.get() {
             Some((known, resident)) if known == stretch => resident,
-            _ => check(map.get(stretch * STRETCH_PAGES * page_bytes..).unwrap_or_default()),
+            _ => check(
+                map.get(stretch * STRETCH_PAGES * page_bytes..)
+                    .unwrap_or_default(),
+            ),
         };
         self.0.set(Some((stretch, resident)));
         resident >> (page % STRETCH_PAGES) & 1 == 1
