@@ -15,8 +15,8 @@ use crate::authorizer::{Operation, Resource};
 pub struct CommitResults(Vec<TopicErrors>);
 
 impl CommitResults {
-    /// Resolves the topics by id or by name, and checks the permissions and the partitions. `refusal` is an error of the
-    /// whole request. Returns the errors, and the valid partitions for the coordinator.
+    /// Resolves the topics by id or by name, and checks the permissions and the partitions. `refusal` is an error of
+    /// the whole request. Returns the errors, and the valid partitions for the coordinator.
     pub fn check(
         ctx: &Ctx,
         topics: impl Iterator<Item = CommitTopic>,

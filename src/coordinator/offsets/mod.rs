@@ -36,7 +36,7 @@ impl GroupShard {
         }
         if let Err(error) = self.accept_commit(&request, now) {
             let error = match error {
-                // TxnOffsetCommit has STALE_MEMBER_EPOCH since the same version as GROUP_ID_NOT_FOUND.
+                // TxnOffsetCommit version 6 adds both STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
                 ErrorCode::StaleMemberEpoch
                     if request.is_transactional && !request.knows_group_id_not_found =>
                 {

@@ -14,7 +14,7 @@ use super::tasks::{TaskId, TaskSets, Tasks};
 /// Name of the assignor in `group.streams.assignors`.
 pub const ASSIGNOR_NAME: &str = "sticky";
 
-/// A member and the state that it has.
+/// A member with its current tasks and its reported task offsets.
 pub struct MemberSpec<'a> {
     pub id: &'a Arc<str>,
     pub process_id: &'a Arc<str>,
@@ -63,8 +63,8 @@ fn tasks(subtopologies: &[SubtopologySpec<'_>], only_stateful: bool) -> Vec<Task
     tasks.collect()
 }
 
-/// Returns the members with a standby or with local state of each task. Members with a standby come first, and within
-/// both kinds those with the highest offsets.
+/// Returns the members with a standby or with local state of each task. Members with a standby come first. Both
+/// kinds are sorted by descending offset.
 fn members_with_state<'a>(members: &'a [MemberSpec<'a>]) -> BTreeMap<&'a TaskId, Vec<MemberIndex>> {
     let mut candidates = Vec::new();
     for (index, member) in members.iter().enumerate() {
@@ -94,7 +94,7 @@ struct Assignment<'a> {
     members: Vec<MemberLoad<'a>>,
     processes: Vec<ProcessLoad>,
     previous_active: BTreeMap<&'a TaskId, MemberIndex>,
-    /// See [`members_with_state`].
+    /// Members with a standby or with local state of each task, in the order of [`members_with_state`].
     with_state: BTreeMap<&'a TaskId, Vec<MemberIndex>>,
     active_quota: Quota,
     total_quota: Quota,

@@ -29,13 +29,13 @@ pub struct StreamsGroupDetails {
     pub topology: Option<Arc<Topology>>,
     pub description_epochs: DescriptionEpochs,
     pub memory: VolatileState,
-    /// Offsets by member id; kept in memory only.
+    /// Reported task offsets by member id. They are not persisted.
     pub task_offsets: HashMap<Arc<str>, ReportedOffsets>,
     owners: Owners,
 }
 
 /// Topology epochs for which a plugin of Apache Kafka has stored a topology description, or has failed to (KIP-1331).
-/// Ottla has no such plugin, but preserves the values for the case that Apache Kafka coordinates the group again.
+/// Ottla has no such plugin, but preserves the values in case Apache Kafka coordinates the group again.
 #[derive(Clone, Copy, Debug)]
 pub struct DescriptionEpochs {
     pub stored: i32,

@@ -143,8 +143,8 @@ impl MemberUpdate<'_> {
         Ok(has_changed)
     }
 
-    /// Returns whether the changes of a member require a new assignment. A static member can restart with another
-    /// client id, host or endpoint without one.
+    /// Returns whether the changes of a member require a new assignment. A static member that restarts with a
+    /// different client id, host or endpoint keeps its assignment.
     fn needs_rebalance(&self, request: &StreamsHeartbeat, stored: &Member, updated: &Member) -> bool {
         if request.instance_id.is_none() {
             return updated != stored;
@@ -385,7 +385,7 @@ impl MemberUpdate<'_> {
         });
         let (specs, subtopologies): (Vec<_>, Vec<_>) = (specs.collect(), subtopologies.collect());
         let assignment = assignor::assign(&specs, &subtopologies, standbys);
-        // The replacement of a static member has already written the target that it inherits.
+        // If a static member was replaced, `self.records` already contains the record of its inherited target.
         let records = group.assignment_records(&assignment, epoch, self.now_ms);
         let records: Vec<Record> = records.filter(|record| !self.records.contains(record)).collect();
         self.records.extend(records);

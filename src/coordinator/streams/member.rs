@@ -35,7 +35,7 @@ impl Member {
         member
     }
 
-    /// Returns whether a property differs that an assignor may use.
+    /// Returns whether the members differ in a property that an assignor may use.
     pub fn differs_for_assignor(&self, other: &Self) -> bool {
         self.rack_id != other.rack_id
             || self.details.topology_epoch != other.details.topology_epoch

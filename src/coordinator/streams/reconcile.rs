@@ -17,7 +17,7 @@ pub struct Reconciliation<'a> {
     pub group: &'a StreamsGroup,
     pub target_epoch: i32,
     pub target: &'a TaskSets,
-    /// Partitions that the member reports as owned; `None` if the request does not contain them.
+    /// Tasks that the member reports as owned; `None` if the request does not contain them.
     pub owned: Option<&'a TaskSets>,
 }
 
@@ -51,13 +51,13 @@ impl Reconciliation<'_> {
         Ok(())
     }
 
-    /// Returns whether the member may still own revoked partitions. This is assumed if the request does not contain the
-    /// owned partitions.
+    /// Returns whether the member may still own revoked tasks. This is assumed if the request does not contain the
+    /// owned tasks.
     fn may_own(&self, revoked: &OwnedTasks) -> bool {
         self.owned.is_none_or(|owned| owned.has_any(revoked))
     }
 
-    /// Moves the member towards its target. It stays in `epoch` while it has partitions to revoke, and otherwise
+    /// Moves the member towards its target. It stays in `epoch` while it has tasks to revoke, and otherwise
     /// advances to the target epoch.
     fn advance(&self, member: &mut Member, epoch: i32) {
         let Difference {

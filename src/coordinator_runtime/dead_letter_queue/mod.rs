@@ -153,7 +153,7 @@ impl DeadLetterWriter {
         }
     }
 
-    /// Returns the metrics of the groups that have used their queue on this node.
+    /// Returns the metrics of each group that has used its queue on this node.
     pub fn counts(&self) -> BTreeMap<String, DeadLetterCounts> {
         self.counts.lock().clone()
     }
@@ -282,7 +282,7 @@ impl DeadLetterWriter {
         let image = self.image();
         let mut counts = self.counts.lock();
         if !counts.contains_key(group_id) {
-            // Limits the map to the groups that have a queue.
+            // Groups without a queue are removed here, so the map is bounded by the group configurations.
             counts.retain(|group_id, _| topic::is_configured(&image, group_id));
         }
         change(counts.entry(group_id.to_owned()).or_default());

@@ -1,4 +1,4 @@
-//! Dead-letter queues (KIP-1191): the states of a record on its way to the queue, and the interface to the queue.
+//! Dead-letter queues (KIP-1191): the state transitions of archived records, and the interface to the queue.
 //!
 //! If the group has a queue, a record that is rejected or reaches the delivery limit is archived in three steps:
 //!
@@ -72,7 +72,7 @@ impl Records {
         (!self.dead_letters_in_flight.is_empty()).then(|| self.dead_letters_in_flight.clone())
     }
 
-    /// Archives the records of the last [`Self::take_dead_letters`].
+    /// Archives the records of the last [`Self::take_dead_letters`], even if the write to the queue has failed.
     pub fn dead_letters_written(&mut self) {
         for range in std::mem::take(&mut self.dead_letters_in_flight) {
             self.runs.change(range.first_offset, range.last_offset, |run| {

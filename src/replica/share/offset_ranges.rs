@@ -18,7 +18,7 @@ pub enum DeliveryState {
         until_ms: i64,
     },
     Acknowledged,
-    /// The record is archived after it has been written to the dead-letter queue.
+    /// The record must be written to the dead-letter queue before it is archived.
     Archiving(Cause),
     Archived,
     /// There is no record at this offset.
@@ -97,7 +97,7 @@ impl OffsetRange {
         is_done && self.acknowledgement.is_none() && !self.is_unsaved
     }
 
-    /// Whether the records are on their way to the dead-letter queue, or will be after a pending write.
+    /// Whether the records are in the state `Archiving`, or enter it when a pending write succeeds.
     pub fn is_archiving(&self) -> bool {
         matches!(self.state, DeliveryState::Archiving(_))
             || matches!(self.acknowledgement, Some((_, Outcome::Archiving(_))))

@@ -12,7 +12,7 @@
 //! An acknowledgement takes effect when it is written. Until then the member keeps the record, and no other member can
 //! acquire it. One write is in flight at a time; acknowledgements that arrive meanwhile go into the next one.
 //!
-//! Delivery is implemented in [`super::acquire`], acknowledgement in [`super::acknowledge`], and the way to the
+//! Delivery is implemented in [`super::acquire`], acknowledgement in [`super::acknowledge`], and archiving with a
 //! dead-letter queue in [`super::dead_letters`].
 
 use super::dead_letters::{Cause, DeadLetterRange};
@@ -151,7 +151,7 @@ impl Records {
 
     /// Applies a new log start offset. The records before it are dropped, even if members have acquired them.
     ///
-    /// `start` stops at a record that is on its way to the dead-letter queue. A later call advances it further.
+    /// `start` stops at the first record that must still be written to the dead-letter queue. A later call advances it.
     pub fn log_starts_at(&mut self, offset: i64) {
         if offset <= self.start {
             return;
