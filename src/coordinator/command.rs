@@ -318,9 +318,9 @@ pub struct CommitOffsets {
     pub group_instance_id: Option<String>,
     /// Negative if the client does not use group management.
     pub generation_id: i32,
-    /// Since OffsetCommit 9 and TxnOffsetCommit 6, an unknown group returns GROUP_ID_NOT_FOUND instead of
+    /// Since OffsetCommit 9 and TxnOffsetCommit 6, clients get GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH instead of
     /// ILLEGAL_GENERATION.
-    pub knows_group_id_not_found: bool,
+    pub supports_epoch_errors: bool,
     /// Versions 2 to 4 may set the retention time of the offsets; -1 uses the broker's setting.
     pub retention_ms: i64,
     /// The offsets are part of a transaction (TxnOffsetCommit) and take effect when it commits.

@@ -78,6 +78,11 @@ impl CommitResults {
         self.set_valid(|| error)
     }
 
+    /// Returns the results of a request without valid partitions.
+    pub fn into_errors(self) -> Vec<TopicErrors> {
+        self.0
+    }
+
     fn set_valid(mut self, mut next: impl FnMut() -> ErrorCode) -> Vec<TopicErrors> {
         for (_, error) in self.0.iter_mut().flat_map(|topic| &mut topic.partitions) {
             if *error == ErrorCode::None {

@@ -21,14 +21,14 @@ pub fn handle(ctx: &Ctx, request: OffsetCommitRequest) -> Reply<OffsetCommitResp
     let topics = request.topics.into_iter().map(commit_topic);
     let (results, topics) = CommitResults::check(ctx, topics, ctx.api_version >= 10, refusal);
     if topics.is_empty() {
-        return Reply::Now(response(results.fail(ErrorCode::UnknownServerError)));
+        return Reply::Now(response(results.into_errors()));
     }
     let commit = CommitOffsets {
         group_id: request.group_id.clone(),
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
         generation_id: request.generation_id_or_member_epoch,
-        knows_group_id_not_found: ctx.api_version >= 9,
+        supports_epoch_errors: ctx.api_version >= 9,
         retention_ms: if ctx.api_version <= 4 {
             request.retention_time_ms
         } else {

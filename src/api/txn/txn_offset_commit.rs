@@ -31,7 +31,10 @@ pub fn handle(ctx: &Ctx, mut request: TxnOffsetCommitRequest) -> Reply<TxnOffset
     let topics = std::mem::take(&mut request.topics).into_iter().map(commit_topic);
     let (results, topics) =
         CommitResults::check(ctx, topics, version >= TOPIC_IDS_FROM, refusal(ctx, &request));
-    if topics.is_empty() || request.group_id.is_empty() {
+    if topics.is_empty() {
+        return Reply::Now(response(results.into_errors(), version));
+    }
+    if request.group_id.is_empty() {
         return Reply::Now(response(results.fail(ErrorCode::InvalidGroupId), version));
     }
     let ctx = ctx.clone();
@@ -45,7 +48,7 @@ pub fn handle(ctx: &Ctx, mut request: TxnOffsetCommitRequest) -> Reply<TxnOffset
             member_id: request.member_id,
             group_instance_id: request.group_instance_id,
             generation_id: request.generation_id_or_member_epoch,
-            knows_group_id_not_found: version >= TOPIC_IDS_FROM,
+            supports_epoch_errors: version >= TOPIC_IDS_FROM,
             retention_ms: -1,
             is_transactional: true,
             topics,

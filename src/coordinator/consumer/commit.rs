@@ -41,7 +41,7 @@ impl ConsumerGroup {
             .member(&request.member_id)
             .ok_or(ErrorCode::UnknownMemberId)?;
         // Member epochs require version 9 of OffsetCommit, which also introduced GROUP_ID_NOT_FOUND.
-        let is_too_old = !request.is_transactional && !request.knows_group_id_not_found;
+        let is_too_old = !request.is_transactional && !request.supports_epoch_errors;
         if member.details.classic.is_none() && is_too_old {
             return Err(ErrorCode::UnsupportedVersion);
         }

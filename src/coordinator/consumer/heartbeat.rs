@@ -94,6 +94,9 @@ impl MemberUpdate<'_> {
         if existing.epoch != LEAVE_STATIC_EPOCH && existing.details.classic.is_none() {
             return Err(ErrorCode::UnreleasedInstanceId);
         }
+        if self.group.is_id_of_other_member(&request.member_id, existing) {
+            return Err(ErrorCode::FencedInstanceId);
+        }
         Ok(self.replace(existing, request.member_id.as_str().into()))
     }
 }

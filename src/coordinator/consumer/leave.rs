@@ -31,7 +31,7 @@ pub(super) fn leaving<'a>(
 
 /// Returns the member as it is stored during a temporary absence. Its partitions have epoch 0, as if they had always
 /// been assigned to it.
-pub(super) fn away(member: &Member) -> Member {
+pub(super) fn after_static_leave(member: &Member) -> Member {
     Member {
         epoch: LEAVE_STATIC_EPOCH,
         pending_revocation: assignment::Owned::new(),

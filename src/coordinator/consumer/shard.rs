@@ -51,9 +51,9 @@ impl GroupShard {
         let group = self.consumer.groups.get(id).ok_or(ErrorCode::GroupIdNotFound)?;
         let step = match leave::leaving(group, request)? {
             leave::Leaving::ForGood(member) => self.without(group, &[member], now),
-            leave::Leaving::ForAWhile(member) => {
-                GroupOutcome::records(vec![leave::away(member).current_assignment_record(id)])
-            }
+            leave::Leaving::ForAWhile(member) => GroupOutcome::records(vec![
+                leave::after_static_leave(member).current_assignment_record(id),
+            ]),
         };
         Ok((step, leave::answer(request)))
     }

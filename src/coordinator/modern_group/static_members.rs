@@ -39,6 +39,11 @@ impl<T: GroupType> ModernGroup<T> {
         }
     }
 
+    /// Returns whether the successor of the static member `old` would overwrite another member.
+    pub fn is_id_of_other_member(&self, member_id: &str, old: &Member<T>) -> bool {
+        *old.id != *member_id && self.member(member_id).is_some()
+    }
+
     /// Returns whether the member would make the group larger than `max_size`. Known members and instances do not.
     pub fn is_full_for(&self, member_id: &str, instance_id: Option<&str>, max_size: usize) -> bool {
         self.members().len() >= max_size

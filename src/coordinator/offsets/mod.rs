@@ -37,9 +37,7 @@ impl GroupShard {
         if let Err(error) = self.accept_commit(&request, now) {
             let error = match error {
                 // TxnOffsetCommit version 6 adds both STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
-                ErrorCode::StaleMemberEpoch
-                    if request.is_transactional && !request.knows_group_id_not_found =>
-                {
+                ErrorCode::StaleMemberEpoch if request.is_transactional && !request.supports_epoch_errors => {
                     ErrorCode::IllegalGeneration
                 }
                 other => other,
@@ -81,7 +79,7 @@ impl GroupShard {
             accepted = transition.accept_commit(request)
         });
         match group {
-            None if request.generation_id >= 0 && request.knows_group_id_not_found => {
+            None if request.generation_id >= 0 && request.supports_epoch_errors => {
                 Err(ErrorCode::GroupIdNotFound)
             }
             None if request.generation_id >= 0 => Err(ErrorCode::IllegalGeneration),

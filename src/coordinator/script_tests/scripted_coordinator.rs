@@ -235,7 +235,7 @@ impl ScriptedCoordinator {
             } else {
                 args.number("gen", -1)
             },
-            knows_group_id_not_found: args.number("v", 9) >= 9,
+            supports_epoch_errors: args.number("v", 9) >= 9,
             retention_ms: args.number("retention", -1),
             is_transactional: false,
             topics: vec![topic],

@@ -180,9 +180,9 @@ impl MemberUpdate<'_> {
         }
         let start_offsets = missing.iter().map(|(topic, partitions)| {
             // New partitions of a topic that the group already reads start at 0, so that no record is skipped. With -1,
-            // the partition leader applies `share.auto.offset.reset`. As in Kafka, a repeated initialization also
-            // starts at 0, because the first attempt has made the topic known.
-            let is_known = states.initialized.contains_key(topic) || states.initializing.contains_key(topic);
+            // the partition leader applies `share.auto.offset.reset`. Kafka also uses 0 when it repeats the first
+            // initialization of a topic, so that a group with `latest` would read the whole topic.
+            let is_known = states.initialized.contains_key(topic);
             let start_offset = if is_known { 0 } else { -1 };
             let partitions = partitions.iter().map(|partition| (*partition, start_offset));
             (*topic, partitions.collect())

@@ -22,7 +22,7 @@ impl StreamsGroup {
             .member(&request.member_id)
             .ok_or(ErrorCode::UnknownMemberId)?;
         // Member epochs require version 9 of OffsetCommit, which also introduced GROUP_ID_NOT_FOUND.
-        if !request.is_transactional && !request.knows_group_id_not_found {
+        if !request.is_transactional && !request.supports_epoch_errors {
             return Err(ErrorCode::UnsupportedVersion);
         }
         if epoch == member.epoch {

@@ -236,6 +236,10 @@ impl MemberUpdate<'_> {
                 message,
             ));
         }
+        if group.is_id_of_other_member(id, old) {
+            let message = format!("The instance id of member {id} belongs to another member.");
+            return Err(StreamsHeartbeatError::new(ErrorCode::FencedInstanceId, message));
+        }
         let member = old.successor(id.into());
         let metadata = member.metadata_record(&group.id);
         let current = member.current_assignment_record(&group.id);

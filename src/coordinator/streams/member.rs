@@ -27,7 +27,7 @@ pub struct StreamsMemberDetails {
 impl Member {
     /// Returns the static member as it is stored during a temporary absence. Its active tasks have epoch 0, so the
     /// member that replaces it can commit their offsets with any epoch.
-    pub fn away(&self) -> Self {
+    pub fn after_static_leave(&self) -> Self {
         let mut member = self.clone();
         member.epoch = LEAVE_STATIC_EPOCH;
         member.pending_revocation = OwnedTasks::default();

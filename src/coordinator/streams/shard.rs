@@ -47,7 +47,7 @@ impl GroupShard {
         let group = self.streams.groups.get_mut(id).ok_or_else(|| no_group(id))?;
         let member = sender(group, request)?;
         let step = GroupOutcome::records(match request.member_epoch {
-            LEAVE_STATIC_EPOCH => vec![member.away().current_assignment_record(id)],
+            LEAVE_STATIC_EPOCH => vec![member.after_static_leave().current_assignment_record(id)],
             _ => admin::removal(group, member),
         });
         if request.shutdown_application {

@@ -12,8 +12,8 @@ use super::tasks::TaskId;
 use crate::command::{StreamsHeartbeat, StreamsHeartbeatError};
 
 /// Memory limit for one list of offsets. Unlike the other properties of a member, offsets are not limited by the size
-/// of a record batch. The limit is sufficient for all tasks of the largest topology.
-const LIST_BYTES_MAX: usize = 8 << 20;
+/// of a record batch. The limit is sufficient for 16,000 tasks on one member.
+const LIST_BYTES_MAX: usize = 1 << 20;
 /// Estimated memory of an entry without its subtopology id.
 const ENTRY_BYTES: usize = 64;
 
@@ -91,8 +91,8 @@ mod tests {
             };
             (0..tasks).map(|partition| (task(partition), 1)).collect()
         };
-        assert_eq!(by_task(&list("0", 50_000)).unwrap().len(), 50_000);
-        for too_large in [list("0", 200_000), list(&"0".repeat(30_000), 300)] {
+        assert_eq!(by_task(&list("0", 16_000)).unwrap().len(), 16_000);
+        for too_large in [list("0", 17_000), list(&"0".repeat(30_000), 300)] {
             assert_eq!(by_task(&too_large).unwrap_err().error, ErrorCode::InvalidRequest);
         }
     }

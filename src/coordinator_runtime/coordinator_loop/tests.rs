@@ -164,7 +164,7 @@ fn commit(group: &str, offset: i64, metadata: &str) -> Command {
         member_id: String::new(),
         group_instance_id: None,
         generation_id: -1,
-        knows_group_id_not_found: true,
+        supports_epoch_errors: true,
         retention_ms: -1,
         is_transactional: false,
         topics: vec![CommitTopic {

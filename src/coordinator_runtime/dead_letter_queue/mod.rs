@@ -45,8 +45,9 @@ use crate::OtherBrokers;
 const ATTEMPTS_MAX: u32 = 5;
 /// Delay before the second attempt. It doubles for each further one.
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
-/// Maximum number of batches in memory, for all groups together.
-const BATCHES_IN_FLIGHT_MAX: usize = 16;
+/// Maximum number of batches in memory for each group. The limit is not shared, so that a queue with a hanging disk or
+/// slow replicas does not delay other groups.
+const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
 pub struct DeadLetterWriter {
     node_id: i32,
@@ -57,9 +58,14 @@ pub struct DeadLetterWriter {
     clock: Arc<dyn Clock>,
     /// How long an append waits for its replicas: `request.timeout.ms`.
     timeout: Duration,
-    batch_permits: Semaphore,
-    counts: Mutex<BTreeMap<String, DeadLetterCounts>>,
+    groups: Mutex<BTreeMap<String, Group>>,
     log_limit: LogLimit,
+}
+
+/// A group that has used its queue on this node.
+struct Group {
+    batch_permits: Arc<Semaphore>,
+    counts: DeadLetterCounts,
 }
 
 /// Metrics of one group.
@@ -86,8 +92,8 @@ enum WriteError {
     Peer(#[from] PeerError),
     #[error("the topic does not accept the records: {0}")]
     Invalid(#[from] ValidationError),
-    #[error("the log directory of the source partition is offline")]
-    SourceOffline,
+    #[error("the read of the source partition was cancelled")]
+    ReadCancelled,
     #[error("this broker no longer leads the source partition")]
     SourceMoved,
 }
@@ -111,7 +117,7 @@ impl WriteError {
                     | ErrorCode::ThrottlingQuotaExceeded
             ),
             Self::Peer(error) => !error.is_refusal(),
-            Self::SourceOffline => true,
+            Self::ReadCancelled => true,
             Self::Invalid(_) | Self::SourceMoved => false,
         }
     }
@@ -147,22 +153,26 @@ impl DeadLetterWriter {
             controller,
             clock,
             timeout,
-            batch_permits: Semaphore::new(BATCHES_IN_FLIGHT_MAX),
-            counts: Mutex::default(),
+            groups: Mutex::default(),
             log_limit: LogLimit::default(),
         }
     }
 
     /// Returns the metrics of each group that has used its queue on this node.
     pub fn counts(&self) -> BTreeMap<String, DeadLetterCounts> {
-        self.counts.lock().clone()
+        let groups = self.groups.lock();
+        groups
+            .iter()
+            .map(|(id, group)| (id.clone(), group.counts))
+            .collect()
     }
 
     /// Makes one attempt to write the first records. Returns the records that did not fit into the batch.
     async fn write_batch(&self, letters: &DeadLetters) -> Result<Vec<DeadLetterRange>, WriteError> {
         check_source(letters)?;
         let queue = self.queue(letters).await?;
-        let _permit = self.batch_permits.acquire().await;
+        let permits = self.with_group(&letters.group_id, |group| group.batch_permits.clone());
+        let _permit = permits.acquire().await;
         let batch = self.build(letters, &queue).await?;
         // After a leader change, the source log may have been truncated while it was read.
         check_source(letters)?;
@@ -214,7 +224,7 @@ impl DeadLetterWriter {
             let mut originals = copies_records.then(|| Originals::new(log, spec.bytes_max));
             spec.build(|offset| originals.as_mut()?.get(offset))
         });
-        batch.await.ok_or(WriteError::SourceOffline)
+        batch.await.ok_or(WriteError::ReadCancelled)
     }
 
     /// Appends a batch to a partition of this broker, under the same rules as the batch of a producer.
@@ -279,13 +289,20 @@ impl DeadLetterWriter {
     }
 
     fn count(&self, group_id: &str, change: impl FnOnce(&mut DeadLetterCounts)) {
+        self.with_group(group_id, |group| change(&mut group.counts));
+    }
+
+    fn with_group<T>(&self, group_id: &str, f: impl FnOnce(&mut Group) -> T) -> T {
         let image = self.image();
-        let mut counts = self.counts.lock();
-        if !counts.contains_key(group_id) {
+        let mut groups = self.groups.lock();
+        if !groups.contains_key(group_id) {
             // Groups without a queue are removed here, so the map is bounded by the group configurations.
-            counts.retain(|group_id, _| topic::is_configured(&image, group_id));
+            groups.retain(|group_id, _| topic::is_configured(&image, group_id));
         }
-        change(counts.entry(group_id.to_owned()).or_default());
+        f(groups.entry(group_id.to_owned()).or_insert_with(|| Group {
+            batch_permits: Arc::new(Semaphore::new(BATCHES_IN_FLIGHT_MAX)),
+            counts: DeadLetterCounts::default(),
+        }))
     }
 
     fn image(&self) -> Arc<Image> {

@@ -3,12 +3,17 @@
 
 use std::error::Error;
 use std::iter::Peekable;
+use std::sync::LazyLock;
+use std::time::Instant;
 
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
+use ottla_base::log_limit::LogLimit;
 use ottla_storage::batch::{AnyBatch, Record, Records, records};
 use ottla_storage::batch_iter::BatchIter;
 use ottla_storage::{Log, ReadBound, ReadOptions};
 use tracing::warn;
+
+static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 /// Decompressed size up to which the records of a batch are copied, unless the queue accepts larger batches. Kafka's
 /// limit is the `max.message.bytes` of the queue.
@@ -39,9 +44,10 @@ impl<'a> Originals<'a> {
     pub fn get(&mut self, offset: i64) -> Option<Record> {
         if offset >= self.next_offset
             && let Err(error) = self.read_batch(offset)
+            && let Some(suppressed) = LOG_LIMIT.admit(Instant::now())
         {
             let partition = self.log.topic_partition();
-            warn!(%partition, offset, %error, "failed to read records; their dead letters have no key and value");
+            warn!(%partition, offset, %error, suppressed, "failed to read records; their dead letters have no key and value");
         }
         let records = self.records.as_mut()?;
         loop {

@@ -92,7 +92,7 @@ impl Fixture {
             member_id: String::new(),
             group_instance_id: None,
             generation_id: -1,
-            knows_group_id_not_found: true,
+            supports_epoch_errors: true,
             retention_ms: -1,
             is_transactional: false,
             topics: vec![topic],

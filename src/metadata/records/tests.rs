@@ -51,7 +51,7 @@ fn unknown_records_are_rejected() {
     let refused = |bytes: &[u8]| Record::decode(bytes).unwrap_err();
     assert_eq!(refused(&[2, 20, 0, 0]), RecordError::UnknownFrame(2));
     assert_eq!(refused(&[1, 6, 0, 0]), RecordError::UnknownType(6));
-    assert_eq!(refused(&[1, 29, 0, 0]), RecordError::UnknownType(29));
+    assert_eq!(refused(&[1, 99, 0, 0]), RecordError::UnknownType(99));
     assert_eq!(refused(&[]), RecordError::Frame(SchemaError::Truncated));
     let body = |source| RecordError::Body {
         kind: "NoOpRecord",

@@ -29,6 +29,10 @@ use crate::error::ReplicaError;
 use crate::partition::Partition;
 use crate::purgatory::{Purgatory, Registration};
 
+/// How long a share partition without members waits for its write to the dead-letter queue. Retries can take minutes, and
+/// an administrator may meanwhile delete the group or change its offsets.
+const DEAD_LETTER_WAIT: Duration = Duration::from_secs(1);
+
 pub struct SharePartition {
     key: SharePartitionKey,
     /// A weak reference, so that the files of a deleted partition are closed even if share groups have read it.
@@ -215,16 +219,39 @@ impl SharePartition {
     /// Ends the share partition when the group has no members left on this node. An administrator may then change the
     /// group's offsets, so members that return must load the state from the coordinator again. Returns false if a write
     /// must finish first.
-    pub(super) fn leave(&self) -> bool {
+    pub(super) fn leave(self: &Arc<Self>) -> bool {
         let mut state = self.state.lock();
         if let State::Active(active) = &mut *state
             && !active.records.has_no_pending_writes()
         {
-            active.is_left = true;
+            if !std::mem::replace(&mut active.is_left, true) {
+                tokio::spawn(Arc::clone(self).end_if_queue_is_slow());
+            }
             return false;
         }
         *state = State::Over(ErrorCode::NotLeaderOrFollower);
         true
+    }
+
+    /// Ends a share partition without members that still waits for the dead-letter queue. The records keep their state, so
+    /// the next load writes them again.
+    async fn end_if_queue_is_slow(self: Arc<Self>) {
+        loop {
+            sleep(DEAD_LETTER_WAIT).await;
+            match &*self.state.lock() {
+                State::Active(active) if active.is_left && active.records.is_writing_dead_letters() => break,
+                State::Active(active) if active.is_left => {}
+                _ => return,
+            }
+        }
+        self.retire_and_remove();
+    }
+
+    fn retire_and_remove(self: &Arc<Self>) {
+        self.retire();
+        if let Some(owner) = self.registry.upgrade() {
+            owner.remove(self);
+        }
     }
 
     /// Ends this share partition after its leader epoch has ended or a new one has replaced it.
@@ -415,10 +442,7 @@ impl SharePartition {
         }
         if self.led().is_err() {
             // The write may have stopped early. The records keep their state, so that the next leader writes them.
-            self.retire();
-            if let Some(owner) = self.registry.upgrade() {
-                owner.remove(&self);
-            }
+            self.retire_and_remove();
         } else if let State::Active(active) = &mut *self.state.lock() {
             active.records.dead_letters_written();
             self.write(active);

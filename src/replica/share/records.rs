@@ -186,7 +186,11 @@ impl Records {
 
     /// Whether no changes and no writes to the dead-letter queue are pending. Changes of a failed write do not count.
     pub fn has_no_pending_writes(&self) -> bool {
-        !self.is_writing && !self.has_unwritten_changes && self.dead_letters_in_flight.is_empty()
+        !self.is_writing && !self.has_unwritten_changes && !self.is_writing_dead_letters()
+    }
+
+    pub fn is_writing_dead_letters(&self) -> bool {
+        !self.dead_letters_in_flight.is_empty()
     }
 
     /// Completes a write. If it failed, members keep the records that they had acquired.

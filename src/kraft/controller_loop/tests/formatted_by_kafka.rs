@@ -1,5 +1,5 @@
-//! Directories that `kafka-storage.sh format` of Apache Kafka 4.4.0 wrote, with the SCRAM users alice and bob: `dynamic` with `--standalone`,
-//! `static` with `controller.quorum.voters`, both with `--release-version 4.3`, and `release-4.4` without that option.
+//! Directories that `kafka-storage.sh format` of Apache Kafka 4.4.0 wrote: `dynamic` with `--standalone` and `static` with
+//! `controller.quorum.voters`, both with `--release-version 4.3` and the SCRAM users alice and bob, and `release-4.4` with the defaults.
 
 use ottla_metadata::image::ScramMechanism;
 use ottla_metadata::records::{
@@ -54,7 +54,8 @@ async fn the_log_starts_with_the_bootstrap_snapshot() {
         node.stop().await;
         let image = replayed(dir.path());
         assert_eq!(levels(&image), expected, "{kind}");
-        assert!(has_user(&image, "alice") && has_user(&image, "bob"), "{kind}");
+        let has_users = has_user(&image, "alice") && has_user(&image, "bob");
+        assert_eq!(has_users, kind != "release-4.4", "{kind}");
     }
 }
 

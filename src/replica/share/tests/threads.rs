@@ -335,11 +335,24 @@ impl Bench {
 async fn dead_letters_are_archived_after_the_last_member_has_left() {
     let mut bench = Bench::new(1);
     let (share, write) = bench.reject_first().await;
+    tokio::time::pause();
     bench.shares.leave("g");
     assert_eq!(bench.stored_state(&share).await, 3);
     drop(write);
     assert_eq!(bench.stored_state(&share).await, 4);
     assert!(bench.shares.get("g", &bench.partition.id()).is_none());
+}
+
+#[tokio::test]
+async fn a_slow_dead_letter_queue_does_not_keep_the_state_of_a_group_without_members() {
+    let mut bench = Bench::new(1);
+    let (share, write) = bench.reject_first().await;
+    tokio::time::pause();
+    bench.shares.leave("g");
+    sleep(Duration::from_secs(2)).await;
+    assert!(bench.shares.get("g", &bench.partition.id()).is_none());
+    drop(write);
+    assert_eq!(bench.stored_state(&share).await, 3);
 }
 
 #[tokio::test]
