@@ -1,8 +1,9 @@
-"""Runs MirrorMaker 2 in dedicated mode, and compares two clusters."""
+"""Runs MirrorMaker 2 of Apache Kafka 4.3 in dedicated mode, and compares two clusters."""
 
 import re
 
 from harness import eventually, expect, expect_eq
+from toolchains import older_kafka
 
 # Run all periodic tasks of MirrorMaker every second.
 EVERY_SECOND = ("refresh.topics", "refresh.groups", "sync.topic.configs", "sync.topic.acls", "emit.checkpoints", "sync.group.offsets", "emit.heartbeats")
@@ -41,7 +42,7 @@ class MirrorMaker:
         self.start()
 
     def start(self):
-        self.process = self.ctx.tool_start("connect-mirror-maker", self.path, heap="-Xmx256m", log_level="INFO")
+        self.process = self.ctx.tool_start("connect-mirror-maker", self.path, heap="-Xmx256m", log_level="INFO", class_path=f"{older_kafka('4.3')}/*")
 
     def complaints(self):
         """Returns the logged errors, without stack traces."""

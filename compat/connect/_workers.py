@@ -4,8 +4,9 @@ import json
 import urllib.error
 import urllib.request
 
-from harness import CheckFailed, eventually, expect, expect_eq
+from harness import KAFKA_HOME, CheckFailed, eventually, expect, expect_eq
 from ports import free_ports
+from toolchains import older_kafka
 
 # Reduce the time for a rebalance, for detecting a lost worker or broker, and for committing offsets from minutes,
 # Connect's default, to seconds.
@@ -43,7 +44,10 @@ class Worker:
         self.id = f"127.0.0.1:{self.port}"
         path = ctx.work_dir / f"{name}.properties"
         path.write_text("".join(f"{key}={value}\n" for key, value in {**settings, "listeners": f"http://{self.id}"}.items()))
-        self.process = ctx.tool_start(tool, path, *arguments, heap="-Xmx192m", log_level="INFO")
+        # The file connectors are those of Apache Kafka 4.3. They use a class of that release's clients, which 4.4 has moved.
+        connectors = [jar for name in ("connect-file", "kafka-clients") for jar in older_kafka("4.3").glob(f"{name}-*.jar")]
+        class_path = ":".join(map(str, [f"{KAFKA_HOME}/libs/*", *connectors]))
+        self.process = ctx.tool_start(tool, path, *arguments, heap="-Xmx192m", log_level="INFO", class_path=class_path)
 
     def rest(self, method, path, body=None):
         """Returns the HTTP status and the response. Raises CheckFailed if the worker is temporarily unavailable, for example during a

@@ -117,9 +117,9 @@ class Ctx:
         expect(result.rc == 0, f"exit code {result.rc}", result)
         return result
 
-    def tool_start(self, name, *args, broker=None, stdin=False, heap="-Xmx128m", log_level="WARN"):
+    def tool_start(self, name, *args, broker=None, stdin=False, heap="-Xmx128m", log_level="WARN", class_path=None):
         """Starts a tool in a separate process, in parallel with the check. This requires a JVM start."""
-        return self._tool_process(name, self._with_server(name, [*map(str, args)], broker), stdin, heap, log_level)
+        return self._tool_process(name, self._with_server(name, [*map(str, args)], broker), stdin, heap, log_level, class_path)
 
     def sh(self, *command, input=None, timeout=60, rc=0, env=None, cwd=None):
         """Runs another program, with the same rules as tool()."""
@@ -171,10 +171,10 @@ class Ctx:
             if broker.running():
                 broker.kill9()
 
-    def _tool_process(self, name, args, stdin=False, heap="-Xmx128m", log_level="WARN"):
+    def _tool_process(self, name, args, stdin=False, heap="-Xmx128m", log_level="WARN", class_path=None):
         work_dir = self.work_dir / f"process-{len(self.processes)}"
         work_dir.mkdir()
-        process = ToolProcess(name, args, work_dir, stdin, heap, log_level)
+        process = ToolProcess(name, args, work_dir, stdin, heap, log_level, class_path)
         self.processes.append(process)
         return process
 

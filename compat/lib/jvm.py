@@ -161,13 +161,13 @@ class ToolJvm:
 class ToolProcess(Beside):
     """A tool that runs in parallel with the check, such as a waiting consumer. Its output goes to files."""
 
-    def __init__(self, name, args, work_dir, stdin=False, heap="-Xmx128m", log_level="WARN"):
+    def __init__(self, name, args, work_dir, stdin=False, heap="-Xmx128m", log_level="WARN", class_path=None):
         self.command = shlex.join([name, *map(str, args)])
         self.out_path, self.err_path = work_dir / f"{name}.out", work_dir / f"{name}.err"
         if name in own_tools():
             command = own_command(name, args)
         else:
-            command = java_command(heap, f"-Dkafka.loglevel={log_level}", "-cp", f"{KAFKA_HOME}/libs/*", tool_classes()[name], *map(str, args))
+            command = java_command(heap, f"-Dkafka.loglevel={log_level}", "-cp", class_path or f"{KAFKA_HOME}/libs/*", tool_classes()[name], *map(str, args))
         self.process = subprocess.Popen(
             command, stdin=subprocess.PIPE if stdin else subprocess.DEVNULL,
             stdout=open(self.out_path, "wb"), stderr=open(self.err_path, "wb"))

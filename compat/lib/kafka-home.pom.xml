@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The jars of Apache Kafka's broker, console tools, Connect, MirrorMaker 2 and Streams, by coordinates; lib/kafka-home.sh copies them into compat/target/. -->
+<!-- The jars of Apache Kafka's broker, console tools, Connect and Streams, by coordinates; lib/kafka-home.sh copies them into compat/target/. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla.compat</groupId>
@@ -7,8 +7,8 @@
   <version>1</version>
   <properties>
     <kafka.version>4.4.0</kafka.version>
-    <!-- The file connectors and MirrorMaker 2 are plugins, and run on the workers of a newer release. -->
-    <connectors.version>4.3.1</connectors.version>
+    <!-- Only for the formatters of MirrorMaker 2, which itself runs with the jars of tools/kafka-4.3.pom.xml. -->
+    <mirror.version>4.3.1</mirror.version>
     <log4j.version>2.24.3</log4j.version>
   </properties>
   <dependencies>
@@ -16,9 +16,9 @@
     <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId><version>${kafka.version}</version></dependency>
     <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-shell</artifactId><version>${kafka.version}</version></dependency>
     <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-streams</artifactId><version>${kafka.version}</version></dependency>
-    <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-api</artifactId><version>${kafka.version}</version></dependency>
-    <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-file</artifactId><version>${connectors.version}</version></dependency>
-    <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-mirror</artifactId><version>${connectors.version}</version></dependency>
+    <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-mirror</artifactId><version>${mirror.version}</version>
+      <exclusions><exclusion><groupId>org.apache.kafka</groupId><artifactId>connect-api</artifactId></exclusion></exclusions>
+    </dependency>
     <dependency><groupId>org.apache.logging.log4j</groupId><artifactId>log4j-slf4j-impl</artifactId><version>${log4j.version}</version></dependency>
     <dependency><groupId>org.apache.logging.log4j</groupId><artifactId>log4j-core</artifactId><version>${log4j.version}</version></dependency>
     <dependency><groupId>org.apache.logging.log4j</groupId><artifactId>log4j-1.2-api</artifactId><version>${log4j.version}</version></dependency>
