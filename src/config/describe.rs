@@ -89,7 +89,7 @@ pub fn cluster_default(effective: &EffectiveConfig) -> Vec<Entry> {
 }
 
 /// Describes a topic, group or subscription: first the known keys, then unknown keys that have a value. Internal keys
-/// are included only if they are set.
+/// are included only if the resource or the broker sets them.
 fn resource(
     scope: Scope,
     own_origin: Origin,

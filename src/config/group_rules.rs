@@ -1,5 +1,6 @@
 //! Consistency rules for group settings. They prevent configurations in which members always miss their session
-//! timeout, such as a heartbeat interval of 60 s with a session timeout of 30 s.
+//! timeout, such as a heartbeat interval of 60 s with a session timeout of 30 s. They also check the lists of
+//! assignors and client tags.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -77,7 +78,8 @@ pub(super) fn tags_problem(config: &BrokerConfig) -> Option<SettingError> {
     duplicate_tags(key, config.raw_value(key)?).map(|why| SettingError::new(key, why))
 }
 
-/// Returns an error message if a list of client tags has duplicates. It takes the text, because parsing removes them.
+/// Returns an error message if a list of client tags has duplicates. Takes the unparsed value, because parsing a list
+/// removes duplicates.
 pub(super) fn duplicate_tags(key: &str, text: &str) -> Option<String> {
     let mut seen = HashSet::new();
     let is_distinct = split_list(text).into_iter().all(|tag| seen.insert(tag));

@@ -34,7 +34,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     })
 }
 
-/// Prints the APIs of each node, or the reason why it has not returned them.
+/// Prints the APIs of each node, or the error of its ApiVersions request.
 pub async fn print_api_versions(client: &Client) {
     for node in client.cluster().nodes.values() {
         let (host, port, id) = (&node.address.host, node.address.port, node.id);

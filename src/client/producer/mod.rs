@@ -165,7 +165,7 @@ impl<T: Send + 'static> Producer<T> {
         self.core.flush().await;
     }
 
-    /// Returns the broker's error for the last attempt to write a batch. `None` if that attempt has succeeded or got no
+    /// Returns the broker's error for the last attempt to write a batch. `None` if that attempt succeeded or got no
     /// response.
     pub fn retry_reason(&self) -> Option<ApiError> {
         self.core.retry_reason.lock().clone()

@@ -41,8 +41,8 @@ impl<R: BufRead> Scanner<R, false> {
 }
 
 impl<R: BufRead> Scanner<R, true> {
-    /// Creates a scanner that pauses before a record that would exceed `pause_at` bytes, and rejects larger records than
-    /// `body_bytes_max` before it reads them.
+    /// Creates a scanner that pauses before a record that would exceed `pause_at` bytes. It rejects a record larger
+    /// than `body_bytes_max` without reading it.
     pub fn limited(stream: R, pause_at: usize, body_bytes_max: usize) -> Self {
         Self::new(stream, pause_at, body_bytes_max)
     }

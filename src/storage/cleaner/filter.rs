@@ -39,7 +39,7 @@ pub(super) struct Filter<'a> {
     pub now_ms: i64,
     pub delete_retention_ms: i64,
     /// A batch that ends at the high watermark is retained at least as an empty batch. Otherwise, consumers would never
-    /// reach the high watermark.
+    /// reach the high watermark. Any other compacted segment may end before the base offset of the next one.
     pub high_watermark: i64,
     /// Whether tombstones of magic 0 and 1 are retained in the current segment. They have no delete horizon, so the age
     /// of the segment decides.

@@ -321,7 +321,7 @@ pub fn alter_failed(error: ClientError, offsets: &BTreeMap<TopicPartition, i64>)
     }
 }
 
-/// Kafka's sentence for offsets that the coordinator has rejected.
+/// Returns Kafka's error message for offsets that the coordinator rejected.
 pub fn not_altered(offsets: &BTreeMap<TopicPartition, i64>) -> String {
     let partitions = join(offsets.keys(), ", ");
     format!("Failed altering group offsets for the following partitions: [{partitions}]")
