@@ -49,14 +49,18 @@ impl LogManager {
     /// Starts the tasks. `dirs` must already be loaded.
     pub fn spawn(dirs: Arc<LogDirs>, clock: Arc<dyn Clock>, intervals: Intervals) -> Self {
         let (stop, stopped) = watch::channel(false);
-        let chores_wait: Vec<_> = dirs.dirs().iter().map(|_| Arc::new(Notify::new())).collect();
-        let wake = chores_wait.clone();
+        let deferred_io_due: Vec<_> = dirs.dirs().iter().map(|_| Arc::new(Notify::new())).collect();
+        let wake = deferred_io_due.clone();
         let wake = move || wake.iter().for_each(|dir| dir.notify_one());
-        dirs.chores().set_wake(Arc::new(wake));
-        let tasks = dirs.dirs().iter().zip(chores_wait).map(|(dir, chores_wait)| {
-            let rounds = JobSchedule::new(dirs.clone(), dir.clone(), clock.clone(), intervals);
-            tokio::spawn(run(rounds, chores_wait, stopped.clone()))
-        });
+        dirs.deferred_io().set_wake(Arc::new(wake));
+        let tasks = dirs
+            .dirs()
+            .iter()
+            .zip(deferred_io_due)
+            .map(|(dir, deferred_io_due)| {
+                let rounds = JobSchedule::new(dirs.clone(), dir.clone(), clock.clone(), intervals);
+                tokio::spawn(run(rounds, deferred_io_due, stopped.clone()))
+            });
         let tasks = tasks.collect();
         Self { stop, tasks }
     }
@@ -73,12 +77,12 @@ impl LogManager {
     }
 }
 
-async fn run(mut rounds: JobSchedule, chores_wait: Arc<Notify>, mut stopped: watch::Receiver<bool>) {
+async fn run(mut rounds: JobSchedule, deferred_io_due: Arc<Notify>, mut stopped: watch::Receiver<bool>) {
     loop {
         let sleep = Duration::from_millis(u64::try_from(rounds.idle_ms()).unwrap_or(0));
         tokio::select! {
             () = tokio::time::sleep(sleep) => {}
-            () = chores_wait.notified() => {}
+            () = deferred_io_due.notified() => {}
             _ = stopped.changed() => return,
         }
         let round = tokio::task::spawn_blocking(move || {
@@ -162,7 +166,7 @@ impl JobSchedule {
     fn idle_ms(&self) -> i64 {
         let duties = self.due.iter().map(|(_, due_ms)| *due_ms).min();
         let duties = duties.map(|due_ms| due_ms.saturating_sub(self.elapsed_ms()));
-        let unlinks = self.dirs.chores().next_unlink_ms(self.dir.disk());
+        let unlinks = self.dirs.deferred_io().next_unlink_ms(self.dir.disk());
         let unlinks = unlinks.map(|due_ms| due_ms.saturating_sub(self.clock.now_ms()));
         let next = duties.into_iter().chain(unlinks).min();
         next.unwrap_or(i64::MAX).max(0)
@@ -170,8 +174,8 @@ impl JobSchedule {
 
     fn run_due_jobs(&mut self) {
         let (elapsed_ms, now_ms) = (self.elapsed_ms(), self.clock.now_ms());
-        self.dirs.chores().run_due(self.dir.disk(), now_ms);
-        if self.dirs.chores().take_checkpoint(self.dir.disk()) {
+        self.dirs.deferred_io().run_due(self.dir.disk(), now_ms);
+        if self.dirs.deferred_io().take_checkpoint(self.dir.disk()) {
             self.perform(MaintenanceJob::Checkpoints, now_ms);
         }
         for (duty, due_ms) in std::mem::take(&mut self.due) {

@@ -32,12 +32,9 @@ pub fn validate_group(own: &BTreeMap<&str, &str>, effective: &EffectiveConfig) -
     if let Some(message) = group_rules::unknown_streams_assignor(own, effective) {
         return Err(ConfigError::invalid(message));
     }
-    if group
-        .string(DEAD_LETTER_QUEUE)
-        .is_some_and(|name| name.starts_with("__"))
-    {
+    if group.string(QUEUE_KEY).is_some_and(|name| name.starts_with("__")) {
         return Err(ConfigError::invalid(format!(
-            "{DEAD_LETTER_QUEUE}: DLQ topic name must not start with '__'"
+            "{QUEUE_KEY}: DLQ topic name must not start with '__'"
         )));
     }
     for (session, heartbeat) in SESSIONS {
@@ -158,7 +155,7 @@ const BOUNDS: &[Bound] = &[
     },
 ];
 
-const DEAD_LETTER_QUEUE: &str = "errors.deadletterqueue.topic.name";
+const QUEUE_KEY: &str = "errors.deadletterqueue.topic.name";
 
 const SESSIONS: &[(&str, &str)] = &[
     ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"),
@@ -179,9 +176,9 @@ mod tests {
 
     #[test]
     fn a_dead_letter_queue_is_not_an_internal_topic() {
-        validate_group(&BTreeMap::from([(DEAD_LETTER_QUEUE, "_queue")]), &effective(&[])).expect("valid");
+        validate_group(&BTreeMap::from([(QUEUE_KEY, "_queue")]), &effective(&[])).expect("valid");
         assert_eq!(
-            refusal(&[(DEAD_LETTER_QUEUE, "__queue")]),
+            refusal(&[(QUEUE_KEY, "__queue")]),
             "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'"
         );
     }

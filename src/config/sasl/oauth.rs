@@ -394,22 +394,30 @@ mod tests {
             let notices = config.notices().join("\n");
             let warned =
                 ["audience", "issuer"].map(|claim| notices.contains(&format!("unverified.{claim}=true")));
-            (rules.audiences, warned)
+            (rules.audiences, rules.issuer, warned)
         };
         let any_audience = ("sasl.oauthbearer.allow.unverified.audience", "true");
         let any_issuer = (
             "listener.name.safe.sasl.oauthbearer.allow.unverified.issuer",
             "true",
         );
-        assert_eq!(start(&[]), (Some(vec![]), [true, true]));
-        assert_eq!(start(&[any_audience]), (None, [false, true]));
-        assert_eq!(start(&[any_issuer]), (Some(vec![]), [true, false]));
+        assert_eq!(start(&[]), (Some(vec![]), None, [true, true]));
+        assert_eq!(start(&[any_audience]), (None, None, [false, true]));
+        assert_eq!(start(&[any_issuer]), (Some(vec![]), None, [true, false]));
         let expected = [
             any_audience,
+            any_issuer,
             ("sasl.oauthbearer.expected.audience", "kafka"),
             ("sasl.oauthbearer.expected.issuer", "provider"),
         ];
-        assert_eq!(start(&expected), (Some(vec!["kafka".to_owned()]), [false, false]));
+        assert_eq!(
+            start(&expected),
+            (
+                Some(vec!["kafka".to_owned()]),
+                Some("provider".to_owned()),
+                [false, false]
+            )
+        );
     }
 
     #[test]

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_anchored_by_a_chore_or_before_anything_in_it_is_durable() {
+    fn a_directory_is_anchored_by_deferred_io_or_before_anything_in_it_is_durable() {
         let (a, synced) = (tempfile::tempdir().unwrap(), Arc::new(Synced::default()));
         let dirs = open(a.path(), &synced);
         taken(&synced, a.path());
@@ -334,14 +334,14 @@ mod tests {
                 "{name} among {names:?}"
             );
         }
-        dirs.chores().run_due(dirs.dirs()[0].disk(), 0);
+        dirs.deferred_io().run_due(dirs.dirs()[0].disk(), 0);
         assert!(taken(&synced, a.path()).is_empty(), "it is anchored already");
 
         create(&dirs, 1);
-        dirs.chores().run_due(dirs.dirs()[0].disk(), 0);
+        dirs.deferred_io().run_due(dirs.dirs()[0].disk(), 0);
         assert_eq!(taken(&synced, a.path()), ["partition.metadata", "t-1", "root"]);
         (2..100).for_each(|n| drop(create(&dirs, n)));
-        dirs.chores().run_due(dirs.dirs()[0].disk(), 0);
+        dirs.deferred_io().run_due(dirs.dirs()[0].disk(), 0);
         assert_eq!(taken(&synced, a.path()), ["all"]);
     }
 

@@ -158,10 +158,10 @@ fn deletions_are_repeated() {
     let deleted = fixture.while_failing(DiskOp::SyncDir, Errno::EMFILE, || dirs.delete_log(log, 0));
     assert!(deleted.is_err());
     fixture.while_failing(DiskOp::Remove, Errno::EMFILE, || {
-        dirs.chores().run_due(log.disk(), 0)
+        dirs.deferred_io().run_due(log.disk(), 0)
     });
     assert!(log.path().exists());
-    dirs.chores().run_due(log.disk(), 10_000);
+    dirs.deferred_io().run_due(log.disk(), 10_000);
     assert!(!log.path().exists());
 }
 

@@ -121,7 +121,7 @@ impl LogDirs {
     }
 
     /// Deferred I/O, processed by the log manager.
-    pub fn chores(&self) -> &Arc<DeferredIo> {
+    pub fn deferred_io(&self) -> &Arc<DeferredIo> {
         &self.deferred_io
     }
 

@@ -112,7 +112,7 @@ impl UnrecoveredLog {
     pub(crate) fn recover(
         mut self,
         known: Checkpointed,
-        chores: Arc<DeferredIo>,
+        deferred_io: Arc<DeferredIo>,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
         let mut epochs = self.load_epochs()?;
@@ -166,7 +166,7 @@ impl UnrecoveredLog {
         } else {
             offsets_of(&self.dir, FileKind::Snapshot)?
         };
-        let log = self.build(recovered, &known, chores, now_ms);
+        let log = self.build(recovered, &known, deferred_io, now_ms);
         if let Some(offset) = known.cleaned_to {
             log.cleaning().set_cleaned_to(offset);
         }
@@ -190,7 +190,13 @@ impl UnrecoveredLog {
         }
     }
 
-    fn build(self, parts: Recovered, known: &Checkpointed, chores: Arc<DeferredIo>, now_ms: i64) -> Arc<Log> {
+    fn build(
+        self,
+        parts: Recovered,
+        known: &Checkpointed,
+        deferred_io: Arc<DeferredIo>,
+        now_ms: i64,
+    ) -> Arc<Log> {
         let (segment_base, position) = parts
             .segments
             .last()
@@ -219,7 +225,7 @@ impl UnrecoveredLog {
             topic_id: self.identity.topic_id,
             dir_id: self.identity.dir_id,
             dir: self.dir,
-            deferred_io: chores,
+            deferred_io,
             flush_messages: AtomicI64::new(self.config.flush_messages),
             config: ArcSwap::new(self.config),
             segments: ArcSwap::from_pointee(parts.segments),

@@ -140,7 +140,7 @@ proptest! {
 #[test]
 fn indexes_survive_a_power_failure_or_are_rebuilt() {
     const RECORDS: i64 = 30;
-    for (runs_chores, kept) in [(false, 0), (false, 200), (true, 0), (true, 200)] {
+    for (runs_deferred_io, kept) in [(false, 0), (false, 200), (true, 0), (true, 200)] {
         let dir = tempfile::tempdir().unwrap();
         let twin = Arc::new(Twin::default());
         let log = live_on(dir.path(), Arc::clone(&twin));
@@ -153,7 +153,7 @@ fn indexes_survive_a_power_failure_or_are_rebuilt() {
             twin.before(DiskOp::SyncDir, dir.path()).unwrap();
             check_times(&log, &|| twin.remains(dir.path(), kept), &checkpoints, 0..n);
             log.flush().unwrap();
-            if runs_chores {
+            if runs_deferred_io {
                 log.flush_rolled().unwrap();
             }
             checkpoints.push(log.recovery_checkpoint());
