@@ -18,6 +18,15 @@ pub fn error_message(error: ErrorCode) -> Option<StrBytes> {
     (error != ErrorCode::None).then(|| StrBytes::from_static_str(error.message()))
 }
 
+/// Shortens a message that may quote the client's input. A string of more than 32,767 bytes cannot be encoded.
+pub fn shortened(mut message: String) -> String {
+    const CHARS_MAX: usize = 4000;
+    if let Some((end, _)) = message.char_indices().nth(CHARS_MAX) {
+        message.replace_range(end.., "...");
+    }
+    message
+}
+
 pub fn topic_name(name: &str) -> TopicName {
     TopicName(StrBytes::from_string(name.to_owned()))
 }

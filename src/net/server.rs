@@ -333,9 +333,10 @@ fn tune(stream: &TcpStream, peer: SocketAddr, limits: &NetLimits) -> io::Result<
     Ok(local)
 }
 
-/// An empty host means all addresses, as in `PLAINTEXT://:9092`.
+/// An empty host means all addresses, as in `PLAINTEXT://:9092`. So does `[::]`, because Java's sockets accept IPv4
+/// connections on it.
 async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    if host.is_empty() {
+    if matches!(host, "" | "::") {
         return Ok(vec![
             SocketAddr::from(([0u16; 8], port)),
             SocketAddr::from(([0u8; 4], port)),
@@ -378,4 +379,18 @@ fn is_absent(error: &io::Error) -> bool {
         error.kind(),
         io::ErrorKind::AddrNotAvailable | io::ErrorKind::Unsupported
     ) || error.raw_os_error() == Some(nix::libc::EAFNOSUPPORT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_ipv6_wildcard_includes_ipv4() {
+        let addresses = resolve("::", 9092).await.unwrap();
+        assert_eq!(
+            addresses,
+            ["[::]:9092", "0.0.0.0:9092"].map(|text| text.parse().unwrap())
+        );
+    }
 }

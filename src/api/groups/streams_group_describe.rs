@@ -14,6 +14,7 @@ use ottla_wire::messages::streams_group_describe::{
 
 use super::common::{error_of, is_streams_protocol_enabled, submit_by_partition, task_ids};
 use crate::authorizer::{Operation, Resource};
+use crate::conversions::shortened;
 use crate::{Ctx, Reply, operations};
 
 // Values of TopologyDescriptionStatus. Kafka stores topology descriptions only with a Java plugin (KIP-1331).
@@ -84,7 +85,7 @@ fn failed(group_id: String, error: ErrorCode) -> DescribedGroup {
 
 fn not_found(group_id: String) -> DescribedGroup {
     DescribedGroup {
-        error_message: Some(format!("Group {group_id} not found.")),
+        error_message: Some(shortened(format!("Group {group_id} not found."))),
         ..failed(group_id, ErrorCode::GroupIdNotFound)
     }
 }
@@ -197,5 +198,16 @@ fn assignment(tasks: &TaskSets) -> Assignment {
         active_tasks: task_ids(&tasks.active),
         standby_tasks: task_ids(&tasks.standby),
         warmup_tasks: task_ids(&tasks.warmup),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_for_the_longest_group_id_can_be_encoded() {
+        let group = not_found("g".repeat(32_767));
+        assert!(ottla_wire::encode(89, 1, response(vec![group])).is_ok());
     }
 }

@@ -23,6 +23,7 @@ use ottla_wire::messages::streams_group_heartbeat::{
 
 use super::common::{client_host, error_of, is_streams_protocol_enabled, task_ids};
 use crate::authorizer::{Operation, Resource};
+use crate::conversions::shortened;
 use crate::{Ctx, Reply};
 
 /// Longer than a normal topic creation, and much shorter than the session timeout of a member.
@@ -289,7 +290,7 @@ fn explain(status: &mut [StreamsStatus], problem: &str) {
 fn response(member_id: String, reply: StreamsHeartbeatResponse) -> StreamsGroupHeartbeatResponse {
     let status = |status: StreamsStatus| Status {
         status_code: status.code as i8,
-        status_detail: status.detail,
+        status_detail: shortened(status.detail),
     };
     let tasks = reply.tasks.as_ref();
     let endpoints = reply.endpoints;
@@ -324,7 +325,7 @@ fn endpoint(endpoint: EndpointPartitions) -> EndpointToPartitions {
 fn failed(error: ErrorCode, message: Option<String>) -> StreamsGroupHeartbeatResponse {
     StreamsGroupHeartbeatResponse {
         error_code: error.code(),
-        error_message: message,
+        error_message: message.map(shortened),
         ..StreamsGroupHeartbeatResponse::default()
     }
 }

@@ -156,7 +156,7 @@ impl ShareStateShard {
         }
         let is_old = |state: &PartitionState| {
             let age_ms = now.wall_ms.saturating_sub(state.current.write_timestamp);
-            age_ms >= self.config.refresh_interval_ms
+            age_ms >= self.config.refresh_interval_ms && state.fits_into_snapshot()
         };
         let old = self.states.iter().filter(|(_, state)| is_old(state));
         old.map(|(key, state)| state.refreshed(record_key(key), now.wall_ms))

@@ -10,6 +10,9 @@ use crate::records::share_state::{ShareSnapshotValue, ShareStateKey, ShareStateR
 const NO_LEADER_EPOCH: i32 = 0;
 /// Delivery-complete count of a state without a start offset.
 const NOTHING_COUNTED: i32 = -1;
+/// Maximum number of state batches in a snapshot. Each takes 20 bytes, and a record of more than 1 MB cannot be written
+/// with the default settings. Larger states are changed by updates until they have shrunk.
+const SNAPSHOT_BATCHES_MAX: usize = 40_000;
 
 #[derive(Clone, Debug, Default)]
 pub struct PartitionState {
@@ -62,7 +65,10 @@ impl PartitionState {
                 .max(current.delivery_complete_count),
             Ordering::Greater => change.delivery_complete_count,
         };
-        if self.updates < limits.updates_per_snapshot {
+        let is_snapshot_due = self.updates >= limits.updates_per_snapshot;
+        let all_batches =
+            is_snapshot_due.then(|| combine(&current.state_batches, &change.batches, start_offset));
+        let Some(state_batches) = all_batches.filter(|batches| batches.len() <= SNAPSHOT_BATCHES_MAX) else {
             let value = ShareUpdateValue {
                 snapshot_epoch: current.snapshot_epoch,
                 leader_epoch,
@@ -71,7 +77,7 @@ impl PartitionState {
                 state_batches: combine(&[], &change.batches, start_offset),
             };
             return ShareStateRecord::Update(key, Some(value));
-        }
+        };
         let value = ShareSnapshotValue {
             snapshot_epoch: current.snapshot_epoch.saturating_add(1),
             state_epoch: current.state_epoch,
@@ -80,9 +86,13 @@ impl PartitionState {
             delivery_complete_count,
             create_timestamp: limits.now_ms,
             write_timestamp: limits.now_ms,
-            state_batches: combine(&current.state_batches, &change.batches, start_offset),
+            state_batches,
         };
         ShareStateRecord::Snapshot(key, Some(value))
+    }
+
+    pub fn fits_into_snapshot(&self) -> bool {
+        self.current.state_batches.len() <= SNAPSHOT_BATCHES_MAX
     }
 
     /// Returns a new snapshot of the unchanged state, to be written at the end of the log.
@@ -147,4 +157,36 @@ pub fn beginning(
 /// Returns the new start offset; -1 keeps the previous one.
 fn moved(before: i64, to: i64) -> i64 {
     if to == -1 { before } else { to }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_base::share::StateBatch;
+
+    use super::*;
+
+    #[test]
+    fn a_state_that_is_too_large_for_a_snapshot_is_changed_by_updates() {
+        let mut state = PartitionState::default();
+        let batch = |index: i64| StateBatch {
+            first_offset: 2 * index,
+            last_offset: 2 * index,
+            delivery_state: 2,
+            delivery_count: 1,
+        };
+        state.current.state_batches = (0..60_000).map(batch).collect();
+        let limits = Limits {
+            updates_per_snapshot: 0,
+            now_ms: 0,
+        };
+        let record = |start_offset| {
+            let change = StateChange {
+                start_offset,
+                ..StateChange::default()
+            };
+            state.changed(ShareStateKey::default(), &change, 0, limits)
+        };
+        assert!(matches!(record(0), ShareStateRecord::Update(..)));
+        assert!(matches!(record(100_000), ShareStateRecord::Snapshot(..)));
+    }
 }

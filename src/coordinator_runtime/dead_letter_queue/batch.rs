@@ -74,11 +74,16 @@ impl BatchSpec {
             ("__dlq.errors.message", message),
         ];
         let headers = headers.map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
-        // If key and value are too large for the queue, the headers still identify the original record.
+        // A value that is too large for the queue is omitted, then the key. The headers still identify the original record.
         let (key, value) = original
-            .as_ref()
-            .map(|record| (record.key.as_deref(), record.value.as_deref()))
-            .filter(|(key, value)| HEADER_BYTES + record_bytes(0, *key, *value, &headers) <= self.bytes_max)
+            .iter()
+            .flat_map(|record| {
+                [
+                    (record.key.as_deref(), record.value.as_deref()),
+                    (record.key.as_deref(), None),
+                ]
+            })
+            .find(|(key, value)| HEADER_BYTES + record_bytes(0, *key, *value, &headers) <= self.bytes_max)
             .unwrap_or_default();
         let index = usize::try_from(builder.record_count()).unwrap_or(0);
         let size_bytes = builder.size_bytes() + record_bytes(index, key, value, &headers);

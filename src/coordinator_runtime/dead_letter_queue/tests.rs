@@ -98,14 +98,15 @@ fn batches_are_filled_up_to_the_limit_of_the_topic() {
 }
 
 #[test]
-fn a_record_that_is_too_large_is_written_without_key_and_value() {
+fn a_record_that_is_too_large_is_written_without_its_value() {
     let exact = spec(&[(3, 3)], usize::MAX).build(|_| original(5000)).bytes.len();
-    for (bytes_max, is_copied) in [(exact, true), (exact - 1, false), (1, false)] {
+    for (bytes_max, has_key, has_value) in [(exact, true, true), (exact - 1, true, false), (1, false, false)]
+    {
         let batch = spec(&[(3, 3)], bytes_max).build(|_| original(5000));
         let record = &decoded(&batch)[0];
         assert_eq!(
             (record.key.is_some(), record.value.is_some()),
-            (is_copied, is_copied)
+            (has_key, has_value)
         );
         assert_eq!(record.headers.iter().count(), 6);
     }
