@@ -48,6 +48,8 @@ USER 65532:65532
 VOLUME /data
 EXPOSE 9092 9644
 HEALTHCHECK --interval=5s --timeout=6s --start-period=60s CMD ["/ottla", "ready", "--container"]
+# Implies --container if other arguments, such as --override, replace the CMD.
+ENV OTTLA_CONTAINER=true
 ENTRYPOINT ["/ottla"]
 # Reads the settings from variables. To use a mounted server.properties instead, pass its path as the only argument.
 CMD ["--container"]

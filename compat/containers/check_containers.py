@@ -48,8 +48,8 @@ def scratch(ctx):
     eventually(lambda: inspect(ctx, container, ".State.Health.Status") == "healthy", "the container is healthy")
     stop(ctx, container)
     (port,) = free_ports(1)
-    advertised = f"--override=advertised.listeners=PLAINTEXT://localhost:{port}"
-    start(ctx, "-v", f"{data}:/data", "-p", f"127.0.0.1:{port}:9092", SCRATCH, "--container", advertised, ready="is ready")
+    advertised = f"--env=KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:{port}"
+    start(ctx, "-v", f"{data}:/data", "-p", f"127.0.0.1:{port}:9092", advertised, SCRATCH, "--override=num.partitions=3", ready="is ready")
     expect_eq(ottla(ctx, port, "consume", "first", "--exit").lines, ["kept"], "records in a new container")
 
 

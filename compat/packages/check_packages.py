@@ -162,7 +162,8 @@ def tarball(ctx):
         damaged = debian.sh("cp -r /packages damaged; printf '\\0' >>$(echo damaged/*.tar.gz); sh damaged/install.sh", "alice", rc=1)
         expect_in("differs from SHA256SUMS", damaged.err)
         expect_in("does not list", debian.sh("sed -i /tar.gz/d damaged/SHA256SUMS; sh damaged/install.sh", "alice", rc=1).err)
-        expect_in("cannot write to /usr/local", debian.sh("sh /packages/install.sh --prefix /usr/local", "alice", rc=1).err)
+        for option in ("--prefix /usr/local", "--prefix=/usr/local"):
+            expect_in("cannot write to /usr/local", debian.sh(f"sh /packages/install.sh {option}", "alice", rc=1).err)
         expect_eq(debian.out("find .local -type f", "alice"), "", "files after the failed installations")
 
         debian.sh("sh /packages/install.sh; cd .local/share; ls man/man1/ottla.1.gz zsh/*/_ottla fish/*/ottla.fish bash-completion/*/ottla", "alice")

@@ -29,6 +29,11 @@ main() {
     from=$(dirname "$0")
     while [ $# -gt 0 ]; do
         case $1 in
+        --prefix=* | --from=*)
+            option=$1 && shift
+            set -- "${option%%=*}" "${option#*=}" "$@"
+            continue
+            ;;
         --prefix) prefix=${2:-} ;;
         --from) from=${2:-} ;;
         -h | --help) echo "$usage" && exit ;;

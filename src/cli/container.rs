@@ -3,7 +3,8 @@
 //!
 //! Settings come from environment variables: `KAFKA_LOG_RETENTION_HOURS` is `log.retention.hours`, two underscores
 //! mean one, and three a dash. They override a `server.properties` that is mounted at the path of those
-//! images. Without variables and file, the defaults serve clients on the machine that publishes the port.
+//! images. Unless they define the role, id or quorum of the node, they change single settings of a default node, which
+//! serves clients on the machine that publishes the port.
 
 use std::path::{Path, PathBuf};
 
@@ -41,6 +42,11 @@ const DATA: &[&str] = &[
 ];
 const BITNAMI: &str = "/bitnami";
 const OWN_DATA: &str = "/data";
+const SINGLE_NODE: [(&str, &str); 3] = [
+    ("listeners", "PLAINTEXT://:9092"),
+    ("advertised.listeners", "PLAINTEXT://localhost:9092"),
+    ("ottla.console.listeners", ":9644"),
+];
 
 #[derive(Debug, Default)]
 pub(super) struct Container {
@@ -77,16 +83,9 @@ impl Container {
         let is_there =
             |dir: &&&str| exists(Path::new(dir)) || dir.starts_with(BITNAMI) && exists(Path::new(BITNAMI));
         let data = DATA.iter().find(is_there);
-        let mut defaults = vec![("log.dirs", *data.unwrap_or(&OWN_DATA))];
-        if !container.is_configured() {
-            defaults.extend([
-                ("listeners", "PLAINTEXT://:9092"),
-                ("advertised.listeners", "PLAINTEXT://localhost:9092"),
-                ("ottla.console.listeners", ":9644"),
-            ]);
-        }
         let own = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-        container.settings.defaults = defaults.into_iter().map(own).collect();
+        container.settings.defaults = vec![own(("log.dirs", data.unwrap_or(&OWN_DATA)))];
+        container.settings.single_node_defaults = SINGLE_NODE.map(own).to_vec();
         container
     }
 
@@ -115,6 +114,10 @@ mod tests {
         Container::of(variables.iter().map(own), &|path| {
             there.iter().any(|there| Path::new(there) == path)
         })
+    }
+
+    fn load(container: &Container) -> ottla_config::BrokerConfig {
+        crate::config::load_with(None, &[], &container.settings).expect("starts")
     }
 
     fn default<'a>(container: &'a Container, key: &str) -> Option<&'a str> {
@@ -150,9 +153,19 @@ mod tests {
         assert!(!lone.is_configured());
         assert_eq!(default(&lone, "log.dirs"), Some("/data"));
         assert_eq!(
-            default(&lone, "advertised.listeners"),
+            load(&lone).raw_value("advertised.listeners"),
             Some("PLAINTEXT://localhost:9092")
         );
+    }
+
+    #[test]
+    fn variables_change_single_settings_of_the_default_node() {
+        let advertised = "PLAINTEXT://localhost:24092";
+        let config = load(&container(&[("KAFKA_ADVERTISED_LISTENERS", advertised)], &[]));
+        assert_eq!(config.raw_value("advertised.listeners"), Some(advertised));
+        let listener = &config.listeners.all[0];
+        assert_eq!((listener.host.as_str(), listener.port), ("", 9092));
+        assert_eq!(config.log_dirs, [PathBuf::from("/data")]);
     }
 
     #[test]
@@ -164,7 +177,6 @@ mod tests {
         assert!(configured.is_configured());
         assert_eq!(configured.cluster_id.as_deref(), Some("c"));
         assert_eq!(default(&configured, "log.dirs"), Some("/var/lib/kafka/data"));
-        assert_eq!(default(&configured, "listeners"), None);
         assert!(container(&[], &[MOUNTED_FILE]).is_configured());
         let new_volume = container(&[("KAFKA_CFG_NODE_ID", "3")], &["/bitnami"]);
         assert_eq!(default(&new_volume, "log.dirs"), Some("/bitnami/kafka/data"));

@@ -41,7 +41,7 @@ pub(super) struct Serve {
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = config::parse_override)]
     overrides: Vec<(String, String)>,
     /// Read the configuration from environment variables such as KAFKA_LOG_RETENTION_HOURS and CLUSTER_ID, like the
-    /// container images of Apache Kafka.
+    /// container images of Apache Kafka. This is the default if OTTLA_CONTAINER=true and no file is given.
     #[arg(long, conflicts_with_all = ["properties", "config"])]
     container: bool,
     /// Format of the log lines on standard error.
@@ -60,7 +60,11 @@ impl Serve {
 
     /// Reads the settings of the container with `--container`. Without it, they are empty.
     pub(super) fn container(&self) -> Container {
-        self.container.then(Container::of_process).unwrap_or_default()
+        // The image sets this variable, because arguments of `docker run` replace its default arguments. clap does not read
+        // it, because it would then conflict with a file.
+        let is_image = std::env::var_os("OTTLA_CONTAINER").is_some_and(|value| value == "true");
+        let is_container = self.container || is_image && self.file().is_none();
+        is_container.then(Container::of_process).unwrap_or_default()
     }
 }
 
@@ -98,7 +102,7 @@ fn try_run(arguments: &Serve) -> Result<()> {
         // A file without `process.roles`, `log.dirs` and `log.dir` does not describe a cluster. The node then uses its
         // default directory and cluster id.
         Some(file) if names_directories => ConfigSource::File(file),
-        None if container.is_configured() || container.cluster_id.is_some() => {
+        None if container.is_configured() && names_directories || container.cluster_id.is_some() => {
             ConfigSource::Variables(container.cluster_id.as_deref())
         }
         _ => ConfigSource::Nothing,

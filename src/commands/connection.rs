@@ -87,10 +87,12 @@ impl Connection {
         }
         let mut settings = ClientSettings::new(self.brokers(&config), &config)?;
         if config.get("default.api.timeout.ms").is_some() {
-            return Ok(Client::connect(settings).await?);
+            return Client::connect(settings).await.map_err(CommandError::Bootstrap);
         }
         settings.api_timeout = API_TIMEOUT;
-        Ok(Client::connect_within(settings, CONNECT_TIMEOUT).await?)
+        Client::connect_within(settings, CONNECT_TIMEOUT)
+            .await
+            .map_err(CommandError::Bootstrap)
     }
 
     /// Returns the file with the settings: the config file, or that of the profile.

@@ -14,6 +14,8 @@ use ottla_peers::PeerError;
 /// reached, 4 if the user declines.
 #[derive(Debug)]
 pub enum CommandError {
+    /// The first connection to the cluster has failed.
+    Bootstrap(ClientError),
     Client(ClientError),
     Io(io::Error),
     /// Invalid arguments that the parser cannot detect.
@@ -28,8 +30,10 @@ pub enum CommandError {
 impl CommandError {
     pub fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
-            Self::Usage(_) | Self::Client(ClientError::Settings(_) | ClientError::Address(_)) => 2,
-            Self::Client(error) if is_unreachable(error) => 3,
+            Self::Usage(_)
+            | Self::Bootstrap(ClientError::Settings(_) | ClientError::Address(_))
+            | Self::Client(ClientError::Settings(_) | ClientError::Address(_)) => 2,
+            Self::Bootstrap(error) | Self::Client(error) if is_unreachable(error) => 3,
             Self::Declined => 4,
             Self::Interrupted(code) => *code,
             _ => 1,
@@ -39,7 +43,7 @@ impl CommandError {
     /// Returns whether the authorizer of the cluster has denied a request.
     pub fn is_denied(&self) -> bool {
         match self {
-            Self::Client(error) => matches!(
+            Self::Bootstrap(error) | Self::Client(error) => matches!(
                 error.code(),
                 Some(
                     ErrorCode::TopicAuthorizationFailed
@@ -114,9 +118,13 @@ fn is_unreachable(error: &ClientError) -> bool {
 }
 
 /// Returns what to do about a failed connection.
-fn advice(error: &ClientError) -> Option<&'static str> {
+fn advice(error: &ClientError, is_bootstrap: bool) -> Option<&'static str> {
     Some(match error {
-        ClientError::TimedOut { last, .. } => return advice(last),
+        ClientError::TimedOut { last, .. } => return advice(last, is_bootstrap),
+        ClientError::Peer(PeerError::Connect { .. }) if !is_bootstrap => {
+            "The first connection succeeded, and the cluster advertises this address for a broker. Check that the broker \
+             is running, and that this machine can reach the address in its advertised.listeners."
+        }
         ClientError::Peer(PeerError::Login { .. }) => {
             "Check the credentials: sasl.mechanism, and sasl.username and sasl.password or sasl.jaas.config."
         }
@@ -137,9 +145,10 @@ fn advice(error: &ClientError) -> Option<&'static str> {
 impl std::fmt::Display for CommandError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Client(error) => {
+            Self::Bootstrap(error) | Self::Client(error) => {
                 error.fmt(f)?;
-                advice(error).map_or(Ok(()), |advice| write!(f, "\n{advice}"))
+                advice(error, matches!(self, Self::Bootstrap(_)))
+                    .map_or(Ok(()), |advice| write!(f, "\n{advice}"))
             }
             Self::Io(error) => error.fmt(f),
             Self::Usage(message) | Self::Failed(message) => f.write_str(message),

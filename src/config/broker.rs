@@ -40,6 +40,8 @@ pub struct Source<'a> {
 pub struct ContainerSettings {
     /// Defaults that replace Kafka's, for keys that are not set elsewhere.
     pub defaults: Vec<(String, String)>,
+    /// Changes to [`NO_FILE`], which applies unless the file or the variables define the role, id or quorum.
+    pub single_node_defaults: Vec<(String, String)>,
     /// Environment variable, key and value. These take precedence over the file.
     pub variables: Vec<(String, String, String)>,
 }
@@ -346,13 +348,13 @@ fn read_sources(
 ) -> Result<BTreeMap<String, OriginalValue>, StartError> {
     let mut originals = BTreeMap::new();
     let file = source.file.map(read_file).transpose()?.unwrap_or_default();
-    let is_container = !container.defaults.is_empty();
-    let is_configured =
-        names_a_node(&file) || is_container && source.file.is_some() || !container.variables.is_empty();
+    let variable_keys = container.variables.iter().map(|(_, key, _)| key);
+    let is_configured = file.keys().chain(variable_keys).any(|key| names_a_node(key));
     for (key, value) in NO_FILE.iter().filter(|_| !is_configured) {
         insert(&mut originals, key, value, ValueLocation::BuiltIn);
     }
-    for (key, value) in &container.defaults {
+    let single_node = container.single_node_defaults.iter().filter(|_| !is_configured);
+    for (key, value) in single_node.chain(&container.defaults) {
         insert(&mut originals, key, value, ValueLocation::BuiltIn);
     }
     originals.extend(file);
@@ -377,12 +379,11 @@ fn read_sources(
     Ok(originals)
 }
 
-/// Returns whether the file defines the node's role, id or quorum. If not, it only overrides individual values of
-/// [`NO_FILE`].
-fn names_a_node(file: &BTreeMap<String, OriginalValue>) -> bool {
+/// Returns whether the key defines the node's role, id or quorum. Without such a key, a file or the variables of a
+/// container only override individual values of [`NO_FILE`].
+fn names_a_node(key: &str) -> bool {
     const KEYS: &[&str] = &["process.roles", "node.id", "broker.id", "zookeeper.connect"];
-    file.keys()
-        .any(|key| KEYS.contains(&key.as_str()) || key.starts_with("controller.quorum."))
+    KEYS.contains(&key) || key.starts_with("controller.quorum.")
 }
 
 pub(super) fn insert(

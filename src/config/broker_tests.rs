@@ -322,6 +322,7 @@ fn containers_are_configured_by_variables() {
         let own = |text: &&str| (*text).to_owned();
         let container = ContainerSettings {
             defaults: vec![("log.dirs".to_owned(), "/data".to_owned())],
+            single_node_defaults: vec![("broker.rack".to_owned(), "single".to_owned())],
             variables: variables
                 .iter()
                 .map(|(a, b, c)| (own(a), own(b), own(c)))
@@ -342,8 +343,12 @@ fn containers_are_configured_by_variables() {
         message.contains("KAFKA_NUM_PARTITIONS: num.partitions: Invalid value none"),
         "{message}"
     );
+    let changed = load(&[("KAFKA_NUM_PARTITIONS", "num.partitions", "3")], None).expect("starts");
+    assert_eq!((changed.i32("num.partitions"), changed.node_id), (3, 1));
+    assert_eq!(changed.rack.as_deref(), Some("single"));
+    let message = load(&[("KAFKA_NODE_ID", "node.id", "2")], None).expect_err("a refusal");
     assert!(
-        message.contains("required settings are missing: "),
+        message.to_string().contains("required settings are missing: "),
         "as with a file: {message}"
     );
     let file = std::env::temp_dir().join(format!("ottla-container-{}.properties", std::process::id()));
@@ -353,6 +358,7 @@ fn containers_are_configured_by_variables() {
     let config = config.expect("starts");
     assert_eq!((config.i32("num.partitions"), config.node_id), (3, 7));
     assert_eq!(config.log_dirs, [PathBuf::from("/there")]);
+    assert_eq!(config.rack, None);
 }
 
 #[test]
@@ -369,6 +375,7 @@ fn variables_of_a_container_are_read_as_from_a_file() {
     ];
     let container = ContainerSettings {
         defaults: vec![(own("log.dirs"), own("/data"))],
+        single_node_defaults: Vec::new(),
         variables: variables
             .map(|(key, value)| (own("KAFKA"), own(key), own(value)))
             .to_vec(),

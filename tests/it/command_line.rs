@@ -237,6 +237,22 @@ fn container_variables_configure_the_node() {
 }
 
 #[test]
+fn the_variable_of_the_image_implies_container_unless_a_file_is_given() {
+    let folder = folder();
+    std::fs::write(folder.path().join("server.properties"), "num.partitions=file\n").expect("written");
+    let in_image = |arguments: &[&str]| {
+        let mut command = ottla(folder.path(), arguments);
+        command.envs([("OTTLA_CONTAINER", "true"), ("KAFKA_NUM_PARTITIONS", "variable")]);
+        command.output().expect("the binary runs")
+    };
+    let why = text(&in_image(&["--override", "num.io.threads=none"]).stderr);
+    assert!(why.contains("Invalid value variable"), "{why}");
+    let why = text(&in_image(&["server.properties"]).stderr);
+    assert!(why.contains("Invalid value file"), "{why}");
+    assert!(in_image(&["version"]).status.success());
+}
+
+#[test]
 fn a_directory_with_foreign_content_is_formatted_by_its_operator() {
     let folder = folder();
     let data = folder.path().join("data");

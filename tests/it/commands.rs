@@ -242,6 +242,35 @@ fn a_signal_before_the_end_of_the_input_aborts_the_transaction() {
 }
 
 #[test]
+fn one_signal_ends_a_producer_whose_broker_is_unreachable() {
+    let (mut node, ottla) = start();
+    ottla.create("-p 1");
+    let mut producer = ottla.spawn("produce t");
+    producer.write("first\n");
+    ottla.ok("consume t -n 1");
+    node.kill();
+    producer.write("second\n");
+    let mut warning = String::new();
+    let mut errors = BufReader::with_capacity(1, producer.0.stderr.as_mut().expect("a pipe"));
+    errors.read_line(&mut warning).expect("a line");
+    assert!(warning.contains("Retrying to write"), "{warning}");
+    producer.signal(Signal::SIGTERM);
+    let (code, _, error) = producer.finish();
+    assert!(
+        code == Some(143) && error.contains("not written: the broker has not acknowledged"),
+        "{code:?} {error}"
+    );
+}
+
+#[test]
+fn an_unreachable_advertised_address_is_explained() {
+    let node = Node::start_with(&[("advertised.listeners", "PLAINTEXT://127.0.0.1:1")]);
+    let create = "topic create t -X default.api.timeout.ms=2000";
+    Commands(node.address()).fails(create, 3, "advertised.listeners");
+    Commands(([127, 0, 0, 1], 1).into()).fails("topic list", 3, "Is the broker running?");
+}
+
+#[test]
 fn signals_end_a_consumer_whose_output_is_blocked() {
     let (_node, ottla) = start();
     ottla.create("-p 1");

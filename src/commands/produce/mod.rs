@@ -7,6 +7,7 @@ use std::io::{BufRead, BufReader, IsTerminal as _, stderr, stdin};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use clap::Args;
 use ottla_base::{ErrorCode, Uuid};
@@ -16,6 +17,7 @@ use ottla_client::{Client, ClientError, Producer, ProducerSettings};
 use ottla_config::ClientConfig;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use super::connection::block_on;
 use super::error::permission;
@@ -25,6 +27,9 @@ use super::record_format::unescape;
 use super::record_input::{InputFormat, InputRecord};
 use super::{CommandError, Connection};
 use progress::Progress;
+
+/// Time that the command waits for the broker after a signal.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -313,8 +318,8 @@ impl Writer {
     }
 }
 
-/// Writes the records that were read before a signal, or aborts the transaction, and ends the process. After a second
-/// signal, it does not wait for the broker.
+/// Writes the records that were read before a signal, or aborts the transaction, and ends the process. It waits for the
+/// broker until [`FINISH_TIMEOUT`] or a second signal.
 async fn finish_after_signal(writer: Arc<Writer>, output: Output, mut signals: Signals) {
     let code = signals.next().await;
     let finish = async {
@@ -326,16 +331,16 @@ async fn finish_after_signal(writer: Arc<Writer>, output: Output, mut signals: S
         }
         sending
     };
-    let _sending = tokio::select! {
-        sending = finish => Some(sending),
-        _ = signals.next() => {
-            writer.progress.give_up();
-            if writer.is_transactional {
-                writer.progress.discard();
-            }
-            None
-        }
+    let sending = tokio::select! {
+        sending = timeout(FINISH_TIMEOUT, finish) => sending.ok(),
+        _ = signals.next() => None,
     };
+    if sending.is_none() {
+        writer.progress.give_up();
+        if writer.is_transactional {
+            writer.progress.discard();
+        }
+    }
     let _ = writer.progress.print_summary(output);
     if let Err(error) = writer.progress.result() {
         eprintln!("error: {error}");

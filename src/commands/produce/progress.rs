@@ -182,5 +182,5 @@ pub async fn warn_if_stalled(progress: Arc<Progress>, producer: Arc<Producer<()>
         ),
         None => "The broker does not respond".to_owned(),
     };
-    eprintln!("{reason}. Retrying to write {pending}; Ctrl-C twice gives up.");
+    eprintln!("{reason}. Retrying to write {pending}; Ctrl-C gives up.");
 }
