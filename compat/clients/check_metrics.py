@@ -42,8 +42,9 @@ def metrics(ctx):
     expect_eq(sum(ends), LINES, "the ends of the logs")
     expect(value(after, "kafka_server_brokertopicmetrics_bytesout_total", topic=topic) > 0, "bytes went out")
     expect(value(after, "kafka_network_requestmetrics_totaltimems", request="Produce", quantile="0.99") > 0, "requests take time")
+    # The parser appends _total to the names of counters.
     for counter in ("rchar", "wchar", "syscr", "syscw"):
-        expect(value(after, f"kafka_server_kafkaserver_linux_disk_{counter}") > 0, f"{counter} is counted")
+        expect(value(after, f"kafka_server_kafkaserver_linux_disk_{counter}_total") > 0, f"{counter} is counted")
     eventually(lambda: value(scrape(ctx, port), "kafka_consumergroup_lag_sum", consumergroup="readers", topic=topic) == 0, "the group has read everything")
     for (name, labels), before in during.items():
         if name.endswith("_total") and (name, labels) in after:

@@ -118,7 +118,7 @@ def _configs(topics, groups):
     absolute = [{"ResourceType": kind, "ResourceName": name, "Configs": [{"Name": key, "Value": value}]} for kind, name, key, value in changed]
     yield "AlterConfigs", {"Resources": absolute, "ValidateOnly": True}, None
     # The authorization of a broker's configuration precedes its validation.
-    invalid = {"Name": "log.retention.ms", "Value": "soon"}
+    invalid = {"Name": "log.dirs", "Value": "/not-dynamic"}
     for api, config in (("AlterConfigs", invalid), ("IncrementalAlterConfigs", {**invalid, "ConfigOperation": 0})):
         yield api, {"Resources": [{"ResourceType": 4, "ResourceName": "1", "Configs": [config]}], "ValidateOnly": True}, None
     yield "ListConfigResources", {"ResourceTypes": [2]}, [1]

@@ -190,7 +190,7 @@ def script(partition):
     yield told(partition.end(103, 1, ABORT))
     yield told(("out of order", [partition.end(140 + sequence, 1, sequence % 2 == 0) for sequence in (1, 0, 3, 2)]))
     yield told(partition.facts())
-    yield told(("offset", partition.commit_offset(201, 0, 5), partition.commit_offset(202, 0, 6), partition.commit_offset(201, 0, 7, GenerationId=3)))
+    yield told(("offset", partition.commit_offset(201, 0, 5), partition.commit_offset(202, 0, 6), partition.commit_offset(201, 0, 7, GenerationIdOrMemberEpoch=3)))
     yield told(partition.fetch_offset())
     yield told(("ends", partition.end(201, 1, COMMIT, topic=OFFSETS), partition.fetch_offset(), partition.end(202, 1, ABORT, topic=OFFSETS), partition.fetch_offset()))
     yield told(("again", partition.end(202, 1, ABORT, topic=OFFSETS), partition.commit_offset(202, 0, 8), partition.end(202, 1, COMMIT, topic=OFFSETS, index=5)))

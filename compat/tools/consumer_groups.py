@@ -115,7 +115,7 @@ def killed(ctx):
     group.has(4)
     result = ctx.tool("kafka-configs", "--alter", "--entity-type", "groups", "--entity-name", group.name, "--add-config",
                       "consumer.session.timeout.ms=10", broker=group.broker, rc=1)
-    expect_in("consumer.session.timeout.ms must be in the range 1000 to 60000 inclusive.", result.all, result)
+    expect_in("consumer.session.timeout.ms must be in the range 1000 to 600000 inclusive.", result.all, result)
 
 
 @check("consumer groups: a static member gets its partitions back", own_broker=True)
