@@ -106,6 +106,13 @@ def _asked():
                                        "TimeoutMs": 5000}, [6]
 
 
+def _invalid_broker_configs():
+    """Authorization precedes validation. These requests are not for controllers, because Apache Kafka's do not validate them."""
+    invalid = {"Name": "log.retention.ms", "Value": "soon"}
+    for api, config in (("AlterConfigs", invalid), ("IncrementalAlterConfigs", {**invalid, "ConfigOperation": 0})):
+        yield api, {"Resources": [{"ResourceType": 4, "ResourceName": "1", "Configs": [config]}], "ValidateOnly": True}, None
+
+
 def _configs(topics, groups):
     resources = [(2, name, "retention.ms", "1000") for name in topics] + [(32, name, "consumer.session.timeout.ms", "50000") for name in groups]
     resources += [(4, "1", "log.retention.ms", None), (4, "", "log.retention.ms", "1000"), (16, "metrics", "interval.ms", "1000")]
@@ -117,10 +124,6 @@ def _configs(topics, groups):
     yield "IncrementalAlterConfigs", {"Resources": incremental, "ValidateOnly": True}, None
     absolute = [{"ResourceType": kind, "ResourceName": name, "Configs": [{"Name": key, "Value": value}]} for kind, name, key, value in changed]
     yield "AlterConfigs", {"Resources": absolute, "ValidateOnly": True}, None
-    # The authorization of a broker's configuration precedes its validation.
-    invalid = {"Name": "log.dirs", "Value": "/not-dynamic"}
-    for api, config in (("AlterConfigs", invalid), ("IncrementalAlterConfigs", {**invalid, "ConfigOperation": 0})):
-        yield api, {"Resources": [{"ResourceType": 4, "ResourceName": "1", "Configs": [config]}], "ValidateOnly": True}, None
     yield "ListConfigResources", {"ResourceTypes": [2]}, [1]
     yield "ListConfigResources", {}, [0]
 
@@ -381,7 +384,7 @@ def acls(ctx):
     cluster.join("a-live", "a-one")
     cluster.join("b-live", "b-two")
     client = Pair([broker.bootstrap for broker in brokers], source=CLIENT, text=_refusal)
-    _compare(cluster, client, _sets(), [*_asked()])
+    _compare(cluster, client, _sets(), [*_asked(), *_invalid_broker_configs()])
     _expressions(cluster, client)
     controllers = Pair([broker.controller for broker in brokers], source=CLIENT, text=_refusal)
     described = ("DescribeCluster", {"EndpointType": 2, "IncludeClusterAuthorizedOperations": True}, [1, 2])
