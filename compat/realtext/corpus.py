@@ -1,6 +1,6 @@
 """The real text: at least 200 MB of source code that every machine with the suite has, in five shares of whole lines.
 
-It comes from the source jars of Apache Kafka and what Kafka depends on (by Maven, with the same pom as the jars), from Go's
+It comes from the source jars of Apache Kafka and what Kafka depends on (by Maven, with the same poms as the jars), from Go's
 and from Python's standard library. The list is sorted and files of the same content are taken once, so one machine always makes
 the same text. Each share is written once to compat/target/realtext/, beside its sha256.
 """
@@ -14,7 +14,7 @@ import zipfile
 from pathlib import Path
 
 from build import alone
-from jvm import LIB, TARGET
+from jvm import COMPAT, LIB, TARGET
 
 SHARES = 5
 SHARE_BYTES = 40_500_000
@@ -119,9 +119,11 @@ def source_jars():
     folder = TARGET / "source-jars"
     if not folder.exists():
         part = TARGET / "source-jars.part"
-        subprocess.run(
-            ["mvn", "-q", "-B", "-f", str(LIB / "kafka-home.pom.xml"), "dependency:copy-dependencies", "-Dclassifier=sources",
-             "-Dmdep.failOnMissingClassifierArtifact=false", "-DincludeScope=runtime", f"-DoutputDirectory={part}"], check=True)
+        # Source jars are optional, and those of a new release may be missing.
+        for pom in (LIB / "kafka-home.pom.xml", COMPAT / "tools" / "kafka-4.3.pom.xml"):
+            subprocess.run(
+                ["mvn", "-q", "-B", "-f", str(pom), "dependency:copy-dependencies", "-Dclassifier=sources",
+                 "-Dmdep.failOnMissingClassifierArtifact=false", "-DincludeScope=runtime", f"-DoutputDirectory={part}"], check=True)
         part.rename(folder)
     return folder
 
