@@ -15,12 +15,20 @@ use ottla_base::page_cache::read_now;
 
 use crate::error::{Result, StorageError};
 
-/// Size of a memory page. ARM64 kernels use 4, 16 or 64 KiB.
+/// Returns the size of a memory page. ARM64 kernels use 4, 16 or 64 KiB. On x86-64 it is a constant, which saves a division
+/// in every step of an index lookup.
 #[allow(unsafe_code)]
-static PAGE_BYTES: LazyLock<usize> = LazyLock::new(|| {
+#[inline]
+fn page_size_bytes() -> usize {
     // SAFETY: the call has no preconditions. It cannot fail for this name.
-    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
-});
+    static OF_KERNEL: LazyLock<usize> =
+        LazyLock::new(|| unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize });
+    if cfg!(target_arch = "x86_64") {
+        4096
+    } else {
+        *OF_KERNEL
+    }
+}
 
 /// Whether a look-up may wait for the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +108,7 @@ pub(crate) struct ResidentPages(Cell<Option<(usize, u64)>>);
 impl ResidentPages {
     /// Returns whether the byte at `at` is in memory.
     pub fn contains(&self, map: &[u8], at: usize) -> bool {
-        self.contains_with(map, at, *PAGE_BYTES, resident_pages)
+        self.contains_with(map, at, page_size_bytes(), resident_pages)
     }
 
     /// Tests replace the page size and the system call, to simulate other kernels.
@@ -127,7 +135,7 @@ fn resident_pages(map: &[u8]) -> u64 {
         return u64::MAX;
     }
     let mut pages = [0u8; STRETCH_PAGES];
-    let len = map.len().min(STRETCH_PAGES * *PAGE_BYTES);
+    let len = map.len().min(STRETCH_PAGES * page_size_bytes());
     // SAFETY: the range is within `map`, and `pages` has an element for each of its pages.
     let told = unsafe { libc::mincore(map.as_ptr().cast_mut().cast(), len, pages.as_mut_ptr()) };
     if told != 0 {
@@ -151,7 +159,7 @@ mod tests {
     /// Returns a file that is not in the page cache, if the file system supports evicting it.
     fn cold_file() -> File {
         let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
-        file.write_all(&vec![7; FILE_PAGES * *PAGE_BYTES]).unwrap();
+        file.write_all(&vec![7; FILE_PAGES * page_size_bytes()]).unwrap();
         file.sync_all().unwrap();
         posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
         file
@@ -192,9 +200,9 @@ mod tests {
         let map = unsafe { Mmap::map(&file) }.unwrap();
         map.advise(Advice::Random).unwrap();
         for page in [3, 4, 40, 63, 64] {
-            std::hint::black_box(map[page * *PAGE_BYTES]);
+            std::hint::black_box(map[page * page_size_bytes()]);
         }
-        let from = |page: usize| resident_pages(&map[page * *PAGE_BYTES..]);
+        let from = |page: usize| resident_pages(&map[page * page_size_bytes()..]);
         for page in 0..STRETCH_PAGES {
             assert_eq!(from(0) >> page & 1, from(page) & 1, "{page}");
         }
