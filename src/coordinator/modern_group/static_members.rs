@@ -44,7 +44,7 @@ impl<T: GroupType> ModernGroup<T> {
         *old.id != *member_id && self.member(member_id).is_some()
     }
 
-    /// Returns whether the member would make the group larger than `max_size`. Known members and instances do not.
+    /// Returns whether a join would exceed `max_size`. A known member id or instance id does not add a member.
     pub fn is_full_for(&self, member_id: &str, instance_id: Option<&str>, max_size: usize) -> bool {
         self.members().len() >= max_size
             && self.member(member_id).is_none()

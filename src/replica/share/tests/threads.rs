@@ -349,6 +349,7 @@ async fn a_slow_dead_letter_queue_does_not_keep_the_state_of_a_group_without_mem
     let (share, write) = bench.reject_first().await;
     tokio::time::pause();
     bench.shares.leave("g");
+    // The clock is paused, so this advances it past `DEAD_LETTER_WAIT` without waiting.
     sleep(Duration::from_secs(2)).await;
     assert!(bench.shares.get("g", &bench.partition.id()).is_none());
     drop(write);
