@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
@@ -182,6 +183,8 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, CommandError>>) -> Resul
         .worker_threads(1)
         .enable_all()
         .build()?;
+    // With a trait object, the scheduler is not compiled again for each command.
+    let work: Pin<&mut dyn Future<Output = _>> = pin!(work);
     let result = runtime.block_on(work);
     // Do not wait for requests in flight.
     runtime.shutdown_background();

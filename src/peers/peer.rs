@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::{BufMut, Bytes, BytesMut};
+use futures::future::BoxFuture;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 use kafka_protocol::protocol::StrBytes;
@@ -298,21 +299,24 @@ impl Peer {
         Ok(connected)
     }
 
-    async fn connect(&self) -> Result<Connected, PeerError> {
-        let security = &self.settings.security;
-        let stream = dial(&self.address, security).await?;
-        let connection = Connection::open(stream, self.settings.answer_bytes_max);
-        let versions = Arc::new(NodeApiVersions::new(
-            self.request_api_versions(&connection).await?,
-        ));
-        self.api_versions.store(Some(versions.clone()));
-        let mut connected = Connected {
-            connection,
-            versions,
-            renewal: None,
-        };
-        connected.renewal = log_in(self, &connected, security).await?;
-        Ok(connected)
+    /// The future is boxed, so that TLS and SASL are compiled once, and not in each crate that sends requests.
+    fn connect(&self) -> BoxFuture<'_, Result<Connected, PeerError>> {
+        Box::pin(async {
+            let security = &self.settings.security;
+            let stream = dial(&self.address, security).await?;
+            let connection = Connection::open(stream, self.settings.answer_bytes_max);
+            let versions = Arc::new(NodeApiVersions::new(
+                self.request_api_versions(&connection).await?,
+            ));
+            self.api_versions.store(Some(versions.clone()));
+            let mut connected = Connected {
+                connection,
+                versions,
+                renewal: None,
+            };
+            connected.renewal = log_in(self, &connected, security).await?;
+            Ok(connected)
+        })
     }
 
     async fn request_api_versions(&self, connection: &Connection) -> Result<Vec<ApiVersion>, PeerError> {

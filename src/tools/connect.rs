@@ -2,6 +2,7 @@
 
 use std::io::{Write as _, stderr};
 use std::path::Path;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ pub const PROPERTY: &str = "\
 pub fn block_on<T>(work: impl Future<Output = Result<T, Stop>>) -> Result<T, Stop> {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.map_err(Stop::failed)?;
+    // With a trait object, the scheduler is not compiled again for each tool.
+    let work: Pin<&mut dyn Future<Output = _>> = pin!(work);
     let result = runtime.block_on(work);
     // Do not wait for requests in flight.
     runtime.shutdown_background();
