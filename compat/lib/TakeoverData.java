@@ -23,6 +23,7 @@ import java.util.Set;
 import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
 import java.util.stream.Collectors;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
@@ -134,10 +135,14 @@ public final class TakeoverData {
 
     /** Keys, tombstones, headers, and a timestamp a second later for each record. */
     private void send(Map<String, Object> settings, String topic, int partitions, int count, int valueBytes) throws Exception {
+        List<Future<?>> sent = new ArrayList<>();
         try (KafkaProducer<byte[], byte[]> producer = producer(settings)) {
             for (int i = 0; i < count; i++) {
-                producer.send(record(topic, i % partitions, i, valueBytes));
+                sent.add(producer.send(record(topic, i % partitions, i, valueBytes)));
             }
+        }
+        for (Future<?> future : sent) {
+            future.get();
         }
     }
 
@@ -373,8 +378,10 @@ public final class TakeoverData {
     }
 
     private KafkaProducer<byte[], byte[]> producer(Map<String, Object> settings) {
+        // With several requests in flight, Apache Kafka may reject the first one for a new topic and accept the second. The
+        // first one is then out of order until the producer gives up, which takes two minutes.
         Map<String, Object> all = new TreeMap<>(Map.of("bootstrap.servers", server, "key.serializer", ByteArraySerializer.class,
-            "value.serializer", ByteArraySerializer.class, "linger.ms", 5));
+            "value.serializer", ByteArraySerializer.class, "linger.ms", 5, "max.in.flight.requests.per.connection", 1));
         all.putAll(settings);
         return new KafkaProducer<>(all);
     }
