@@ -36,6 +36,8 @@ BASE_PROPERTIES = {
     # slow down the checks.
     "broker.session.timeout.ms": "4000",
     "broker.heartbeat.interval.ms": "500",
+    # Apache Kafka clears this buffer when it starts and before each cleaning. The default is 128 MiB.
+    "log.cleaner.dedupe.buffer.size": str(8 << 20),
 }
 
 
