@@ -23,7 +23,7 @@ from ports import take_ports
 from workers import side_by_side
 
 # Checks run in parallel, because they mostly wait for timeouts, rebalances and JVM starts.
-JOBS = 5
+JOBS = 7
 FIRST = ("cluster/check_rolling", "clients/check_clients", "streams/check_streams", "connect/check_distributed", "connect/check_mirror", "tools/takeover", "tools/takeover_consumers", "tools/compaction")
 SLOWEST = 10
 # Number of characters of each failure that are repeated at the end.

@@ -7,9 +7,9 @@ from pathlib import Path
 
 FORKED = multiprocessing.get_context("fork")
 # Number of workers that take tasks regardless of the load. The others take a task only after the cores were idle for a part of some seconds,
-# because the timeouts of checks expire on an overloaded machine.
-UNCONDITIONAL_WORKERS = 3
-IDLE_SHARE_MIN = 0.3
+# because on an overloaded machine timeouts expire, and checks with a steady load run longer and use more CPU time.
+UNCONDITIONAL_WORKERS = 2
+IDLE_SHARE_MIN = 0.2
 SAMPLE_S = 3
 
 
