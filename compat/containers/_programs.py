@@ -4,7 +4,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from build import alone, java_classes, maven_jars, need, once, run
+from build import java_classes, locked, maven_jars, need, once, run
 from jvm import TARGET, java_command
 
 HERE = Path(__file__).resolve().parent
@@ -57,7 +57,7 @@ def go():
     need("go")
     program = TARGET / "testcontainers-go"
     # With the same versions and flags as ../clients/go, the two programs share the compiled client. GOGC makes the compiler faster.
-    with alone():
+    with locked(program.name):
         run(["go", "build", "-ldflags=-s -w", "-o", program, "."], cwd=HERE / "go", env={"CGO_ENABLED": "0", "GOGC": "800"})
     return [program]
 
@@ -65,6 +65,5 @@ def go():
 def rust():
     need("cargo")
     target = TARGET / "testcontainers-rust"
-    # Cargo locks its own directory. The shared lock would stop the other checks for more than a minute.
     run(["cargo", "build", "--locked"], cwd=HERE / "rust", env={"CARGO_TARGET_DIR": str(target)})
     return [target / "debug" / "first-record"]

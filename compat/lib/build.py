@@ -8,7 +8,7 @@ import subprocess
 from contextlib import contextmanager
 from pathlib import Path
 
-from jvm import KAFKA_HOME, TARGET, clip
+from jvm import KAFKA_HOME, SHORT_LIVED, TARGET, clip
 
 
 def need(*programs):
@@ -17,27 +17,23 @@ def need(*programs):
 
 
 @contextmanager
-def alone():
-    """Lock for builds and downloads, shared by all processes. Not reentrant."""
-    with open(TARGET / "build.lock", "w") as lock:
+def locked(name):
+    """Lock for one build or download, shared by all processes. Not reentrant."""
+    with open(TARGET / f"{name}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
 
 
 def once(name, inputs, build):
     """Runs `build` unless it has already succeeded with the same inputs."""
-    with alone():
-        _once(name, inputs, build)
-
-
-def _once(name, inputs, build):
     stamp = TARGET / f"{name}.stamp"
     digest = hashlib.sha256(b"".join(Path(p).read_bytes() for p in inputs)).hexdigest()
-    if stamp.exists() and stamp.read_text() == digest:
-        return
-    stamp.unlink(missing_ok=True)
-    build()
-    stamp.write_text(digest)
+    with locked(name):
+        if stamp.exists() and stamp.read_text() == digest:
+            return
+        stamp.unlink(missing_ok=True)
+        build()
+        stamp.write_text(digest)
 
 
 def java_classes(name, source_dir, jars=KAFKA_HOME / "libs", shared=()):
@@ -49,7 +45,8 @@ def java_classes(name, source_dir, jars=KAFKA_HOME / "libs", shared=()):
 
     def build():
         shutil.rmtree(classes, ignore_errors=True)
-        run(["javac", "-Xlint:all,-processing,-classfile,-serial,-path,-try", "-Werror", "-cp", f"{jars}/*", "-d", classes, *sources])
+        run(["javac", *(f"-J{option}" for option in SHORT_LIVED), "-proc:none", "-Xlint:all,-classfile,-serial,-path,-try", "-Werror",
+             "-cp", f"{jars}/*", "-d", classes, *sources])
 
     once(name, sources, build)
     return f"{jars}/*:{classes}"

@@ -18,6 +18,9 @@ COMPAT = LIB.parent
 TARGET = COMPAT / "target"
 KAFKA_HOME = TARGET / "kafka-home"
 TOOL_HEAP = "-Xmx512m"
+# Options that save CPU time in JVMs that run for seconds.
+SHORT_LIVED = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmn32m", "-XX:-UsePerfData",
+               "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote")
 
 
 @dataclass
@@ -75,7 +78,7 @@ def java_command(heap, *rest):
     # Kafka's tools print times and numbers in the locale and time zone of the machine, so set them explicitly.
     # The archive applies if the class path starts with Kafka's jars. Otherwise, or without the file, the JVM ignores it.
     archive = [f"-XX:SharedArchiveFile={KAFKA_HOME}/classes.jsa", "-Xlog:disable", "-Xlog:all=error:stderr"]
-    return ["java", heap, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", *archive, "-Duser.language=en",
+    return ["java", heap, *SHORT_LIVED, *archive, "-Duser.language=en",
             "-Duser.country=US", "-Duser.timezone=UTC", f"-Dlog4j2.configurationFile={log4j}", *rest]
 
 

@@ -55,12 +55,14 @@ for part in bin config; do
 done
 rm -rf "$new"
 
+outdated=()
 for source in "$here"/*.java; do
   class=$home/classes/$(basename "$source" .java).class
-  if [ "$source" -nt "$class" ] || [ "$home/libs" -nt "$class" ]; then
-    javac -nowarn -cp "$home/libs/*" -d "$home/classes" "$source"
-  fi
+  if [ "$source" -nt "$class" ] || [ "$home/libs" -nt "$class" ]; then outdated+=("$source"); fi
 done
+if [ ${#outdated[@]} -gt 0 ]; then
+  javac -J-XX:+UseSerialGC -J-XX:TieredStopAtLevel=1 -proc:none -nowarn -cp "$home/libs/*" -d "$home/classes" "${outdated[@]}"
+fi
 
 # An archive of loaded classes saves half of the CPU time of each start. It depends on the JVM and the jars. Everything works without it, so
 # a failure is not repeated.

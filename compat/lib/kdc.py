@@ -5,7 +5,7 @@ import shutil
 import subprocess
 
 from beside import Beside
-from build import alone, need, run
+from build import locked, need, run
 from harness import eventually
 from ports import free_ports
 
@@ -18,7 +18,7 @@ PACKAGES = ("krb5-kdc", "krb5-admin-server", "krb5-user", "libsasl2-modules-gssa
 def install():
     """Installs MIT Kerberos from the system's packages."""
     os.environ["PATH"] += ":/usr/sbin:/usr/local/sbin"
-    with alone():
+    with locked("apt"):
         if not all(map(shutil.which, PROGRAMS)) and os.geteuid() == 0 and shutil.which("apt-get"):
             run(["apt-get", "update", "-qq"])
             run(["apt-get", "install", "-y", "-qq", *PACKAGES], env={"DEBIAN_FRONTEND": "noninteractive"})

@@ -10,7 +10,7 @@ import sys
 from functools import cache
 from pathlib import Path
 
-from build import alone, java_classes, maven_jars, need, once, run
+from build import java_classes, locked, maven_jars, need, once, run
 from jvm import COMPAT, KAFKA_HOME, TARGET, java_command
 
 CLIENTS = COMPAT / "clients"
@@ -21,10 +21,8 @@ KARAPACE = "3.16.0"
 def rust():
     need("cargo", "cmake or make", "gcc")
     target = TARGET / "rust"
-    # Always call cargo, which rebuilds only if necessary.
-    with alone():
-        # Optimizing librdkafka takes longer than all checks that use it.
-        run(["cargo", "build", "--locked", "--manifest-path", COMPAT / "Cargo.toml"], env={"CARGO_TARGET_DIR": str(target), "CFLAGS": "-O0", "CXXFLAGS": "-O0"})
+    # Optimizing librdkafka takes longer than all checks that use it.
+    run(["cargo", "build", "--locked", "--manifest-path", COMPAT / "Cargo.toml"], env={"CARGO_TARGET_DIR": str(target), "CFLAGS": "-O0", "CXXFLAGS": "-O0"})
     return [str(target / "debug" / "rdkafka-client")]
 
 
@@ -32,7 +30,7 @@ def rust():
 def go(package="."):
     need("go")
     program = TARGET / ("go-client" if package == "." else f"{package}-client")
-    with alone():
+    with locked(program.name):
         # With cgo, gcc would compile parts of Go's standard library.
         run(["go", "build", "-o", program, f"./{package}"], cwd=CLIENTS / "go", env={"CGO_ENABLED": "0"})
     return [str(program)]
@@ -95,7 +93,7 @@ def python_interpreter():
     def install():
         shutil.rmtree(venv, ignore_errors=True)
         run([sys.executable, "-m", "venv", venv])
-        run([venv / "bin" / "pip", "install", "--quiet", "--only-binary", ":all:", "-r", requirements])
+        run([venv / "bin" / "pip", "install", "--quiet", "--no-compile", "--only-binary", ":all:", "-r", requirements])
 
     once("venv", [requirements], install)
     return str(venv / "bin" / "python")
@@ -159,10 +157,9 @@ def libfaketime():
 
 
 def install_if_missing(package, find):
-    # The lock may be held for a long build, so take it only if necessary.
     if find() or os.geteuid() != 0 or not shutil.which("apt-get"):
         return
-    with alone():
+    with locked("apt"):
         if not find():
             _update_package_lists()
             run(["apt-get", "install", "-y", "-qq", package], env={"DEBIAN_FRONTEND": "noninteractive"})

@@ -13,7 +13,7 @@ import sysconfig
 import zipfile
 from pathlib import Path
 
-from build import alone
+from build import locked
 from jvm import COMPAT, LIB, TARGET
 
 SHARES = 5
@@ -29,7 +29,7 @@ def shares():
 
     "filled_sha256" and "filled_lines" are of the share without its empty lines, which kcat does not send.
     """
-    with alone():
+    with locked("corpus"):
         return _shares()
 
 
