@@ -19,14 +19,14 @@ from jvm import KAFKA_HOME, TARGET  # noqa: E402
 KINDS = ("kafka", "ottla")
 DRIVER_TIMEOUT_S = 900
 # The defaults of the settings that the checks in compat/ lower to save time.
-DEFAULTS = {"broker.session.timeout.ms": "9000", "broker.heartbeat.interval.ms": "2000", "log.cleaner.dedupe.buffer.size": str(128 << 20)}
+PRODUCTION_SETTINGS = {"broker.session.timeout.ms": "9000", "broker.heartbeat.interval.ms": "2000", "log.cleaner.dedupe.buffer.size": str(128 << 20)}
 
 
 class BenchBroker(Broker):
     """A broker with production settings. Apache Kafka has the JVM flags of its own start script. Both log at their default level."""
 
     def properties(self):
-        return {**super().properties(), **DEFAULTS, **self.overrides}
+        return {**super().properties(), **PRODUCTION_SETTINGS, **self.overrides}
 
     def launch(self):
         self.launched_s = time.monotonic()

@@ -1,4 +1,4 @@
-"""Compiles the Testcontainers program for Rust. It has its own module, so that it runs in parallel with the other container checks."""
+"""Compiles the Testcontainers program for Rust. It has its own module, so that it can run before or beside the other container checks."""
 
 import _programs
 from harness import check

@@ -379,7 +379,7 @@ public final class TakeoverData {
 
     private KafkaProducer<byte[], byte[]> producer(Map<String, Object> settings) {
         // With several requests in flight, Apache Kafka may reject the first one for a new topic and accept the second. The
-        // first one is then out of order until the producer gives up, which takes two minutes.
+        // first one then fails with OUT_OF_ORDER_SEQUENCE_NUMBER until delivery.timeout.ms expires.
         Map<String, Object> all = new TreeMap<>(Map.of("bootstrap.servers", server, "key.serializer", ByteArraySerializer.class,
             "value.serializer", ByteArraySerializer.class, "linger.ms", 5, "max.in.flight.requests.per.connection", 1));
         all.putAll(settings);

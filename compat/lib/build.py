@@ -8,7 +8,7 @@ import subprocess
 from contextlib import contextmanager
 from pathlib import Path
 
-from jvm import KAFKA_HOME, SHORT_LIVED, TARGET, clip
+from jvm import KAFKA_HOME, LOW_CPU_OPTIONS, TARGET, clip
 
 
 def need(*programs):
@@ -45,7 +45,7 @@ def java_classes(name, source_dir, jars=KAFKA_HOME / "libs", shared=()):
 
     def build():
         shutil.rmtree(classes, ignore_errors=True)
-        run(["javac", *(f"-J{option}" for option in SHORT_LIVED), "-proc:none", "-Xlint:all,-classfile,-serial,-path,-try", "-Werror",
+        run(["javac", *(f"-J{option}" for option in LOW_CPU_OPTIONS), "-proc:none", "-Xlint:all,-classfile,-serial,-path,-try", "-Werror",
              "-cp", f"{jars}/*", "-d", classes, *sources])
 
     once(name, sources, build)
@@ -57,12 +57,18 @@ def maven_jars(name, pom):
     jars = TARGET / name
 
     def fetch():
-        need("mvn")
         shutil.rmtree(jars, ignore_errors=True)
-        run(["mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", f"-DoutputDirectory={jars}", "-DincludeScope=runtime"])
+        copy_dependencies(pom, jars)
 
     once(name, [pom], fetch)
     return jars
+
+
+def copy_dependencies(pom, directory, *options):
+    need("mvn")
+    # Maven 3.8 does not lock its local repository.
+    with locked("maven"):
+        run(["mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", f"-DoutputDirectory={directory}", "-DincludeScope=runtime", *options])
 
 
 def run(command, cwd=None, env=None):

@@ -18,9 +18,9 @@ COMPAT = LIB.parent
 TARGET = COMPAT / "target"
 KAFKA_HOME = TARGET / "kafka-home"
 TOOL_HEAP = "-Xmx512m"
-# Options that save CPU time in JVMs that run for seconds.
-SHORT_LIVED = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmn32m", "-XX:-UsePerfData",
-               "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote")
+# The JVMs of the checks run for seconds or minutes. These options reduce their CPU time, at the cost of peak throughput.
+LOW_CPU_OPTIONS = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmn32m", "-XX:-UsePerfData",
+                   "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote")
 
 
 @dataclass
@@ -78,7 +78,7 @@ def java_command(heap, *rest):
     # Kafka's tools print times and numbers in the locale and time zone of the machine, so set them explicitly.
     # The archive applies if the class path starts with Kafka's jars. Otherwise, or without the file, the JVM ignores it.
     archive = [f"-XX:SharedArchiveFile={KAFKA_HOME}/classes.jsa", "-Xlog:disable", "-Xlog:all=error:stderr"]
-    return ["java", heap, *SHORT_LIVED, *archive, "-Duser.language=en",
+    return ["java", heap, *LOW_CPU_OPTIONS, *archive, "-Duser.language=en",
             "-Duser.country=US", "-Duser.timezone=UTC", f"-Dlog4j2.configurationFile={log4j}", *rest]
 
 

@@ -6,8 +6,8 @@ from multiprocessing import connection
 from pathlib import Path
 
 FORKED = multiprocessing.get_context("fork")
-# Number of workers that take tasks regardless of the load. The others take a task only after the cores were idle for a part of some seconds,
-# because on an overloaded machine timeouts expire, and checks with a steady load run longer and use more CPU time.
+# Number of workers that take tasks regardless of the load. The others wait until the cores are partly idle. On an overloaded machine, timeouts
+# expire, and checks with a steady load use more CPU time because they run longer. Processes with a low priority also count as load.
 UNCONDITIONAL_WORKERS = 2
 IDLE_SHARE_MIN = 0.2
 SAMPLE_S = 3

@@ -13,7 +13,7 @@ import sysconfig
 import zipfile
 from pathlib import Path
 
-from build import locked
+from build import copy_dependencies, locked
 from jvm import COMPAT, LIB, TARGET
 
 SHARES = 5
@@ -121,9 +121,7 @@ def source_jars():
         part = TARGET / "source-jars.part"
         # Source jars are optional, and those of a new release may be missing.
         for pom in (LIB / "kafka-home.pom.xml", COMPAT / "tools" / "kafka-4.3.pom.xml"):
-            subprocess.run(
-                ["mvn", "-q", "-B", "-f", str(pom), "dependency:copy-dependencies", "-Dclassifier=sources",
-                 "-Dmdep.failOnMissingClassifierArtifact=false", "-DincludeScope=runtime", f"-DoutputDirectory={part}"], check=True)
+            copy_dependencies(pom, part, "-Dclassifier=sources", "-Dmdep.failOnMissingClassifierArtifact=false")
         part.rename(folder)
     return folder
 

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import toolchains
-from build import maven_jars, need
+from build import locked, maven_jars, need
 from harness import check, expect, expect_eq, expect_in
 from jvm import COMPAT
 
@@ -67,6 +67,7 @@ def java(ctx):
     jar = build_package(ctx, "java", "--junit-jars", maven_jars("testing-junit", PACKAGES / "java" / "pom.xml"))
     quick_jvm = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
     maven = partial(ctx.sh, "mvn", "-B", env={"MAVEN_OPTS": quick_jvm}, timeout=180)
-    maven("install:install-file", f"-Dfile={jar}", "-DgroupId=ottla", "-DartifactId=ottla-testing", "-Dversion=local", "-Dpackaging=jar")
-    result = maven("test", f"-DargLine={quick_jvm}", cwd=project)
+    with locked("maven"):
+        maven("install:install-file", f"-Dfile={jar}", "-DgroupId=ottla", "-DartifactId=ottla-testing", "-Dversion=local", "-Dpackaging=jar")
+        result = maven("test", f"-DargLine={quick_jvm}", cwd=project)
     expect_in("Tests run: 4, Failures: 0, Errors: 0, Skipped: 0", result.out, result)
