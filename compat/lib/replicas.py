@@ -5,7 +5,7 @@ import random
 import re
 
 from batches import HEADER
-from harness import eventually, expect, expect_in
+from harness import ONE_IN_FLIGHT, eventually, expect, expect_in
 
 BROKERS = (1, 2, 3)
 # Partition 0 is led by broker 1, partition 1 by broker 2, and partition 2 by broker 3.
@@ -44,7 +44,7 @@ def send(ctx, topic, broker, sent):
     lines = [f"line {number}" for number in range(len(sent), len(sent) + PER_ROUND)]
     # By default, the tool gives up after three attempts, which take less time than some leaders need for a new topic.
     options = ("--message-send-max-retries", "100", "--producer-property", "acks=all", "--producer-property", "batch.size=500")
-    result = ctx.produce(topic, lines, *options, broker=broker)
+    result = ctx.produce(topic, lines, *options, *(() if sent else ONE_IN_FLIGHT), broker=broker)
     expect("ERROR" not in result.out + result.err, "not everything was acknowledged", result)
     sent += lines
 
