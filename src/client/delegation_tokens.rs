@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_wire::{PeerRequest, WireError};
+use thiserror::Error;
 
 use crate::versions::AtLeast;
 use crate::{ApiError, Client, ClientError, check, text};
@@ -50,13 +51,17 @@ impl Principal {
     }
 }
 
-impl FromStr for Principal {
-    type Err = String;
+#[derive(Debug, Error)]
+#[error("expected a principal such as User:alice instead of {0}")]
+pub struct ParsePrincipalError(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Principal {
+    type Err = ParsePrincipalError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (kind, name) = text
             .split_once(':')
-            .ok_or_else(|| format!("expected a principal such as User:alice instead of {text}"))?;
+            .ok_or_else(|| ParsePrincipalError(text.to_owned()))?;
         Ok(Self {
             kind: kind.to_owned(),
             name: name.to_owned(),

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
+use thiserror::Error;
 
 /// How the input is divided into records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +31,26 @@ pub struct InputRecord<'a> {
     pub key: Option<Bytes<'a>>,
     pub value: Option<Bytes<'a>>,
     pub headers: Vec<(Bytes<'a>, Option<Bytes<'a>>)>,
+}
+
+/// Why a line is not a valid record. The caller adds the line number.
+#[derive(Debug, Error)]
+pub enum InputError {
+    #[error("there is no '{0}' after the key")]
+    MissingSeparator(String),
+    #[error("{}", .0.to_string().replace(" at line 1 column ", " at column "))]
+    Json(#[from] serde_json::Error),
+    #[error("there is no field 'value'. To write JSON documents as values, leave out --json")]
+    MissingValue,
+    #[error("a header has no key")]
+    MissingHeaderKey,
+    #[error("'{name}' and '{name}_base64' exclude each other")]
+    ConflictingFields { name: &'static str },
+    #[error("{name}_base64: {error}")]
+    Base64 {
+        name: &'static str,
+        error: base64::DecodeError,
+    },
 }
 
 /// Timestamp of records that have none, as in topics of Kafka before 0.10.
@@ -74,7 +95,7 @@ fn present<'de, D: serde::Deserializer<'de>>(value: D) -> Result<Option<&'de Raw
 }
 
 impl InputFormat {
-    pub fn parse<'a>(&self, line: &'a [u8]) -> Result<InputRecord<'a>, String> {
+    pub fn parse<'a>(&self, line: &'a [u8]) -> Result<InputRecord<'a>, InputError> {
         match self {
             Self::Lines => Ok(InputRecord {
                 value: Some(line.into()),
@@ -87,7 +108,7 @@ impl InputFormat {
                     .position(|window| window == bytes);
                 let (key, value) = at
                     .and_then(|at| Some((line.get(..at)?, line.get(at + bytes.len()..)?)))
-                    .ok_or_else(|| format!("there is no '{separator}' after the key"))?;
+                    .ok_or_else(|| InputError::MissingSeparator(separator.clone()))?;
                 Ok(InputRecord {
                     key: Some(key.into()),
                     value: Some(value.into()),
@@ -99,11 +120,10 @@ impl InputFormat {
     }
 }
 
-fn json_record(line: &[u8]) -> Result<InputRecord<'_>, String> {
-    let record: JsonRecord<'_> = serde_json::from_slice(line).map_err(problem)?;
+fn json_record(line: &[u8]) -> Result<InputRecord<'_>, InputError> {
+    let record: JsonRecord<'_> = serde_json::from_slice(line)?;
     if record.value.is_none() && record.value_base64.is_none() {
-        let missing = "there is no field 'value'. To write JSON documents as values, leave out --json";
-        return Err(missing.to_owned());
+        return Err(InputError::MissingValue);
     }
     Ok(InputRecord {
         partition: record.partition,
@@ -114,50 +134,45 @@ fn json_record(line: &[u8]) -> Result<InputRecord<'_>, String> {
     })
 }
 
-fn headers(json: &RawValue) -> Result<Vec<(Bytes<'_>, Option<Bytes<'_>>)>, String> {
+fn headers(json: &RawValue) -> Result<Vec<(Bytes<'_>, Option<Bytes<'_>>)>, InputError> {
     let json = json.get();
     if !json.starts_with('[') {
-        let headers: BTreeMap<String, &RawValue> = serde_json::from_str(json).map_err(problem)?;
+        let headers: BTreeMap<String, &RawValue> = serde_json::from_str(json)?;
         let headers = headers.into_iter();
         return headers
             .map(|(key, value)| Ok((key.into_bytes().into(), part("value", Some(value), None)?)))
             .collect();
     }
-    let headers: Vec<JsonHeader<'_>> = serde_json::from_str(json).map_err(problem)?;
+    let headers: Vec<JsonHeader<'_>> = serde_json::from_str(json)?;
     let headers = headers.into_iter().map(|header| {
         let key = part("key", header.key, header.key_base64)?;
         let value = part("value", header.value, header.value_base64)?;
-        Ok((key.ok_or("a header has no key")?, value))
+        Ok((key.ok_or(InputError::MissingHeaderKey)?, value))
     });
     headers.collect()
 }
 
 /// Returns the bytes of a key or value. Strings are written without quotes, and other JSON as it is in the input.
 fn part<'a>(
-    name: &str,
+    name: &'static str,
     json: Option<&'a RawValue>,
     base64: Option<String>,
-) -> Result<Option<Bytes<'a>>, String> {
+) -> Result<Option<Bytes<'a>>, InputError> {
     let json = json.map(RawValue::get);
     match (json, base64) {
-        (Some(_), Some(_)) => Err(format!("'{name}' and '{name}_base64' exclude each other")),
+        (Some(_), Some(_)) => Err(InputError::ConflictingFields { name }),
         (None, Some(base64)) => {
             let bytes = STANDARD.decode(base64);
-            let bytes = bytes.map_err(|error| format!("{name}_base64: {error}"))?;
+            let bytes = bytes.map_err(|error| InputError::Base64 { name, error })?;
             Ok(Some(bytes.into()))
         }
         (None | Some("null"), None) => Ok(None),
         (Some(json), None) if json.starts_with('"') => {
-            let text: String = serde_json::from_str(json).map_err(problem)?;
+            let text: String = serde_json::from_str(json)?;
             Ok(Some(text.into_bytes().into()))
         }
         (Some(json), None) => Ok(Some(json.as_bytes().into())),
     }
-}
-
-/// Describes an error in a line. The caller adds the number of the line.
-fn problem(error: serde_json::Error) -> String {
-    error.to_string().replace(" at line 1 column ", " at column ")
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use thiserror::Error;
+
 use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::partition_dir::{LazyFile, PartitionDir};
@@ -31,6 +33,10 @@ pub struct AbortedTxn {
     pub last_stable_offset: i64,
 }
 
+#[derive(Debug, Error)]
+#[error("an entry has an unknown version")]
+pub struct UnknownVersionError;
+
 impl AbortedTxn {
     pub fn encode(&self) -> [u8; ENTRY_BYTES] {
         let mut out = [0; ENTRY_BYTES];
@@ -48,10 +54,10 @@ impl AbortedTxn {
         out
     }
 
-    pub fn decode(entry: &[u8; ENTRY_BYTES]) -> Result<Self, &'static str> {
+    pub fn decode(entry: &[u8; ENTRY_BYTES]) -> Result<Self, UnknownVersionError> {
         let (version, fields) = entry.split_at(2);
         if version != VERSION.to_be_bytes() {
-            return Err("an entry has an unknown version");
+            return Err(UnknownVersionError);
         }
         let mut values = fields.chunks_exact(8).map(|field| {
             let mut bytes = [0; 8];
@@ -128,7 +134,7 @@ impl TxnIndex {
         let (entries, _) = bytes.as_chunks::<ENTRY_BYTES>();
         entries
             .iter()
-            .map(|entry| AbortedTxn::decode(entry).map_err(damaged))
+            .map(|entry| AbortedTxn::decode(entry).map_err(|error| damaged(&error.to_string())))
             .collect()
     }
 

@@ -118,7 +118,7 @@ async fn describe(options: &Options) -> Result<(), Stop> {
 
 fn principals(options: &Options, name: &str) -> Result<Vec<Principal>, Stop> {
     let principals = options.values(name).map(|text| text.trim().parse());
-    principals.collect::<Result<_, String>>().map_err(Stop::Failed)
+    principals.collect::<Result<_, _>>().map_err(Stop::failed)
 }
 
 fn list(principals: &[Principal]) -> String {

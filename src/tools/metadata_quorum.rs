@@ -8,7 +8,9 @@ use ottla_client::quorum::{Endpoint, Quorum, QuorumReplica};
 use ottla_client::time::now_ms;
 use ottla_client::{Client, ClientError, join};
 use ottla_config::{Address, ClientConfig};
+use ottla_storage::StorageError;
 use ottla_storage::dirs::MetaProperties;
+use thiserror::Error;
 
 use super::connect::{COMMAND_CONFIG, CONTROLLER, SERVER, block_on, connect, load};
 use super::table::Table;
@@ -163,20 +165,38 @@ struct Controller {
     endpoints: Vec<Endpoint>,
 }
 
+/// Why a configuration file does not describe a controller.
+#[derive(Debug, Error)]
+enum ControllerConfigError {
+    #[error("{0} is missing")]
+    MissingKey(&'static str),
+    #[error("node.id is not a valid id")]
+    InvalidNodeId,
+    #[error("process.roles has no controller")]
+    MissingRole,
+    #[error("listener {0} is missing")]
+    MissingListener(String),
+    #[error("{0} is not formatted")]
+    NotFormatted(String),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
 impl Controller {
-    fn read(config: &ClientConfig) -> Result<Self, String> {
-        let required = |key: &str| config.get(key).ok_or_else(|| format!("{key} is missing"));
+    fn read(config: &ClientConfig) -> Result<Self, ControllerConfigError> {
+        let required = |key| config.get(key).ok_or(ControllerConfigError::MissingKey(key));
         let id = required("node.id")?.trim().parse().ok().filter(|id| *id >= 0);
         if !required("process.roles")?.contains("controller") {
-            return Err("process.roles has no controller".to_owned());
+            return Err(ControllerConfigError::MissingRole);
         }
         let directory = match config.get("metadata.log.dir") {
             Some(directory) => directory,
             None => required("log.dirs")?.split(',').next().unwrap_or_default(),
         };
         let directory = directory.trim();
-        let properties = MetaProperties::read(Path::new(directory)).map_err(|error| error.to_string())?;
-        let properties = properties.ok_or_else(|| format!("{directory} is not formatted"))?;
+        let properties = MetaProperties::read(Path::new(directory))?;
+        let properties =
+            properties.ok_or_else(|| ControllerConfigError::NotFormatted(directory.to_owned()))?;
         // Advertised listeners replace those with the same name.
         let listeners: Vec<Endpoint> = ["advertised.listeners", "listeners"]
             .into_iter()
@@ -190,11 +210,11 @@ impl Controller {
                 .find(|listener| listener.listener.eq_ignore_ascii_case(name));
             found
                 .cloned()
-                .ok_or_else(|| format!("listener {name} is missing"))
+                .ok_or_else(|| ControllerConfigError::MissingListener(name.to_owned()))
         };
         let names = required("controller.listener.names")?.split(',');
         Ok(Self {
-            id: id.ok_or("node.id is not a valid id")?,
+            id: id.ok_or(ControllerConfigError::InvalidNodeId)?,
             directory: properties.directory_id,
             endpoints: names.map(endpoint).collect::<Result<_, _>>()?,
         })

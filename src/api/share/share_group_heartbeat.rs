@@ -25,8 +25,8 @@ pub fn handle(ctx: &Ctx, request: ShareGroupHeartbeatRequest) -> Reply<ShareGrou
         return Reply::Now(failed(error, None));
     }
     let heartbeat = command(ctx, &request);
-    if let Err(message) = heartbeat.validate() {
-        return Reply::Now(failed(ErrorCode::InvalidRequest, Some(message.to_owned())));
+    if let Err(error) = heartbeat.validate() {
+        return Reply::Now(failed(ErrorCode::InvalidRequest, Some(error.to_string())));
     }
     let (group_id, member_id) = (heartbeat.group_id.clone(), heartbeat.member_id.clone());
     let answer = ctx

@@ -210,7 +210,7 @@ impl Produce {
         for value in &self.values {
             let record = InputFormat::Lines
                 .parse(value.as_bytes())
-                .map_err(CommandError::Failed)?;
+                .map_err(|error| CommandError::Failed(error.to_string()))?;
             self.send(writer, record).await;
         }
         if !self.values.is_empty() {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::{ErrorCode, Uuid};
+use thiserror::Error;
 
 use super::DescribedTopic;
 pub use crate::modern_group::assignment::Partitions;
@@ -20,18 +21,29 @@ pub struct ShareHeartbeat {
     pub topic_names: Option<Vec<String>>,
 }
 
+/// Why a ShareGroupHeartbeat request is invalid. The message is sent to the client.
+#[derive(Debug, Error, PartialEq, Eq)]
+pub enum ShareHeartbeatError {
+    #[error("Ids must not be empty.")]
+    EmptyId,
+    #[error("MemberEpoch must be 0 to join, -1 to leave, or the current epoch.")]
+    InvalidMemberEpoch,
+    #[error("A joining member must provide SubscribedTopicNames.")]
+    MissingSubscription,
+}
+
 impl ShareHeartbeat {
     /// Checks the parts of a heartbeat that do not depend on the group.
-    pub fn validate(&self) -> Result<(), &'static str> {
+    pub fn validate(&self) -> Result<(), ShareHeartbeatError> {
         if self.group_id.is_empty() || self.member_id.is_empty() || self.rack_id.as_deref() == Some("") {
-            return Err("Ids must not be empty.");
+            return Err(ShareHeartbeatError::EmptyId);
         }
         if self.member_epoch < -1 {
-            return Err("MemberEpoch must be 0 to join, -1 to leave, or the current epoch.");
+            return Err(ShareHeartbeatError::InvalidMemberEpoch);
         }
         let subscribes = self.topic_names.as_ref().is_some_and(|names| !names.is_empty());
         if self.member_epoch == 0 && !subscribes {
-            Err("A joining member must provide SubscribedTopicNames.")
+            Err(ShareHeartbeatError::MissingSubscription)
         } else {
             Ok(())
         }

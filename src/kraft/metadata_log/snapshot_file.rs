@@ -55,9 +55,24 @@ pub enum SnapshotError {
         source: MetadataBatchError,
     },
     #[error("{path}: {what}")]
-    Shape { path: PathBuf, what: &'static str },
+    Shape { path: PathBuf, what: ShapeError },
     #[error(transparent)]
     Record(#[from] RecordError),
+}
+
+/// A missing or misplaced record in a snapshot.
+#[derive(Debug, Error)]
+pub enum ShapeError {
+    #[error("snapshot has no header")]
+    MissingHeader,
+    #[error("snapshot has no footer and is incomplete")]
+    MissingFooter,
+    #[error("unexpected records before the header")]
+    RecordsBeforeHeader,
+    #[error("unexpected records after the footer")]
+    RecordsAfterFooter,
+    #[error("unexpected control record")]
+    UnexpectedControlRecord,
 }
 
 impl SnapshotId {
@@ -143,8 +158,8 @@ pub fn read(path: &Path) -> Result<Snapshot, SnapshotError> {
     }
     match (reader.has_header, reader.has_footer) {
         (true, true) => Ok(reader.snapshot()),
-        (false, _) => Err(shape("snapshot has no header")),
-        (true, false) => Err(shape("snapshot has no footer and is incomplete")),
+        (false, _) => Err(shape(ShapeError::MissingHeader)),
+        (true, false) => Err(shape(ShapeError::MissingFooter)),
     }
 }
 
@@ -232,9 +247,9 @@ struct Reader {
 }
 
 impl Reader {
-    fn take(&mut self, entry: Entry) -> Result<(), &'static str> {
+    fn take(&mut self, entry: Entry) -> Result<(), ShapeError> {
         if self.has_footer {
-            return Err("unexpected records after the footer");
+            return Err(ShapeError::RecordsAfterFooter);
         }
         match entry {
             Entry::Control(ControlRecord::SnapshotHeader {
@@ -243,11 +258,11 @@ impl Reader {
                 self.has_header = true;
                 self.last_contained_log_timestamp = last_contained_log_timestamp;
             }
-            _ if !self.has_header => return Err("unexpected records before the header"),
+            _ if !self.has_header => return Err(ShapeError::RecordsBeforeHeader),
             Entry::Control(ControlRecord::SnapshotFooter) => self.has_footer = true,
             Entry::Control(ControlRecord::KRaftVersion(version)) => self.kraft_version = Some(version),
             Entry::Control(ControlRecord::KRaftVoters(voters)) => self.voters = Some(voters),
-            Entry::Control(_) => return Err("unexpected control record"),
+            Entry::Control(_) => return Err(ShapeError::UnexpectedControlRecord),
             Entry::Record(record) => self.records.push(record),
         }
         Ok(())

@@ -15,7 +15,8 @@ mod times;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_client::{Client, ClientError, GroupKind, GroupState, ListedGroup, join};
+use ottla_client::{ApiError, Client, ClientError, GroupKind, GroupState, ListedGroup, join};
+use thiserror::Error;
 
 use crate::connect::connect_within;
 use crate::table::Table;
@@ -167,33 +168,43 @@ pub fn filter<T>(options: &Options, name: &str, parse: impl Fn(&str) -> Option<T
     parsed.collect()
 }
 
-/// Result for each group of a deletion: the exception if it has failed.
-pub type Deletions = BTreeMap<String, Result<(), String>>;
+/// Why a group was not deleted. The message is the exception that Kafka's tools print.
+#[derive(Debug, Error)]
+pub enum DeletionError {
+    #[error("org.apache.kafka.common.errors.GroupIdNotFoundException: Group '{id}' is not a share group.")]
+    ShareGroupNotFound { id: String },
+    #[error(
+        "java.lang.IllegalArgumentException: Group '{id}' does not exist or is not a {} group.",
+        .kind.name().to_lowercase()
+    )]
+    NotFound { kind: GroupKind, id: String },
+    #[error("java.lang.IllegalStateException: {} group '{id}' group state is DEAD.", .kind.name())]
+    Dead { kind: GroupKind, id: String },
+    #[error(
+        "org.apache.kafka.common.errors.GroupNotEmptyException: {} group '{id}' is not EMPTY.",
+        .kind.name()
+    )]
+    NotEmpty { kind: GroupKind, id: String },
+    #[error("{}", .0.java_text())]
+    Api(ApiError),
+}
+
+/// Result for each group of a deletion.
+pub type Deletions = BTreeMap<String, Result<(), DeletionError>>;
 
 /// Returns for each group that cannot be deleted the reason: it has members, or is not of this type.
 pub async fn undeletable(client: &Client, kind: GroupKind, ids: &[&str]) -> Result<Deletions, ClientError> {
     let known = listed(client, kind).await?;
-    let name = kind.name();
-    let reason = |id: &&str| {
-        let Some(group) = known.iter().find(|group| group.id == **id) else {
-            let (exception, missing) = if kind == GroupKind::Share {
-                ("org.apache.kafka.common.errors.GroupIdNotFoundException", "")
-            } else {
-                ("java.lang.IllegalArgumentException", "does not exist or ")
-            };
-            let name = name.to_lowercase();
-            return Some(format!(
-                "{exception}: Group '{id}' {missing}is not a {name} group."
-            ));
-        };
-        match group.state {
-            None | Some(GroupState::Empty) => None,
-            Some(GroupState::Dead) => Some(format!(
-                "java.lang.IllegalStateException: {name} group '{id}' group state is DEAD."
-            )),
-            Some(_) => Some(format!(
-                "org.apache.kafka.common.errors.GroupNotEmptyException: {name} group '{id}' is not EMPTY."
-            )),
+    let reason = |id: &str| {
+        let id = id.to_owned();
+        match known.iter().find(|group| group.id == id) {
+            None if kind == GroupKind::Share => Some(DeletionError::ShareGroupNotFound { id }),
+            None => Some(DeletionError::NotFound { kind, id }),
+            Some(group) => match group.state {
+                None | Some(GroupState::Empty) => None,
+                Some(GroupState::Dead) => Some(DeletionError::Dead { kind, id }),
+                Some(_) => Some(DeletionError::NotEmpty { kind, id }),
+            },
         }
     };
     let reasons = ids
@@ -214,7 +225,7 @@ pub async fn delete(
         .filter(|group| !results.contains_key(*group));
     let deleted = client.delete_groups(&accepted.collect::<Vec<_>>()).await?;
     let deleted = deleted.into_iter();
-    results.extend(deleted.map(|(group, result)| (group, result.map_err(exception))));
+    results.extend(deleted.map(|(group, result)| (group, result.map_err(DeletionError::Api))));
     Ok(results)
 }
 

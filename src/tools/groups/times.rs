@@ -1,21 +1,28 @@
 //! Times and durations in the formats of Java.
 
 use ottla_client::time::utc_ms;
+use thiserror::Error;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
+#[derive(Debug, Error)]
+pub enum TimestampError {
+    #[error("Error parsing timestamp. It does not contain a 'T' according to ISO8601 format")]
+    MissingTime,
+    #[error("Unparseable date: \"{0}\"")]
+    Unparseable(String),
+}
+
 /// Parses a date with a time in milliseconds, such as `2026-12-01T10:00:00.000+02:00`. Without a time zone it is in
-/// UTC. Returns milliseconds since the epoch, or the reason why it is invalid.
-pub fn timestamp_ms(text: &str) -> Result<i64, String> {
-    let (_, time) = text
-        .split_once('T')
-        .ok_or("Error parsing timestamp. It does not contain a 'T' according to ISO8601 format")?;
+/// UTC. Returns milliseconds since the epoch.
+pub fn timestamp_ms(text: &str) -> Result<i64, TimestampError> {
+    let (_, time) = text.split_once('T').ok_or(TimestampError::MissingTime)?;
     let text = if time.contains(['+', '-', 'Z']) {
         text.to_owned()
     } else {
         format!("{text}Z")
     };
-    parse_timestamp(&text).ok_or_else(|| format!("Unparseable date: \"{text}\""))
+    parse_timestamp(&text).ok_or(TimestampError::Unparseable(text))
 }
 
 fn parse_timestamp(text: &str) -> Option<i64> {

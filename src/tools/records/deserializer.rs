@@ -1,6 +1,7 @@
 //! Kafka's deserializers, by the names of their Java classes.
 
 use ottla_base::Uuid;
+use thiserror::Error;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deserializer {
@@ -11,6 +12,16 @@ pub enum Deserializer {
     Long,
     Float,
     Double,
+    Uuid,
+}
+
+#[derive(Debug, Error, PartialEq, Eq)]
+pub enum DeserializeError {
+    #[error("Size of data received is {actual}, expected {expected}")]
+    Size { actual: usize, expected: usize },
+    #[error("Unexpected byte received by BooleanDeserializer")]
+    Boolean,
+    #[error("Error parsing data into UUID")]
     Uuid,
 }
 
@@ -29,15 +40,18 @@ impl Deserializer {
         })
     }
 
-    /// Returns the value as Java prints it, or an error message.
-    pub fn to_text(self, bytes: &[u8]) -> Result<String, String> {
-        let size = |expected: usize| format!("Size of data received is {}, expected {expected}", bytes.len());
+    /// Returns the value as Java prints it.
+    pub fn to_text(self, bytes: &[u8]) -> Result<String, DeserializeError> {
+        let size = |expected| DeserializeError::Size {
+            actual: bytes.len(),
+            expected,
+        };
         Ok(match self {
             Self::Text => String::from_utf8_lossy(bytes).into_owned(),
             Self::Boolean => match bytes {
                 [0] => "false".to_owned(),
                 [1] => "true".to_owned(),
-                _ => return Err("Unexpected byte received by BooleanDeserializer".to_owned()),
+                _ => return Err(DeserializeError::Boolean),
             },
             Self::Short => i16::from_be_bytes(bytes.try_into().map_err(|_| size(2))?).to_string(),
             Self::Integer => i32::from_be_bytes(bytes.try_into().map_err(|_| size(4))?).to_string(),
@@ -53,7 +67,7 @@ impl Deserializer {
             Self::Uuid => {
                 let text = std::str::from_utf8(bytes).ok();
                 let id = text.and_then(|text| Uuid::parse_str(text).ok());
-                id.ok_or("Error parsing data into UUID")?.to_string()
+                id.ok_or(DeserializeError::Uuid)?.to_string()
             }
         })
     }

@@ -212,7 +212,8 @@ impl TextFormat {
         match deserializer {
             None => out.write_all(bytes)?,
             Some(deserializer) => {
-                let text = deserializer.to_text(bytes).map_err(FormatError::Record)?;
+                let text = deserializer.to_text(bytes);
+                let text = text.map_err(|error| FormatError::Record(error.to_string()))?;
                 out.write_all(text.as_bytes())?;
             }
         }

@@ -1,6 +1,7 @@
 //! Parses the lines of `kafka-console-producer` into records, with the properties of Kafka's `LineMessageReader`.
 
 use ottla_config::ClientConfig;
+use thiserror::Error;
 
 /// Reader properties with their defaults.
 pub struct LineReader {
@@ -22,8 +23,25 @@ pub struct Line<'a> {
     pub headers: Vec<(&'a str, Option<&'a str>)>,
 }
 
+/// Invalid reader properties, or an invalid line.
+#[derive(Debug, Error, PartialEq, Eq)]
+pub enum LineReaderError {
+    #[error("{0} and {1} may not be equal")]
+    EqualProperties(&'static str, &'static str),
+    #[error("No {name} found on line number {line_number}: '{line}'")]
+    MissingSeparator {
+        name: &'static str,
+        line_number: u64,
+        line: String,
+    },
+    #[error("Header keys cannot be null, but line {line_number} has '{pair}'")]
+    NullHeaderKey { line_number: u64, pair: String },
+    #[error("No header key separator found in pair '{pair}' on line number {line_number}")]
+    MissingHeaderKeySeparator { line_number: u64, pair: String },
+}
+
 impl LineReader {
-    pub fn new(properties: &ClientConfig) -> Result<Self, String> {
+    pub fn new(properties: &ClientConfig) -> Result<Self, LineReaderError> {
         let text = |key, default: &str| properties.get(key).unwrap_or(default).to_owned();
         let flag = |key| {
             properties
@@ -46,7 +64,7 @@ impl LineReader {
     }
 
     /// Fails if two separators that can be in the same place are equal.
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), LineReaderError> {
         let key = ("key.separator", Some(&self.key_separator));
         let delimiter = ("headers.delimiter", Some(&self.headers_delimiter));
         let separator = ("headers.separator", Some(&self.headers_separator));
@@ -62,12 +80,12 @@ impl LineReader {
             (null, header_key),
         ];
         match pairs.iter().find(|((_, a), (_, b))| a == b) {
-            Some(((a, _), (b, _))) => Err(format!("{a} and {b} may not be equal")),
+            Some(((a, _), (b, _))) => Err(LineReaderError::EqualProperties(a, b)),
             None => Ok(()),
         }
     }
 
-    pub fn read<'a>(&mut self, line: &'a str) -> Result<Line<'a>, String> {
+    pub fn read<'a>(&mut self, line: &'a str) -> Result<Line<'a>, LineReaderError> {
         self.line_number += 1;
         let (headers, rest) = if self.parse_headers {
             self.split(line, line, &self.headers_delimiter, "headers delimiter")?
@@ -96,35 +114,38 @@ impl LineReader {
         line: &str,
         rest: &'a str,
         separator: &str,
-        name: &str,
-    ) -> Result<(Option<&'a str>, &'a str), String> {
+        name: &'static str,
+    ) -> Result<(Option<&'a str>, &'a str), LineReaderError> {
         match rest.split_once(separator) {
             Some((part, rest)) => Ok((Some(part), rest)),
             None if self.ignore_error => Ok((None, rest)),
-            None => Err(format!(
-                "No {name} found on line number {}: '{line}'",
-                self.line_number
-            )),
+            None => Err(LineReaderError::MissingSeparator {
+                name,
+                line_number: self.line_number,
+                line: line.to_owned(),
+            }),
         }
     }
 
-    fn headers<'a>(&self, headers: &'a str) -> Result<Vec<(&'a str, Option<&'a str>)>, String> {
+    fn headers<'a>(&self, headers: &'a str) -> Result<Vec<(&'a str, Option<&'a str>)>, LineReaderError> {
         let mut pairs: Vec<&str> = headers.split(&self.headers_separator).collect();
         // Like Java's `split`, which ignores separators at the end.
         while pairs.len() > 1 && pairs.last().is_some_and(|pair| pair.is_empty()) {
             pairs.pop();
         }
         let header = |pair: &'a str| match pair.split_once(&self.headers_key_separator) {
-            Some((key, _)) if self.null_marker.as_deref() == Some(key) => Err(format!(
-                "Header keys cannot be null, but line {} has '{pair}'",
-                self.line_number
-            )),
+            Some((key, _)) if self.null_marker.as_deref() == Some(key) => {
+                Err(LineReaderError::NullHeaderKey {
+                    line_number: self.line_number,
+                    pair: pair.to_owned(),
+                })
+            }
             Some((key, value)) => Ok((key, self.non_null(value))),
             None if self.ignore_error => Ok((pair, None)),
-            None => Err(format!(
-                "No header key separator found in pair '{pair}' on line number {}",
-                self.line_number
-            )),
+            None => Err(LineReaderError::MissingHeaderKeySeparator {
+                line_number: self.line_number,
+                pair: pair.to_owned(),
+            }),
         };
         pairs.into_iter().map(header).collect()
     }
@@ -138,7 +159,7 @@ impl LineReader {
 mod tests {
     use super::*;
 
-    fn reader(properties: &[(&str, &str)]) -> Result<LineReader, String> {
+    fn reader(properties: &[(&str, &str)]) -> Result<LineReader, LineReaderError> {
         let own = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let properties: Vec<_> = properties.iter().map(own).collect();
         LineReader::new(&ClientConfig::load(None, &properties, &|_| None).expect("loaded"))
@@ -160,7 +181,7 @@ mod tests {
         );
         assert_eq!(reader.read("NULL\tNULL\tNULL"), Ok(line(vec![], None, None)));
         let missing = "No key separator found on line number 3: 'a:1\tk'";
-        assert_eq!(reader.read("a:1\tk"), Err(missing.to_owned()));
+        assert_eq!(reader.read("a:1\tk").expect_err("invalid").to_string(), missing);
     }
 
     #[test]
