@@ -69,15 +69,15 @@ struct Stripe([AtomicU64; COUNTERS]);
 
 thread_local! {
     /// Index of the counter stripe that this thread uses.
-    static PLACE: Cell<Option<usize>> = const { Cell::new(None) };
+    static STRIPE_INDEX: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
 fn stripe() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
-    PLACE.get().unwrap_or_else(|| {
-        let place = NEXT.fetch_add(1, Ordering::Relaxed) % STRIPES;
-        PLACE.set(Some(place));
-        place
+    STRIPE_INDEX.get().unwrap_or_else(|| {
+        let index = NEXT.fetch_add(1, Ordering::Relaxed) % STRIPES;
+        STRIPE_INDEX.set(Some(index));
+        index
     })
 }
 

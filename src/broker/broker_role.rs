@@ -16,7 +16,7 @@ use ottla_kraft::ControllerLink;
 use ottla_kraft::failed_dirs::FailedDirs;
 use ottla_kraft::lifecycle::BrokerLifecycle;
 use ottla_kraft::metadata_publisher::membership::Membership;
-use ottla_replica::log_cleaner::{CleanerFigures, CleanerSettings, LogCleaner};
+use ottla_replica::log_cleaner::{CleanerStats, CleanerSettings, LogCleaner};
 use ottla_replica::log_manager::{Intervals, LogManager};
 use ottla_replica::replication::Replication;
 use tokio::task::JoinHandle;
@@ -108,8 +108,8 @@ impl BrokerRole {
     }
 
     /// Returns a function that reads the metrics of the log cleaner, if there is one.
-    pub fn cleaner_figures(&self) -> Option<impl Fn() -> CleanerFigures + Send + Sync + use<>> {
-        self.log_cleaner.as_ref().map(LogCleaner::figures)
+    pub fn cleaner_stats(&self) -> Option<impl Fn() -> CleanerStats + Send + Sync + use<>> {
+        self.log_cleaner.as_ref().map(LogCleaner::stats)
     }
 
     /// Resolves when the broker must stop, because its disks failed or another process replaced its registration.

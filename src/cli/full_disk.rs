@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_with_room_is_not_reported() {
+    fn a_directory_with_free_space_is_not_reported() {
         assert_eq!(report(&[std::env::temp_dir()]), "");
     }
 }

@@ -269,9 +269,9 @@ fn read_offsets(file: &Path) -> Result<BTreeMap<TopicPartition, i64>, CommandErr
             _ => None,
         };
         if parsed.is_none() {
-            let place = format!("{}:{}", file.display(), index + 1);
+            let location = format!("{}:{}", file.display(), index + 1);
             return Err(CommandError::Usage(format!(
-                "{place}: expected TOPIC,PARTITION,OFFSET but found '{line}'"
+                "{location}: expected TOPIC,PARTITION,OFFSET but found '{line}'"
             )));
         }
     }

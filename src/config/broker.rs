@@ -269,12 +269,12 @@ impl BrokerConfig {
     pub(super) fn with(&self, values: &[(&str, &str)]) -> Self {
         let mut config = self.clone();
         for (key, value) in values {
-            let (value, place) = ((*value).to_owned(), ValueLocation::Changed);
+            let (value, location) = ((*value).to_owned(), ValueLocation::Changed);
             config.originals.insert(
                 (*key).to_owned(),
                 OriginalValue {
                     value,
-                    location: place,
+                    location,
                 },
             );
         }
@@ -390,14 +390,14 @@ pub(super) fn insert(
     originals: &mut BTreeMap<String, OriginalValue>,
     key: &str,
     value: &str,
-    place: ValueLocation,
+    location: ValueLocation,
 ) {
     let value = value.to_owned();
     originals.insert(
         key.to_owned(),
         OriginalValue {
             value,
-            location: place,
+            location,
         },
     );
 }
@@ -423,7 +423,7 @@ pub(super) fn read_file(path: &Path) -> Result<BTreeMap<String, OriginalValue>, 
     let entries = properties::parse(&properties::latin1(text)).map_err(|error| fail(&error))?;
     let path: Arc<Path> = Arc::from(path);
     let originals = entries.into_iter().map(|entry| {
-        let place = ValueLocation::File {
+        let location = ValueLocation::File {
             path: path.clone(),
             line: entry.line,
         };
@@ -432,7 +432,7 @@ pub(super) fn read_file(path: &Path) -> Result<BTreeMap<String, OriginalValue>, 
             entry.key,
             OriginalValue {
                 value,
-                location: place,
+                location,
             },
         )
     });
@@ -513,7 +513,7 @@ pub(super) fn check_values(originals: &BTreeMap<String, OriginalValue>, file: Op
         .filter(|name| !originals.contains_key(*name))
         .collect();
     if !missing.is_empty() {
-        let (place, advice) = match file {
+        let (location, advice) = match file {
             Some(file) => (
                 file.display().to_string(),
                 "To run a single node with Ottla's defaults, leave out process.roles, node.id and controller.quorum.* altogether",
@@ -524,7 +524,7 @@ pub(super) fn check_values(originals: &BTreeMap<String, OriginalValue>, file: Op
             ),
         };
         problems.push(format!(
-            "{place}: required settings are missing: {}. {advice}",
+            "{location}: required settings are missing: {}. {advice}",
             missing.join(", ")
         ));
     }

@@ -458,7 +458,7 @@ fn listeners_have_their_own_mechanisms() {
 }
 
 #[test]
-fn sasl_that_cannot_work_is_refused_with_its_place() {
+fn sasl_that_cannot_work_is_refused_with_its_location() {
     let own = "listener.name.sasl_plaintext.sasl.enabled.mechanisms";
     let jaas = "listener.name.sasl_plaintext.plain.sasl.jaas.config";
     for (extra, parts) in [

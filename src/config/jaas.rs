@@ -196,10 +196,10 @@ impl Tokens<'_> {
         }
     }
 
-    fn sign(&mut self, expected: char, place: &str) -> Result<(), JaasError> {
+    fn sign(&mut self, expected: char, context: &str) -> Result<(), JaasError> {
         match self.next() {
             Some(Token::Sign(sign)) if sign == expected => Ok(()),
-            _ => Err(JaasError::Syntax(format!("'{expected}' {place}"))),
+            _ => Err(JaasError::Syntax(format!("'{expected}' {context}"))),
         }
     }
 

@@ -518,7 +518,7 @@ mod tests {
             certificates: "c".to_owned(),
             key: "k".to_owned(),
         };
-        assert!(keystore.is_ok_and(|place| place == text));
+        assert!(keystore.is_ok_and(|location| location == text));
     }
 
     #[test]

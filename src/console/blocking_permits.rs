@@ -33,7 +33,7 @@ impl BlockingPermit {
     /// could occupy any number of threads.
     pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let done = spawn_blocking(move || {
-            let _place = self;
+            let _permit = self;
             work()
         });
         done.await.ok()

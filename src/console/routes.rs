@@ -26,7 +26,7 @@ const PAGE_RULES: &str = "default-src 'none'; style-src 'unsafe-inline'; script-
 /// Name of the console in the log, in place of a listener name.
 const NAME: &str = "CONSOLE";
 /// Maximum number of concurrent requests that are answered from memory, and that read logs. Further requests wait.
-const FIGURES_MAX: usize = 2;
+const MEMORY_READS_MAX: usize = 2;
 const SEARCHES_MAX: usize = 2;
 
 pub type Answer = Response<Full<Bytes>>;
@@ -37,7 +37,7 @@ pub struct Routes {
     /// Principal for requests about topics, groups and records. `None` if they are not permitted.
     principal: Option<String>,
     /// Limit for requests that are answered from memory: metrics, topics, settings.
-    figures: BlockingPermits,
+    memory_reads: BlockingPermits,
     /// Limit for log reads, which take seconds. It is separate, so that Prometheus does not wait for them.
     searches: BlockingPermits,
     idle: metrics::Idle,
@@ -48,7 +48,7 @@ impl Routes {
         Self {
             hosts: HostNames::of(&sources.node.config, settings),
             principal: settings.principal.clone(),
-            figures: BlockingPermits::new(FIGURES_MAX),
+            memory_reads: BlockingPermits::new(MEMORY_READS_MAX),
             searches: BlockingPermits::new(SEARCHES_MAX),
             idle: metrics::Idle::watch(),
             sources: Arc::new(sources),
@@ -91,8 +91,8 @@ impl Routes {
     }
 
     async fn metrics(&self) -> Answer {
-        let place = self.figures.acquire().await;
-        match metrics::scrape(&self.sources, self.idle.share(), place).await {
+        let permit = self.memory_reads.acquire().await;
+        match metrics::scrape(&self.sources, self.idle.share(), permit).await {
             Some(page) => with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page),
             None => text(
                 StatusCode::INTERNAL_SERVER_ERROR,
@@ -113,7 +113,7 @@ impl Routes {
             ["groups"] => return response(&ctx, groups(&ctx, &query)).await,
             ["groups", group] => return response(&ctx, api::groups::get(&ctx, group)).await,
             [_, _, "records"] => &self.searches,
-            _ => &self.figures,
+            _ => &self.memory_reads,
         };
         let work = move || answered(read(&ctx, &path, &query));
         let response = permits.acquire().await.run(work).await;

@@ -6,9 +6,9 @@
 //! [`Machine::replay`] for the whole log.
 //!
 //! ```text
-//! command ─► handle ─► Outcome { records ──► appended by the loop ──► committed ─► Then::Replay: replay, parked replies
+//! command ─► handle ─► Outcome { records ──► appended by the loop ──► committed ─► Then::Replay: replay, delayed replies
 //!                                replies ──► sent at once                          Then::Resume: the machine continues
-//!                                parked, then }                  └──► failed ────► parked get the error; Resume: undo
+//!                                delayed_replies, then }         └──► failed ────► error replies; Resume: undo
 //! ```
 //!
 //! State that is derived from records only changes when the records are committed, so a failed append has no effect on
@@ -126,7 +126,7 @@ pub struct Outcome<M: Machine> {
     /// Replies that do not depend on a record.
     pub replies: Vec<(Token, M::Reply)>,
     /// Replies that are sent after the records are committed. If the write fails, the error is sent instead.
-    pub parked: Vec<(Token, M::Reply)>,
+    pub delayed_replies: Vec<(Token, M::Reply)>,
     pub then: AfterCommit<M>,
 }
 
@@ -146,7 +146,7 @@ impl<M: Machine> Default for Outcome<M> {
             records: Vec::new(),
             splittable: false,
             replies: Vec::new(),
-            parked: Vec::new(),
+            delayed_replies: Vec::new(),
             then: AfterCommit::Nothing,
         }
     }
@@ -169,7 +169,7 @@ impl<M: Machine> Outcome<M> {
         }
         Self {
             records,
-            parked: vec![(token, reply)],
+            delayed_replies: vec![(token, reply)],
             then: AfterCommit::Replay,
             ..Self::default()
         }

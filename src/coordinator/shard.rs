@@ -191,7 +191,7 @@ impl GroupShard {
             if transition.out.records.is_empty() {
                 transition.reply(token, reply)
             } else {
-                transition.out.parked.push((token, reply))
+                transition.out.delayed_replies.push((token, reply))
             }
         };
         self.with_group(&request.group_id, now, step).unwrap_or_default()

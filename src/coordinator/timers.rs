@@ -73,9 +73,9 @@ impl<K: Clone + Eq + Hash, A> Timers<K, A> {
     pub fn pop_due(&mut self, now_ms: i64) -> Option<(K, A)> {
         loop {
             let first = self.order.first_entry().filter(|entry| entry.key().0 <= now_ms)?;
-            let (place, key) = first.remove_entry();
+            let (queued_at, key) = first.remove_entry();
             match self.timers.get_mut(&key) {
-                Some(timer) if timer.deadline != place => {
+                Some(timer) if timer.deadline != queued_at => {
                     timer.queued_at = timer.deadline;
                     self.order.insert(timer.deadline, key);
                 }

@@ -46,8 +46,8 @@ impl OauthKeys {
                 let file = file.map_err(|error| SettingError::new(&source.key, error))?;
                 Ok(Self::File(Arc::new(file)))
             }
-            KeyLocation::Web(place) => {
-                let provider = HttpClient::open(&source.key, place.clone())?;
+            KeyLocation::Web(location) => {
+                let provider = HttpClient::open(&source.key, location.clone())?;
                 Ok(Self::Web(WebKeys::follow(provider, source)))
             }
         }

@@ -24,7 +24,7 @@ use super::controller_loop::supported_features;
 use super::failed_dirs::FailedDirs;
 
 /// Retry interval during startup and shutdown while the controller is not ready.
-const IMPATIENT_MS: u64 = 10;
+const RETRY_INTERVAL_MS: u64 = 10;
 /// Maximum number of registration attempts while the session of a previous incarnation has not expired. Startup fails
 /// after that.
 const REGISTRATION_TRIES_MAX: u32 = 30;
@@ -195,7 +195,7 @@ impl BrokerLifecycle {
                         _ => {}
                     }
                     if is_fenced {
-                        interval.reset_after(Duration::from_millis(IMPATIENT_MS));
+                        interval.reset_after(Duration::from_millis(RETRY_INTERVAL_MS));
                     }
                     was_fenced = is_fenced;
                     if !is_fenced && self.lacks_log_dirs() {
@@ -307,7 +307,7 @@ impl BrokerLifecycle {
             ..Heartbeat::default()
         };
         while !self.heartbeat(&beat, ANSWER_WAIT_MAX).await?.should_shut_down {
-            sleep(Duration::from_millis(IMPATIENT_MS)).await;
+            sleep(Duration::from_millis(RETRY_INTERVAL_MS)).await;
         }
         Ok(())
     }

@@ -312,9 +312,9 @@ impl ConnectionCount {
         let admission = self.admission.load();
         let mut open = self.open.lock();
         let of_listener = open.by_listener.get(listener).copied().unwrap_or(0);
-        let has_place = of_listener < admission.of_listener(listener).connections_max
+        let has_capacity = of_listener < admission.of_listener(listener).connections_max
             && (admission.protects(listener) || open.total < admission.all.connections_max);
-        if !has_place {
+        if !has_capacity {
             return None;
         }
         if let Some(refusal) = self.refuses_often(&mut open, &admission, listener, ip) {

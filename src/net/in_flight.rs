@@ -37,16 +37,16 @@ impl InFlight {
 
     pub fn push(&mut self, response: BoxFuture<'static, Response>, request_bytes: usize) {
         let is_first = self.is_empty();
-        let place = PendingResponse {
+        let pending = PendingResponse {
             response: Awaited::Waiting(response),
             request_bytes,
             is_first,
         };
         self.request_bytes += request_bytes;
         if is_first {
-            self.first = Some(place)
+            self.first = Some(pending)
         } else {
-            self.others.push_back(place)
+            self.others.push_back(pending)
         }
     }
 

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_announcement_claims_no_more_than_a_bounded_room() {
+    fn an_announced_size_allocates_a_bounded_buffer() {
         let mut inbound = Inbound::new(Arc::default(), 100 << 20);
         inbound
             .read_buffer()

@@ -94,14 +94,14 @@ impl Claim {
             let mut freed = pin!(self.memory.freed.notified());
             // Register before the check, so that no notification is missed between the check and the wait.
             freed.as_mut().enable();
-            if self.has_room() {
+            if self.has_capacity() {
                 return;
             }
             freed.await;
         }
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         let memory = &self.memory;
         memory.free_bytes.load(Ordering::Acquire) > 0
             || self.may_exceed

@@ -62,11 +62,11 @@ pub struct HttpClient {
 
 impl HttpClient {
     /// Opens the trust store. `key` is the setting that contains the URL. Blocks on file I/O.
-    pub fn open(key: &str, place: WebLocation) -> Result<Self, SettingError> {
-        let url = place.url.parse::<Uri>();
+    pub fn open(key: &str, location: WebLocation) -> Result<Self, SettingError> {
+        let url = location.url.parse::<Uri>();
         let url = url.map_err(|error| SettingError::new(key, format!("no URL: {error}")))?;
         let tls = if url.scheme() == Some(&Scheme::HTTPS) {
-            let stores = Stores::open(place.tls.map(|tls| *tls));
+            let stores = Stores::open(location.tls.map(|tls| *tls));
             Some(stores.map_err(|error| SettingError::new(key, error))?)
         } else {
             None
@@ -75,8 +75,8 @@ impl HttpClient {
         Ok(Self {
             url,
             tls: tls.map(Arc::new),
-            connect_max: limit(place.connect_ms_max),
-            answer_max: limit(place.read_ms_max),
+            connect_max: limit(location.connect_ms_max),
+            answer_max: limit(location.read_ms_max),
         })
     }
 

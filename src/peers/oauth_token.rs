@@ -62,14 +62,14 @@ impl OauthToken {
             TokenSource::Unsigned { claims, lifetime_s } => Source::Unsigned { claims, lifetime_s },
             TokenSource::File(path) => Source::File(path),
             TokenSource::Endpoint {
-                place,
+                location,
                 client_id,
                 client_secret,
                 scope,
             } => {
                 let scope = scope.map(|scope| format!("&scope={scope}"));
                 Source::Provider {
-                    provider: HttpClient::open("sasl.oauthbearer.token.endpoint.url", place)?,
+                    provider: HttpClient::open("sasl.oauthbearer.token.endpoint.url", location)?,
                     authorization: format!("Basic {}", BASE64.encode(format!("{client_id}:{client_secret}"))),
                     form: format!("grant_type=client_credentials{}", scope.unwrap_or_default()),
                 }

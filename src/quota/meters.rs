@@ -39,9 +39,9 @@ impl<M: Meter> Meters<M> {
         if !is_known {
             self.sweep(windows, now_ms);
         }
-        let has_room = is_known || self.by_hash.len() < METERS_MAX;
+        let has_capacity = is_known || self.by_hash.len() < METERS_MAX;
         self.by_hash
-            .entry(if has_room { hash } else { SHARED })
+            .entry(if has_capacity { hash } else { SHARED })
             .or_default()
     }
 

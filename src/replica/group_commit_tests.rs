@@ -17,7 +17,7 @@ use super::test_node::{NODE_ID, TOPIC_ID, TestNode, appended, batch, partition};
 use super::{Acks, Partition};
 
 const SOON: Duration = Duration::from_millis(20);
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Lets log syncs through one by one.
 #[derive(Default)]
@@ -78,7 +78,7 @@ impl Gate {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(PATIENCE, arrive).await.expect("no sync was begun");
+        timeout(TIMEOUT, arrive).await.expect("no sync was begun");
     }
 }
 
@@ -208,7 +208,7 @@ async fn a_disk_that_has_stopped_holds_up_no_other() {
     gate.wait_for(1).await;
     let elsewhere = node.partition(40);
     for _ in 0..10 {
-        let settled = timeout(PATIENCE, elsewhere.sync_if_required(&append(&elsewhere))).await;
+        let settled = timeout(TIMEOUT, elsewhere.sync_if_required(&append(&elsewhere))).await;
         settled.expect("held up by another directory's disk").unwrap();
     }
     gate.allow(40);

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-pub use metrics::{CleanerFigures, CleanerMetrics, CleanerPass, Uncleanable};
+pub use metrics::{CleanerStats, CleanerMetrics, CleanerPass, Uncleanable};
 
 /// Effective values of the `log.cleaner.*` settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -95,9 +95,9 @@ impl LogCleaner {
     }
 
     /// Returns a function that reads the values of Kafka's log cleaner metrics.
-    pub fn figures(&self) -> impl Fn() -> CleanerFigures + Send + Sync + use<> {
+    pub fn stats(&self) -> impl Fn() -> CleanerStats + Send + Sync + use<> {
         let shared = self.shared.clone();
-        move || shared.metrics.figures(&shared.dirs, shared.clock.now_ms())
+        move || shared.metrics.stats(&shared.dirs, shared.clock.now_ms())
     }
 
     /// Interrupts the current cleanings and waits for their threads.
@@ -129,7 +129,7 @@ async fn manage_threads(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
 }
 
 async fn run_thread(shared: Arc<Shared>, number: usize, mut stopped: watch::Receiver<bool>) {
-    let _at_work = shared.metrics.count_active_thread();
+    let _active = shared.metrics.count_active_thread();
     loop {
         let settings = (shared.settings)();
         if number >= settings.threads || *stopped.borrow() {
@@ -337,15 +337,15 @@ mod tests {
         let is_done =
             || damaged.is_uncleanable() && sound.cleaned_to() == Some(end) && !sound.is_being_cleaned();
         until("one is cleaned, one cannot be", is_done).await;
-        let figures = cleaner.figures()();
+        let stats = cleaner.stats()();
         cleaner.stop().await;
         let uncleanable = Uncleanable {
             dir: dir.path().to_owned(),
             partitions: 1,
             bytes: damaged.size_bytes() - damaged.segments().last().unwrap().size_bytes(),
         };
-        assert_eq!(figures.uncleanable, [uncleanable]);
-        assert!(figures.cleaner_recopy_percent < 20 && figures.dead_thread_count == 0);
+        assert_eq!(stats.uncleanable, [uncleanable]);
+        assert!(stats.cleaner_recopy_percent < 20 && stats.dead_thread_count == 0);
         assert!(damaged.is_uncleanable());
         assert_eq!((damaged.cleaned_to(), sound.cleaned_to()), (None, Some(end)));
         assert!(sound.size_bytes() < before / 2);

@@ -164,11 +164,11 @@ impl JobSchedule {
 
     /// Returns the time until the next job is due.
     fn idle_ms(&self) -> i64 {
-        let duties = self.due.iter().map(|(_, due_ms)| *due_ms).min();
-        let duties = duties.map(|due_ms| due_ms.saturating_sub(self.elapsed_ms()));
+        let jobs = self.due.iter().map(|(_, due_ms)| *due_ms).min();
+        let jobs = jobs.map(|due_ms| due_ms.saturating_sub(self.elapsed_ms()));
         let unlinks = self.dirs.deferred_io().next_unlink_ms(self.dir.disk());
         let unlinks = unlinks.map(|due_ms| due_ms.saturating_sub(self.clock.now_ms()));
-        let next = duties.into_iter().chain(unlinks).min();
+        let next = jobs.into_iter().chain(unlinks).min();
         next.unwrap_or(i64::MAX).max(0)
     }
 
@@ -178,19 +178,19 @@ impl JobSchedule {
         if self.dirs.deferred_io().take_checkpoint(self.dir.disk()) {
             self.perform(MaintenanceJob::Checkpoints, now_ms);
         }
-        for (duty, due_ms) in std::mem::take(&mut self.due) {
+        for (job, due_ms) in std::mem::take(&mut self.due) {
             if due_ms > elapsed_ms {
-                self.due.push((duty, due_ms));
+                self.due.push((job, due_ms));
                 continue;
             }
-            self.perform(duty, now_ms);
-            let next_ms = elapsed_ms.saturating_add(self.interval_ms(duty).max(1));
-            self.due.push((duty, next_ms));
+            self.perform(job, now_ms);
+            let next_ms = elapsed_ms.saturating_add(self.interval_ms(job).max(1));
+            self.due.push((job, next_ms));
         }
     }
 
-    fn interval_ms(&self, duty: MaintenanceJob) -> i64 {
-        match duty {
+    fn interval_ms(&self, job: MaintenanceJob) -> i64 {
+        match job {
             MaintenanceJob::Retention => self.intervals.log_retention_check_interval_ms,
             MaintenanceJob::Checkpoints => self.intervals.log_flush_offset_checkpoint_interval_ms,
             MaintenanceJob::LogStarts => self.intervals.log_flush_start_offset_checkpoint_interval_ms,
@@ -211,8 +211,8 @@ impl JobSchedule {
             .clamp(FLUSH_INTERVAL_MS_MIN, idle_ms.max(FLUSH_INTERVAL_MS_MIN))
     }
 
-    fn perform(&self, duty: MaintenanceJob, now_ms: i64) {
-        match duty {
+    fn perform(&self, job: MaintenanceJob, now_ms: i64) {
+        match job {
             // Skip logs that are being cleaned: retention would delete segments that the cleaner is using. The cleaner
             // applies retention to them itself.
             MaintenanceJob::Retention => self.each_log("apply retention", |log| {

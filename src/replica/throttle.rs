@@ -18,17 +18,17 @@ use tokio::time::Instant;
 #[derive(Clone, Copy, Debug)]
 struct Memory {
     /// Maximum burst after a pause, in seconds at the configured rate: one window.
-    saved_max_s: f64,
+    burst_max_s: f64,
     /// Maximum delay after a burst, in seconds: all windows.
-    owed_max_s: f64,
+    delay_max_s: f64,
 }
 
 impl Memory {
     fn of(config: &impl Settings, windows_key: &str, window_seconds_key: &str) -> Self {
-        let saved_max_s = f64::from(config.i32(window_seconds_key));
+        let burst_max_s = f64::from(config.i32(window_seconds_key));
         Self {
-            saved_max_s,
-            owed_max_s: saved_max_s * f64::from(config.i32(windows_key)),
+            burst_max_s,
+            delay_max_s: burst_max_s * f64::from(config.i32(windows_key)),
         }
     }
 }
@@ -97,7 +97,7 @@ impl Throttle {
     pub fn record(&self, bytes: usize) {
         if let Some(budget) = &mut *self.0.lock() {
             budget.refill();
-            budget.left = (budget.left - bytes as f64).max(-budget.bytes_for(budget.memory.owed_max_s));
+            budget.left = (budget.left - bytes as f64).max(-budget.bytes_for(budget.memory.delay_max_s));
         }
     }
 
@@ -119,7 +119,7 @@ impl Budget {
     fn refill(&mut self) {
         let now = Instant::now();
         let come = self.bytes_for(now.saturating_duration_since(self.at).as_secs_f64());
-        self.left = (self.left + come).min(self.bytes_for(self.memory.saved_max_s));
+        self.left = (self.left + come).min(self.bytes_for(self.memory.burst_max_s));
         self.at = now;
     }
 }
@@ -167,8 +167,8 @@ mod tests {
     use super::*;
 
     const KAFKAS: Memory = Memory {
-        saved_max_s: 1.0,
-        owed_max_s: 11.0,
+        burst_max_s: 1.0,
+        delay_max_s: 11.0,
     };
 
     #[tokio::test(start_paused = true)]
@@ -197,8 +197,8 @@ mod tests {
         assert!(throttle.closed_until().is_some());
 
         let short = Memory {
-            saved_max_s: 2.0,
-            owed_max_s: 4.0,
+            burst_max_s: 2.0,
+            delay_max_s: 4.0,
         };
         throttle.set_limit(1000, short);
         sleep_until(Instant::now() + Duration::from_secs(60)).await;

@@ -82,20 +82,20 @@ impl Replacement {
 
     /// Behaves like Java's `replaceAll`, which also matches the empty string after a match, so `.*` is replaced twice.
     /// With a limit of one it behaves like `replaceFirst`.
-    pub fn replace(&self, name: &str, places_max: usize) -> String {
+    pub fn replace(&self, name: &str, replacements_max: usize) -> String {
         let mut out = String::with_capacity(name.len());
         let (mut copied, mut from) = (0, 0);
-        for _ in 0..places_max {
+        for _ in 0..replacements_max {
             let captures = name
                 .get(from..)
                 .and_then(|_| self.pattern.captures_at(name, from));
             let Some(captures) = captures else { break };
-            let Some(place) = captures.get(0) else { break };
-            out.push_str(name.get(copied..place.start()).unwrap_or_default());
+            let Some(matched) = captures.get(0) else { break };
+            out.push_str(name.get(copied..matched.start()).unwrap_or_default());
             self.put(&captures, &mut out);
-            copied = place.end();
+            copied = matched.end();
             let next = name.get(copied..).and_then(|rest| rest.chars().next());
-            from = if place.is_empty() {
+            from = if matched.is_empty() {
                 copied + next.map_or(1, char::len_utf8)
             } else {
                 copied

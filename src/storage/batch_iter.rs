@@ -141,12 +141,12 @@ impl<'a> BatchIter<'a> {
     pub fn next_header(&mut self) -> Option<Result<PositionedBatch, BatchIterError>> {
         self.jump_gap();
         (self.position < self.end).then(|| {
-            let placed = self.parse()?;
-            if placed.end() > self.end {
+            let positioned = self.parse()?;
+            if positioned.end() > self.end {
                 return Err(self.error(BatchError::Truncated));
             }
-            self.position = placed.end();
-            Ok(placed)
+            self.position = positioned.end();
+            Ok(positioned)
         })
     }
 
@@ -168,37 +168,37 @@ impl<'a> BatchIter<'a> {
     }
 
     fn read_complete(&mut self) -> Result<(PositionedBatch, &[u8]), BatchIterError> {
-        let placed = self.parse()?;
-        if placed.end() > self.end {
+        let positioned = self.parse()?;
+        if positioned.end() > self.end {
             return Err(self.error(BatchError::Truncated));
         }
-        if placed.batch.size_bytes() > UNVERIFIED_BYTES_MAX && !self.crc_is_valid_in_file(&placed)? {
+        if positioned.batch.size_bytes() > UNVERIFIED_BYTES_MAX && !self.crc_is_valid_in_file(&positioned)? {
             return Err(self.error(BatchError::BadCrc));
         }
         // Read at most as many bytes as the file contains, even if the header claims a larger batch.
-        self.fill(placed.batch.size_bytes())?;
+        self.fill(positioned.batch.size_bytes())?;
         let start = self.offset_in_chunk();
         let is_valid = self
             .chunk
-            .get(start..start + placed.batch.size_bytes())
-            .is_some_and(|bytes| placed.batch.crc_is_valid(bytes));
+            .get(start..start + positioned.batch.size_bytes())
+            .is_some_and(|bytes| positioned.batch.crc_is_valid(bytes));
         if !is_valid {
             return Err(self.error(BatchError::BadCrc));
         }
-        self.position = placed.end();
-        let bytes = self.chunk.get(start..start + placed.batch.size_bytes());
-        Ok((placed, bytes.unwrap_or_default()))
+        self.position = positioned.end();
+        let bytes = self.chunk.get(start..start + positioned.batch.size_bytes());
+        Ok((positioned, bytes.unwrap_or_default()))
     }
 
     /// Verifies the checksum of a batch one chunk at a time.
-    fn crc_is_valid_in_file(&self, placed: &PositionedBatch) -> Result<bool, BatchIterError> {
-        let (algorithm, from, crc) = match placed.batch {
+    fn crc_is_valid_in_file(&self, positioned: &PositionedBatch) -> Result<bool, BatchIterError> {
+        let (algorithm, from, crc) = match positioned.batch {
             AnyBatch::Current(batch) => (CrcAlgorithm::Crc32Iscsi, header::CRC_FROM, batch.crc),
             AnyBatch::Legacy(message) => (CrcAlgorithm::Crc32IsoHdlc, header::MAGIC_AT, message.crc),
         };
         let mut digest = Digest::new(algorithm);
-        for position in (placed.position + from as u64..placed.end()).step_by(BATCH_CHUNK_BYTES) {
-            let mut part = Self::batches(self.file, position, placed.end()).with_blocking(self.blocking);
+        for position in (positioned.position + from as u64..positioned.end()).step_by(BATCH_CHUNK_BYTES) {
+            let mut part = Self::batches(self.file, position, positioned.end()).with_blocking(self.blocking);
             part.fill(BATCH_CHUNK_BYTES)?;
             digest.update(&part.chunk);
         }

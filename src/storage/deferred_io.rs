@@ -26,7 +26,7 @@ pub struct DeferredIo {
 
 #[derive(Default)]
 struct Lists {
-    anchors: Vec<Weak<Log>>,
+    dirs_to_sync: Vec<Weak<Log>>,
     flushes: Vec<Weak<Log>>,
     unlinks: Vec<Unlink>,
     /// Disks whose checkpoints must be rewritten, because a log was truncated below the offsets in them.
@@ -48,7 +48,7 @@ impl DeferredIo {
     }
 
     pub(crate) fn sync_dir_later(&self, log: &Arc<Log>) {
-        self.add(|lists| lists.anchors.push(Arc::downgrade(log)));
+        self.add(|lists| lists.dirs_to_sync.push(Arc::downgrade(log)));
     }
 
     pub(crate) fn flush_later(&self, log: Weak<Log>) {
@@ -100,11 +100,11 @@ impl DeferredIo {
     /// Performs all deferred I/O that is due for a disk. Blocks.
     pub fn run_due(&self, disk: &Arc<Disk>, now_ms: i64) {
         let Due {
-            anchors,
+            dirs_to_sync,
             flushes,
             unlinks,
         } = self.take_due(disk, now_ms);
-        if let Err(error) = sync_dirs(anchors) {
+        if let Err(error) = sync_dirs(dirs_to_sync) {
             tracing::error!(%error, "failed to sync new directories");
         }
         for log in flushes {
@@ -151,7 +151,7 @@ impl DeferredIo {
             .partition(|unlink| unlink.due_ms <= now_ms && Arc::ptr_eq(&unlink.disk, disk));
         lists.unlinks = later;
         Due {
-            anchors: take_for_disk(&mut lists.anchors, disk),
+            dirs_to_sync: take_for_disk(&mut lists.dirs_to_sync, disk),
             flushes: take_for_disk(&mut lists.flushes, disk),
             unlinks,
         }
@@ -160,7 +160,7 @@ impl DeferredIo {
 
 /// Work that is due for a disk.
 struct Due {
-    anchors: Vec<Arc<Log>>,
+    dirs_to_sync: Vec<Arc<Log>>,
     flushes: Vec<Arc<Log>>,
     unlinks: Vec<Unlink>,
 }

@@ -106,8 +106,8 @@ impl PartitionDirName {
 /// `topic-3.<32 hex digits>-<suffix>`, with the topic name truncated to the maximum length.
 pub fn suffixed_dir_name(partition: &TopicPartition, unique: Uuid, suffix: &str) -> String {
     let tail = format!("-{}.{}-{suffix}", partition.partition, unique.simple());
-    let room = NAME_BYTES_MAX.saturating_sub(tail.len());
-    let topic = partition.topic.get(..room).unwrap_or(&partition.topic);
+    let topic_bytes_max = NAME_BYTES_MAX.saturating_sub(tail.len());
+    let topic = partition.topic.get(..topic_bytes_max).unwrap_or(&partition.topic);
     format!("{topic}{tail}")
 }
 

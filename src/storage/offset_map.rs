@@ -104,8 +104,8 @@ impl OffsetMap {
         self.count_max = (slots as f64 * self.load_factor) as usize;
         for slot in before.into_iter().filter(|slot| slot.hash != FREE) {
             let at = self.find(slot.hash);
-            if let Some(place) = self.slots.get_mut(at) {
-                *place = slot;
+            if let Some(entry) = self.slots.get_mut(at) {
+                *entry = slot;
             }
         }
     }

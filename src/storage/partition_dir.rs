@@ -23,7 +23,7 @@ pub(crate) struct PartitionDir {
     /// Suffix of files that are not in use yet; otherwise empty.
     suffix: &'static str,
     /// Whether the directory and its `partition.metadata` file are synced.
-    anchored: AtomicBool,
+    is_synced: AtomicBool,
 }
 
 impl PartitionDir {
@@ -32,24 +32,24 @@ impl PartitionDir {
             disk,
             path: Arc::new(ArcSwap::from_pointee(path.into())),
             suffix: "",
-            anchored: AtomicBool::new(true),
+            is_synced: AtomicBool::new(true),
         })
     }
 
     /// Creates the handle of a new directory that is not synced yet.
-    pub fn unanchored(disk: Arc<Disk>, path: impl Into<PathBuf>) -> Arc<Self> {
+    pub fn new_unsynced(disk: Arc<Disk>, path: impl Into<PathBuf>) -> Arc<Self> {
         let partition_dir = Self::new(disk, path);
-        partition_dir.anchored.store(false, Ordering::Release);
+        partition_dir.is_synced.store(false, Ordering::Release);
         partition_dir
     }
 
     pub fn is_synced(&self) -> bool {
-        self.anchored.load(Ordering::Acquire)
+        self.is_synced.load(Ordering::Acquire)
     }
 
     /// Marks the directory as synced. Called after a sync of the whole file system.
     pub fn mark_synced(&self) {
-        self.anchored.store(true, Ordering::Release);
+        self.is_synced.store(true, Ordering::Release);
     }
 
     /// Syncs a new directory and its topic id.
@@ -72,7 +72,7 @@ impl PartitionDir {
             disk: Arc::clone(&self.disk),
             path: Arc::clone(&self.path),
             suffix,
-            anchored: AtomicBool::new(true),
+            is_synced: AtomicBool::new(true),
         })
     }
 

@@ -137,8 +137,8 @@ fn resident_pages(map: &[u8]) -> u64 {
     let mut pages = [0u8; STRETCH_PAGES];
     let len = map.len().min(STRETCH_PAGES * page_size_bytes());
     // SAFETY: the range is within `map`, and `pages` has an element for each of its pages.
-    let told = unsafe { libc::mincore(map.as_ptr().cast_mut().cast(), len, pages.as_mut_ptr()) };
-    if told != 0 {
+    let status = unsafe { libc::mincore(map.as_ptr().cast_mut().cast(), len, pages.as_mut_ptr()) };
+    if status != 0 {
         return u64::MAX;
     }
     let add = |bits, page: &u8| bits << 1 | u64::from(page & 1);

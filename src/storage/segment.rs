@@ -91,14 +91,14 @@ impl Segment {
         indexes: Indexes,
     ) -> Self {
         let log = LazyFile::new(Arc::clone(partition_dir), FileKind::Log, base_offset);
-        let (home_of, bytes_max) = (|| Arc::clone(partition_dir), limits.index_bytes_max);
+        let (clone_dir, bytes_max) = (|| Arc::clone(partition_dir), limits.index_bytes_max);
         Self {
             base_offset,
             size_bytes: AtomicU64::new(log.size_on_disk()),
             log,
-            offset_index: OffsetIndex::new(home_of(), base_offset, bytes_max, indexes.offset),
-            time_index: TimeIndex::new(home_of(), base_offset, bytes_max, indexes.time),
-            txn_index: TxnIndex::new(home_of(), base_offset, indexes.txn),
+            offset_index: OffsetIndex::new(clone_dir(), base_offset, bytes_max, indexes.offset),
+            time_index: TimeIndex::new(clone_dir(), base_offset, bytes_max, indexes.time),
+            txn_index: TxnIndex::new(clone_dir(), base_offset, indexes.txn),
             tail: Mutex::new(Tail {
                 bytes_since_index_entry: 0,
                 largest: None,
@@ -267,9 +267,9 @@ impl Segment {
         Ok(())
     }
 
-    pub(crate) fn reindex(&self, placed: &PositionedBatch, limits: SegmentLimits) -> Result<()> {
-        let summary = BatchSummary::from(&placed.batch);
-        self.index(&mut self.tail.lock(), &summary, placed.position, limits)
+    pub(crate) fn reindex(&self, positioned: &PositionedBatch, limits: SegmentLimits) -> Result<()> {
+        let summary = BatchSummary::from(&positioned.batch);
+        self.index(&mut self.tail.lock(), &summary, positioned.position, limits)
     }
 
     /// Updates the index files after a rebuild, for a completed or an active segment.
@@ -425,12 +425,12 @@ impl Segment {
         let file = self.open_log()?;
         let mut walk = self.walk_headers(&file, u64::from(last.position), size, &[]);
         let mut next = self.base_offset;
-        while let Some(placed) = walk.next_header() {
-            let placed = placed.map_err(|error| self.walk_failed(error))?;
-            if placed.first_offset() < next {
+        while let Some(positioned) = walk.next_header() {
+            let positioned = positioned.map_err(|error| self.walk_failed(error))?;
+            if positioned.first_offset() < next {
                 return Err(lies("its last entry does not point to a batch"));
             }
-            next = placed.batch.next_offset();
+            next = positioned.batch.next_offset();
         }
         if entries > 0 && next <= last.offset {
             return Err(lies("its last entry names an offset that the log does not reach"));
@@ -474,8 +474,8 @@ impl Segment {
         let file = self.open_log()?;
         let start = u64::from(self.offset_index.last()?.position);
         let mut walk = self.walk_headers(&file, start, self.size_bytes(), gaps);
-        while let Some(placed) = walk.next_header() {
-            let batch = placed.map_err(|error| self.walk_failed(error))?.batch;
+        while let Some(positioned) = walk.next_header() {
+            let batch = positioned.map_err(|error| self.walk_failed(error))?.batch;
             if batch.max_timestamp() > largest.timestamp {
                 largest = TimestampOffset {
                     timestamp: batch.max_timestamp(),

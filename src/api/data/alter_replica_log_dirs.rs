@@ -29,7 +29,7 @@ pub fn handle(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> Reply<AlterRepl
 fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
     let is_allowed = ctx.authorize_cluster(Operation::Alter);
     let mut results: Vec<AlterReplicaLogDirTopicResult> = Vec::new();
-    let mut places = HashMap::new();
+    let mut index_by_topic = HashMap::new();
     for wanted in request.dirs {
         let dir = if is_allowed {
             directory(ctx, &wanted)
@@ -49,8 +49,8 @@ fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLo
                     .with_error_code(error.err().unwrap_or(ErrorCode::None).code())
             });
             let answers: Vec<_> = answers.collect();
-            let place = *places.entry(topic.name.clone()).or_insert(results.len());
-            match results.get_mut(place) {
+            let topic_index = *index_by_topic.entry(topic.name.clone()).or_insert(results.len());
+            match results.get_mut(topic_index) {
                 Some(result) => result.partitions.extend(answers),
                 None => results.push(
                     AlterReplicaLogDirTopicResult::default()
@@ -114,10 +114,10 @@ async fn run_move(node: Arc<Node>, begun: Move) {
         Err(error) => return tracing::error!(partition = %name, %error, "replica move failed"),
     }
     let broker_id = node.replicas.node_id();
-    let told = node
+    let assignment = node
         .controller
         .assign_replicas_to_dirs(broker_id, vec![(id, dir)]);
-    if let Err(error) = told.await {
+    if let Err(error) = assignment.await {
         tracing::warn!(partition = %name, error = error.name(), "failed to report replica directory to the controller");
     }
 }

@@ -323,7 +323,7 @@ fn replicas(
     partitions: &[FetchPartition],
 ) -> Vec<Result<Arc<Partition>, ErrorCode>> {
     let image = ctx.image();
-    let mut rights = Rights {
+    let mut permissions = Permissions {
         ctx,
         as_node: reader.is_follower(),
         last: None,
@@ -331,7 +331,7 @@ fn replicas(
     let replicas = partitions
         .iter()
         .map(|FetchPartition { key, .. }| match &key.topic {
-            topic if !rights.allow(&image, topic) => Err(ErrorCode::TopicAuthorizationFailed),
+            topic if !permissions.allow(&image, topic) => Err(ErrorCode::TopicAuthorizationFailed),
             TopicKey::Name(name) => partition_lookup::by_name(ctx, &image, name, key.index),
             TopicKey::Id(id) => partition_lookup::by_id(ctx, &image, *id, key.index),
         });
@@ -353,14 +353,14 @@ fn reader(ctx: &Ctx, request: &FetchRequest) -> Reader {
 }
 
 /// Fetch permissions: consumers need READ on each topic, other nodes CLUSTER_ACTION on the cluster.
-struct Rights<'a> {
+struct Permissions<'a> {
     ctx: &'a Ctx,
     as_node: bool,
     /// Result for the previous topic. Partitions of a topic are adjacent, so each topic is checked once.
     last: Option<(&'a TopicKey, bool)>,
 }
 
-impl<'a> Rights<'a> {
+impl<'a> Permissions<'a> {
     fn allow(&mut self, image: &Image, topic: &'a TopicKey) -> bool {
         if self.ctx.node.authorizer.is_none() {
             return true;

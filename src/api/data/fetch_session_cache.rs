@@ -89,7 +89,7 @@ impl FetchSessionCache {
         let has_grown = partition_count > entry.partition_count;
         entry.last_used_ms = now_ms;
         entry.partition_count = partition_count;
-        if has_grown && !shard.has_room_for(0) {
+        if has_grown && !shard.has_capacity_for(0) {
             shard.sessions.remove(&id);
         }
     }
@@ -152,7 +152,7 @@ impl Shard {
         if partition_count > PARTITIONS_MAX / SHARDS {
             return false;
         }
-        while self.sessions.len() >= self.slots || !self.has_room_for(partition_count) {
+        while self.sessions.len() >= self.slots || !self.has_capacity_for(partition_count) {
             let victim = self.victim(is_privileged, partition_count, now_ms);
             if victim.and_then(|id| self.sessions.remove(&id)).is_none() {
                 return false;
@@ -161,7 +161,7 @@ impl Shard {
         true
     }
 
-    fn has_room_for(&self, partition_count: usize) -> bool {
+    fn has_capacity_for(&self, partition_count: usize) -> bool {
         let partitions = self.sessions.values().map(|entry| entry.partition_count);
         partitions.sum::<usize>() + partition_count <= PARTITIONS_MAX / SHARDS
     }

@@ -271,7 +271,7 @@ fn the_partitions_of_all_sessions_are_limited() {
     let more: Vec<_> = (MANY..2 * MANY).map(|partition| (partition, 0)).collect();
     open(&cache, request(ids[0], 1, &more), 0).unwrap();
     assert_eq!(cache.len(), ids.len() - 1);
-    // The removed session has made room for a new one.
+    // The removed session has freed a slot for a new one.
     assert_ne!(opened(&cache), NO_SESSION);
 }
 

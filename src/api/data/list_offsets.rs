@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_for_places_need_their_version() {
+    fn special_timestamps_need_their_version() {
         // Timestamp, and the first version that supports it.
         for (timestamp, from) in [
             (0, 1),

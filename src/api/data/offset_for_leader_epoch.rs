@@ -38,11 +38,11 @@ fn end_offset(
     ctx: &Ctx,
     image: &Image,
     topic: &str,
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
 ) -> Result<Option<(i32, i64)>, ErrorCode> {
-    let partition = partition_lookup::by_name(ctx, image, topic, asked.partition)?;
+    let partition = partition_lookup::by_name(ctx, image, topic, requested.partition)?;
     partition
-        .end_offset_for_epoch(asked.current_leader_epoch, asked.leader_epoch)
+        .end_offset_for_epoch(requested.current_leader_epoch, requested.leader_epoch)
         .map_err(|error| error.code())
 }
 

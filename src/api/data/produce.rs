@@ -386,7 +386,7 @@ fn writable<'a>(ctx: &Ctx, image: &'a Image, key: &TopicKey) -> Result<&'a Topic
 /// Producers do not handle coordinator errors in Produce responses. They get an error that makes them retry without
 /// refreshing metadata.
 fn unverified(code: ErrorCode, support: Support) -> Failure {
-    let told = match code {
+    let client_code = match code {
         ErrorCode::NetworkException
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
@@ -398,7 +398,7 @@ fn unverified(code: ErrorCode, support: Support) -> Failure {
     };
     Failure {
         message: Some(format!("transaction verification failed: {code:?}")),
-        ..told.into()
+        ..client_code.into()
     }
 }
 

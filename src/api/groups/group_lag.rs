@@ -84,7 +84,7 @@ pub async fn shared(node: &Node, group_id: &str, partitions: Partitions) -> Vec<
         of_topic.map(move |partition| TopicIdPartition { topic_id, partition })
     });
     let summaries = node.share_persister.summaries(group_id, partitions).await;
-    let place = |(id, summary): (TopicIdPartition, StateSummary)| {
+    let to_group_offset = |(id, summary): (TopicIdPartition, StateSummary)| {
         let topic = image.topics.by_id(id.topic_id)?;
         let done = i64::from(summary.delivery_complete_count);
         // Without a start offset, the group has not read the partition yet.
@@ -96,5 +96,5 @@ pub async fn shared(node: &Node, group_id: &str, partitions: Partitions) -> Vec<
             metadata: String::new(),
         })
     };
-    summaries.into_iter().filter_map(place).collect()
+    summaries.into_iter().filter_map(to_group_offset).collect()
 }

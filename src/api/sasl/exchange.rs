@@ -92,14 +92,14 @@ impl Exchange {
                 let token = bearer::ClientFirst::read(message).ok()?.token.to_owned();
                 let bearers = node.logins.offer(listener)?.bearers.clone()?;
                 let now_ms = node.clock.now_ms();
-                let judged = async move { bearers.judge(token, now_ms).await.map(Evidence::Bearer) };
-                Some(judged.boxed())
+                let evidence = async move { bearers.check_token(token, now_ms).await.map(Evidence::Bearer) };
+                Some(evidence.boxed())
             }
             Self::Ticket => {
                 let (tickets, token) = (tickets(node, listener)?, message.to_vec());
                 let now_ms = node.clock.now_ms();
-                let judged = spawn_blocking(move || tickets.accept(&token, now_ms));
-                Some(judged.map(|judged| judged.ok()?.map(Evidence::Ticket)).boxed())
+                let task = spawn_blocking(move || tickets.accept(&token, now_ms));
+                Some(task.map(|result| result.ok()?.map(Evidence::Ticket)).boxed())
             }
             _ => None,
         }
@@ -142,15 +142,15 @@ impl Exchange {
             Self::Bearer => {
                 let first = bearer::ClientFirst::read(message)?;
                 match evidence {
-                    Some(Evidence::Bearer(judged)) => by_bearer(&first, judged),
+                    Some(Evidence::Bearer(result)) => by_bearer(&first, result),
                     _ => Err(Failure::Undecided),
                 }
             }
             Self::Ticket => {
-                let Some(Evidence::Ticket(judged)) = evidence else {
+                let Some(Evidence::Ticket(result)) = evidence else {
                     return Err(Failure::Undecided);
                 };
-                Ok(match judged? {
+                Ok(match result? {
                     (context, Some(response)) => Step::Next(Self::AwaitingConfirmation(context), response),
                     (context, None) => offer(context),
                 })
@@ -215,8 +215,8 @@ fn delegation(
     })
 }
 
-fn by_bearer(first: &bearer::ClientFirst<'_>, judged: Result<Bearer, Refusal>) -> Result<Step, Failure> {
-    match judged {
+fn by_bearer(first: &bearer::ClientFirst<'_>, result: Result<Bearer, Refusal>) -> Result<Step, Failure> {
+    match result {
         Ok(bearer) => {
             first.check_is(&bearer.principal)?;
             let user = User {

@@ -24,17 +24,17 @@ impl OauthListener {
     }
 
     /// Validates a token and returns its principal or the reason for the rejection; `None` if no keys are available.
-    pub async fn judge(&self, token: String, now_ms: i64) -> Option<Result<Bearer, Refusal>> {
+    pub async fn check_token(&self, token: String, now_ms: i64) -> Option<Result<Bearer, Refusal>> {
         let (rules, provider) = match self {
             Self::Unsigned(rules) => return Some(unsigned::check(&token, rules, now_ms)),
             Self::Signed(rules, provider) => (rules.clone(), provider),
         };
         let keys = provider.current().await?;
-        let judged = spawn_blocking(move || signed::check(&token, &keys, &rules, now_ms)).await;
-        let judged = judged.ok()?;
-        if let Err(Refusal::UnknownKey(_)) = judged {
+        let result = spawn_blocking(move || signed::check(&token, &keys, &rules, now_ms)).await;
+        let result = result.ok()?;
+        if let Err(Refusal::UnknownKey(_)) = result {
             provider.refresh();
         }
-        Some(judged)
+        Some(result)
     }
 }

@@ -29,7 +29,7 @@ pub fn handle(ctx: &Ctx, request: DeleteTopicsRequest) -> Reply<DeleteTopicsResp
     if !ctx.node.config.bool("delete.topic.enable") {
         return Reply::Now(answer(disabled(ctx, &requested)));
     }
-    let resolved = resolve(&Rights::of(ctx), &ctx.image(), &requested);
+    let resolved = resolve(&Permissions::of(ctx), &ctx.image(), &requested);
     let ctx = ctx.clone();
     Reply::later(async move { answer(delete(&ctx, resolved).await) })
 }
@@ -59,12 +59,12 @@ fn disabled(ctx: &Ctx, requested: &[DeleteTopicState]) -> Vec<DeletableTopicResu
 type Resolved = Result<(TopicName, Uuid), DeletableTopicResult>;
 
 /// Topic permissions of the client. DELETE on the cluster covers all topics.
-struct Rights<'a> {
+struct Permissions<'a> {
     ctx: &'a Ctx,
     on_all: bool,
 }
 
-impl<'a> Rights<'a> {
+impl<'a> Permissions<'a> {
     fn of(ctx: &'a Ctx) -> Self {
         let on_all = ctx.allows_on_cluster(Operation::Delete);
         Self { ctx, on_all }
@@ -80,11 +80,11 @@ impl<'a> Rights<'a> {
 }
 
 /// Resolves the topics of the request. Duplicates get a single result.
-fn resolve(rights: &Rights<'_>, image: &Image, requested: &[DeleteTopicState]) -> Vec<Resolved> {
+fn resolve(permissions: &Permissions<'_>, image: &Image, requested: &[DeleteTopicState]) -> Vec<Resolved> {
     let mut resolved: Vec<Resolved> = Vec::with_capacity(requested.len());
     let mut positions = HashMap::new();
     for topic in requested {
-        let one = resolve_one(rights, image, topic);
+        let one = resolve_one(permissions, image, topic);
         // A name and an id can refer to the same topic.
         let key = match &one {
             Ok((_, id)) => (None, *id),
@@ -107,7 +107,7 @@ fn repeated(requested: &DeleteTopicState, resolved: Resolved) -> DeletableTopicR
     failed(name, id, &invalid("Duplicate topic name."))
 }
 
-fn resolve_one(rights: &Rights<'_>, image: &Image, requested: &DeleteTopicState) -> Resolved {
+fn resolve_one(permissions: &Permissions<'_>, image: &Image, requested: &DeleteTopicState) -> Resolved {
     let (name, id) = (requested.name.clone(), requested.topic_id);
     match (&name, id.is_nil()) {
         (Some(_), false) => Err(failed(
@@ -120,9 +120,9 @@ fn resolve_one(rights: &Rights<'_>, image: &Image, requested: &DeleteTopicState)
             id,
             &invalid("Neither topic name nor id were specified."),
         )),
-        (Some(topic_name), true) if !rights.describe(topic_name) => Err(failed(name, id, &unauthorized())),
+        (Some(topic_name), true) if !permissions.describe(topic_name) => Err(failed(name, id, &unauthorized())),
         (Some(topic_name), true) => match image.topics.by_name(topic_name) {
-            Some(topic) if rights.delete(topic_name) => Ok((topic_name.clone(), topic.id)),
+            Some(topic) if permissions.delete(topic_name) => Ok((topic_name.clone(), topic.id)),
             Some(_) => Err(failed(name, id, &unauthorized())),
             None => Err(failed(
                 name,
@@ -131,9 +131,9 @@ fn resolve_one(rights: &Rights<'_>, image: &Image, requested: &DeleteTopicState)
             )),
         },
         (None, false) => match image.topics.by_id(id) {
-            Some(topic) if rights.delete(&topic.name) => Ok((topic_name(&topic.name), id)),
+            Some(topic) if permissions.delete(&topic.name) => Ok((topic_name(&topic.name), id)),
             Some(topic) => {
-                let name = rights.describe(&topic.name).then(|| topic_name(&topic.name));
+                let name = permissions.describe(&topic.name).then(|| topic_name(&topic.name));
                 Err(failed(name, id, &unauthorized()))
             }
             None => Err(failed(

@@ -20,12 +20,12 @@ impl Dump<'_> {
         let end = size.min(self.options.max_bytes);
         let mut walk = BatchIter::headers(&file, 0, end);
         let mut previous = None;
-        while let Some(Ok(placed)) = walk.next_header() {
-            let mut bytes = vec![0; placed.batch.size_bytes()];
-            file.read_exact_at(&mut bytes, placed.position)?;
-            self.batch_line(&placed, &bytes)?;
+        while let Some(Ok(positioned)) = walk.next_header() {
+            let mut bytes = vec![0; positioned.batch.size_bytes()];
+            file.read_exact_at(&mut bytes, positioned.position)?;
+            self.batch_line(&positioned, &bytes)?;
             if self.prints_records() {
-                previous = self.records(path, &placed.batch, &bytes, previous)?;
+                previous = self.records(path, &positioned.batch, &bytes, previous)?;
             }
         }
         if walk.position() < size && end == size {
@@ -36,12 +36,12 @@ impl Dump<'_> {
         Ok(())
     }
 
-    fn batch_line(&mut self, placed: &PositionedBatch, bytes: &[u8]) -> io::Result<()> {
-        let position = placed.position;
-        let size = placed.batch.size_bytes();
-        let last_offset = placed.batch.last_offset();
-        let max_timestamp = placed.batch.max_timestamp();
-        let (timestamps, magic, codec, crc) = match &placed.batch {
+    fn batch_line(&mut self, positioned: &PositionedBatch, bytes: &[u8]) -> io::Result<()> {
+        let position = positioned.position;
+        let size = positioned.batch.size_bytes();
+        let last_offset = positioned.batch.last_offset();
+        let max_timestamp = positioned.batch.max_timestamp();
+        let (timestamps, magic, codec, crc) = match &positioned.batch {
             AnyBatch::Current(header) => {
                 write!(self.out, "{}", batch_fields(header))?;
                 (header.timestamp_type(), header.magic, header.codec(), header.crc)
@@ -61,7 +61,7 @@ impl Dump<'_> {
             " position: {position} {timestamps}: {max_timestamp} size: {size} magic: {magic} compresscodec: {} crc: {crc} \
              isvalid: {}",
             codec.map_or("unknown", codec_name),
-            placed.batch.crc_is_valid(bytes)
+            positioned.batch.crc_is_valid(bytes)
         )
     }
 

@@ -32,7 +32,7 @@ impl Dump<'_> {
                 .min(log_bytes);
             let batch = BatchIter::headers(&log, position, end).next_header();
             let found = match batch {
-                Some(Ok(placed)) => placed.batch.last_offset(),
+                Some(Ok(positioned)) => positioned.batch.last_offset(),
                 _ => -1,
             };
             if found != offset {
@@ -84,15 +84,15 @@ impl Dump<'_> {
     ) -> io::Result<()> {
         let mut walk = BatchIter::headers(log, start, log.metadata()?.len());
         let mut found: Option<PositionedBatch> = None;
-        while let Some(Ok(placed)) = walk.next_header() {
-            if placed.batch.last_offset() >= offset {
-                found = Some(placed);
+        while let Some(Ok(positioned)) = walk.next_header() {
+            if positioned.batch.last_offset() >= offset {
+                found = Some(positioned);
                 break;
             }
         }
         match found {
-            Some(placed) if placed.batch.last_offset() == offset => {
-                let newest = newest_record(log, &placed)?;
+            Some(positioned) if positioned.batch.last_offset() == offset => {
+                let newest = newest_record(log, &positioned)?;
                 if newest != timestamp {
                     self.problems.time_mismatch(path, timestamp, newest);
                 }
@@ -101,7 +101,7 @@ impl Dump<'_> {
                 }
             }
             other => {
-                let found = other.map_or(-1, |placed| placed.batch.last_offset());
+                let found = other.map_or(-1, |positioned| positioned.batch.last_offset());
                 self.problems.offset_not_found(path, offset, found);
             }
         }
@@ -172,9 +172,9 @@ fn producer_line(entry: &ProducerEntry) -> String {
     line
 }
 
-fn newest_record(log: &File, placed: &PositionedBatch) -> io::Result<i64> {
-    let mut bytes = vec![0; placed.batch.size_bytes()];
-    log.read_exact_at(&mut bytes, placed.position)?;
+fn newest_record(log: &File, positioned: &PositionedBatch) -> io::Result<i64> {
+    let mut bytes = vec![0; positioned.batch.size_bytes()];
+    log.read_exact_at(&mut bytes, positioned.position)?;
     let records = batch::records(&bytes, DECOMPRESSED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
     let mut newest = -1;
     for record in records {

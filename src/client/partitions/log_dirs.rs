@@ -45,12 +45,12 @@ impl Client {
                     for found in topic.partitions {
                         let partition = TopicPartition::new(&*topic.name, found.partition_index);
                         let replica = replicas.entry(Replica { broker, partition }).or_default();
-                        let place = if found.is_future_key {
+                        let replica_dir = if found.is_future_key {
                             &mut replica.future
                         } else {
                             &mut replica.current
                         };
-                        *place = Some(dir.log_dir.clone());
+                        *replica_dir = Some(dir.log_dir.clone());
                     }
                 }
             }

@@ -285,9 +285,9 @@ impl<T: Send + 'static> TopicWriter<T> {
             return Err(ApiError::new(ErrorCode::InvalidTimestamp, Some(problem)));
         }
         // A single record is accepted even if it is larger than all of the memory.
-        let has_room = |used: usize| used == 0 || used + bytes <= settings.memory_bytes;
-        if !has_room(self.core.buffered_bytes.load(Ordering::SeqCst)) {
-            let waiting = timeout(settings.max_block, self.core.until_buffered(has_room));
+        let has_capacity = |used: usize| used == 0 || used + bytes <= settings.memory_bytes;
+        if !has_capacity(self.core.buffered_bytes.load(Ordering::SeqCst)) {
+            let waiting = timeout(settings.max_block, self.core.until_buffered(has_capacity));
             let full = |_| {
                 let problem =
                     "buffer.memory is exhausted, and no batch was acknowledged within max.block.ms.";

@@ -79,8 +79,8 @@ impl<T> Partition<T> {
     ) -> Option<Progress> {
         let mut queue = self.queue.lock();
         let bytes_max = queue.batch_bytes_max;
-        let has_room = |batch: &Batch<T>| batch.builder.size_bytes() + bytes <= bytes_max;
-        if !queue.batches.back().is_some_and(has_room) {
+        let has_capacity = |batch: &Batch<T>| batch.builder.size_bytes() + bytes <= bytes_max;
+        if !queue.batches.back().is_some_and(has_capacity) {
             queue.batches.push_back(Batch::new(options, Instant::now()));
         }
         if let Some(batch) = queue.batches.back_mut() {

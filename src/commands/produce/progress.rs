@@ -131,9 +131,9 @@ impl Progress {
             eprint!("\r\x1b[K");
         }
         output.print(&summary, || {
-            let place = last.map(|(partition, offset)| format!(": partition {partition}, offset {offset}"));
-            let place = place.unwrap_or_default();
-            println!("{} written to {}{place}", records(written), self.topic);
+            let location = last.map(|(partition, offset)| format!(": partition {partition}, offset {offset}"));
+            let location = location.unwrap_or_default();
+            println!("{} written to {}{location}", records(written), self.topic);
         })
     }
 }

@@ -88,13 +88,13 @@ impl Registry {
             let invalid = "invalid URL of the schema registry: expected http[s]://[USER:PASSWORD@]HOST[:PORT], with %2C for a comma";
             let (url, url_user) =
                 split_credentials(url).ok_or_else(|| CommandError::Usage(invalid.to_owned()))?;
-            let place = WebLocation {
+            let location = WebLocation {
                 url,
                 tls: tls.clone().map(Box::new),
                 connect_ms_max: None,
                 read_ms_max: None,
             };
-            let client = HttpClient::open(URL, place);
+            let client = HttpClient::open(URL, location);
             nodes.push(Node {
                 client: client.map_err(|error| StartError::from(config.locate(error)))?,
                 authorization: authorization(config, url_user)?,

@@ -369,10 +369,10 @@ mod tests {
             (keys.refresh_ms, keys.retry_ms, keys.retry_ms_max),
             (3_600_000, 100, 10_000)
         );
-        let KeyLocation::Web(place) = keys.location else {
+        let KeyLocation::Web(location) = keys.location else {
             panic!("the keys are in the web")
         };
-        assert!(place.url == "http://here/keys" && place.tls.is_none());
+        assert!(location.url == "http://here/keys" && location.tls.is_none());
         for url in ["file:/etc/keys.json", "file:///etc/keys.json"] {
             let java = format!("-D{ALLOWED_URLS}={url}");
             let config = load(&[(SERVER, SIGNED), (KEYS_URL, url)], &java).unwrap();

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_one_of_a_partition() {
+    fn a_position_belongs_to_a_partition() {
         let position = |query: &str| {
             let browse = parse("t", &Query::parse(query));
             browse.map(|browse| browse.from).map_err(|problem| problem.status)

@@ -18,14 +18,14 @@ use crate::metrics::PartitionMetrics;
 
 pub fn list(ctx: &Ctx) -> Value {
     let image = ctx.image();
-    let mut figures: HashMap<_, Vec<PartitionMetrics>> = HashMap::new();
+    let mut metrics: HashMap<_, Vec<PartitionMetrics>> = HashMap::new();
     for partition in PartitionMetrics::of_all(&ctx.node).0 {
-        figures.entry(partition.topic_id).or_default().push(partition);
+        metrics.entry(partition.topic_id).or_default().push(partition);
     }
     let may_see =
         |topic: &&std::sync::Arc<Topic>| ctx.allows(Operation::Describe, Resource::Topic, &topic.name);
     let topics = image.topics.iter().filter(may_see).map(|topic| {
-        let here = figures.get(&topic.id).map(Vec::as_slice).unwrap_or_default();
+        let here = metrics.get(&topic.id).map(Vec::as_slice).unwrap_or_default();
         summary(&image, topic, here)
     });
     json!({ "now_ms": ctx.now_ms(), "topics": topics.collect::<Vec<_>>() })

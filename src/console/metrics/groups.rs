@@ -74,11 +74,11 @@ fn names<'a>(offsets: &[Offset<'a>]) -> [&'a str; 2] {
 }
 
 fn offsets<'a>(node: &'a Node, group: &'a Committed) -> impl Iterator<Item = Offset<'a>> {
-    group.offsets.iter().map(move |place| Offset {
+    group.offsets.iter().map(move |committed| Offset {
         group: &group.group.group_id,
-        topic: &place.topic,
-        partition: place.partition.to_string(),
-        committed: place.offset,
-        lag: place.lag(node),
+        topic: &committed.topic,
+        partition: committed.partition.to_string(),
+        committed: committed.offset,
+        lag: committed.lag(node),
     })
 }

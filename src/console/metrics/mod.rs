@@ -29,11 +29,11 @@ pub use request_handler_idle::Idle;
 const GROUPS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Returns all metrics in the text format, or `None` if a part of the calculation panicked.
-pub async fn scrape(sources: &Arc<Sources>, idle_share: f64, place: BlockingPermit) -> Option<String> {
+pub async fn scrape(sources: &Arc<Sources>, idle_share: f64, permit: BlockingPermit) -> Option<String> {
     let groups = console_view::coordinated(&sources.node);
     let groups = tokio::time::timeout(GROUPS_WAIT_MAX, groups).await.ok();
     let sources = sources.clone();
-    let page = place.run(move || {
+    let page = permit.run(move || {
         let mut page = Page::default();
         server::write(&mut page, &sources, idle_share);
         partitions::write(&mut page, &sources.node);

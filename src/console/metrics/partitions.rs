@@ -40,7 +40,7 @@ impl PartitionMetrics {
     pub fn of_all(node: &Node) -> (Vec<Self>, TrafficCounts) {
         let image = node.image.load();
         let (partitions, deleted) = node.replicas.all_and_deleted();
-        let figures = partitions.iter().map(|partition| {
+        let metrics = partitions.iter().map(|partition| {
             let id = partition.id();
             let topic = image.topics.by_id(id.topic_id);
             Self::of(
@@ -49,20 +49,20 @@ impl PartitionMetrics {
                 topic.and_then(|t| t.partitions.get(&id.partition)),
             )
         });
-        let mut figures: Vec<Self> = figures.collect();
-        figures.sort_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
-        (figures, deleted)
+        let mut metrics: Vec<Self> = metrics.collect();
+        metrics.sort_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
+        (metrics, deleted)
     }
 
     pub fn of_topic(node: &Node, topic: &Topic) -> Vec<Self> {
-        let figures = topic.partitions.iter().filter_map(|(index, state)| {
+        let metrics = topic.partitions.iter().filter_map(|(index, state)| {
             let partition = node.replicas.get(&TopicIdPartition {
                 topic_id: topic.id,
                 partition: *index,
             })?;
             Some(Self::of(&partition, node.config.node_id, Some(state)))
         });
-        figures.collect()
+        metrics.collect()
     }
 
     fn of(partition: &Partition, node_id: i32, state: Option<&Arc<State>>) -> Self {

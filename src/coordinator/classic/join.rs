@@ -14,7 +14,7 @@ use crate::machine::Token;
 
 impl GroupTransition<'_> {
     pub fn join(&mut self, request: JoinGroup, token: Token) {
-        if !self.has_room_for(&request.member_id) || !self.has_memory_for(&request) {
+        if !self.has_capacity_for(&request.member_id) || !self.has_memory_for(&request) {
             self.remove_member(&request.member_id);
             return self.reply_joined(token, Joined::error("", ErrorCode::GroupMaxSizeReached));
         }
@@ -31,7 +31,7 @@ impl GroupTransition<'_> {
 
     /// Checks `group.max.size`. During the join phase, only members with a pending JoinGroup request count, so an
     /// oversized group shrinks. Afterwards, existing members are always accepted.
-    fn has_room_for(&self, member_id: &str) -> bool {
+    fn has_capacity_for(&self, member_id: &str) -> bool {
         let max_size = self.config.max_size;
         match self.group.state() {
             State::Empty => true,

@@ -66,7 +66,7 @@ impl GroupShard {
             next: step.next,
         };
         outcome.records = step.records;
-        outcome.parked.extend(step.reply);
+        outcome.delayed_replies.extend(step.reply);
         outcome.then = AfterCommit::Resume(Resume::Modern(id, Box::new(written)));
         outcome
     }

@@ -37,7 +37,7 @@ pub struct ScriptedCoordinator {
 /// Token of the simulated regex worker. Its replies are not part of the script results.
 const RESOLVER: Token = Token(u64::MAX);
 
-/// Appended but uncommitted: records, parked replies, and the action after the commit.
+/// Appended but uncommitted: records, delayed replies, and the action after the commit.
 type UncommittedWrite = (Vec<Record>, Vec<(Token, Reply)>, AfterCommit<GroupShard>);
 
 enum Logged {
@@ -302,11 +302,11 @@ impl ScriptedCoordinator {
             return;
         }
         match self.append {
-            Append::Commits => self.committed(outcome.records, outcome.parked, outcome.then),
-            Append::Holds => self.held.push((outcome.records, outcome.parked, outcome.then)),
+            Append::Commits => self.committed(outcome.records, outcome.delayed_replies, outcome.then),
+            Append::Holds => self.held.push((outcome.records, outcome.delayed_replies, outcome.then)),
             Append::Fails(error) => {
                 let failed = outcome
-                    .parked
+                    .delayed_replies
                     .into_iter()
                     .map(|(token, _)| (token, Reply::Failed(error)))
                     .collect();
@@ -319,7 +319,7 @@ impl ScriptedCoordinator {
     fn committed(
         &mut self,
         records: Vec<Record>,
-        parked: Vec<(Token, Reply)>,
+        delayed_replies: Vec<(Token, Reply)>,
         then: AfterCommit<GroupShard>,
     ) {
         for record in records {
@@ -332,7 +332,7 @@ impl ScriptedCoordinator {
             }
         }
         self.resume(then, Ok(0));
-        self.answer(parked);
+        self.answer(delayed_replies);
     }
 
     fn resume(&mut self, then: AfterCommit<GroupShard>, appended: Result<i64, ErrorCode>) {
@@ -351,8 +351,8 @@ impl ScriptedCoordinator {
 
     fn release(&mut self) {
         self.append = Append::Commits;
-        for (records, parked, then) in std::mem::take(&mut self.held) {
-            self.committed(records, parked, then);
+        for (records, delayed_replies, then) in std::mem::take(&mut self.held) {
+            self.committed(records, delayed_replies, then);
         }
     }
 

@@ -91,9 +91,9 @@ fn spread<'a>(members: Vec<(&'a Arc<str>, &'a MemberSpec)>, partitions: Vec<(Uui
         let before =
             before.flat_map(|(topic, partitions)| partitions.iter().map(|partition| (*topic, *partition)));
         for partition in before {
-            let has_room = |readers: &&mut BTreeSet<usize>| readers.len() < readers_each;
+            let has_capacity = |readers: &&mut BTreeSet<usize>| readers.len() < readers_each;
             if reader.free > 0
-                && let Some(readers) = taken.get_mut(&partition).filter(has_room)
+                && let Some(readers) = taken.get_mut(&partition).filter(has_capacity)
             {
                 readers.insert(index);
                 reader.free -= 1;

@@ -150,7 +150,7 @@ impl ScriptedCoordinator {
         }
         if self.fails {
             let error = ErrorCode::CoordinatorNotAvailable;
-            let failed = outcome.parked.into_iter();
+            let failed = outcome.delayed_replies.into_iter();
             self.answer(failed.map(|(token, _)| (token, Reply::Failed(error))).collect());
             if let AfterCommit::Resume(record) = outcome.then {
                 let outcome = self.shard.resume(record, Err(error), self.now);
@@ -177,7 +177,7 @@ impl ScriptedCoordinator {
             let outcome = self.shard.resume(record, Ok(first_offset), self.now);
             self.settle(outcome);
         }
-        self.answer(outcome.parked);
+        self.answer(outcome.delayed_replies);
     }
 
     fn end_offset(&self) -> i64 {

@@ -79,7 +79,7 @@ impl ShareStateShard {
         self.writing.insert(key, VecDeque::new());
         Outcome {
             records: vec![record.clone()],
-            parked: vec![(token, reply)],
+            delayed_replies: vec![(token, reply)],
             then: AfterCommit::Resume(Box::new(record)),
             ..Outcome::default()
         }

@@ -34,7 +34,7 @@ pub struct Coordinator {
 
 struct Held {
     records: Vec<Record>,
-    parked: Vec<(Token, Reply)>,
+    delayed_replies: Vec<(Token, Reply)>,
     then: AfterCommit<GroupShard>,
 }
 
@@ -148,7 +148,7 @@ impl Coordinator {
         let replies = self.shard.unloaded();
         self.replies.extend(replies);
         for held in std::mem::take(&mut self.held) {
-            let failed = held.parked.into_iter().map(|(token, _)| token);
+            let failed = held.delayed_replies.into_iter().map(|(token, _)| token);
             self.replies
                 .extend(failed.map(|token| (token, Reply::Failed(ErrorCode::NotCoordinator))));
         }
@@ -241,7 +241,7 @@ impl Coordinator {
         }
         let held = Held {
             records: outcome.records,
-            parked: outcome.parked,
+            delayed_replies: outcome.delayed_replies,
             then: outcome.then,
         };
         if std::mem::take(&mut self.fails) {
@@ -270,13 +270,13 @@ impl Coordinator {
                 self.settle(outcome);
             }
         }
-        self.replies.extend(held.parked);
+        self.replies.extend(held.delayed_replies);
         self.check_epoch();
     }
 
     fn fail(&mut self, held: Held, error: ErrorCode) {
         let failed = held
-            .parked
+            .delayed_replies
             .into_iter()
             .map(|(token, _)| (token, Reply::Failed(error)));
         self.replies.extend(failed);

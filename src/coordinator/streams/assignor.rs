@@ -219,8 +219,8 @@ impl<'a> Assignment<'a> {
     /// Assigns an active task to its previous owner or to a member with its state, unless this exceeds the quota.
     fn assign_to_previous_owner(&mut self, member: Option<MemberIndex>, task: &TaskId) -> bool {
         let quota = self.active_quota.per_member;
-        let has_room = |index: &MemberIndex| self.members.get(*index).is_some_and(|m| m.tasks < quota);
-        match member.filter(has_room) {
+        let has_capacity = |index: &MemberIndex| self.members.get(*index).is_some_and(|m| m.tasks < quota);
+        match member.filter(has_capacity) {
             Some(member) => {
                 self.assign(member, task.clone(), true);
                 true

@@ -172,31 +172,31 @@ impl Counting<'_> {
         let subtopologies: Vec<&Subtopology> = self.topology.subtopologies.values().collect();
         let mut readers: HashMap<&str, Vec<usize>> = HashMap::new();
         let mut counts = BTreeMap::new();
-        for (place, subtopology) in subtopologies.iter().enumerate() {
+        for (index, subtopology) in subtopologies.iter().enumerate() {
             for topic in &subtopology.repartition_source_topics {
-                readers.entry(&topic.name).or_default().push(place);
+                readers.entry(&topic.name).or_default().push(index);
                 if topic.partitions != 0 {
                     counts.insert(topic.name.clone(), topic.partitions);
                 }
             }
         }
-        let mut turns: BTreeSet<(usize, usize)> = (0..subtopologies.len()).map(|place| (0, place)).collect();
+        let mut queue: BTreeSet<(usize, usize)> = (0..subtopologies.len()).map(|index| (0, index)).collect();
         let mut open: BTreeSet<usize> = (0..subtopologies.len()).collect();
-        while let Some((round, place)) = turns.pop_first() {
-            let subtopology = subtopologies.get(place).filter(|_| open.contains(&place));
+        while let Some((round, index)) = queue.pop_first() {
+            let subtopology = subtopologies.get(index).filter(|_| open.contains(&index));
             let Some((subtopology, widest)) =
                 subtopology.and_then(|one| Some((one, self.widest_input(one, &counts)?)))
             else {
                 continue;
             };
-            open.remove(&place);
+            open.remove(&index);
             for sink in &subtopology.repartition_sink_topics {
                 if counts.contains_key(sink) {
                     continue;
                 }
                 counts.insert(sink.clone(), widest);
                 let readers = readers.get(sink.as_str()).into_iter().flatten();
-                turns.extend(readers.map(|reader| (round + usize::from(*reader <= place), *reader)));
+                queue.extend(readers.map(|reader| (round + usize::from(*reader <= index), *reader)));
             }
         }
         let mut sinks = subtopologies.iter().flat_map(|one| &one.repartition_sink_topics);

@@ -68,7 +68,7 @@ impl TransactionShard {
         }
         Outcome {
             records: vec![self.record(id.clone(), entry.current.clone())],
-            parked: vec![(token, refused)],
+            delayed_replies: vec![(token, refused)],
             ..Outcome::default()
         }
     }

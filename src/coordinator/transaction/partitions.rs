@@ -26,7 +26,7 @@ impl TransactionShard {
             && entry.has_pending_transition()
         {
             if entry.waiting.is_empty() {
-                let until_ms = now.uptime_ms + self.config.patience_ms;
+                let until_ms = now.uptime_ms + self.config.concurrent_transactions_wait_ms;
                 self.request_timeouts.schedule(id, until_ms, ());
             }
             entry.waiting.push_back((token, request));

@@ -30,7 +30,7 @@ pub struct TransactionConfig {
     /// Maximum delay before rejected markers and failed writes are retried.
     pub retry_backoff_ms: i64,
     /// Time that a new transaction waits for the end of the previous one: `add.partitions.to.txn.retry.backoff.max.ms`.
-    pub patience_ms: i64,
+    pub concurrent_transactions_wait_ms: i64,
 }
 
 impl Default for TransactionConfig {
@@ -41,7 +41,7 @@ impl Default for TransactionConfig {
             abort_interval_ms: 10_000,
             two_phase_commit: false,
             retry_backoff_ms: 100,
-            patience_ms: 100,
+            concurrent_transactions_wait_ms: 100,
         }
     }
 }
@@ -157,7 +157,7 @@ impl TransactionShard {
         self.timeouts.cancel(&id);
         Outcome {
             records: vec![self.record(id.clone(), next.clone())],
-            parked: response.into_iter().collect(),
+            delayed_replies: response.into_iter().collect(),
             then: AfterCommit::Resume(Transition {
                 transactional_id: id,
                 next,

@@ -100,7 +100,7 @@ impl Loaded {
 
     fn ask(&mut self, command: Command) -> Reply {
         let outcome = self.0.handle(command, Token(1), NOW);
-        let replies = outcome.replies.into_iter().chain(outcome.parked);
+        let replies = outcome.replies.into_iter().chain(outcome.delayed_replies);
         replies.map(|(_, reply)| reply).next().expect("an answer")
     }
 

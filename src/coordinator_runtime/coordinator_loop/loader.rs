@@ -115,7 +115,7 @@ impl<J: CoordinatorLog> LogRange<'_, J> {
 
     fn each_batch(
         &self,
-        mut visit: impl FnMut(&Placed<'_>) -> Result<(), LoadError>,
+        mut visit: impl FnMut(&BatchToReplay<'_>) -> Result<(), LoadError>,
     ) -> Result<(), LoadError> {
         let mut buffer = Vec::new();
         let mut offset = self.start;
@@ -147,7 +147,7 @@ struct Loader<M> {
 }
 
 impl<M: Machine> Loader<M> {
-    fn replay_batch(&mut self, batch: &Placed<'_>) -> Result<(), LoadError> {
+    fn replay_batch(&mut self, batch: &BatchToReplay<'_>) -> Result<(), LoadError> {
         self.summary.bytes += batch.bytes.len() as u64;
         if let AnyBatch::Current(header) = &batch.header
             && header.is_control()
@@ -173,7 +173,7 @@ impl<M: Machine> Loader<M> {
         })
     }
 
-    fn replay_marker(&mut self, header: &BatchHeader, batch: &Placed<'_>) -> Result<(), LoadError> {
+    fn replay_marker(&mut self, header: &BatchHeader, batch: &BatchToReplay<'_>) -> Result<(), LoadError> {
         let marker = end_txn_of(header, batch.bytes).map_err(|error| batch.invalid_batch(error))?;
         if let Some((kind, _)) = marker {
             self.machine
@@ -197,13 +197,13 @@ impl<M: Machine> Loader<M> {
 
 /// A complete batch, and the offset of its first record to replay: the first batch may begin before the log start
 /// offset.
-struct Placed<'a> {
+struct BatchToReplay<'a> {
     header: AnyBatch,
     bytes: &'a [u8],
     from: i64,
 }
 
-impl Placed<'_> {
+impl BatchToReplay<'_> {
     fn is_control(&self) -> bool {
         matches!(&self.header, AnyBatch::Current(header) if header.is_control())
     }
@@ -238,7 +238,7 @@ impl Placed<'_> {
 }
 
 /// Takes the next batch, or returns `None` if it is incomplete.
-fn next_batch<'a>(bytes: &mut &'a [u8], offset: i64, from: i64) -> Result<Option<Placed<'a>>, LoadError> {
+fn next_batch<'a>(bytes: &mut &'a [u8], offset: i64, from: i64) -> Result<Option<BatchToReplay<'a>>, LoadError> {
     /// Base offset and length, from which the total size of the batch follows.
     const PREFIX_BYTES: usize = 12;
     let Some(length) = bytes.get(8..PREFIX_BYTES).map(|mut length| length.get_i32()) else {
@@ -250,7 +250,7 @@ fn next_batch<'a>(bytes: &mut &'a [u8], offset: i64, from: i64) -> Result<Option
     };
     *bytes = rest;
     let header = AnyBatch::parse(batch).map_err(|error| LoadError::Batch { offset, error })?;
-    Ok(Some(Placed {
+    Ok(Some(BatchToReplay {
         header,
         bytes: batch,
         from,

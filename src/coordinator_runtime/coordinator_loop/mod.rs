@@ -3,7 +3,7 @@
 //! ```text
 //! commands ─┐                       ┌─► responses without records
 //! timers  ──┼─► machine ─► outcomes ┤
-//! commits ──┘                       └─► records ─► batch ─► append ─► parked ─► high watermark ─► replay, responses
+//! commits ──┘                       └─► records ─► batch ─► append ─► wait for high watermark ─► replay, responses
 //! ```
 //!
 //! Each loaded partition has its own task, so a partition that loads or writes slowly does not delay the members of

@@ -123,7 +123,7 @@ mod tests {
         held.time_out(started, ErrorCode::RequestTimedOut);
         assert!(late.iter_mut().all(|response| response.try_recv().is_ok()));
         assert_eq!(held.len(), TIMED_OUT_MAX, "they are still carried out");
-        let _patient = ask(&mut held, started + Duration::from_secs(1));
+        let _not_expired = ask(&mut held, started + Duration::from_secs(1));
         held.time_out(started, ErrorCode::RequestTimedOut);
         assert_eq!(held.len(), 1);
     }

@@ -40,7 +40,7 @@ pub(super) struct Task<M: Machine, J: CoordinatorLog> {
     /// Records to append in this round.
     units: Vec<Unit<M>>,
     /// Appended but uncommitted records, in log order.
-    parked: VecDeque<Parked<M>>,
+    uncommitted: VecDeque<UncommittedWrite<M>>,
     /// Commands to process next. The first one has woken the task, or is an exclusive command that waits until all
     /// appended records are committed.
     held: PendingCommands<M>,
@@ -52,7 +52,7 @@ pub(super) struct Task<M: Machine, J: CoordinatorLog> {
     unheard: Option<usize>,
 }
 
-struct Parked<M: Machine> {
+struct UncommittedWrite<M: Machine> {
     written: Written<M>,
     first_offset: i64,
     /// When the waiting callers get a timeout error.
@@ -69,7 +69,7 @@ enum Written<M: Machine> {
     },
 }
 
-impl<M: Machine> Parked<M> {
+impl<M: Machine> UncommittedWrite<M> {
     fn next_offset(&self) -> i64 {
         self.first_offset
             + match &self.written {
@@ -80,7 +80,7 @@ impl<M: Machine> Parked<M> {
 
     fn has_waiting_callers(&self) -> bool {
         match &self.written {
-            Written::Records(unit) => !unit.parked.is_empty() || continues_after_timeout(&unit.then),
+            Written::Records(unit) => !unit.delayed_replies.is_empty() || continues_after_timeout(&unit.then),
             Written::End { reply, .. } => reply.is_some(),
         }
     }
@@ -107,7 +107,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             waiting: HashMap::new(),
             tokens: 0,
             units: Vec::new(),
-            parked: VecDeque::new(),
+            uncommitted: VecDeque::new(),
             held: PendingCommands::new(),
             is_blocked: false,
             has_answered: false,
@@ -137,7 +137,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 // All handles have been dropped, so no more commands can arrive.
                 None => self.phase.close(),
             },
-            () = self.moved.notified(), if !self.parked.is_empty() => {}
+            () = self.moved.notified(), if !self.uncommitted.is_empty() => {}
             () = self.phase.closed.notified() => {}
             () = tokio::time::sleep_until(deadline) => {}
         }
@@ -264,7 +264,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             Err(error) => Err(error),
         };
         match appended {
-            Ok(first_offset) => self.parked.push_back(Parked {
+            Ok(first_offset) => self.uncommitted.push_back(UncommittedWrite {
                 written: Written::End {
                     producer_id: marker.producer_id,
                     committed: marker.kind == EndTxn::Commit,
@@ -291,7 +291,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
         match batches::units(outcome, transaction, self.log.batch_bytes_max()) {
             Ok(units) => self.units.extend(units),
-            Err(Refused { parked, then, error }) => self.fail(parked, then, error),
+            Err(Refused { delayed_replies, then, error }) => self.fail(delayed_replies, then, error),
         }
     }
 
@@ -310,7 +310,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     }
 
     fn is_idle(&self) -> bool {
-        self.parked.is_empty() && self.units.is_empty()
+        self.uncommitted.is_empty() && self.units.is_empty()
     }
 
     async fn append(&mut self) {
@@ -325,10 +325,10 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 Err(_) => Err(ErrorCode::UnknownServerError),
             };
             match appended {
-                Ok(first_offset) => self.park(units, first_offset),
+                Ok(first_offset) => self.add_uncommitted(units, first_offset),
                 Err(error) => {
                     for unit in units {
-                        self.fail(unit.parked, unit.then, client_error(error));
+                        self.fail(unit.delayed_replies, unit.then, client_error(error));
                     }
                 }
             }
@@ -342,16 +342,16 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    fn park(&mut self, units: Vec<Unit<M>>, mut first_offset: i64) {
+    fn add_uncommitted(&mut self, units: Vec<Unit<M>>, mut first_offset: i64) {
         let deadline = Instant::now() + self.options.commit_timeout;
         for unit in units {
-            let parked = Parked {
+            let write = UncommittedWrite {
                 written: Written::Records(unit),
                 first_offset,
                 deadline,
             };
-            first_offset = parked.next_offset();
-            self.parked.push_back(parked);
+            first_offset = write.next_offset();
+            self.uncommitted.push_back(write);
         }
     }
 
@@ -362,15 +362,15 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             return;
         };
         while self
-            .parked
+            .uncommitted
             .front()
-            .is_some_and(|parked| parked.next_offset() <= committed_end)
+            .is_some_and(|write| write.next_offset() <= committed_end)
         {
-            let Some(parked) = self.parked.pop_front() else {
+            let Some(write) = self.uncommitted.pop_front() else {
                 return;
             };
-            match parked.written {
-                Written::Records(unit) => self.complete_unit(unit, parked.first_offset),
+            match write.written {
+                Written::Records(unit) => self.complete_unit(unit, write.first_offset),
                 Written::End {
                     producer_id,
                     committed,
@@ -399,13 +399,13 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 self.apply_outcome(outcome);
             }
         }
-        for (token, reply) in unit.parked {
+        for (token, reply) in unit.delayed_replies {
             self.answer(token, reply);
         }
     }
 
-    fn fail(&mut self, parked: Vec<(Token, M::Reply)>, then: AfterCommit<M>, error: ErrorCode) {
-        for (token, _) in parked {
+    fn fail(&mut self, delayed_replies: Vec<(Token, M::Reply)>, then: AfterCommit<M>, error: ErrorCode) {
+        for (token, _) in delayed_replies {
             self.answer(token, M::failure(error));
         }
         if let AfterCommit::Resume(resume) = then {
@@ -419,12 +419,12 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     fn time_out_uncommitted(&mut self) {
         let now = Instant::now();
         let mut late = Vec::new();
-        for parked in self
-            .parked
+        for write in self
+            .uncommitted
             .iter_mut()
-            .filter(|parked| parked.deadline <= now && parked.has_waiting_callers())
+            .filter(|write| write.deadline <= now && write.has_waiting_callers())
         {
-            let unit = match &mut parked.written {
+            let unit = match &mut write.written {
                 Written::Records(unit) => unit,
                 Written::End { reply, .. } => {
                     let _ = reply
@@ -438,10 +438,10 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             } else {
                 AfterCommit::Nothing
             };
-            late.push((std::mem::take(&mut unit.parked), then));
+            late.push((std::mem::take(&mut unit.delayed_replies), then));
         }
-        for (parked, then) in late {
-            self.fail(parked, then, client_error(ErrorCode::RequestTimedOut));
+        for (delayed_replies, then) in late {
+            self.fail(delayed_replies, then, client_error(ErrorCode::RequestTimedOut));
         }
     }
 
@@ -450,7 +450,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     fn time_out_queued(&mut self) {
         let now = Instant::now();
         self.held.time_out(now, client_error(ErrorCode::RequestTimedOut));
-        if self.parked.front().is_some_and(|oldest| oldest.deadline <= now) {
+        if self.uncommitted.front().is_some_and(|oldest| oldest.deadline <= now) {
             let limit_ms = i64::try_from(self.options.commit_timeout.as_millis()).unwrap_or(i64::MAX);
             let late = self.machine.deferred_before(self.now().uptime_ms - limit_ms);
             for token in late {
@@ -491,14 +491,14 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         let timer =
             timer.map(|at_ms| self.started + Duration::from_millis(u64::try_from(at_ms).unwrap_or(0)));
         let late = self
-            .parked
+            .uncommitted
             .iter()
-            .find(|parked| parked.has_waiting_callers())
-            .map(|parked| parked.deadline);
+            .find(|write| write.has_waiting_callers())
+            .map(|write| write.deadline);
         // Commands that wait behind an overdue record arrived later and so time out later. It is enough to check them
         // periodically.
         let behind = self
-            .parked
+            .uncommitted
             .front()
             .filter(|oldest| oldest.deadline <= Instant::now());
         let behind = behind.map(|_| Instant::now() + self.options.commit_timeout / 8);

@@ -1,4 +1,4 @@
-//! Tests of the loop with the group state machine on an in-memory log: parked records, failures, blocked commands, and
+//! Tests of the loop with the group state machine on an in-memory log: uncommitted records, failures, blocked commands, and
 //! loading.
 
 mod standstill;

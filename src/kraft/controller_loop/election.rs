@@ -27,20 +27,20 @@ const NOBODY: i32 = -1;
 /// first one.
 pub(super) fn become_active(
     options: &Options,
-    ledger: &CommittedMetadata,
+    metadata: &CommittedMetadata,
     start: &EpochStart,
     registration: RegisterControllerRecord,
     confirmations: Confirmations,
 ) -> Result<(Active, i64), OpenError> {
-    let loaded = ledger.log.read_to_end(&ledger.loaded)?;
+    let loaded = metadata.log.read_to_end(&metadata.loaded)?;
     let now_ms = options.clock.now_ms();
     let was_empty = loaded.replay.image().features.is_empty();
-    let served = Arc::new(LeaderLog::new(&ledger.log, start.epoch, confirmations));
+    let served = Arc::new(LeaderLog::new(&metadata.log, start.epoch, confirmations));
     let mut active = Active::new(
-        ledger.log.clone(),
+        metadata.log.clone(),
         served,
         loaded.replay,
-        loaded.bytes_since_snapshot - ledger.loaded.bytes_since_snapshot,
+        loaded.bytes_since_snapshot - metadata.loaded.bytes_since_snapshot,
         start.epoch,
         options,
     );
@@ -50,12 +50,12 @@ pub(super) fn become_active(
         active.append(&[Record::from(AbortTransactionRecord { reason })], now_ms)?;
     }
     let missing = if was_empty {
-        ledger
+        metadata
             .log
             .bootstrap_records(&options.bootstrap)
             .map_err(OpenError::Bootstrap)?
     } else {
-        ledger.log.missing_bootstrap_records()?
+        metadata.log.missing_bootstrap_records()?
     };
     active.bootstrap(missing, now_ms)?;
     active.register_controller(registration, now_ms)?;

@@ -112,11 +112,11 @@ impl QuorumMember {
         };
         let fetcher = self.fetcher();
         let request = fetcher.next_request(&self.metadata, self.quorum.leader().0);
-        let (turn, events) = (self.following.generation, self.events.clone());
+        let (generation, events) = (self.following.generation, self.events.clone());
         self.following.is_pending = true;
         self.options.runtime.spawn(async move {
             let response = peer.fetch(&request, fetcher.limit()).await;
-            let followed = FetchOutcome::Fetched(turn, address, response);
+            let followed = FetchOutcome::Fetched(generation, address, response);
             // If the controller has stopped, the result is not needed.
             let _ = events.send(Event::Followed(followed)).await;
         });
@@ -148,12 +148,12 @@ impl QuorumMember {
     }
 
     pub(super) fn handle_outcome(&mut self, followed: FetchOutcome) -> Result<(), OpenError> {
-        let is_old = |turn: u64| turn != self.following.generation;
+        let is_old = |generation: u64| generation != self.following.generation;
         match followed {
-            FetchOutcome::Fetched(turn, ..)
-            | FetchOutcome::SnapshotPiece(turn)
-            | FetchOutcome::Snapshot(turn, ..)
-                if is_old(turn) => {}
+            FetchOutcome::Fetched(generation, ..)
+            | FetchOutcome::SnapshotPiece(generation)
+            | FetchOutcome::Snapshot(generation, ..)
+                if is_old(generation) => {}
             FetchOutcome::Fetched(_, sender, response) => {
                 self.following.is_pending = false;
                 match response {
@@ -219,13 +219,13 @@ impl QuorumMember {
             address: at.map(|(_, address)| address),
             vote_granted: false,
         };
-        let turn = self.following.generation;
+        let generation = self.following.generation;
         let (counts, actions) = self.quorum.update_leader(self.now(), &response);
         self.perform(actions)?;
         match partition.error {
             ErrorCode::None if counts => self.append_fetched(sender, partition),
             // The response named a new leader, which receives the next request immediately.
-            _ if self.following.generation != turn => Ok(()),
+            _ if self.following.generation != generation => Ok(()),
             // All controllers respond with this while no leader is elected.
             ErrorCode::NotLeaderOrFollower => {
                 self.following.fetch_from_next();
@@ -304,15 +304,15 @@ impl QuorumMember {
         info!(?id, "fetching metadata snapshot from the quorum leader");
         let (fetcher, epoch) = (self.fetcher(), self.quorum.leader().0);
         let path = self.metadata.log.snapshot_part(id);
-        let (turn, events) = (self.following.generation, self.events.clone());
+        let (generation, events) = (self.following.generation, self.events.clone());
         self.following.is_pending = true;
         let runtime = self.options.runtime.clone();
         // Writes to the disk, which must not block a thread that handles requests.
         self.options.runtime.spawn_blocking(move || {
             runtime.block_on(async {
-                let on_piece = || drop(events.try_send(Event::Followed(FetchOutcome::SnapshotPiece(turn))));
+                let on_piece = || drop(events.try_send(Event::Followed(FetchOutcome::SnapshotPiece(generation))));
                 let fetched = fetcher.fetch_snapshot(&peer, epoch, id, &path, on_piece);
-                let followed = FetchOutcome::Snapshot(turn, id, fetched.await);
+                let followed = FetchOutcome::Snapshot(generation, id, fetched.await);
                 let _ = events.send(Event::Followed(followed)).await;
             });
         });

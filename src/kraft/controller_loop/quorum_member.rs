@@ -93,11 +93,11 @@ impl QuorumMember {
             log.sync()?;
         }
         let saved = QuorumState::read(log.dir()).map_err(MetadataLogError::from)?;
-        let ledger = CommittedMetadata::new(&options.config, log, at_snapshot, options.clock.now_ms());
+        let metadata = CommittedMetadata::new(&options.config, log, at_snapshot, options.clock.now_ms());
         let since = Instant::now();
         let saved = saved.as_ref().map(election::saved);
         let settings = election::settings(&options);
-        let (quorum, actions) = Quorum::start(settings, saved, history, now(since, &ledger));
+        let (quorum, actions) = Quorum::start(settings, saved, history, now(since, &metadata));
         let mut this = Self {
             following: Following::default(),
             connections: VoterConnections::default(),
@@ -111,10 +111,10 @@ impl QuorumMember {
             known_leader: watch::Sender::new(KnownLeader::default()),
             leader: watch::Sender::new(None),
             caught_up: watch::Sender::new(None),
-            first: ledger.image(),
-            published: watch::Sender::new(ledger.image()),
+            first: metadata.image(),
+            published: watch::Sender::new(metadata.image()),
             publishing: None,
-            metadata: ledger,
+            metadata,
             options,
         };
         this.perform(actions)?;
@@ -523,10 +523,10 @@ impl Drop for QuorumMember {
     }
 }
 
-fn now(since: Instant, ledger: &CommittedMetadata) -> Now {
+fn now(since: Instant, metadata: &CommittedMetadata) -> Now {
     Now {
         ms: i64::try_from(since.elapsed().as_millis()).unwrap_or(i64::MAX),
-        end_offset: ledger.log.log().log_end_offset(),
-        last_epoch: ledger.last_epoch(),
+        end_offset: metadata.log.log().log_end_offset(),
+        last_epoch: metadata.last_epoch(),
     }
 }

@@ -4,7 +4,7 @@ mod controlled_shutdown;
 mod formatted_by_kafka;
 mod full_disk;
 mod producer_ids;
-mod turns;
+mod iterations;
 
 use std::path::Path;
 use std::sync::Arc;

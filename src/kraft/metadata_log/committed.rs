@@ -142,17 +142,17 @@ mod tests {
             environment: &|_| None,
         };
         let config = BrokerConfig::load(&source).unwrap();
-        let mut ledger = CommittedMetadata::new(&config, log, loaded, 0);
+        let mut metadata = CommittedMetadata::new(&config, log, loaded, 0);
         let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/kafka-4.3.1-metadata");
         let snapshot = golden.join(SNAPSHOT.file_name());
-        fs::copy(snapshot, ledger.log.snapshot_part(SNAPSHOT)).unwrap();
-        ledger.install(SNAPSHOT).unwrap();
-        let image = ledger.image();
+        fs::copy(snapshot, metadata.log.snapshot_part(SNAPSHOT)).unwrap();
+        metadata.install(SNAPSHOT).unwrap();
+        let image = metadata.image();
         let topic_id = image.topics.iter().next().unwrap().id;
         let version = image.features.metadata_version();
         let deletion = [RemoveTopicRecord { topic_id }.into()];
-        ledger.log.append(&deletion, version, 1, 0).unwrap();
-        let delta = ledger.commit(50).unwrap().unwrap();
+        metadata.log.append(&deletion, version, 1, 0).unwrap();
+        let delta = metadata.commit(50).unwrap().unwrap();
         assert!(delta.deleted_topics.contains_key(&topic_id));
         assert!(delta.topics.is_empty(), "the others have not changed");
     }

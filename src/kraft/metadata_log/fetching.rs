@@ -60,8 +60,8 @@ impl std::convert::From<io::Error> for SnapshotFetchError {
 
 impl MetadataFetcher {
     /// Returns the Fetch request for the records after the end of this node's log.
-    pub fn next_request(&self, ledger: &CommittedMetadata, epoch: i32) -> Fetch {
-        let log = ledger.log.log();
+    pub fn next_request(&self, metadata: &CommittedMetadata, epoch: i32) -> Fetch {
+        let log = metadata.log.log();
         let from = From {
             partition: TopicIdPartition {
                 topic_id: METADATA_TOPIC_ID,
@@ -69,7 +69,7 @@ impl MetadataFetcher {
             },
             current_leader_epoch: epoch,
             offset: log.log_end_offset(),
-            last_fetched_epoch: ledger.last_epoch(),
+            last_fetched_epoch: metadata.last_epoch(),
             log_start_offset: -1,
             // No separate limit for this partition: the limit of the whole request applies.
             max_bytes: 0,
@@ -90,8 +90,8 @@ impl MetadataFetcher {
 
     /// Returns the timeout of one request.
     pub fn limit(&self) -> Duration {
-        let patience_ms = self.config.i32("controller.quorum.request.timeout.ms");
-        let limit_ms = u64::try_from(patience_ms.saturating_add(WAIT_MS)).unwrap_or(0);
+        let request_timeout_ms = self.config.i32("controller.quorum.request.timeout.ms");
+        let limit_ms = u64::try_from(request_timeout_ms.saturating_add(WAIT_MS)).unwrap_or(0);
         Duration::from_millis(limit_ms)
     }
 

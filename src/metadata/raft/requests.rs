@@ -46,10 +46,10 @@ impl Quorum {
         let response = self.partition_response_to(claim.leader_id, result.err().unwrap_or(ErrorCode::None));
         let follows = self.follows(Some(claim.leader_id));
         if result.is_ok() && follows {
-            let place = preferred.iter().position(|key| key.means(&self.me));
-            let wait_ms = match place {
+            let position = preferred.iter().position(|key| key.means(&self.me));
+            let wait_ms = match position {
                 _ if preferred.is_empty() => 0,
-                Some(place) => self.wait_ms(place, preferred.len()),
+                Some(position) => self.wait_ms(position, preferred.len()),
                 None => self.settings.election_backoff_max_ms,
             };
             if let State::Follower {
@@ -218,9 +218,9 @@ impl Quorum {
 
     /// Returns the election delay by position among the preferred successors. The first starts immediately. The delay
     /// doubles with each position, up to half of `election_backoff_max_ms` for the last.
-    fn wait_ms(&self, place: usize, voters: usize) -> i64 {
-        let halvings = u32::try_from(voters.saturating_sub(place)).unwrap_or(u32::MAX);
-        match place {
+    fn wait_ms(&self, position: usize, voters: usize) -> i64 {
+        let halvings = u32::try_from(voters.saturating_sub(position)).unwrap_or(u32::MAX);
+        match position {
             0 => 0,
             _ => self
                 .settings

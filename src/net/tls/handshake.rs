@@ -98,7 +98,7 @@ impl ListenerTls {
         identity: &Identity,
     ) -> Result<ServerConnection, HandshakeError> {
         let hello = within(self.step_max, hello(stream)).await?;
-        let place = self
+        let permit = self
             .signers
             .clone()
             .acquire_owned()
@@ -106,7 +106,7 @@ impl ListenerTls {
             .map_err(io::Error::other)?;
         let server = identity.server().clone();
         let answered = spawn_blocking(move || {
-            let _place = place;
+            let _permit = permit;
             hello.into_connection(server)
         });
         let answered = answered.await.map_err(io::Error::other)?;

@@ -44,12 +44,13 @@ pub(super) struct DirIo {
     queues: Vec<DirQueue>,
     watch: Arc<Watch>,
     /// Maximum number of runtime threads that may write to one directory concurrently.
-    inside_max: usize,
+    inline_writers_max: usize,
 }
 
 struct DirQueue {
     dir: Uuid,
-    inside: AtomicUsize,
+    /// Number of runtime threads that are writing to the directory.
+    inline_writers: AtomicUsize,
     queue: Arc<Queue>,
     /// Permits for [`DirIo::look_up`]. Each directory has its own, because lookups on a hanging disk do not release
     /// theirs.
@@ -85,21 +86,21 @@ impl DirIo {
         let threads = runtime
             .as_ref()
             .map_or(1, |runtime| runtime.metrics().num_workers());
-        let inside_max = match dirs.len() {
+        let inline_writers_max = match dirs.len() {
             0 | 1 => threads - 1,
             // Leave half of the threads for the other directories.
             _ => threads.div_ceil(2).min(threads - 1),
         };
-        let lanes = dirs.iter().enumerate().map(|(number, dir)| DirQueue {
+        let queues = dirs.iter().enumerate().map(|(number, dir)| DirQueue {
             dir: *dir,
-            inside: AtomicUsize::new(0),
+            inline_writers: AtomicUsize::new(0),
             queue: Queue::new(format!("log-dir-{number}")),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
         });
         Self {
-            queues: lanes.collect(),
+            queues: queues.collect(),
             watch: Watch::new(dirs.len(), threads - 1, runtime),
-            inside_max,
+            inline_writers_max,
         }
     }
 
@@ -111,7 +112,7 @@ impl DirIo {
     ) -> SubmittedJob<T> {
         let number = self.number_of(dir);
         match self.enter(number) {
-            Some(_inside) => SubmittedJob::Done(work()),
+            Some(_guard) => SubmittedJob::Done(work()),
             None => SubmittedJob::Queued(self.queues[number].queue.push(work)),
         }
     }
@@ -155,28 +156,28 @@ impl DirIo {
         }
     }
 
-    fn enter(&self, number: usize) -> Option<Inside<'_>> {
-        let lane = &self.queues[number];
-        if !lane.queue.is_empty() || self.watch.is_stuck(number) {
+    fn enter(&self, number: usize) -> Option<InlineWriteGuard<'_>> {
+        let dir_queue = &self.queues[number];
+        if !dir_queue.queue.is_empty() || self.watch.is_stuck(number) {
             return None;
         }
-        if lane.inside.fetch_add(1, Ordering::AcqRel) >= self.inside_max {
-            lane.inside.fetch_sub(1, Ordering::AcqRel);
+        if dir_queue.inline_writers.fetch_add(1, Ordering::AcqRel) >= self.inline_writers_max {
+            dir_queue.inline_writers.fetch_sub(1, Ordering::AcqRel);
             return None;
         }
         let Some(slot) = self.watch.enter(number) else {
-            lane.inside.fetch_sub(1, Ordering::AcqRel);
+            dir_queue.inline_writers.fetch_sub(1, Ordering::AcqRel);
             return None;
         };
         self.release_woken(number);
-        Some(Inside { queue: lane, slot })
+        Some(InlineWriteGuard { queue: dir_queue, slot })
     }
 
     /// Lets another thread run the task that this thread has woken. If it was woken by work in another directory, it must
     /// not wait for this directory's disk.
     fn release_woken(&self, number: usize) {
-        if let Some((task, lane)) = WOKEN.take()
-            && lane != number
+        if let Some((task, woken_in)) = WOKEN.take()
+            && woken_in != number
             && task::try_id() == Some(task)
         {
             release_lifo_slot();
@@ -185,19 +186,19 @@ impl DirIo {
 
     /// Unknown directories share the queue of the first one.
     fn number_of(&self, dir: Uuid) -> usize {
-        self.queues.iter().position(|lane| lane.dir == dir).unwrap_or(0)
+        self.queues.iter().position(|queue| queue.dir == dir).unwrap_or(0)
     }
 }
 
 /// Guard of a runtime thread that writes to a directory.
-struct Inside<'a> {
+struct InlineWriteGuard<'a> {
     queue: &'a DirQueue,
     slot: watch::Slot<'a>,
 }
 
-impl Drop for Inside<'_> {
+impl Drop for InlineWriteGuard<'_> {
     fn drop(&mut self) {
         self.slot.leave();
-        self.queue.inside.fetch_sub(1, Ordering::AcqRel);
+        self.queue.inline_writers.fetch_sub(1, Ordering::AcqRel);
     }
 }

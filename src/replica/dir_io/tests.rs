@@ -11,11 +11,11 @@ use super::*;
 const A: Uuid = Uuid::from_u128(1);
 const B: Uuid = Uuid::from_u128(2);
 /// Timeout that is far longer than any operation that does not hang.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct TestDirs {
     runtime: Runtime,
-    lanes: Arc<DirIo>,
+    dir_io: Arc<DirIo>,
 }
 
 impl TestDirs {
@@ -26,9 +26,9 @@ impl TestDirs {
             .build()
             .unwrap();
         let _entered = runtime.enter();
-        let lanes = Arc::new(DirIo::new(&[A, B]));
+        let dir_io = Arc::new(DirIo::new(&[A, B]));
         drop(_entered);
-        Self { runtime, lanes }
+        Self { runtime, dir_io }
     }
 
     /// Runs work for a directory in a separate task.
@@ -37,13 +37,13 @@ impl TestDirs {
         dir: Uuid,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> tokio::task::JoinHandle<Option<T>> {
-        let lanes = self.lanes.clone();
+        let dir_io = self.dir_io.clone();
         self.runtime
-            .spawn(async move { lanes.run(dir, work).done().await })
+            .spawn(async move { dir_io.run(dir, work).done().await })
     }
 
     fn wait<T>(&self, task: tokio::task::JoinHandle<Option<T>>) -> T {
-        let waited = async { tokio::time::timeout(PATIENCE, task).await };
+        let waited = async { tokio::time::timeout(TIMEOUT, task).await };
         self.runtime.block_on(waited).unwrap().unwrap().unwrap()
     }
 }
@@ -59,11 +59,11 @@ fn hang() -> (mpsc::Sender<()>, impl FnOnce() + Send + 'static) {
 #[test]
 fn writes_run_inline_if_the_disk_responds() {
     let world = TestDirs::new(3);
-    let lanes = world.lanes.clone();
+    let dir_io = world.dir_io.clone();
     let done = world.runtime.spawn(async move {
         let here = std::thread::current().id();
         matches!(
-            lanes.run(A, move || std::thread::current().id() == here),
+            dir_io.run(A, move || std::thread::current().id() == here),
             SubmittedJob::Done(true)
         )
     });
@@ -82,7 +82,7 @@ fn a_directory_that_hangs_holds_up_no_other_and_loses_nothing() {
     for _ in 0..100 {
         let begun = Instant::now();
         world.wait(world.run(A, || {}));
-        assert!(begun.elapsed() < PATIENCE / 2, "{:?}", begun.elapsed());
+        assert!(begun.elapsed() < TIMEOUT / 2, "{:?}", begun.elapsed());
     }
     assert!(hung.iter().all(|hung| !hung.is_finished()));
     drop(gates);
@@ -96,7 +96,7 @@ fn sockets_are_waited_for_while_the_thread_hangs_that_did_so() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let world = TestDirs::new(3);
     // The task that reads from the first socket hangs in directory B. Another thread must then poll the second socket.
-    let lanes = world.lanes.clone();
+    let dir_io = world.dir_io.clone();
     let (gate, work) = hang();
     let (first, second) = world.runtime.block_on(async {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -107,7 +107,7 @@ fn sockets_are_waited_for_while_the_thread_hangs_that_did_so() {
         let (mut echoes, _) = listener.accept().await.unwrap();
         let hung = tokio::spawn(async move {
             hangs.read_u8().await.unwrap();
-            lanes.run(B, work).done().await
+            dir_io.run(B, work).done().await
         });
         tokio::spawn(async move {
             while let Ok(byte) = echoes.read_u8().await {
@@ -117,7 +117,7 @@ fn sockets_are_waited_for_while_the_thread_hangs_that_did_so() {
         first.write_u8(1).await.unwrap();
         for byte in 0..20 {
             second.write_u8(byte).await.unwrap();
-            let echo = tokio::time::timeout(PATIENCE, second.read_u8()).await;
+            let echo = tokio::time::timeout(TIMEOUT, second.read_u8()).await;
             assert_eq!(echo.unwrap().unwrap(), byte);
         }
         (hung, second)
@@ -130,19 +130,19 @@ fn sockets_are_waited_for_while_the_thread_hangs_that_did_so() {
 #[test]
 fn a_task_that_was_woken_does_not_wait_for_the_one_that_hangs() {
     let world = TestDirs::new(3);
-    let lanes = world.lanes.clone();
+    let dir_io = world.dir_io.clone();
     let (gate, work) = hang();
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let woken = world.runtime.spawn(async move { receiver.await.ok() });
     let hung = world.runtime.spawn(async move {
         // Give the other task time to start waiting.
         tokio::time::sleep(Duration::from_millis(20)).await;
-        let lanes_of_a = lanes.clone();
-        lanes.run(A, move || {
+        let dir_io_of_a = dir_io.clone();
+        dir_io.run(A, move || {
             sender.send(()).unwrap();
-            lanes_of_a.record_woken(A);
+            dir_io_of_a.record_woken(A);
         });
-        lanes.run(B, work).done().await
+        dir_io.run(B, work).done().await
     });
     world.wait(woken);
     assert!(!hung.is_finished());
@@ -156,13 +156,13 @@ fn queued_jobs_run_in_order() {
     let done = Arc::new(Mutex::new(Vec::new()));
     let (gate, work) = hang();
     let hung = world.run(B, work);
-    let (lanes, list) = (world.lanes.clone(), done.clone());
+    let (dir_io, list) = (world.dir_io.clone(), done.clone());
     let queued = world.runtime.spawn(async move {
-        let mut turns = Vec::new();
+        let mut jobs = Vec::new();
         let mut gate = Some(gate);
         for number in 0..1000 {
             let list = list.clone();
-            turns.push(lanes.run(B, move || list.lock().push(number)));
+            jobs.push(dir_io.run(B, move || list.lock().push(number)));
             if number == 500 {
                 // The disk no longer hangs, so some of the work may run directly again.
                 drop(gate.take());
@@ -170,8 +170,8 @@ fn queued_jobs_run_in_order() {
             }
             tokio::task::yield_now().await;
         }
-        for turn in turns {
-            turn.done().await.unwrap();
+        for job in jobs {
+            job.done().await.unwrap();
         }
         Some(())
     });
@@ -184,10 +184,10 @@ fn queued_jobs_run_in_order() {
 fn dropped_waiters_are_removed() {
     let world = TestDirs::new(2);
     let (gate, work) = hang();
-    let hung = world.lanes.queue(B, work);
+    let hung = world.dir_io.queue(B, work);
     let payload = Arc::new(());
     let held = payload.clone();
-    let queued = world.lanes.queue(B, move || drop(held));
+    let queued = world.dir_io.queue(B, move || drop(held));
     assert_eq!(Arc::strong_count(&payload), 2);
     drop(queued);
     assert_eq!(Arc::strong_count(&payload), 1);
@@ -198,9 +198,9 @@ fn dropped_waiters_are_removed() {
 #[test]
 fn a_panic_affects_only_its_own_job() {
     let world = TestDirs::new(2);
-    let broken = world.lanes.queue(A, || panic!("on purpose"));
+    let broken = world.dir_io.queue(A, || panic!("on purpose"));
     assert_eq!(world.runtime.block_on(broken), None::<()>);
-    assert_eq!(world.runtime.block_on(world.lanes.queue(A, || 7)), Some(7));
+    assert_eq!(world.runtime.block_on(world.dir_io.queue(A, || 7)), Some(7));
 }
 
 #[test]
@@ -210,9 +210,9 @@ fn lookups_are_limited_in_each_directory() {
     let (gates, lookups): (Vec<_>, Vec<_>) = (0..3 * LOOKUPS_MAX)
         .map(|_| {
             let (gate, work) = hang();
-            let (lanes, started) = (world.lanes.clone(), started.clone());
+            let (dir_io, started) = (world.dir_io.clone(), started.clone());
             let lookup = async move {
-                lanes
+                dir_io
                     .look_up(B, move || {
                         started.send(()).unwrap();
                         work();
@@ -223,11 +223,11 @@ fn lookups_are_limited_in_each_directory() {
         })
         .unzip();
     for _ in 0..LOOKUPS_MAX {
-        starts.recv_timeout(PATIENCE).unwrap();
+        starts.recv_timeout(TIMEOUT).unwrap();
     }
-    let lanes = world.lanes.clone();
-    world.wait(world.runtime.spawn(async move { lanes.look_up(A, || {}).await }));
-    assert_eq!(world.lanes.queues[1].lookups.available_permits(), 0);
+    let dir_io = world.dir_io.clone();
+    world.wait(world.runtime.spawn(async move { dir_io.look_up(A, || {}).await }));
+    assert_eq!(world.dir_io.queues[1].lookups.available_permits(), 0);
     assert!(starts.try_recv().is_err(), "more than {LOOKUPS_MAX} lookups run");
     drop(gates);
     for lookup in lookups {

@@ -29,8 +29,8 @@ const IDLE_CHECKS_MAX: u32 = 2;
 /// Sleep time after which the watchdog thread exits.
 const REST_MAX: Duration = Duration::from_secs(10);
 /// Low bits of a slot: the number of the directory, starting at 1.
-const INSIDE_BITS: u32 = 8;
-const INSIDE_MASK: u64 = (1 << INSIDE_BITS) - 1;
+const DIR_BITS: u32 = 8;
+const DIR_MASK: u64 = (1 << DIR_BITS) - 1;
 
 pub(super) struct Watch {
     /// Usage count of the slot (high bits) and directory of the thread that occupies it (low bits), 0 if the slot is
@@ -48,7 +48,7 @@ pub(super) struct Slot<'a>(&'a AtomicU64);
 
 impl Slot<'_> {
     pub fn leave(&self) {
-        self.0.fetch_and(!INSIDE_MASK, Ordering::SeqCst);
+        self.0.fetch_and(!DIR_MASK, Ordering::SeqCst);
     }
 }
 
@@ -72,13 +72,13 @@ impl Watch {
 
     /// Takes a slot for a thread that is about to write to a directory. Returns `None` if no slot is free.
     pub fn enter(self: &Arc<Self>, dir: usize) -> Option<Slot<'_>> {
-        let inside = u64::try_from(dir + 1)
+        let dir_number = u64::try_from(dir + 1)
             .ok()
-            .filter(|inside| *inside <= INSIDE_MASK)?;
+            .filter(|dir_number| *dir_number <= DIR_MASK)?;
         let slot = self.slots.iter().find(|slot| {
             let before = slot.load(Ordering::Relaxed);
-            let taken = ((before >> INSIDE_BITS).wrapping_add(1) << INSIDE_BITS) | inside;
-            before & INSIDE_MASK == 0
+            let taken = ((before >> DIR_BITS).wrapping_add(1) << DIR_BITS) | dir_number;
+            before & DIR_MASK == 0
                 && slot
                     .compare_exchange(before, taken, Ordering::SeqCst, Ordering::Relaxed)
                     .is_ok()
@@ -115,7 +115,7 @@ impl Watch {
         let mut seen = vec![0; self.slots.len()];
         let mut idle_checks = 0;
         loop {
-            let is_any_occupied = seen.iter().any(|slot| slot & INSIDE_MASK != 0);
+            let is_any_occupied = seen.iter().any(|slot| slot & DIR_MASK != 0);
             let pause_ms = if is_any_occupied {
                 BUSY_CHECK_MS
             } else {
@@ -148,10 +148,10 @@ impl Watch {
         let mut stuck = vec![false; self.stuck.len()];
         for (slot, seen) in self.slots.iter().zip(seen) {
             let now = slot.load(Ordering::SeqCst);
-            let inside = usize::try_from(now & INSIDE_MASK).unwrap_or(0);
-            is_busy |= now != *seen || inside > 0;
+            let dir_number = usize::try_from(now & DIR_MASK).unwrap_or(0);
+            is_busy |= now != *seen || dir_number > 0;
             if now == *seen
-                && let Some(stuck) = inside.checked_sub(1).and_then(|dir| stuck.get_mut(dir))
+                && let Some(stuck) = dir_number.checked_sub(1).and_then(|dir| stuck.get_mut(dir))
             {
                 *stuck = true;
             }

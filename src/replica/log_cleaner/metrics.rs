@@ -17,7 +17,7 @@ pub struct CleanerMetrics {
     dirtiest_ratio: AtomicU64,
     overdue_ms: AtomicI64,
     configured_threads: AtomicUsize,
-    threads_at_work: AtomicUsize,
+    active_threads: AtomicUsize,
     /// Last pass of each thread.
     last_passes: Mutex<BTreeMap<usize, CleanerPass>>,
 }
@@ -32,7 +32,7 @@ pub struct CleanerPass {
 
 /// Snapshot of the metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CleanerFigures {
+pub struct CleanerStats {
     /// `max-dirty-percent`: dirty ratio of the dirtiest log.
     pub max_dirty_percent: u64,
     /// `cleaner-recopy-percent`: bytes written relative to bytes read in the last cleanings of all threads.
@@ -55,16 +55,16 @@ pub struct Uncleanable {
 }
 
 /// Guard that counts a cleaner thread as running until the guard is dropped.
-pub(super) struct AtWork<'a>(&'a AtomicUsize);
+pub(super) struct ActiveThreadGuard<'a>(&'a AtomicUsize);
 
 impl CleanerMetrics {
     pub(super) fn configured_threads(&self, threads: usize) {
         self.configured_threads.store(threads, Ordering::Relaxed);
     }
 
-    pub(super) fn count_active_thread(&self) -> AtWork<'_> {
-        self.threads_at_work.fetch_add(1, Ordering::Relaxed);
-        AtWork(&self.threads_at_work)
+    pub(super) fn count_active_thread(&self) -> ActiveThreadGuard<'_> {
+        self.active_threads.fetch_add(1, Ordering::Relaxed);
+        ActiveThreadGuard(&self.active_threads)
     }
 
     pub(super) fn looked(&self, found: &Found) {
@@ -77,7 +77,7 @@ impl CleanerMetrics {
         self.last_passes.lock().insert(thread, pass);
     }
 
-    pub(super) fn figures(&self, dirs: &LogDirs, now_ms: i64) -> CleanerFigures {
+    pub(super) fn stats(&self, dirs: &LogDirs, now_ms: i64) -> CleanerStats {
         let passes = self.last_passes.lock();
         let all = CleanerPass {
             bytes_read: passes.values().map(|pass| pass.bytes_read).sum(),
@@ -86,13 +86,13 @@ impl CleanerMetrics {
         };
         let ratio = f64::from_bits(self.dirtiest_ratio.load(Ordering::Relaxed));
         let configured = self.configured_threads.load(Ordering::Relaxed);
-        CleanerFigures {
+        CleanerStats {
             max_dirty_percent: (ratio * 100.0) as u64,
             cleaner_recopy_percent: all.recopy_percent(),
             max_clean_time_secs: all.elapsed.as_secs(),
             max_compaction_delay_secs: self.overdue_ms.load(Ordering::Relaxed).unsigned_abs() / 1000,
             uncleanable: uncleanable(dirs, now_ms),
-            dead_thread_count: configured.saturating_sub(self.threads_at_work.load(Ordering::Relaxed)),
+            dead_thread_count: configured.saturating_sub(self.active_threads.load(Ordering::Relaxed)),
         }
     }
 }
@@ -109,7 +109,7 @@ impl CleanerPass {
     }
 }
 
-impl Drop for AtWork<'_> {
+impl Drop for ActiveThreadGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -158,7 +158,7 @@ mod tests {
         });
         metrics.configured_threads(3);
         let threads = (metrics.count_active_thread(), metrics.count_active_thread());
-        let expected = CleanerFigures {
+        let expected = CleanerStats {
             max_dirty_percent: 42,
             cleaner_recopy_percent: 10,
             max_clean_time_secs: 5,
@@ -170,13 +170,13 @@ mod tests {
             }],
             dead_thread_count: 1,
         };
-        assert_eq!(metrics.figures(&dirs, 0), expected);
+        assert_eq!(metrics.stats(&dirs, 0), expected);
         drop(threads);
-        assert_eq!(metrics.figures(&dirs, 0).dead_thread_count, 3);
+        assert_eq!(metrics.stats(&dirs, 0).dead_thread_count, 3);
     }
 
     #[test]
-    fn a_pass_over_nothing_has_figures_too() {
+    fn an_empty_pass_has_stats_too() {
         let pass = CleanerPass {
             bytes_read: 0,
             bytes_written: 0,

@@ -86,11 +86,11 @@ impl Fetchers {
 
     fn number_of(&self, id: &TopicIdPartition) -> u128 {
         let count = self.count.load(Ordering::Acquire).max(1).unsigned_abs();
-        let place = id
+        let hash = id
             .topic_id
             .as_u128()
             .wrapping_add(id.partition.unsigned_abs().into());
-        place % u128::from(count)
+        hash % u128::from(count)
     }
 
     fn start(self: &Arc<Self>, key: Key) -> Running {

@@ -28,7 +28,7 @@ use super::{IsrController, Leader, OffsetQuery, PeerClients, Replication};
 use crate::test_node::{TOPIC_ID, TestNode, appended, batch, partition};
 use crate::{Acks, FollowerFetch, Partition, ReadRequest, ReplicaError, ReplicaManager};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Two nodes with replicas of one topic: node 1 is the leader, node 2 the follower.
 struct Pair {
@@ -49,7 +49,7 @@ struct LeaderConnection {
     is_noisy: AtomicBool,
     damaged: AtomicUsize,
     /// Whether the next request waits until the connection is closed.
-    is_parked: AtomicBool,
+    should_hang: AtomicBool,
     closed: Notify,
     /// Number of fetched partitions that the leader did not know.
     unknown: AtomicUsize,
@@ -68,7 +68,7 @@ impl Leader for LeaderConnection {
             let mut session = std::mem::take(&mut *self.session.lock());
             session.retain(|id, _| !removed.contains(id));
             session.extend(fetch.partitions.iter().map(|from| (from.partition, *from)));
-            if self.is_parked.swap(false, Ordering::SeqCst) {
+            if self.should_hang.swap(false, Ordering::SeqCst) {
                 self.closed.notified().await;
                 return Err(PeerError::NoController);
             }
@@ -257,7 +257,7 @@ impl Pair {
             has_ended: AtomicBool::new(false),
             is_noisy: AtomicBool::new(false),
             damaged: AtomicUsize::new(0),
-            is_parked: AtomicBool::new(false),
+            should_hang: AtomicBool::new(false),
             closed: Notify::new(),
             unknown: AtomicUsize::new(0),
             session: Mutex::default(),
@@ -311,7 +311,7 @@ async fn until(is_so: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    timeout(PATIENCE, wait).await.expect("it never came to that");
+    timeout(TIMEOUT, wait).await.expect("it never came to that");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -332,7 +332,7 @@ async fn a_follower_gets_everything_and_joins_the_isr() {
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert_eq!(led.is_committed(&appended(&led, 34)), Ok(false));
     pair.connection.is_cut.store(false, Ordering::SeqCst);
-    led.wait_committed(&appended(&led, 34), Instant::now() + PATIENCE)
+    led.wait_committed(&appended(&led, 34), Instant::now() + TIMEOUT)
         .await
         .unwrap();
     pair.wait_alike(0).await;
@@ -340,7 +340,7 @@ async fn a_follower_gets_everything_and_joins_the_isr() {
     assert_eq!(epochs(&pair.leader), epochs(&pair.follower));
     // Followers also delete the records.
     led.delete_records_before(15).unwrap();
-    assert_eq!(led.wait_deleted(15, Instant::now() + PATIENCE).await.unwrap(), 15);
+    assert_eq!(led.wait_deleted(15, Instant::now() + TIMEOUT).await.unwrap(), 15);
     assert_eq!(pair.follower.partition(0).log().log_start_offset(), 15);
 }
 
@@ -376,8 +376,8 @@ async fn new_partitions_do_not_wait_for_the_request_in_flight() {
     let mut pair = Pair::new(1);
     pair.append(0, 10);
     pair.wait_alike(0).await;
-    pair.connection.is_parked.store(true, Ordering::SeqCst);
-    until(|| !pair.connection.is_parked.load(Ordering::SeqCst)).await;
+    pair.connection.should_hang.store(true, Ordering::SeqCst);
+    until(|| !pair.connection.should_hang.load(Ordering::SeqCst)).await;
     for node in [&mut pair.leader, &mut pair.follower] {
         node.create_topic("u", Uuid::from_u128(0x5678), vec![partition(&[1, 2], &[1])]);
     }
@@ -394,8 +394,8 @@ async fn a_new_leader_epoch_does_not_wait_for_the_request_in_flight() {
     let mut pair = Pair::new(1);
     pair.append(0, 10);
     pair.wait_alike(0).await;
-    pair.connection.is_parked.store(true, Ordering::SeqCst);
-    until(|| !pair.connection.is_parked.load(Ordering::SeqCst)).await;
+    pair.connection.should_hang.store(true, Ordering::SeqCst);
+    until(|| !pair.connection.should_hang.load(Ordering::SeqCst)).await;
     for node in [&mut pair.leader, &mut pair.follower] {
         node.lead_by(1);
     }
@@ -512,22 +512,22 @@ fn requests_contain_only_the_partitions_whose_position_has_changed() {
         .unwrap();
     schedule.finish_response(id(0), NextFetch::Now);
     assert_eq!(changes(schedule.next(1, now, None)), (vec![0], vec![2]));
-    schedule.finish_response(id(2), NextFetch::At(now + PATIENCE));
+    schedule.finish_response(id(2), NextFetch::At(now + TIMEOUT));
     schedule.finish_response(id(0), NextFetch::AfterLeaderEpoch(5));
     schedule.finish_response(id(1), NextFetch::AfterLeaderEpoch(4));
     let step = schedule.next(1, now, None);
     assert_eq!(changes(step), (vec![], vec![0]), "partition 1 keeps its position");
-    assert_eq!(changes(schedule.next(1, now + PATIENCE, None)), (vec![2], vec![]));
+    assert_eq!(changes(schedule.next(1, now + TIMEOUT, None)), (vec![2], vec![]));
 }
 
 #[test]
 fn all_partitions_are_requested_again_after_a_failed_request() {
     let now = Instant::now();
     let (_node, mut schedule) = scheduled(now);
-    schedule.reset_session(NextFetch::At(now + PATIENCE));
-    assert!(matches!(schedule.next(1, now, None), Step::Sleep(Some(until)) if until == now + PATIENCE));
+    schedule.reset_session(NextFetch::At(now + TIMEOUT));
+    assert!(matches!(schedule.next(1, now, None), Step::Sleep(Some(until)) if until == now + TIMEOUT));
     assert_eq!(
-        changes(schedule.next(1, now + PATIENCE, None)),
+        changes(schedule.next(1, now + TIMEOUT, None)),
         (vec![0, 1, 2], vec![])
     );
 }
@@ -588,7 +588,7 @@ fn a_throttled_replica_waits_unless_it_is_in_sync() {
         schedule.add(node.partition(index));
     }
     let now = Instant::now();
-    let throttled_until = Some(now + PATIENCE);
+    let throttled_until = Some(now + TIMEOUT);
     assert_eq!(changes(schedule.next(1, now, throttled_until)).0, [1, 2]);
     let step = schedule.next(1, now, throttled_until);
     assert!(

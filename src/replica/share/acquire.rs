@@ -88,9 +88,9 @@ impl Records {
         from: i64,
         last: i64,
     ) -> Option<(i64, i64)> {
-        let room = settings.record_locks_max - self.in_flight();
-        let allowed = if room > 0 {
-            (last, wish.records_max.min(room))
+        let locks_remaining = settings.record_locks_max - self.in_flight();
+        let allowed = if locks_remaining > 0 {
+            (last, wish.records_max.min(locks_remaining))
         } else {
             // Released records can be acquired again even if the limit of record locks is reached.
             (last.min(self.next - 1), wish.records_max.min(self.next - from))

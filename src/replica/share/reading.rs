@@ -99,8 +99,8 @@ impl UnacquiredBatches {
         let end = slice.position + slice.len as u64;
         let mut walk = BatchIter::headers(&slice.file, slice.position, end).with_blocking(blocking);
         while let Some(next) = walk.next_header() {
-            let placed = match next {
-                Ok(placed) => placed,
+            let positioned = match next {
+                Ok(positioned) => positioned,
                 // The last batch may be incomplete.
                 Err(BatchIterError::Batch {
                     source: BatchError::Truncated,
@@ -110,8 +110,8 @@ impl UnacquiredBatches {
                 Err(BatchIterError::WouldBlock) => return Err(StorageError::WouldBlock.into()),
                 Err(BatchIterError::Io { .. }) => return Err(ReplicaError::Offline),
             };
-            let last = placed.batch.last_offset();
-            let first = match placed.batch {
+            let last = positioned.batch.last_offset();
+            let first = match positioned.batch {
                 AnyBatch::Current(header) => header.base_offset,
                 // The first field of a legacy batch contains the offset of its last record. Its first record follows
                 // the previous batch.
@@ -120,13 +120,13 @@ impl UnacquiredBatches {
                     .map_or(from, |before: &LogBatch| before.last + 1)
                     .min(last),
             };
-            let is_aborted = aborted.has(&placed.batch);
+            let is_aborted = aborted.has(&positioned.batch);
             batches.push(LogBatch {
                 first,
                 last,
                 is_aborted,
             });
-            ends.push(placed.end());
+            ends.push(positioned.end());
             if last.saturating_sub(from) >= reach {
                 break;
             }

@@ -455,8 +455,8 @@ impl SimulatedCluster {
     fn delete_records(&mut self, id: i32) {
         if let Some(partition) = self.broker(id).partition() {
             let log = partition.log();
-            let room = log.high_watermark() - log.log_start_offset();
-            let offset = log.log_start_offset() + self.below(room as u64 + 1) as i64;
+            let committed_count = log.high_watermark() - log.log_start_offset();
+            let offset = log.log_start_offset() + self.below(committed_count as u64 + 1) as i64;
             let _ = partition.delete_records_before(offset);
         }
     }

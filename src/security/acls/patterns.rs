@@ -87,11 +87,11 @@ impl Patterns {
             let Some((resource, name, _)) = rules.first().copied() else {
                 continue;
             };
-            let is_open = |place: &u32| {
-                let pattern = patterns.get(*place as usize);
+            let is_open = |index: &u32| {
+                let pattern = patterns.get(*index as usize);
                 pattern.is_some_and(|pattern| pattern.is_prefix_of(resource, name))
             };
-            while open.last().is_some_and(|place| !is_open(place)) {
+            while open.last().is_some_and(|index| !is_open(index)) {
                 open.pop();
             }
             let parent = open.last().copied();

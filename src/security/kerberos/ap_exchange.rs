@@ -216,9 +216,9 @@ pub(super) fn unix_ms(time: &GeneralizedTime) -> i64 {
 }
 
 /// Bits are numbered from the most significant bit of the first byte.
-fn has_bit(bits: &[u8], place: usize) -> bool {
-    bits.get(place / 8)
-        .is_some_and(|byte| byte >> (7 - place % 8) & 1 == 1)
+fn has_bit(bits: &[u8], index: usize) -> bool {
+    bits.get(index / 8)
+        .is_some_and(|byte| byte >> (7 - index % 8) & 1 == 1)
 }
 
 fn fingerprint(message: &OctetStringRef) -> Fingerprint {

@@ -32,10 +32,10 @@ pub fn check(token: &str, keys: &KeySet, rules: &SignedRules, now_ms: i64) -> Re
         .decode(signature)
         .map_err(|_| Refusal::Malformed("signature is not base64url"))?;
     keys.verify(&alg, kid.as_deref(), signed.as_bytes(), &signature)?;
-    judge(&Claims(part(claims)?), rules, now_ms / 1000)
+    check_claims(&Claims(part(claims)?), rules, now_ms / 1000)
 }
 
-fn judge(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bearer, Refusal> {
+fn check_claims(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bearer, Refusal> {
     let needed = |claim: &str| time(claims, claim)?.ok_or(Claims::wrong(claim, "it is missing"));
     let (ends_s, issued_s) = (needed("exp")?, needed("iat")?);
     let begins_s = time(claims, "nbf")?;

@@ -16,11 +16,11 @@ pub fn load(settings: &TlsClientSettings, read: ReadFile<'_>) -> Result<ClientCo
     let provider = Arc::new(provider(&settings.cipher_suites));
     let key_password = settings.key_password.as_deref();
     let keys = match &settings.keystore {
-        Some(place) => certified(&keystore(place, key_password, read)?)?,
+        Some(location) => certified(&keystore(location, key_password, read)?)?,
         None => Vec::new(),
     };
     let trust = match &settings.truststore {
-        Some(place) => trust(place, read, &provider, false)?,
+        Some(location) => trust(location, read, &provider, false)?,
         None => Trust::of_public_authorities(&provider)
             .map_err(|error| SettingError::new("ssl.truststore.location", error))?,
     };

@@ -78,7 +78,7 @@ impl Identity {
         };
         let chain = first.cert.clone();
         let needs_certificate = settings.client_auth == ClientAuth::Required;
-        let trust = |place| trust(place, read, &provider, needs_certificate);
+        let trust = |location| trust(location, read, &provider, needs_certificate);
         let trust = settings.truststore.as_ref().map(trust).transpose()?;
         let certificates = keystore
             .certificates()

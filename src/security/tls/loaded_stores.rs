@@ -67,12 +67,12 @@ fn certified_one(entry: &KeyEntry) -> Result<Arc<CertifiedKey>, SettingError> {
 }
 
 pub(super) fn keystore(
-    place: &StoreLocation,
+    location: &StoreLocation,
     key_password: Option<&str>,
     read: ReadFile<'_>,
 ) -> Result<Store, SettingError> {
     const LOCATION: &str = "ssl.keystore.location";
-    let (store, key) = match place {
+    let (store, key) = match location {
         StoreLocation::Java { path, password } => {
             let bytes = file(LOCATION, path, read)?;
             (
@@ -97,13 +97,13 @@ pub(super) fn keystore(
 
 /// Reads the trust store. With `needs_certificate`, clients must present a certificate.
 pub(super) fn trust(
-    place: &StoreLocation,
+    location: &StoreLocation,
     read: ReadFile<'_>,
     provider: &Arc<CryptoProvider>,
     needs_certificate: bool,
 ) -> Result<Trust, SettingError> {
     const LOCATION: &str = "ssl.truststore.location";
-    let (store, key) = match place {
+    let (store, key) = match location {
         StoreLocation::Java { path, password } => {
             let bytes = file(LOCATION, path, read)?;
             (Store::trusted_from_java(&bytes, password.as_deref()), LOCATION)

@@ -353,11 +353,11 @@ fn the_user_name_depends_only_on_the_subject() {
 #[test]
 fn keys_of_java_stores_match_their_certificates() {
     for name in ["ec256.p12", "ec384.p12", "same-name.p12"] {
-        let place = StoreLocation::Java {
+        let location = StoreLocation::Java {
             path: path(name),
             password: Some("secret".to_owned()),
         };
-        load(&settings(place)).expect(name);
+        load(&settings(location)).expect(name);
     }
 }
 

@@ -122,11 +122,11 @@ pub(super) fn records(
         }
         inner.push(record);
     }
-    place_inner(header, inner)
+    resolve_inner_offsets(header, inner)
 }
 
 /// Inner offsets of magic 1 are relative, and the outer offset is that of the last message.
-fn place_inner(header: &LegacyHeader, mut inner: Vec<Record>) -> Result<Vec<Record>, BatchError> {
+fn resolve_inner_offsets(header: &LegacyHeader, mut inner: Vec<Record>) -> Result<Vec<Record>, BatchError> {
     let last = inner.last().ok_or(BatchError::BadCount)?.offset;
     if header.magic == 1 {
         // Some versions of librdkafka wrote compressed message sets with outer offset 0. Their inner offsets are used

@@ -25,7 +25,7 @@ use crate::txn_index::AbortedTxn;
 
 /// Result of compacting one batch.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum BatchRetention {
     /// Retain the batch unchanged.
     Keep,
     Replace(Bytes),
@@ -56,27 +56,27 @@ struct Choice {
 impl Filter<'_> {
     /// Determines whether a complete batch is retained, rewritten or removed. For the marker of an aborted transaction,
     /// also returns the entry for the new transaction index.
-    pub fn judge(
+    pub fn check_batch(
         &self,
         batch: &AnyBatch,
         bytes: &[u8],
         transactions: &mut TransactionsInPass,
-    ) -> Result<(Verdict, Option<AbortedTxn>), BatchError> {
+    ) -> Result<(BatchRetention, Option<AbortedTxn>), BatchError> {
         match batch {
-            AnyBatch::Legacy(legacy) => Ok((self.judge_legacy(legacy, bytes)?, None)),
+            AnyBatch::Legacy(legacy) => Ok((self.check_legacy(legacy, bytes)?, None)),
             AnyBatch::Current(header) if header.is_control() => {
-                self.judge_control(header, bytes, transactions)
+                self.check_control(header, bytes, transactions)
             }
-            AnyBatch::Current(header) => Ok((self.judge_data(header, bytes, transactions)?, None)),
+            AnyBatch::Current(header) => Ok((self.check_data(header, bytes, transactions)?, None)),
         }
     }
 
-    fn judge_data(
+    fn check_data(
         &self,
         header: &BatchHeader,
         bytes: &[u8],
         transactions: &mut TransactionsInPass,
-    ) -> Result<Verdict, BatchError> {
+    ) -> Result<BatchRetention, BatchError> {
         if transactions.on_data(header) {
             return self.emptied(header);
         }
@@ -89,43 +89,43 @@ impl Filter<'_> {
         }
         let sets_horizon = choice.keeps_tombstone && header.delete_horizon_ms().is_none();
         if choice.kept_count == choice.kept.len() && !sets_horizon {
-            return Ok(Verdict::Keep);
+            return Ok(BatchRetention::Keep);
         }
         let kept = retained_records(bytes, &choice)?;
         let horizon_ms = sets_horizon.then(|| self.horizon_ms());
-        Ok(Verdict::Replace(rewrite(header, &kept, horizon_ms)?))
+        Ok(BatchRetention::Replace(rewrite(header, &kept, horizon_ms)?))
     }
 
-    fn judge_control(
+    fn check_control(
         &self,
         header: &BatchHeader,
         bytes: &[u8],
         transactions: &mut TransactionsInPass,
-    ) -> Result<(Verdict, Option<AbortedTxn>), BatchError> {
+    ) -> Result<(BatchRetention, Option<AbortedTxn>), BatchError> {
         let kind = control::end_txn_of(header, bytes)?.map(|(kind, _)| kind);
         if kind.is_none() && header.record_count > 0 {
             // Control records other than transaction markers are always retained.
-            return Ok((Verdict::Keep, None));
+            return Ok((BatchRetention::Keep, None));
         }
         match transactions.on_marker(header, kind) {
-            MarkerUse::Needed => Ok((Verdict::Keep, None)),
-            MarkerUse::NeededWithIndex(txn) => Ok((Verdict::Keep, Some(txn))),
+            MarkerUse::Needed => Ok((BatchRetention::Keep, None)),
+            MarkerUse::NeededWithIndex(txn) => Ok((BatchRetention::Keep, Some(txn))),
             MarkerUse::NotNeeded => Ok((self.without_use(header, bytes)?, None)),
         }
     }
 
     /// Handles a transaction marker that is no longer needed. It first gets a delete horizon, and a later compaction
     /// removes it.
-    fn without_use(&self, header: &BatchHeader, bytes: &[u8]) -> Result<Verdict, BatchError> {
+    fn without_use(&self, header: &BatchHeader, bytes: &[u8]) -> Result<BatchRetention, BatchError> {
         if header.record_count == 0 {
             return self.emptied(header);
         }
         match header.delete_horizon_ms() {
             Some(horizon_ms) if horizon_ms <= self.now_ms => self.emptied(header),
-            Some(_) => Ok(Verdict::Keep),
+            Some(_) => Ok(BatchRetention::Keep),
             None => {
                 let records: Vec<Record> = batch::records(bytes, bytes.len())?.collect::<Result<_, _>>()?;
-                Ok(Verdict::Replace(rewrite(
+                Ok(BatchRetention::Replace(rewrite(
                     header,
                     &records,
                     Some(self.horizon_ms()),
@@ -135,13 +135,13 @@ impl Filter<'_> {
     }
 
     /// Returns the result for a batch without retained records: an empty batch or none.
-    fn emptied(&self, header: &BatchHeader) -> Result<Verdict, BatchError> {
+    fn emptied(&self, header: &BatchHeader) -> Result<BatchRetention, BatchError> {
         if !self.must_leave_shell(header) {
-            return Ok(Verdict::Drop);
+            return Ok(BatchRetention::Drop);
         }
         match header.record_count {
-            0 => Ok(Verdict::Keep),
-            _ => Ok(Verdict::Replace(rewrite(header, &[], None)?)),
+            0 => Ok(BatchRetention::Keep),
+            _ => Ok(BatchRetention::Replace(rewrite(header, &[], None)?)),
         }
     }
 
@@ -158,11 +158,11 @@ impl Filter<'_> {
     }
 
     /// Retained records of magic 0 and 1 are converted to the current format.
-    fn judge_legacy(&self, legacy: &LegacyHeader, bytes: &[u8]) -> Result<Verdict, BatchError> {
+    fn check_legacy(&self, legacy: &LegacyHeader, bytes: &[u8]) -> Result<BatchRetention, BatchError> {
         let choice = self.choose(bytes, self.keeps_legacy_tombstones)?;
         let kept = retained_records(bytes, &choice)?;
         let Some(first) = kept.first() else {
-            return Ok(Verdict::Drop);
+            return Ok(BatchRetention::Drop);
         };
         let codec = legacy.codec()?;
         let base_offset = first.offset;
@@ -182,7 +182,7 @@ impl Filter<'_> {
             base_sequence: header::NO_SEQUENCE,
             record_count: 0,
         };
-        Ok(Verdict::Replace(rewrite(&as_current, &kept, None)?))
+        Ok(BatchRetention::Replace(rewrite(&as_current, &kept, None)?))
     }
 
     fn choose(&self, bytes: &[u8], keeps_tombstones: bool) -> Result<Choice, BatchError> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
-use super::filter::{Filter, Verdict};
+use super::filter::{Filter, BatchRetention};
 use super::output::{self, Output};
 use super::plan::{self, Cleanable};
 use super::transactions::TransactionsInPass;
@@ -169,16 +169,16 @@ impl<'a> LogCompaction<'a> {
         let chunk_bytes = self.memory.read_buffer_bytes();
         let mut walk = BatchIter::batches_by(&file, u64::from(start), segment.size_bytes(), chunk_bytes);
         while let Some(found) = walk.next_complete() {
-            let (placed, bytes) = found.map_err(|error| segment.walk_failed(error))?;
+            let (positioned, bytes) = found.map_err(|error| segment.walk_failed(error))?;
             self.done.bytes_indexed += bytes.len() as u64;
             throttle(self.throttle, bytes.len() as u64)?;
-            let noted = add_keys(&placed.batch, bytes, self.dirty.start, map, transactions)
-                .map_err(|error| unreadable(segment, &placed.batch, &error))?;
+            let noted = add_keys(&positioned.batch, bytes, self.dirty.start, map, transactions)
+                .map_err(|error| unreadable(segment, &positioned.batch, &error))?;
             if !noted {
                 return Ok(false);
             }
-            if placed.batch.last_offset() >= self.dirty.start {
-                map.raise_latest_offset(placed.batch.last_offset());
+            if positioned.batch.last_offset() >= self.dirty.start {
+                map.raise_latest_offset(positioned.batch.last_offset());
             }
         }
         Ok(true)
@@ -255,21 +255,21 @@ impl<'a> LogCompaction<'a> {
         let mut is_changed = false;
         let mut index_entries = Vec::new();
         while let Some(found) = walk.next_complete() {
-            let (placed, bytes) = found.map_err(|error| segment.walk_failed(error))?;
-            let failed = |error: &BatchError| unreadable(segment, &placed.batch, error);
-            let (verdict, aborted) = filter
-                .judge(&placed.batch, bytes, transactions)
+            let (positioned, bytes) = found.map_err(|error| segment.walk_failed(error))?;
+            let failed = |error: &BatchError| unreadable(segment, &positioned.batch, error);
+            let (retention, aborted) = filter
+                .check_batch(&positioned.batch, bytes, transactions)
                 .map_err(|error| failed(&error))?;
             let mut moved = bytes.len() as u64;
             self.done.bytes_read += moved;
-            match verdict {
-                Verdict::Keep => moved += output.push(&placed.batch, bytes)?,
-                Verdict::Replace(batch) => {
+            match retention {
+                BatchRetention::Keep => moved += output.push(&positioned.batch, bytes)?,
+                BatchRetention::Replace(batch) => {
                     is_changed = true;
                     let parsed = AnyBatch::parse(&batch).map_err(|error| failed(&error))?;
                     moved += output.push(&parsed, &batch)?;
                 }
-                Verdict::Drop => is_changed = true,
+                BatchRetention::Drop => is_changed = true,
             }
             if let Some(txn) = aborted {
                 output.push_aborted(&txn)?;
@@ -299,16 +299,16 @@ fn add_keys(
             return Ok(true);
         }
     }
-    let mut has_room = true;
+    let mut has_capacity = true;
     visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
         if let Some(key) = record.key
             && record.offset >= from
-            && has_room
+            && has_capacity
         {
-            has_room = map.put(key, record.offset);
+            has_capacity = map.put(key, record.offset);
         }
     })?;
-    Ok(has_room)
+    Ok(has_capacity)
 }
 
 fn throttle(pace: &dyn CleanerThrottle, bytes: u64) -> Result<(), CleanError> {

@@ -179,8 +179,8 @@ fn batches(log: &Log) -> Vec<(BatchHeader, Vec<Record>)> {
         let end = slice.position + slice.len as u64;
         let mut walk = BatchIter::batches(&slice.file, slice.position, end);
         let before = next;
-        while let Some(Ok((placed, bytes))) = walk.next_complete() {
-            let AnyBatch::Current(header) = placed.batch else {
+        while let Some(Ok((positioned, bytes))) = walk.next_complete() {
+            let AnyBatch::Current(header) = positioned.batch else {
                 panic!("an old batch")
             };
             next = header.next_offset();

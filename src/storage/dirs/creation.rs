@@ -65,7 +65,7 @@ impl LogDirs {
         let path = dir.path().join(partition.to_string());
         dir.disk().create_dir(&path)?;
         partition_metadata::write_unsynced(dir.disk(), &path, topic_id)?;
-        let partition_dir = PartitionDir::unanchored(Arc::clone(dir.disk()), path);
+        let partition_dir = PartitionDir::new_unsynced(Arc::clone(dir.disk()), path);
         let identity = LogIdentity {
             topic_partition: partition.clone(),
             topic_id,
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_anchored_by_deferred_io_or_before_anything_in_it_is_durable() {
+    fn a_directory_is_synced_by_deferred_io_or_before_anything_in_it_is_durable() {
         let (a, synced) = (tempfile::tempdir().unwrap(), Arc::new(Synced::default()));
         let dirs = open(a.path(), &synced);
         taken(&synced, a.path());
@@ -335,7 +335,7 @@ mod tests {
             );
         }
         dirs.deferred_io().run_due(dirs.dirs()[0].disk(), 0);
-        assert!(taken(&synced, a.path()).is_empty(), "it is anchored already");
+        assert!(taken(&synced, a.path()).is_empty(), "it is synced already");
 
         create(&dirs, 1);
         dirs.deferred_io().run_due(dirs.dirs()[0].disk(), 0);

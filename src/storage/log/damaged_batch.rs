@@ -38,9 +38,9 @@ pub(super) fn search_start(
         offset: expected,
         offset_position: damage,
     };
-    if let Some(placed) = valid_at(file, damage, size) {
+    if let Some(positioned) = valid_at(file, damage, size) {
         // Only the offset is wrong.
-        return Ok(unknown_offsets(placed.end()));
+        return Ok(unknown_offsets(positioned.end()));
     }
     let available = usize::try_from(size.saturating_sub(damage)).unwrap_or(usize::MAX);
     let mut bytes = vec![0; available.min(SKIPPED_BYTES_MAX)];
@@ -113,16 +113,16 @@ pub(super) fn after_legacy_message(file: &File, damage: u64, size: u64) -> Optio
 
 /// Returns the offset of the first record of a valid batch. The header of a compressed message set of magic 0 or 1
 /// contains only the last offset.
-pub(super) fn first_record_offset(file: &File, placed: &PositionedBatch) -> i64 {
+pub(super) fn first_record_offset(file: &File, positioned: &PositionedBatch) -> i64 {
     let inner_offset = || {
-        let mut walk = BatchIter::one(file, placed.position, placed.end());
+        let mut walk = BatchIter::one(file, positioned.position, positioned.end());
         let (_, bytes) = walk.next_complete()?.ok()?;
         let mut records = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
         let first = records.next()?.ok()?.offset;
         let last = records.flatten().last().map_or(first, |record| record.offset);
-        (first <= last && last == placed.batch.last_offset()).then_some(first)
+        (first <= last && last == positioned.batch.last_offset()).then_some(first)
     };
-    match placed.batch {
+    match positioned.batch {
         AnyBatch::Legacy(header) => inner_offset().unwrap_or(header.offset),
         AnyBatch::Current(header) => header.base_offset,
     }
@@ -131,7 +131,7 @@ pub(super) fn first_record_offset(file: &File, placed: &PositionedBatch) -> i64 
 /// Returns the batch at `position` if it is complete and its checksum is valid.
 pub(super) fn valid_at(file: &File, position: u64, end: u64) -> Option<PositionedBatch> {
     match BatchIter::one(file, position, end).next_complete() {
-        Some(Ok((placed, _))) => Some(placed),
+        Some(Ok((positioned, _))) => Some(positioned),
         _ => None,
     }
 }

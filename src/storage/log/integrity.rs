@@ -127,12 +127,12 @@ impl Log {
             let next = if is_after_read {
                 walk.next_header()
             } else {
-                walk.next_complete().map(|found| found.map(|(placed, _)| placed))
+                walk.next_complete().map(|found| found.map(|(positioned, _)| positioned))
             };
-            let Some(placed) = next.transpose().map_err(|error| segment.walk_failed(error))? else {
+            let Some(positioned) = next.transpose().map_err(|error| segment.walk_failed(error))? else {
                 break;
             };
-            if placed.first_offset() < next_offset || placed.batch.next_offset() > end_offset {
+            if positioned.first_offset() < next_offset || positioned.batch.next_offset() > end_offset {
                 return Err(damaged("the offsets of its batches are out of order"));
             }
             if is_after_read {
@@ -140,7 +140,7 @@ impl Log {
                 segment.integrity().add_checked(start..position);
                 return Ok(Outcome::Checked);
             }
-            next_offset = placed.batch.next_offset();
+            next_offset = positioned.batch.next_offset();
             if read_end.is_none() && next_offset > offset {
                 read_end = Some(position.saturating_add(max_bytes));
             }
@@ -236,10 +236,10 @@ fn previous_outcome(
     if !is_checked_to(start + 1) {
         return Ok(None);
     }
-    while let Some(placed) = headers.next_header() {
-        let placed = placed.map_err(|error| segment.walk_failed(error))?;
-        if placed.batch.last_offset() >= offset {
-            let end = placed.position.saturating_add(max_bytes).max(placed.end());
+    while let Some(positioned) = headers.next_header() {
+        let positioned = positioned.map_err(|error| segment.walk_failed(error))?;
+        if positioned.batch.last_offset() >= offset {
+            let end = positioned.position.saturating_add(max_bytes).max(positioned.end());
             return Ok(is_checked_to(end).then_some(Outcome::Checked));
         }
     }

@@ -366,8 +366,8 @@ fn remove_replaced(partition_dir: &PartitionDir, base: i64, swap: &Path) -> Resu
     let mut walk = crate::batch_iter::BatchIter::headers(&file, 0, size);
     // Always remove files with the same base offset, even if the compacted segment is empty.
     let mut next_offset = base.saturating_add(1);
-    while let Some(Ok(placed)) = walk.next_header() {
-        next_offset = next_offset.max(placed.batch.next_offset());
+    while let Some(Ok(positioned)) = walk.next_header() {
+        next_offset = next_offset.max(positioned.batch.next_offset());
     }
     for (kind, other) in segment_files(&file_names(&partition_dir.path())?) {
         if (base..next_offset).contains(&other) && kind != FileKind::Snapshot {

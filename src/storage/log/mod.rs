@@ -258,9 +258,9 @@ impl Log {
         self.settle(&mut self.writer.lock());
     }
 
-    /// Like [`Log::advance_last_stable_offset`]. Returns false if the lock is not available within `patience`.
-    pub fn try_advance_last_stable_offset(&self, patience: Duration) -> bool {
-        let writer = self.writer.try_lock_for(patience);
+    /// Like [`Log::advance_last_stable_offset`]. Returns false if the lock is not available within `timeout`.
+    pub fn try_advance_last_stable_offset(&self, timeout: Duration) -> bool {
+        let writer = self.writer.try_lock_for(timeout);
         writer.map(|mut writer| self.settle(&mut writer)).is_some()
     }
 

@@ -57,12 +57,12 @@ impl Source<'_> {
         };
         let file = segment.open_log()?;
         let mut walk = segment.walk_headers(&file, first.position, size, self.gaps);
-        while let Some(placed) = walk.next_header() {
-            let placed = placed.map_err(|error| segment.walk_failed(error))?;
-            if placed.batch.last_offset() >= until {
+        while let Some(positioned) = walk.next_header() {
+            let positioned = positioned.map_err(|error| segment.walk_failed(error))?;
+            if positioned.batch.last_offset() >= until {
                 break;
             }
-            replay_batch(&file, segment, &placed, producers)?;
+            replay_batch(&file, segment, &positioned, producers)?;
         }
         Ok(())
     }
@@ -171,17 +171,17 @@ pub(super) fn apply_batch(
 fn replay_batch(
     file: &File,
     segment: &Segment,
-    placed: &PositionedBatch,
+    positioned: &PositionedBatch,
     producers: &mut ProducerState,
 ) -> Result<()> {
-    let AnyBatch::Current(header) = placed.batch else {
+    let AnyBatch::Current(header) = positioned.batch else {
         return Ok(());
     };
     let path = || segment.log().path();
     let mut bytes = Vec::new();
     if header.is_control() && header.has_producer_id() {
         bytes.resize(header.size_bytes(), 0);
-        file.read_exact_at(&mut bytes, placed.position)
+        file.read_exact_at(&mut bytes, positioned.position)
             .map_err(|source| StorageError::io("read", &path())(source))?;
     }
     if let Err(error) = apply_batch(producers, &header, &bytes) {

@@ -133,7 +133,7 @@ impl<'a> Recovery<'a> {
             self.may_have_removed = true;
             self.producers = producers::at_segment_start(self.dir, kept, &self.gaps, segment)?;
         }
-        let place = SegmentToRecover {
+        let to_recover = SegmentToRecover {
             file: &*segment.open_log()?,
             size: segment.size_bytes(),
             base: segment.base_offset(),
@@ -146,14 +146,14 @@ impl<'a> Recovery<'a> {
             next_offset: segment.base_offset(),
             batches: 0,
         };
-        let (mut gaps, mut is_cut) = self.rebuild_around_damage(segment, &place, &mut progress)?;
+        let (mut gaps, mut is_cut) = self.rebuild_around_damage(segment, &to_recover, &mut progress)?;
         // A synced segment has no torn tail. The rest may contain intact messages of magic 0 or 1, which the search does
         // not recognize.
         let synced_end = next_base.filter(|end| *end <= self.recovery_point);
         if is_cut && let Some(end) = synced_end.filter(|end| progress.next_offset < *end) {
             gaps.push(tail_gap(
                 segment,
-                progress.position..place.size,
+                progress.position..to_recover.size,
                 progress.next_offset..end,
             ));
             (is_cut, progress.next_offset) = (false, end);
@@ -186,16 +186,16 @@ impl<'a> Recovery<'a> {
     fn rebuild_around_damage(
         &mut self,
         segment: &Segment,
-        place: &SegmentToRecover<'_>,
+        to_recover: &SegmentToRecover<'_>,
         progress: &mut Progress,
     ) -> Result<(Vec<DamagedRange>, bool)> {
         let mut gaps = Vec::new();
-        while let Some(damage) = self.rebuild(segment, place, progress)? {
-            let next = place.resume_after(damage, progress.next_offset);
+        while let Some(damage) = self.rebuild(segment, to_recover, progress)? {
+            let next = to_recover.resume_after(damage, progress.next_offset);
             let Some(next) = next.map_err(|error| segment.walk_failed(error))? else {
                 return Ok((gaps, true));
             };
-            let next_offset = first_record_offset(place.file, &next).max(progress.next_offset);
+            let next_offset = first_record_offset(to_recover.file, &next).max(progress.next_offset);
             gaps.push(gap(
                 segment,
                 damage..next.position,
@@ -251,30 +251,30 @@ impl<'a> Recovery<'a> {
     fn rebuild(
         &mut self,
         segment: &Segment,
-        place: &SegmentToRecover<'_>,
+        to_recover: &SegmentToRecover<'_>,
         progress: &mut Progress,
     ) -> Result<Option<u64>> {
-        let mut walk = BatchIter::batches(place.file, progress.position, place.size);
+        let mut walk = BatchIter::batches(to_recover.file, progress.position, to_recover.size);
         loop {
             progress.position = walk.position();
-            let (placed, bytes) = match walk.next_complete() {
+            let (positioned, bytes) = match walk.next_complete() {
                 None => return Ok(None),
                 Some(Ok(found)) => found,
                 Some(Err(BatchIterError::Batch { position, .. })) => return Ok(Some(position)),
                 Some(Err(error)) => return Err(segment.walk_failed(error)),
             };
-            if !place.accepts(&placed, progress.next_offset) {
+            if !to_recover.accepts(&positioned, progress.next_offset) {
                 return Ok(Some(progress.position));
             }
-            segment.reindex(&placed, self.limits)?;
-            self.record_batch(segment, &placed, bytes)?;
-            progress.next_offset = placed.batch.next_offset();
+            segment.reindex(&positioned, self.limits)?;
+            self.record_batch(segment, &positioned, bytes)?;
+            progress.next_offset = positioned.batch.next_offset();
             progress.batches += 1;
         }
     }
 
-    fn record_batch(&mut self, segment: &Segment, placed: &PositionedBatch, bytes: &[u8]) -> Result<()> {
-        let AnyBatch::Current(header) = placed.batch else {
+    fn record_batch(&mut self, segment: &Segment, positioned: &PositionedBatch, bytes: &[u8]) -> Result<()> {
+        let AnyBatch::Current(header) = positioned.batch else {
             return Ok(());
         };
         if self
@@ -349,7 +349,7 @@ fn tail_gap(segment: &Segment, positions: Range<u64>, offsets: Range<i64>) -> Da
 /// Returns the damaged ranges in the first `size` bytes of a segment that ends at `end_offset`. Changes no file.
 pub(super) fn find_damage(segment: &Segment, size: u64, end_offset: i64) -> Result<Vec<DamagedRange>> {
     let file = segment.open_log()?;
-    let place = SegmentToRecover {
+    let to_recover = SegmentToRecover {
         file: &file,
         size,
         base: segment.base_offset(),
@@ -360,8 +360,8 @@ pub(super) fn find_damage(segment: &Segment, size: u64, end_offset: i64) -> Resu
     let failed = |error| segment.walk_failed(error);
     let (mut gaps, mut position, mut expected) = (Vec::new(), 0, segment.base_offset());
     loop {
-        (position, expected) = place.skip_valid(position, size, expected).map_err(failed)?;
-        let Some(next) = place.resume_after(position, expected).map_err(failed)? else {
+        (position, expected) = to_recover.skip_valid(position, size, expected).map_err(failed)?;
+        let Some(next) = to_recover.resume_after(position, expected).map_err(failed)? else {
             break;
         };
         let next_offset = first_record_offset(&file, &next).max(expected);
@@ -406,16 +406,16 @@ impl SegmentToRecover<'_> {
     /// Returns whether a batch is valid at a position where offset `expected` should follow. The checksum does not
     /// cover the offset, so a flipped bit in it looks like a gap. Accepting such a batch would make all following ones
     /// invalid.
-    fn accepts(&self, placed: &PositionedBatch, expected: i64) -> bool {
-        let (first, next) = (placed.first_offset(), placed.batch.next_offset());
-        let fits = self.fits(placed);
+    fn accepts(&self, positioned: &PositionedBatch, expected: i64) -> bool {
+        let (first, next) = (positioned.first_offset(), positioned.batch.next_offset());
+        let fits = self.fits(positioned);
         match first.cmp(&expected) {
             Ordering::Less => false,
             Ordering::Equal => fits,
             // A gap is valid if the next batch has a higher offset. The last batch has no next one, so its gap is valid
             // only if another segment follows, the log was compacted, or the batch is below the recovery point.
             Ordering::Greater => {
-                let follower = BatchIter::headers(self.file, placed.end(), self.size).next_header();
+                let follower = BatchIter::headers(self.file, positioned.end(), self.size).next_header();
                 fits && match follower {
                     Some(Ok(follower)) if follower.first_offset() >= next => true,
                     // The next batch starts between `expected` and the end of this one, so the offset of this one is
@@ -425,7 +425,7 @@ impl SegmentToRecover<'_> {
                         self.next_base.is_some()
                             || !self.is_gapless
                             || next <= self.recovery_point
-                            || first_record_offset(self.file, placed) == expected
+                            || first_record_offset(self.file, positioned) == expected
                     }
                 }
             }
@@ -433,22 +433,22 @@ impl SegmentToRecover<'_> {
     }
 
     /// Returns whether the last offset of a batch can be in this segment.
-    fn fits(&self, placed: &PositionedBatch) -> bool {
-        i32::try_from(placed.batch.last_offset().saturating_sub(self.base)).is_ok()
+    fn fits(&self, positioned: &PositionedBatch) -> bool {
+        i32::try_from(positioned.batch.last_offset().saturating_sub(self.base)).is_ok()
             && self
                 .next_base
-                .is_none_or(|base| placed.batch.next_offset() <= base)
+                .is_none_or(|base| positioned.batch.next_offset() <= base)
     }
 
     /// Like [`Self::accepts`], for a batch after damage. The damage explains an offset gap before the last batch of the
     /// file if it has at least one byte for each missing offset. A batch inside a complete record never ends with the
     /// file, because the headers of the record follow it.
-    fn accepts_after_damage(&self, placed: &PositionedBatch, start: SearchStart) -> bool {
-        let missing_offsets = u64::try_from(placed.first_offset().saturating_sub(start.offset));
-        let damaged_bytes = placed.position.saturating_sub(start.offset_position);
-        let is_last = placed.end() == self.size && self.fits(placed);
+    fn accepts_after_damage(&self, positioned: &PositionedBatch, start: SearchStart) -> bool {
+        let missing_offsets = u64::try_from(positioned.first_offset().saturating_sub(start.offset));
+        let damaged_bytes = positioned.position.saturating_sub(start.offset_position);
+        let is_last = positioned.end() == self.size && self.fits(positioned);
         (is_last && missing_offsets.is_ok_and(|missing| missing <= damaged_bytes))
-            || self.accepts(placed, start.offset)
+            || self.accepts(positioned, start.offset)
     }
 
     /// Skips valid batches from `position` on, at most until `limit`. Returns the position and the offset after them.
@@ -457,8 +457,8 @@ impl SegmentToRecover<'_> {
         loop {
             let position = walk.position();
             match walk.next_complete() {
-                Some(Ok((placed, _))) if position < limit && self.accepts(&placed, expected) => {
-                    expected = placed.batch.next_offset();
+                Some(Ok((positioned, _))) if position < limit && self.accepts(&positioned, expected) => {
+                    expected = positioned.batch.next_offset();
                 }
                 None | Some(Ok(_) | Err(BatchIterError::Batch { .. })) => return Ok((position, expected)),
                 Some(Err(error)) => return Err(error),
@@ -502,10 +502,10 @@ impl SegmentToRecover<'_> {
             chunk.truncate(filled);
             for (index, window) in chunk.windows(HEADER_BYTES).enumerate().take(SEARCH_CHUNK_BYTES) {
                 if is_plausible(window, from.offset)
-                    && let Some(placed) = valid_at(self.file, start + index as u64, self.size)
-                    && self.accepts_after_damage(&placed, from)
+                    && let Some(positioned) = valid_at(self.file, start + index as u64, self.size)
+                    && self.accepts_after_damage(&positioned, from)
                 {
-                    return Ok(Some(placed));
+                    return Ok(Some(positioned));
                 }
             }
             start += SEARCH_CHUNK_BYTES as u64;

@@ -53,16 +53,16 @@ impl Log {
             return Ok(0);
         }
         let segments = self.segments.load_full();
-        let doomed = self.expired(&segments, &config, now_ms)?;
-        if doomed == 0 {
+        let deletable = self.expired(&segments, &config, now_ms)?;
+        if deletable == 0 {
             return Ok(0);
         }
-        if doomed == segments.len() {
+        if deletable == segments.len() {
             // A log always has an active segment, so create a new one before the old one is removed.
             self.roll_to_remove(&mut writer, now_ms)?;
         }
-        self.remove_oldest(&writer, doomed, now_ms)?;
-        Ok(u32::try_from(doomed).unwrap_or(u32::MAX))
+        self.remove_oldest(&writer, deletable, now_ms)?;
+        Ok(u32::try_from(deletable).unwrap_or(u32::MAX))
     }
 
     /// Checks the maximum timestamps of the segments that appear to be expired. This may read complete segments, so it
@@ -95,7 +95,7 @@ impl Log {
             _ => 0,
         };
         let by_time = config.cleanup_delete && config.retention_ms >= 0;
-        let mut doomed = 0;
+        let mut deletable = 0;
         for (index, segment) in segments.iter().enumerate() {
             let next = segments.get(index + 1);
             let end = next.map_or_else(|| self.log_end_offset(), |next| next.base_offset());
@@ -110,14 +110,14 @@ impl Log {
                 break;
             }
             surplus_bytes = surplus_bytes.saturating_sub(segment.size_bytes());
-            doomed += 1;
+            deletable += 1;
         }
-        Ok(doomed)
+        Ok(deletable)
     }
 
     fn remove_oldest(&self, writer: &Writer, count: usize, now_ms: i64) -> Result<()> {
         let segments = self.segments.load_full();
-        let Some((doomed, kept)) = segments.split_at_checked(count) else {
+        let Some((deletable, kept)) = segments.split_at_checked(count) else {
             return Ok(());
         };
         let Some(first_kept) = kept.first() else {
@@ -135,7 +135,7 @@ impl Log {
                 .collect();
             kept
         });
-        self.discard(doomed, now_ms)
+        self.discard(deletable, now_ms)
     }
 
     /// Renames the files of removed segments and schedules their deletion.

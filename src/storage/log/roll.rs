@@ -128,7 +128,7 @@ impl Log {
         if self.is_flushed(offset) {
             return Ok(());
         }
-        let _turn = self.flushing.lock();
+        let _flushing = self.flushing.lock();
         if self.is_flushed(offset) || self.is_deleted() {
             return Ok(());
         }
@@ -258,7 +258,7 @@ impl Log {
 
 /// Returns whether the segment takes `count` batches that end with `last`, without a roll in between. The age of an empty segment
 /// is unknown, so it takes only one batch.
-pub(super) fn has_room(
+pub(super) fn has_capacity(
     writer: &Writer,
     config: &LogConfig,
     active: &Segment,

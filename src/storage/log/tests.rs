@@ -493,8 +493,8 @@ fn the_last_batch_is_found_without_the_index_and_only_where_it_is() {
     let segment = bench.log.active().unwrap();
     let found = |offset, end: &End| {
         let options = ReadOptions::new(offset, 1, ReadBound::LogEnd);
-        let placed = read::last_batch(&segment, &options, end.position, end).unwrap();
-        placed.map(|placed| placed.first_offset())
+        let positioned = read::last_batch(&segment, &options, end.position, end).unwrap();
+        positioned.map(|positioned| positioned.first_offset())
     };
     assert_eq!((found(4, &end), found(5, &end)), (Some(4), Some(4)));
     assert_eq!((found(3, &end), found(6, &end)), (None, None));

@@ -89,12 +89,12 @@ impl Log {
         let gaps = self.gaps.load();
         let (from, end) = (older.max(log_start - 1), segment.size_bytes());
         let mut walk = segment.batches_after(&file, from, end, &gaps, blocking)?;
-        while let Some(placed) = walk.next_header() {
-            let placed = placed.map_err(|error| segment.walk_failed(error))?;
-            if placed.batch.max_timestamp() < timestamp || placed.batch.last_offset() < log_start {
+        while let Some(positioned) = walk.next_header() {
+            let positioned = positioned.map_err(|error| segment.walk_failed(error))?;
+            if positioned.batch.max_timestamp() < timestamp || positioned.batch.last_offset() < log_start {
                 continue;
             }
-            let found = record_at(segment, &mut walk, &placed, timestamp, log_start, blocking)?;
+            let found = record_at(segment, &mut walk, &positioned, timestamp, log_start, blocking)?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -106,7 +106,7 @@ impl Log {
 fn record_at(
     segment: &Segment,
     walk: &mut BatchIter<'_>,
-    placed: &PositionedBatch,
+    positioned: &PositionedBatch,
     timestamp: i64,
     log_start: i64,
     blocking: Blocking,
@@ -117,23 +117,23 @@ fn record_at(
     let found = |(offset, timestamp): (i64, i64)| FoundTimestamp {
         offset,
         timestamp,
-        leader_epoch: placed.batch.leader_epoch(),
+        leader_epoch: positioned.batch.leader_epoch(),
     };
-    let size = placed.batch.size_bytes();
+    let size = positioned.batch.size_bytes();
     if size > FRONT_BYTES
         && let Some(records) =
-            batch::records_of_front(walk.front(placed, FRONT_BYTES).map_err(unread)?).map_err(damaged)?
+            batch::records_of_front(walk.front(positioned, FRONT_BYTES).map_err(unread)?).map_err(damaged)?
         && let Some(record) = records
             .map_while(Result::ok)
             .find(|record| is_it(record.offset, record.timestamp))
     {
         return Ok(Some(found((record.offset, record.timestamp))));
     }
-    if !matches!(placed.batch, AnyBatch::Current(header) if header.codec() == Ok(Codec::None)) {
+    if !matches!(positioned.batch, AnyBatch::Current(header) if header.codec() == Ok(Codec::None)) {
         // Decompression can take as long as a disk access, so it is allowed only on threads that may block.
         blocking.check()?;
     }
-    let whole = walk.front(placed, size).map_err(unread)?;
+    let whole = walk.front(positioned, size).map_err(unread)?;
     let record = batch::find_record(whole, DECOMPRESSED_BATCH_BYTES_MAX, is_it).map_err(damaged)?;
     Ok(record.map(found))
 }

@@ -118,7 +118,7 @@ impl Segment {
             return Ok(true);
         }
         let batch = self.batch_at(u64::from(entry.position), self.size_bytes(), blocking)?;
-        Ok(batch.is_some_and(|placed| match placed.batch {
+        Ok(batch.is_some_and(|positioned| match positioned.batch {
             AnyBatch::Current(header) => (self.base_offset..=entry.offset).contains(&header.base_offset),
             // The entry may contain the first offset of a compressed message set, whose header has only the last one.
             AnyBatch::Legacy(header) => header.offset >= self.base_offset,
@@ -170,7 +170,7 @@ impl Segment {
         let mut walk = BatchIter::batches(file, position, self.size_bytes());
         loop {
             let batch = match walk.next_complete() {
-                Some(Ok((placed, _))) => placed.batch,
+                Some(Ok((positioned, _))) => positioned.batch,
                 None | Some(Err(BatchIterError::Batch { .. })) => return Ok(largest),
                 Some(Err(error)) => return Err(self.walk_failed(error)),
             };

@@ -30,10 +30,10 @@ impl Segment {
         }
         let file = self.open_log_with(blocking)?;
         let mut walk = self.batches_after(&file, offset - 1, end, gaps, blocking)?;
-        while let Some(placed) = walk.next_header() {
-            let placed = placed.map_err(|error| self.walk_failed(error))?;
-            if placed.batch.last_offset() >= offset {
-                return Ok(Some(placed));
+        while let Some(positioned) = walk.next_header() {
+            let positioned = positioned.map_err(|error| self.walk_failed(error))?;
+            if positioned.batch.last_offset() >= offset {
+                return Ok(Some(positioned));
             }
         }
         Ok(None)

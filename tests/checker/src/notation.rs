@@ -141,8 +141,8 @@ impl<T: Display> Display for List<'_, T> {
 }
 
 fn parse(line: &str, start: u64) -> Result<Operation, String> {
-    let (asked, reported) = line.split_once("->").ok_or("no outcome")?;
-    let mut words = asked.split_whitespace().peekable();
+    let (request, reported) = line.split_once("->").ok_or("no outcome")?;
+    let mut words = request.split_whitespace().peekable();
     let times = words.next_if(|word| word.starts_with(|c: char| c.is_ascii_digit()));
     let (called, done) = match times {
         Some(times) => {

@@ -133,8 +133,8 @@ impl AvroSchema {
                 self.names.insert(name.clone(), index);
                 let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace);
                 let added = self.named(kind, object, namespace)?;
-                if let Some(place) = self.types.get_mut(index) {
-                    *place = added;
+                if let Some(entry) = self.types.get_mut(index) {
+                    *entry = added;
                 }
                 return Ok(index);
             }

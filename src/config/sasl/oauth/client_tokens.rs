@@ -31,7 +31,7 @@ pub enum TokenSource {
     File(PathBuf),
     /// Tokens that are requested with a client id and secret.
     Endpoint {
-        place: WebLocation,
+        location: WebLocation,
         client_id: String,
         client_secret: String,
         scope: Option<String>,
@@ -97,9 +97,9 @@ impl Reader<'_> {
                 return Err(SettingError::new(self.value(OAUTH, key).0, why));
             }
         }
-        let place = match self.key_location(URL, Some(options))? {
+        let location = match self.key_location(URL, Some(options))? {
             KeyLocation::File(path) => return Ok(TokenSource::File(path)),
-            KeyLocation::Web(place) => place,
+            KeyLocation::Web(location) => location,
         };
         // Kafka 4.1 added configuration keys for these settings. The login module options that they replace are still
         // supported.
@@ -112,7 +112,7 @@ impl Reader<'_> {
         };
         let secret = "sasl.oauthbearer.client.credentials.client.secret";
         Ok(TokenSource::Endpoint {
-            place,
+            location,
             client_id: needed("sasl.oauthbearer.client.credentials.client.id", "clientId")?,
             client_secret: needed(secret, "clientSecret")?,
             scope: either("sasl.oauthbearer.scope", "scope"),

@@ -320,10 +320,10 @@ impl ScriptedCoordinator {
             return;
         }
         match self.append {
-            Append::Commits => self.committed(outcome.records, outcome.parked, outcome.then),
-            Append::Holds => self.held.push((outcome.records, outcome.parked, outcome.then)),
+            Append::Commits => self.committed(outcome.records, outcome.delayed_replies, outcome.then),
+            Append::Holds => self.held.push((outcome.records, outcome.delayed_replies, outcome.then)),
             Append::Fails(error) => {
-                let failed = outcome.parked.into_iter();
+                let failed = outcome.delayed_replies.into_iter();
                 self.answer(failed.map(|(token, _)| (token, Reply::Failed(error))).collect());
                 self.resume(outcome.then, Err(error));
             }
@@ -333,7 +333,7 @@ impl ScriptedCoordinator {
     fn committed(
         &mut self,
         records: Vec<StateRecord>,
-        parked: Vec<(Token, Reply)>,
+        delayed_replies: Vec<(Token, Reply)>,
         then: AfterCommit<TransactionShard>,
     ) {
         for record in records {
@@ -344,7 +344,7 @@ impl ScriptedCoordinator {
             }
         }
         self.resume(then, Ok(0));
-        self.answer(parked);
+        self.answer(delayed_replies);
     }
 
     fn resume(&mut self, then: AfterCommit<TransactionShard>, appended: Result<i64, ErrorCode>) {
@@ -357,8 +357,8 @@ impl ScriptedCoordinator {
 
     fn release(&mut self) {
         self.append = Append::Commits;
-        for (records, parked, then) in std::mem::take(&mut self.held) {
-            self.committed(records, parked, then);
+        for (records, delayed_replies, then) in std::mem::take(&mut self.held) {
+            self.committed(records, delayed_replies, then);
         }
     }
 

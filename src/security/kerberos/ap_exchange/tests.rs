@@ -243,10 +243,10 @@ fn the_reply_proves_that_the_ticket_could_be_read() {
 
 proptest! {
     #[test]
-    fn modified_messages_are_rejected(place in any::<prop::sample::Index>(), with in 1u8..) {
+    fn modified_messages_are_rejected(index in any::<prop::sample::Index>(), with in 1u8..) {
         let mut message = Forged::default().message();
-        let place = place.index(message.len());
-        message[place] ^= with;
+        let index = index.index(message.len());
+        message[index] ^= with;
         // Some unencrypted bytes are not validated, so a modified message may still be accepted, but never for another
         // client.
         if let Ok(login) = Login::read(&message, &keytab(), NOW_MS, SKEW_MS) {

@@ -88,13 +88,13 @@ proptest! {
         usage in any::<u32>(),
         confounder in any::<[u8; 16]>(),
         text in prop::collection::vec(any::<u8>(), 0..80),
-        place in any::<prop::sample::Index>(),
+        index in any::<prop::sample::Index>(),
     ) {
         let key = key(CIPHERS[which]);
         let mut message = key.encrypt(usage, &confounder, &text);
         prop_assert_eq!(key.decrypt(usage, &message), Some(text));
-        let place = place.index(message.len());
-        message[place] ^= 1;
+        let index = index.index(message.len());
+        message[index] ^= 1;
         prop_assert_eq!(key.decrypt(usage, &message), None);
     }
 

@@ -139,8 +139,8 @@ fn times_in_any_order_are_found_as_a_walk_finds_them() {
             for wanted in 990..=(now + 1).cast_signed() {
                 let expected = times.iter().position(|time| *time >= wanted);
                 let found = look_up(|blocking| Ok(bench.log.offset_for_timestamp(wanted, blocking)?));
-                let place = found.map(|found| (found.offset as usize, found.timestamp));
-                assert_eq!(place, expected.map(|at| (at, times[at])), "{seed} {wanted}");
+                let actual = found.map(|found| (found.offset as usize, found.timestamp));
+                assert_eq!(actual, expected.map(|at| (at, times[at])), "{seed} {wanted}");
             }
             for (offset, base) in bases.iter().enumerate() {
                 let found = look_up(|blocking| {

@@ -96,7 +96,7 @@ fn live(log: &Log) -> Result<(), AppendError> {
 }
 
 /// Producer state and aborted transactions, determined only from the batches.
-fn told_by_the_batches(log: &Log) -> (ProducerState, Vec<AbortedTxn>) {
+fn state_from_batches(log: &Log) -> (ProducerState, Vec<AbortedTxn>) {
     let mut state = ProducerState::default();
     let mut aborted = Vec::new();
     for segment in log.segments().iter() {
@@ -105,8 +105,8 @@ fn told_by_the_batches(log: &Log) -> (ProducerState, Vec<AbortedTxn>) {
         let file = tempfile::tempfile().unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &bytes, 0).unwrap();
         let mut walk = BatchIter::batches(&file, 0, bytes.len() as u64);
-        while let Some(Ok((placed, batch))) = walk.next_complete() {
-            let batch::AnyBatch::Current(header) = placed.batch else {
+        while let Some(Ok((positioned, batch))) = walk.next_complete() {
+            let batch::AnyBatch::Current(header) = positioned.batch else {
                 unreachable!()
             };
             let marker = control::end_txn_of(&header, batch)
@@ -151,7 +151,7 @@ fn check(dir: &Path, clean: bool, n: i64) {
     let log = open(dir, &config(), known);
     let end = log.log_end_offset();
     log.raise_high_watermark(end);
-    let (mut expected, aborted) = told_by_the_batches(&log);
+    let (mut expected, aborted) = state_from_batches(&log);
     expected.on_high_watermark(end);
     assert_eq!(log.active_producers(), summaries(&expected), "after {n} changes");
     assert_eq!(in_the_indexes(&log), aborted, "after {n} changes");

@@ -66,7 +66,7 @@ impl Offsets {
     }
 
     pub async fn stable(&mut self, partition: Partition) -> Option<Stable> {
-        let (topic, number) = self.shared.place(partition);
+        let (topic, number) = self.shared.topic_partition(partition);
         let topic = OffsetFetchRequestTopics::default()
             .with_name(topic)
             .with_partition_indexes(vec![number]);
@@ -130,7 +130,7 @@ impl Offsets {
         // In a cluster, a request without a response may be executed long after its retry, and even after the next
         // commit. It is therefore not retried.
         let again = !self.shared.is_cluster();
-        let outcome = self.commit(self.shared.place(partition), offset, again).await;
+        let outcome = self.commit(self.shared.topic_partition(partition), offset, again).await;
         self.shared
             .record(called, Action::SetOffset { partition, offset }, outcome);
     }

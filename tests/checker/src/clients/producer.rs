@@ -154,7 +154,7 @@ impl Producer {
         };
         let sequence = self.sequences.get(&partition).copied().unwrap_or(0);
         let batch = records::pack(sender, sequence, values, i64::try_from(since.as_millis())?)?;
-        let (topic, number) = self.shared.place(partition);
+        let (topic, number) = self.shared.topic_partition(partition);
         let data = PartitionProduceData::default()
             .with_index(number)
             .with_records(Some(batch));
@@ -200,7 +200,7 @@ impl Producer {
         if self.protocol == TxnProtocol::Since890 || self.added.contains(&partition) {
             return true;
         }
-        let (topic, number) = self.shared.place(partition);
+        let (topic, number) = self.shared.topic_partition(partition);
         let topic = AddPartitionsToTxnTopic::default()
             .with_name(topic)
             .with_partitions(vec![number]);
@@ -260,7 +260,7 @@ impl Producer {
     }
 
     async fn send_offset(&mut self, partition: Partition, offset: i64) -> Outcome {
-        let (topic, number) = self.shared.place(partition);
+        let (topic, number) = self.shared.topic_partition(partition);
         let committed = TxnOffsetCommitRequestPartition::default()
             .with_partition_index(number)
             .with_committed_offset(offset);

@@ -130,7 +130,7 @@ impl Reader {
 
     /// Returns the end offset of the partition as ListOffsets reports it for the latest timestamp.
     async fn latest(&mut self, partition: Partition) -> Option<i64> {
-        let (topic, number) = self.shared.place(partition);
+        let (topic, number) = self.shared.topic_partition(partition);
         let called = self.shared.tick();
         let request = |leader_epoch| {
             let partition = ListOffsetsPartition::default()
@@ -163,7 +163,7 @@ impl Reader {
     }
 
     async fn page(&mut self, partition: Partition, isolation: Isolation, from: i64) -> Result<Option<Page>> {
-        let (topic, number) = self.shared.place(partition);
+        let (topic, number) = self.shared.topic_partition(partition);
         let request = |leader_epoch| {
             let wanted = FetchPartition::default()
                 .with_partition(number)

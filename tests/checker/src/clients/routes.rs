@@ -39,12 +39,12 @@ impl Route {
 }
 
 pub fn metadata_request(shared: &Shared, partition: Partition) -> MetadataRequest {
-    let topic = MetadataRequestTopic::default().with_name(Some(shared.place(partition).0));
+    let topic = MetadataRequestTopic::default().with_name(Some(shared.topic_partition(partition).0));
     MetadataRequest::default().with_topics(Some(vec![topic]))
 }
 
 pub fn leader(shared: &Shared, partition: Partition, answer: &MetadataResponse) -> Option<Route> {
-    let number = shared.place(partition).1;
+    let number = shared.topic_partition(partition).1;
     let partitions = &answer.topics.first()?.partitions;
     let found = partitions.iter().find(|it| it.partition_index == number)?;
     let broker = answer.brokers.iter().find(|it| it.node_id == found.leader_id)?;

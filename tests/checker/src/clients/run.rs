@@ -9,10 +9,10 @@ use tokio::task::JoinSet;
 
 use crate::history::{History, Isolation, Outcome};
 
-use super::bookkeeper;
+use super::offset_poller;
 use super::copier::Copier;
 use super::link::Link;
-use super::mover;
+use super::reassigner;
 use super::offsets::WITNESS;
 use super::reader::Reader;
 use super::routes::To;
@@ -67,9 +67,9 @@ async fn work(shared: &Shared) -> Result<()> {
     for isolation in [Isolation::Uncommitted, Isolation::Committed] {
         workers.spawn_local(Reader::new(shared).watch(isolation));
     }
-    workers.spawn_local(bookkeeper::keep(shared.clone()));
+    workers.spawn_local(offset_poller::poll(shared.clone()));
     if shared.is_cluster() {
-        workers.spawn_local(mover::shuffle(shared.clone()));
+        workers.spawn_local(reassigner::reassign(shared.clone()));
     }
     let mut all = Ok(());
     while let Some(ended) = workers.join_next().await {

@@ -148,7 +148,7 @@ impl Shared {
     }
 
     /// Returns the topic of a partition and its number in that topic.
-    pub fn place(&self, partition: Partition) -> (TopicName, i32) {
+    pub fn topic_partition(&self, partition: Partition) -> (TopicName, i32) {
         let (topic, number) = match partition.checked_sub(INPUTS) {
             None => ("in", partition),
             Some(number) => ("out", number),

@@ -21,7 +21,7 @@ pub struct Index<'h> {
     /// Index into `sends` of the batch that contains a value.
     pub send_of: BTreeMap<Value, usize>,
     /// All positions at which a value was read.
-    pub places: BTreeMap<Value, BTreeSet<(Partition, i64)>>,
+    pub locations: BTreeMap<Value, BTreeSet<(Partition, i64)>>,
     finals: BTreeMap<(Partition, Isolation), Held>,
     /// All values that were read with read_committed.
     pub committed_values: BTreeSet<Value>,
@@ -86,7 +86,7 @@ impl<'h> Index<'h> {
             transactions: BTreeMap::new(),
             inits: BTreeMap::new(),
             send_of: BTreeMap::new(),
-            places: BTreeMap::new(),
+            locations: BTreeMap::new(),
             finals: BTreeMap::new(),
             committed_values: BTreeSet::new(),
         };
@@ -153,7 +153,7 @@ impl<'h> Index<'h> {
     fn add_poll(&mut self, operation: &'h Operation, poll: &'h Poll) {
         self.polls.push((operation, poll));
         for (offset, value) in &poll.records {
-            self.places
+            self.locations
                 .entry(*value)
                 .or_default()
                 .insert((poll.partition, *offset));
@@ -180,8 +180,8 @@ impl<'h> Index<'h> {
     /// Returns the offset of the first value of a batch, as acknowledged or else as read.
     pub fn offset_of(&self, send: &Send) -> Option<i64> {
         send.offset.or_else(|| {
-            let places = self.places.get(send.values.first()?)?;
-            let mut here = places
+            let locations = self.locations.get(send.values.first()?)?;
+            let mut here = locations
                 .iter()
                 .filter(|(partition, _)| *partition == send.partition);
             here.next().map(|(_, offset)| *offset)

@@ -9,32 +9,32 @@ use super::{Findings, Rule};
 
 pub fn judge(index: &Index, findings: &mut Findings) {
     each_value_is_known_and_once(index, findings);
-    each_place_has_one_value(index, findings);
+    each_offset_has_one_value(index, findings);
     nothing_is_lost(index, findings);
     what_was_read_stays(index, findings);
     order_is_kept(index, findings);
 }
 
 fn each_value_is_known_and_once(index: &Index, findings: &mut Findings) {
-    for (value, places) in &index.places {
-        if places.len() > 1 {
-            findings.add(Rule::Duplicate, format!("value {value} stands at {places:?}"));
+    for (value, locations) in &index.locations {
+        if locations.len() > 1 {
+            findings.add(Rule::Duplicate, format!("value {value} stands at {locations:?}"));
         }
         let sent = index.send_of.get(value).and_then(|at| index.sends.get(*at));
         let Some((operation, send)) = sent else {
             findings.add(
                 Rule::Phantom,
-                format!("value {value} at {places:?} was never sent"),
+                format!("value {value} at {locations:?} was never sent"),
             );
             continue;
         };
         if operation.outcome == Outcome::Failed {
             findings.add(
                 Rule::Phantom,
-                format!("value {value} at {places:?} had been refused"),
+                format!("value {value} at {locations:?} had been refused"),
             );
         }
-        for (partition, offset) in places.iter().filter(|(it, _)| *it != send.partition) {
+        for (partition, offset) in locations.iter().filter(|(it, _)| *it != send.partition) {
             findings.add(
                 Rule::Phantom,
                 format!(
@@ -46,11 +46,11 @@ fn each_value_is_known_and_once(index: &Index, findings: &mut Findings) {
     }
 }
 
-fn each_place_has_one_value(index: &Index, findings: &mut Findings) {
+fn each_offset_has_one_value(index: &Index, findings: &mut Findings) {
     let mut holders: BTreeMap<(Partition, i64), BTreeSet<u64>> = BTreeMap::new();
-    for (value, places) in &index.places {
-        for place in places {
-            holders.entry(*place).or_default().insert(*value);
+    for (value, locations) in &index.locations {
+        for location in locations {
+            holders.entry(*location).or_default().insert(*value);
         }
     }
     for (operation, send) in &index.sends {
@@ -62,7 +62,7 @@ fn each_place_has_one_value(index: &Index, findings: &mut Findings) {
                 .entry((send.partition, offset))
                 .or_default()
                 .insert(*value);
-            let read = index.places.get(value);
+            let read = index.locations.get(value);
             if let Some(read) = read.filter(|read| !read.contains(&(send.partition, offset))) {
                 findings.add(
                     Rule::Moved,

@@ -20,7 +20,7 @@ use super::shared::Shared;
 const PAUSE_MS_MAX: u64 = 2000;
 const TIMEOUT_MS: i32 = 5_000;
 
-pub async fn shuffle(shared: Shared) -> Result<()> {
+pub async fn reassign(shared: Shared) -> Result<()> {
     let mut link = Link::new(shared.clone());
     while !shared.is_over() {
         sleep(Duration::from_millis(shared.below(PAUSE_MS_MAX))).await;

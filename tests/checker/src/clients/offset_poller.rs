@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// overwrites it.
 const READS: u64 = 10;
 
-pub async fn keep(shared: Shared) -> Result<()> {
+pub async fn poll(shared: Shared) -> Result<()> {
     let mut offsets = Offsets::new(&shared);
     let mut offset = 0;
     while !shared.is_over() {
