@@ -66,14 +66,14 @@ impl Bench {
     fn ask(&mut self, command: Command) -> Reply {
         let Outcome {
             mut replies,
-            parked,
+            delayed_replies,
             then,
             ..
         } = self.shard.handle(command, Token(1), self.now);
         if let AfterCommit::Resume(resume) = then {
             replies.extend(self.shard.resume(resume, Ok(0), self.now).replies);
         }
-        replies.extend(parked);
+        replies.extend(delayed_replies);
         replies.pop().map(|(_, reply)| reply).expect("an answer")
     }
 

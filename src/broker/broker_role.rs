@@ -16,7 +16,7 @@ use ottla_kraft::ControllerLink;
 use ottla_kraft::failed_dirs::FailedDirs;
 use ottla_kraft::lifecycle::BrokerLifecycle;
 use ottla_kraft::metadata_publisher::membership::Membership;
-use ottla_replica::log_cleaner::{CleanerStats, CleanerSettings, LogCleaner};
+use ottla_replica::log_cleaner::{CleanerSettings, CleanerStats, LogCleaner};
 use ottla_replica::log_manager::{Intervals, LogManager};
 use ottla_replica::replication::Replication;
 use tokio::task::JoinHandle;

@@ -270,13 +270,9 @@ impl BrokerConfig {
         let mut config = self.clone();
         for (key, value) in values {
             let (value, location) = ((*value).to_owned(), ValueLocation::Changed);
-            config.originals.insert(
-                (*key).to_owned(),
-                OriginalValue {
-                    value,
-                    location,
-                },
-            );
+            config
+                .originals
+                .insert((*key).to_owned(), OriginalValue { value, location });
         }
         config
     }
@@ -393,13 +389,7 @@ pub(super) fn insert(
     location: ValueLocation,
 ) {
     let value = value.to_owned();
-    originals.insert(
-        key.to_owned(),
-        OriginalValue {
-            value,
-            location,
-        },
-    );
+    originals.insert(key.to_owned(), OriginalValue { value, location });
 }
 
 /// Resolves backslash escapes in the value of an environment variable. Apache Kafka's images write these variables into
@@ -428,13 +418,7 @@ pub(super) fn read_file(path: &Path) -> Result<BTreeMap<String, OriginalValue>, 
             line: entry.line,
         };
         let value = entry.value;
-        (
-            entry.key,
-            OriginalValue {
-                value,
-                location,
-            },
-        )
+        (entry.key, OriginalValue { value, location })
     });
     Ok(originals.collect())
 }

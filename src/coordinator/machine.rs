@@ -6,8 +6,8 @@
 //! [`Machine::replay`] for the whole log.
 //!
 //! ```text
-//! command ─► handle ─► Outcome { records ──► appended by the loop ──► committed ─► Then::Replay: replay, delayed replies
-//!                                replies ──► sent at once                          Then::Resume: the machine continues
+//! command ─► handle ─► Outcome { records ──► appended by the loop ──► committed ─► Replay: replay, delayed replies
+//!                                replies ──► sent at once                          Resume: the machine continues
 //!                                delayed_replies, then }         └──► failed ────► error replies; Resume: undo
 //! ```
 //!

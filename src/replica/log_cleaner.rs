@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-pub use metrics::{CleanerStats, CleanerMetrics, CleanerPass, Uncleanable};
+pub use metrics::{CleanerMetrics, CleanerPass, CleanerStats, Uncleanable};
 
 /// Effective values of the `log.cleaner.*` settings.
 #[derive(Clone, Copy, Debug, PartialEq)]

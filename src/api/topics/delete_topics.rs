@@ -120,7 +120,9 @@ fn resolve_one(permissions: &Permissions<'_>, image: &Image, requested: &DeleteT
             id,
             &invalid("Neither topic name nor id were specified."),
         )),
-        (Some(topic_name), true) if !permissions.describe(topic_name) => Err(failed(name, id, &unauthorized())),
+        (Some(topic_name), true) if !permissions.describe(topic_name) => {
+            Err(failed(name, id, &unauthorized()))
+        }
         (Some(topic_name), true) => match image.topics.by_name(topic_name) {
             Some(topic) if permissions.delete(topic_name) => Ok((topic_name.clone(), topic.id)),
             Some(_) => Err(failed(name, id, &unauthorized())),

@@ -131,7 +131,8 @@ impl Progress {
             eprint!("\r\x1b[K");
         }
         output.print(&summary, || {
-            let location = last.map(|(partition, offset)| format!(": partition {partition}, offset {offset}"));
+            let location =
+                last.map(|(partition, offset)| format!(": partition {partition}, offset {offset}"));
             let location = location.unwrap_or_default();
             println!("{} written to {}{location}", records(written), self.topic);
         })

@@ -303,7 +303,9 @@ impl ScriptedCoordinator {
         }
         match self.append {
             Append::Commits => self.committed(outcome.records, outcome.delayed_replies, outcome.then),
-            Append::Holds => self.held.push((outcome.records, outcome.delayed_replies, outcome.then)),
+            Append::Holds => self
+                .held
+                .push((outcome.records, outcome.delayed_replies, outcome.then)),
             Append::Fails(error) => {
                 let failed = outcome
                     .delayed_replies

@@ -238,7 +238,11 @@ impl BatchToReplay<'_> {
 }
 
 /// Takes the next batch, or returns `None` if it is incomplete.
-fn next_batch<'a>(bytes: &mut &'a [u8], offset: i64, from: i64) -> Result<Option<BatchToReplay<'a>>, LoadError> {
+fn next_batch<'a>(
+    bytes: &mut &'a [u8],
+    offset: i64,
+    from: i64,
+) -> Result<Option<BatchToReplay<'a>>, LoadError> {
     /// Base offset and length, from which the total size of the batch follows.
     const PREFIX_BYTES: usize = 12;
     let Some(length) = bytes.get(8..PREFIX_BYTES).map(|mut length| length.get_i32()) else {

@@ -291,7 +291,11 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
         match batches::units(outcome, transaction, self.log.batch_bytes_max()) {
             Ok(units) => self.units.extend(units),
-            Err(Refused { delayed_replies, then, error }) => self.fail(delayed_replies, then, error),
+            Err(Refused {
+                delayed_replies,
+                then,
+                error,
+            }) => self.fail(delayed_replies, then, error),
         }
     }
 
@@ -450,7 +454,11 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     fn time_out_queued(&mut self) {
         let now = Instant::now();
         self.held.time_out(now, client_error(ErrorCode::RequestTimedOut));
-        if self.uncommitted.front().is_some_and(|oldest| oldest.deadline <= now) {
+        if self
+            .uncommitted
+            .front()
+            .is_some_and(|oldest| oldest.deadline <= now)
+        {
             let limit_ms = i64::try_from(self.options.commit_timeout.as_millis()).unwrap_or(i64::MAX);
             let late = self.machine.deferred_before(self.now().uptime_ms - limit_ms);
             for token in late {

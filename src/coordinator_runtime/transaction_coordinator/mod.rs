@@ -60,7 +60,9 @@ impl TransactionOptions {
                 id_expiration_ms: config.i32("transactional.id.expiration.ms").into(),
                 abort_interval_ms: config.i32(abort_interval).into(),
                 two_phase_commit: config.bool("transaction.two.phase.commit.enable"),
-                concurrent_transactions_wait_ms: config.i32("add.partitions.to.txn.retry.backoff.max.ms").into(),
+                concurrent_transactions_wait_ms: config
+                    .i32("add.partitions.to.txn.retry.backoff.max.ms")
+                    .into(),
                 ..TransactionConfig::default()
             }),
             partitions: config.i32("transaction.state.log.num.partitions"),

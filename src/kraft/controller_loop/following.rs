@@ -310,7 +310,8 @@ impl QuorumMember {
         // Writes to the disk, which must not block a thread that handles requests.
         self.options.runtime.spawn_blocking(move || {
             runtime.block_on(async {
-                let on_piece = || drop(events.try_send(Event::Followed(FetchOutcome::SnapshotPiece(generation))));
+                let on_piece =
+                    || drop(events.try_send(Event::Followed(FetchOutcome::SnapshotPiece(generation))));
                 let fetched = fetcher.fetch_snapshot(&peer, epoch, id, &path, on_piece);
                 let followed = FetchOutcome::Snapshot(generation, id, fetched.await);
                 let _ = events.send(Event::Followed(followed)).await;

@@ -3,8 +3,8 @@
 mod controlled_shutdown;
 mod formatted_by_kafka;
 mod full_disk;
-mod producer_ids;
 mod iterations;
+mod producer_ids;
 
 use std::path::Path;
 use std::sync::Arc;

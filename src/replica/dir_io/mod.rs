@@ -170,7 +170,10 @@ impl DirIo {
             return None;
         };
         self.release_woken(number);
-        Some(InlineWriteGuard { queue: dir_queue, slot })
+        Some(InlineWriteGuard {
+            queue: dir_queue,
+            slot,
+        })
     }
 
     /// Lets another thread run the task that this thread has woken. If it was woken by work in another directory, it must

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
-use super::filter::{Filter, BatchRetention};
+use super::filter::{BatchRetention, Filter};
 use super::output::{self, Output};
 use super::plan::{self, Cleanable};
 use super::transactions::TransactionsInPass;

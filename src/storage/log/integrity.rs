@@ -127,7 +127,8 @@ impl Log {
             let next = if is_after_read {
                 walk.next_header()
             } else {
-                walk.next_complete().map(|found| found.map(|(positioned, _)| positioned))
+                walk.next_complete()
+                    .map(|found| found.map(|(positioned, _)| positioned))
             };
             let Some(positioned) = next.transpose().map_err(|error| segment.walk_failed(error))? else {
                 break;
@@ -239,7 +240,10 @@ fn previous_outcome(
     while let Some(positioned) = headers.next_header() {
         let positioned = positioned.map_err(|error| segment.walk_failed(error))?;
         if positioned.batch.last_offset() >= offset {
-            let end = positioned.position.saturating_add(max_bytes).max(positioned.end());
+            let end = positioned
+                .position
+                .saturating_add(max_bytes)
+                .max(positioned.end());
             return Ok(is_checked_to(end).then_some(Outcome::Checked));
         }
     }

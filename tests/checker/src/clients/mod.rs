@@ -8,13 +8,13 @@
 //! Everything runs on one thread. Times are ticks of a shared counter, taken before a request is sent and after its
 //! response arrives.
 
-mod offset_poller;
 mod copier;
 mod link;
-mod reassigner;
+mod offset_poller;
 mod offsets;
 mod producer;
 mod reader;
+mod reassigner;
 mod records;
 mod routes;
 mod run;

@@ -130,7 +130,9 @@ impl Offsets {
         // In a cluster, a request without a response may be executed long after its retry, and even after the next
         // commit. It is therefore not retried.
         let again = !self.shared.is_cluster();
-        let outcome = self.commit(self.shared.topic_partition(partition), offset, again).await;
+        let outcome = self
+            .commit(self.shared.topic_partition(partition), offset, again)
+            .await;
         self.shared
             .record(called, Action::SetOffset { partition, offset }, outcome);
     }

@@ -9,12 +9,12 @@ use tokio::task::JoinSet;
 
 use crate::history::{History, Isolation, Outcome};
 
-use super::offset_poller;
 use super::copier::Copier;
 use super::link::Link;
-use super::reassigner;
+use super::offset_poller;
 use super::offsets::WITNESS;
 use super::reader::Reader;
+use super::reassigner;
 use super::routes::To;
 use super::shared::{Errors, INPUTS, OUTPUTS, Shared};
 use super::writer;

@@ -98,7 +98,10 @@ fn fenced_producers_write_nothing(index: &Index, findings: &mut Findings) {
         if operation.called <= index.fenced_at(send.producer) {
             continue;
         }
-        let read = send.values.iter().any(|value| index.locations.contains_key(value));
+        let read = send
+            .values
+            .iter()
+            .any(|value| index.locations.contains_key(value));
         if read || operation.outcome == Outcome::Ok {
             let Producer { id, incarnation } = send.producer;
             findings.add(
