@@ -269,14 +269,10 @@ impl BrokerConfig {
     pub(super) fn with(&self, values: &[(&str, &str)]) -> Self {
         let mut config = self.clone();
         for (key, value) in values {
-            let (value, place) = ((*value).to_owned(), ValueLocation::Changed);
-            config.originals.insert(
-                (*key).to_owned(),
-                OriginalValue {
-                    value,
-                    location: place,
-                },
-            );
+            let (value, location) = ((*value).to_owned(), ValueLocation::Changed);
+            config
+                .originals
+                .insert((*key).to_owned(), OriginalValue { value, location });
         }
         config
     }
@@ -390,16 +386,10 @@ pub(super) fn insert(
     originals: &mut BTreeMap<String, OriginalValue>,
     key: &str,
     value: &str,
-    place: ValueLocation,
+    location: ValueLocation,
 ) {
     let value = value.to_owned();
-    originals.insert(
-        key.to_owned(),
-        OriginalValue {
-            value,
-            location: place,
-        },
-    );
+    originals.insert(key.to_owned(), OriginalValue { value, location });
 }
 
 /// Resolves backslash escapes in the value of an environment variable. Apache Kafka's images write these variables into
@@ -423,18 +413,12 @@ pub(super) fn read_file(path: &Path) -> Result<BTreeMap<String, OriginalValue>, 
     let entries = properties::parse(&properties::latin1(text)).map_err(|error| fail(&error))?;
     let path: Arc<Path> = Arc::from(path);
     let originals = entries.into_iter().map(|entry| {
-        let place = ValueLocation::File {
+        let location = ValueLocation::File {
             path: path.clone(),
             line: entry.line,
         };
         let value = entry.value;
-        (
-            entry.key,
-            OriginalValue {
-                value,
-                location: place,
-            },
-        )
+        (entry.key, OriginalValue { value, location })
     });
     Ok(originals.collect())
 }
@@ -513,7 +497,7 @@ pub(super) fn check_values(originals: &BTreeMap<String, OriginalValue>, file: Op
         .filter(|name| !originals.contains_key(*name))
         .collect();
     if !missing.is_empty() {
-        let (place, advice) = match file {
+        let (location, advice) = match file {
             Some(file) => (
                 file.display().to_string(),
                 "To run a single node with Ottla's defaults, leave out process.roles, node.id and controller.quorum.* altogether",
@@ -524,7 +508,7 @@ pub(super) fn check_values(originals: &BTreeMap<String, OriginalValue>, file: Op
             ),
         };
         problems.push(format!(
-            "{place}: required settings are missing: {}. {advice}",
+            "{location}: required settings are missing: {}. {advice}",
             missing.join(", ")
         ));
     }

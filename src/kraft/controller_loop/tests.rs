@@ -3,8 +3,8 @@
 mod controlled_shutdown;
 mod formatted_by_kafka;
 mod full_disk;
+mod iterations;
 mod producer_ids;
-mod turns;
 
 use std::path::Path;
 use std::sync::Arc;
