@@ -7,7 +7,7 @@
 //! without a crash. If they are gone for good, acknowledged results remain, open transactions are aborted after their
 //! timeout, and a transaction in flight is either complete or absent in both partitions and in the offsets.
 //!
-//! A run makes about 200 changes and takes a tenth of a second of CPU time in a debug build. With `transaction.version`
+//! A run makes 150 to 200 changes and takes a tenth of a second of CPU time in a debug build. With `transaction.version`
 //! 2, each change is tried with one of the two kinds of clients in turn; with 1 and 0, every fifth change is.
 //! `OTTLA_CRASH_EVERYWHERE=1` tries all of them with both.
 
@@ -32,6 +32,8 @@ const SETTINGS: [(&str, &str); 5] = [
 const PARTITIONS: i32 = 2;
 /// Number of parallel runs. Each run spends most of its time waiting for sockets.
 const THREADS: usize = 4;
+/// Lower bound for the number of changes of a complete run, on a machine of any speed.
+const CHANGES_MIN: usize = 130;
 
 /// The producers: two with the new protocol and the same transactional id, and one with the old protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,7 +135,7 @@ fn crash_everywhere(level: i16, every: usize) {
     let mut whole = Life::begin(&template, level, Clients::ComeBack, NEVER);
     whole.live();
     let changes = NEVER - whole.changes_left;
-    assert!(changes > 100, "the life is too short to say anything: {changes}");
+    assert!(changes >= CHANGES_MIN, "the run made only {changes} changes");
     let lives: Vec<(usize, Clients)> = match std::env::var_os("OTTLA_CRASH_EVERYWHERE") {
         Some(_) => (1..=changes)
             .flat_map(|change| [(change, Clients::ComeBack), (change, Clients::AreGone)])
@@ -155,13 +157,9 @@ fn crash_everywhere(level: i16, every: usize) {
             });
         }
     });
-    // Some runs may make fewer changes than the first one and therefore end before their crash point.
+    // Periodic writes add changes to a slow run. If the first run was slow, others end before their crash point.
     let deaths = deaths.into_inner();
-    assert!(
-        deaths * 10 > lives.len() * 9,
-        "{deaths} of {} have died",
-        lives.len()
-    );
+    assert!(deaths >= CHANGES_MIN / every, "only {deaths} runs have crashed");
 }
 
 #[test]
