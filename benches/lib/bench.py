@@ -115,6 +115,7 @@ def main(prog, doc, parts=None):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     figures = Figures(kinds)
     try:
+        BenchBroker.is_smoke_test = options.smoke
         Bench(rows, sizes, figures, run_dir, options.smoke).run()
     finally:
         shutil.rmtree(run_dir, ignore_errors=True)

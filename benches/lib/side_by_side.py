@@ -25,6 +25,9 @@ PRODUCTION_SETTINGS = {"broker.session.timeout.ms": "9000", "broker.heartbeat.in
 class BenchBroker(Broker):
     """A broker with production settings. Apache Kafka has the JVM flags of its own start script. Both log at their default level."""
 
+    # A smoke test is too short for the optimizing compiler of the JVM, whose threads would use half of Apache Kafka's CPU time.
+    is_smoke_test = False
+
     def properties(self):
         return {**super().properties(), **PRODUCTION_SETTINGS, **self.overrides}
 
@@ -59,7 +62,7 @@ class BenchBroker(Broker):
         return user_s, total - user_s
 
     def _command(self):
-        if self.kind == "ottla":
+        if self.kind == "ottla" or self.is_smoke_test:
             return super()._command()
         log4j = KAFKA_HOME / "config" / "log4j2.properties"
         return ["java", "-Xmx1g", "-Xms1g", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
