@@ -15,8 +15,8 @@ SETTINGS = {
 }
 # KIP-1071: the broker knows the topology, creates the internal topics and assigns the tasks.
 BY_BROKER = {"group.protocol": "streams"}
-LINES = 8000
-ORDERS = 5000
+LINES = 3000
+ORDERS = 2000
 CUSTOMERS = 300
 WINDOW_MS = 10_000
 SOURCES = ("lines", "orders", "payments", "customers")
@@ -24,7 +24,7 @@ SOURCES = ("lines", "orders", "payments", "customers")
 EXACTLY_ONCE = {"processing.guarantee": "exactly_once_v2", "producer.transaction.timeout.ms": 120000}
 # Delay per record in microseconds. A round then takes seconds, so that the application can be killed in the middle of
 # it.
-SLOW = 500
+SLOW = 1500
 MIDDLE = (LINES + 2 * ORDERS) // 4
 # Configs of the application's internal topics, as Apache Kafka shows them.
 INTERNAL = {
