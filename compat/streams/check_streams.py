@@ -22,6 +22,9 @@ WINDOW_MS = 10_000
 SOURCES = ("lines", "orders", "payments", "customers")
 # A transaction that is open when a broker stops must not time out before the next broker has started.
 EXACTLY_ONCE = {"processing.guarantee": "exactly_once_v2", "producer.transaction.timeout.ms": 120000}
+# Session timeout of applications that outlive their broker. After an expired session, Streams has unclean stores and may lose records; see
+# exactly_once_application_killed().
+LONG_SESSION_MS = 60000
 # Delay per record in microseconds. A round then takes seconds, so that the application can be killed in the middle of
 # it.
 SLOW = 1500
@@ -63,8 +66,8 @@ class Data(Topics):
         self.put(rows)
 
 
-def scene(ctx, kind=None):
-    broker = ctx.new_broker(SETTINGS, kind=kind)
+def scene(ctx, kind=None, settings=SETTINGS):
+    broker = ctx.new_broker(settings, kind=kind)
     return broker, Data(ctx, broker)
 
 
@@ -174,7 +177,7 @@ def broker_killed(ctx):
 
 @check("streams: exactly once, the broker is killed", own_broker=True, timeout_s=300)
 def exactly_once_broker_killed(ctx):
-    kill_broker(ctx, **EXACTLY_ONCE).exact()
+    kill_broker(ctx, **EXACTLY_ONCE, **{"session.timeout.ms": LONG_SESSION_MS}).exact()
 
 
 def kill_broker(ctx, **config):
@@ -211,9 +214,9 @@ def swapped(ctx):
 
 
 def swap(ctx, **config):
-    broker, data = scene(ctx, kind="kafka")
+    broker, data = scene(ctx, "kafka", {**SETTINGS, "group.streams.session.timeout.ms": LONG_SESSION_MS})
     data.send()
-    app = in_the_middle(ctx, broker, data, **EXACTLY_ONCE, **config)
+    app = in_the_middle(ctx, broker, data, **EXACTLY_ONCE, **{"session.timeout.ms": LONG_SESSION_MS}, **config)
     broker.stop()
     broker.hand_over(ctx.suite.kind).start()
     app.reaches("the last quarter", lambda app: app.records() >= 3 * MIDDLE)
