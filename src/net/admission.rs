@@ -262,8 +262,8 @@ impl ConnectionCount {
         let mut is_waiting = false;
         loop {
             let freed = self.freed.notified();
-            if let Some(placed) = self.try_admit_connection(&listener.name, ip) {
-                let permit = placed.map(|activity| ConnectionPermit {
+            if let Some(admitted) = self.try_admit_connection(&listener.name, ip) {
+                let permit = admitted.map(|activity| ConnectionPermit {
                     count: self.clone(),
                     listener: listener.clone(),
                     ip,

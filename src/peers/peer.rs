@@ -299,7 +299,8 @@ impl Peer {
         Ok(connected)
     }
 
-    /// The future is boxed, so that TLS and SASL are compiled once, and not in each crate that sends requests.
+    /// Connects and authenticates. The future is boxed so that TLS and SASL are compiled once, not in each crate that
+    /// sends requests.
     fn connect(&self) -> BoxFuture<'_, Result<Connected, PeerError>> {
         Box::pin(async {
             let security = &self.settings.security;

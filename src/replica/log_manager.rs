@@ -164,11 +164,11 @@ impl JobSchedule {
 
     /// Returns the time until the next job is due.
     fn idle_ms(&self) -> i64 {
-        let jobs = self.due.iter().map(|(_, due_ms)| *due_ms).min();
-        let jobs = jobs.map(|due_ms| due_ms.saturating_sub(self.elapsed_ms()));
-        let unlinks = self.dirs.deferred_io().next_unlink_ms(self.dir.disk());
-        let unlinks = unlinks.map(|due_ms| due_ms.saturating_sub(self.clock.now_ms()));
-        let next = jobs.into_iter().chain(unlinks).min();
+        let next_job_ms = self.due.iter().map(|(_, due_ms)| *due_ms).min();
+        let next_job_ms = next_job_ms.map(|due_ms| due_ms.saturating_sub(self.elapsed_ms()));
+        let next_unlink_ms = self.dirs.deferred_io().next_unlink_ms(self.dir.disk());
+        let next_unlink_ms = next_unlink_ms.map(|due_ms| due_ms.saturating_sub(self.clock.now_ms()));
+        let next = next_job_ms.into_iter().chain(next_unlink_ms).min();
         next.unwrap_or(i64::MAX).max(0)
     }
 

@@ -22,7 +22,7 @@ use ottla_base::ids::METADATA_TOPIC_ID;
 use ottla_base::{Clock, ErrorCode, ManualClock, SystemClock};
 use ottla_broker::Environment;
 
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, TIMEOUT};
 use crate::frozen_dir::{ALL, Freezer, Thaw};
 use crate::node::Node;
 use crate::records::{Topic, batch, fetch_request, produce_request, values};
@@ -69,7 +69,7 @@ pub fn join_with(at: &str, id: &str, settings: &[(&str, &str)]) -> Node {
 }
 
 pub fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE * 3;
+    let deadline = Instant::now() + TIMEOUT * 3;
     while !done() {
         assert!(Instant::now() < deadline, "not in time: {what}");
         std::thread::sleep(Duration::from_millis(50));
@@ -121,7 +121,7 @@ pub fn state(node: &Node, topic: &Topic) -> Option<(i32, Vec<i32>)> {
 
 pub fn wait_until_led(nodes: &[&Node], topic: &Topic, leader: i32, isr: &[i32]) {
     let wanted = Some((leader, isr.to_vec()));
-    let deadline = Instant::now() + PATIENCE * 3;
+    let deadline = Instant::now() + TIMEOUT * 3;
     for (at, node) in nodes.iter().enumerate() {
         loop {
             let found = state(node, topic);

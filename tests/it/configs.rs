@@ -19,7 +19,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, TIMEOUT};
 use crate::node::Node;
 
 const TOPIC: i8 = 2;
@@ -404,7 +404,7 @@ fn cordoned_log_dirs_get_no_new_partitions() {
     cordon(&mut client, SET, "*");
     let mut more = (4..).map(|number| format!("t{number}"));
     let mut until = |wanted: i16| {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while try_create(&mut client, &more.next().unwrap()) != wanted {
             assert!(Instant::now() < deadline, "never {wanted}");
             thread::sleep(Duration::from_millis(20));

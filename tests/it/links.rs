@@ -10,7 +10,7 @@ use ottla_peers::{Peer, PeerSettings, Security};
 use ottla_security::scram::Mechanism;
 use tokio::runtime::Runtime;
 
-use crate::client::PATIENCE;
+use crate::client::TIMEOUT;
 use crate::node::{Node, load};
 use crate::sasl::set_password;
 use crate::tls::Authority;
@@ -57,7 +57,7 @@ impl Caller {
     /// Sends a request that requires authentication if the listener does, and returns the error.
     pub fn ask(&self) -> Result<(), String> {
         let request = FetchRequest::default();
-        let answer = self.runtime.block_on(self.peer.call(&request, PATIENCE));
+        let answer = self.runtime.block_on(self.peer.call(&request, TIMEOUT));
         answer.map(|_| ()).map_err(|error| error.to_string())
     }
 }

@@ -17,7 +17,7 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
 
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, TIMEOUT};
 use crate::links::{Caller, assert_refused};
 use crate::node::Node;
 use crate::sasl::{authenticate, handshake, is_served};
@@ -266,7 +266,7 @@ fn keys_that_a_token_names_are_looked_for() {
     *provider.signer.lock() = Signer::new("second");
     let token = provider.token("alice", 60, &Value::Null);
     assert_token_refused(&node, &token);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !is_taken(&node, &token) {
         assert!(Instant::now() < end, "the new keys are not found");
         thread::sleep(Duration::from_millis(200));

@@ -17,7 +17,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, TIMEOUT};
 use crate::node::Node;
 use crate::records::{batch, create_topic, fetch_request, produce_request};
 
@@ -215,7 +215,7 @@ fn a_key_store_is_exchanged_while_clients_are_served() {
     let successor = Authority::new();
     fs::write(&keystore, successor.sign("broker").pem).unwrap();
     assert_eq!(alter(&keystore).0, 0);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !is_believed(&node, &successor) {
         assert!(Instant::now() < end, "the new certificate is never shown");
         std::thread::sleep(Duration::from_millis(20));

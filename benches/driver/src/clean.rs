@@ -17,7 +17,7 @@ use crate::target::Target;
 const INCREMENTAL_ALTER_CONFIGS: i16 = 1;
 const OF_A_TOPIC: i8 = 2;
 const SET: i8 = 0;
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Args)]
@@ -42,7 +42,7 @@ pub async fn run(options: CleanOptions) -> Result<()> {
         .with_configs(vec![ratio]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![topic]);
     let meter = options.target.broker.meter()?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let answer = connection.call(INCREMENTAL_ALTER_CONFIGS, &request).await?;
     if let Some(refused) = answer
         .responses
@@ -53,7 +53,7 @@ pub async fn run(options: CleanOptions) -> Result<()> {
     }
     while !is_cleaned(&options) {
         if Instant::now() > deadline {
-            bail!("the log is not cleaned after {PATIENCE:?}");
+            bail!("the log is not cleaned after {TIMEOUT:?}");
         }
         tokio::time::sleep(INTERVAL).await;
     }

@@ -23,7 +23,7 @@ use crate::target::Target;
 
 /// Maximum response size for a consumer that keeps up with a producer.
 const FOLLOWER_MAX_BYTES: i32 = 1 << 20;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 pub struct ConsumeOptions {
@@ -125,7 +125,7 @@ impl Reader {
         let mut last_received = Instant::now();
         while latencies.count() < batches {
             if self.fetch()? == 0 {
-                if last_received.elapsed() > PATIENCE {
+                if last_received.elapsed() > TIMEOUT {
                     bail!("{} of {batches} batches have come", latencies.count());
                 }
                 continue;

@@ -26,7 +26,7 @@ use crate::process::{Cpu, Work};
 use crate::target::Target;
 use crate::topics;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of threads for the lower bound. More threads do not make a disk sync more files at once.
 const FLOOR_THREADS_MAX: usize = 16;
 
@@ -149,7 +149,7 @@ impl Producer {
             connection: options.target.broker.connect().await?,
             request: Rc::new(request),
         };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match producer.send().await? {
                 errors::NONE => return Ok(producer),

@@ -17,7 +17,7 @@ use crate::process::Work;
 use crate::produce::{self, Shape};
 use crate::target::Target;
 
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Args)]
@@ -83,14 +83,14 @@ pub fn beside<T: Send>(
 
 /// Waits until the log has at least `bytes` bytes, and returns its size.
 fn await_growth(dir: &Path, bytes: u64) -> Result<u64> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let found = log_bytes(dir)?;
         if found >= bytes {
             return Ok(found);
         }
         if Instant::now() > deadline {
-            bail!("{}: {found} of {bytes} bytes after {PATIENCE:?}", dir.display());
+            bail!("{}: {found} of {bytes} bytes after {TIMEOUT:?}", dir.display());
         }
         thread::sleep(INTERVAL);
     }

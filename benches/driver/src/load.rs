@@ -15,7 +15,7 @@ use crate::process::Work;
 use crate::target::Launched;
 
 const OFFSET_FETCH: i16 = 8;
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Args)]
@@ -30,7 +30,7 @@ pub struct LoadOptions {
 /// Measures time and CPU time from the launch to the first successful OffsetFetch response.
 pub async fn run(options: LoadOptions) -> Result<()> {
     let meter = options.launched.meter()?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         // Errors are expected at first: the broker refuses connections, and later may not know its `__consumer_offsets`
         // partitions yet.
@@ -38,7 +38,7 @@ pub async fn run(options: LoadOptions) -> Result<()> {
             return meter.end("load", Work::of(1));
         }
         if Instant::now() > deadline {
-            bail!("the groups are not loaded after {PATIENCE:?}");
+            bail!("the groups are not loaded after {TIMEOUT:?}");
         }
         tokio::time::sleep(INTERVAL).await;
     }

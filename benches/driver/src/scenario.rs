@@ -22,7 +22,7 @@ use crate::target::Target;
 
 const FIND_COORDINATOR: i16 = 4;
 /// Maximum duration of a phase.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Args)]
 pub struct GroupOptions {
@@ -74,7 +74,7 @@ pub async fn run(options: GroupOptions) -> Result<()> {
         leave_and_return(&options, &groups).await
     };
     tokio::select! {
-        done = tokio::time::timeout(PATIENCE, scenario) => done.context("the broker is too slow")?,
+        done = tokio::time::timeout(TIMEOUT, scenario) => done.context("the broker is too slow")?,
         Some(error) = failures.recv() => Err(error),
     }
 }

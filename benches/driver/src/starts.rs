@@ -16,7 +16,7 @@ use crate::target::{Broker, Launched};
 use crate::{produce, topics};
 
 const API_VERSIONS: i16 = 3;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(Args)]
@@ -45,11 +45,11 @@ pub struct ConnectionOptions {
 /// Measures time and CPU time from the launch to the acknowledgement of a record.
 pub async fn first_ack(options: FirstAckOptions) -> Result<()> {
     let meter = options.launched.meter()?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     // Errors are expected at first: the broker refuses connections, and then it does not know the topic yet.
     while let Err(error) = acknowledged(&options).await {
         if Instant::now() > deadline {
-            return Err(error.context(format!("no acknowledgement within {PATIENCE:?}")));
+            return Err(error.context(format!("no acknowledgement within {TIMEOUT:?}")));
         }
         tokio::time::sleep(INTERVAL).await;
     }

@@ -21,7 +21,7 @@ const CREATE_TOPICS: i16 = 7;
 pub const LIST_OFFSETS: i16 = 7;
 pub const LATEST: i64 = -1;
 const TIMEOUT_MS: i32 = 60_000;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(Args)]
@@ -50,10 +50,10 @@ pub async fn run(options: CreateOptions) -> Result<()> {
     let mut connection = options.broker.connect().await?;
     let meter = options.broker.meter()?;
     create(&mut connection, &names, options.partitions, &[]).await?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !are_served(&mut connection, &names, options.partitions).await? {
         if Instant::now() > deadline {
-            bail!("not all partitions are served after {PATIENCE:?}");
+            bail!("not all partitions are served after {TIMEOUT:?}");
         }
         tokio::time::sleep(INTERVAL).await;
     }

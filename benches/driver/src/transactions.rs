@@ -27,7 +27,7 @@ const INIT_PRODUCER_ID: i16 = 5;
 const PRODUCE: i16 = 12;
 const END_TXN: i16 = 5;
 const TIMEOUT_MS: i32 = 60_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 pub struct TransactionOptions {
@@ -123,7 +123,7 @@ impl Producer {
             .with_transaction_timeout_ms(TIMEOUT_MS)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             // The first FindCoordinator request creates the coordinator's internal topic.
             producer.connection.call(FIND_COORDINATOR, &find).await?;
@@ -186,7 +186,7 @@ impl Producer {
             .with_acks(-1)
             .with_timeout_ms(TIMEOUT_MS)
             .with_topic_data(vec![data]);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let answer = self.connection.call(PRODUCE, &request).await?;
             let told = answer
@@ -207,7 +207,7 @@ impl Producer {
             .with_producer_id(ProducerId(self.producer_id))
             .with_producer_epoch(self.epoch)
             .with_committed(committed);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let answer = self.connection.call(END_TXN, &request).await?;
             if answer.error_code == errors::NONE {

@@ -73,11 +73,11 @@ impl<'a> Originals<'a> {
             return Ok(());
         };
         let mut batches = BatchIter::batches(&slice.file, slice.position, slice.position + slice.len as u64);
-        let Some((placed, bytes)) = batches.next_complete().transpose()? else {
+        let Some((positioned, bytes)) = batches.next_complete().transpose()? else {
             return Ok(());
         };
-        self.next_offset = placed.batch.next_offset();
-        if !matches!(placed.batch, AnyBatch::Current(header) if header.is_control()) {
+        self.next_offset = positioned.batch.next_offset();
+        if !matches!(positioned.batch, AnyBatch::Current(header) if header.is_control()) {
             self.records = Some(records(bytes, self.decompressed_bytes_max)?.peekable());
         }
         Ok(())

@@ -54,8 +54,8 @@ pub enum SnapshotError {
         path: PathBuf,
         source: MetadataBatchError,
     },
-    #[error("{path}: {what}")]
-    Shape { path: PathBuf, what: ShapeError },
+    #[error("{path}: {error}")]
+    Shape { path: PathBuf, error: ShapeError },
     #[error(transparent)]
     Record(#[from] RecordError),
 }
@@ -138,9 +138,9 @@ pub fn read(path: &Path) -> Result<Snapshot, SnapshotError> {
         path: path.to_owned(),
         source,
     })?;
-    let shape = |what| SnapshotError::Shape {
+    let shape = |error| SnapshotError::Shape {
         path: path.to_owned(),
-        what,
+        error,
     };
     let mut reader = Reader::default();
     let mut rest = bytes.as_slice();

@@ -137,10 +137,10 @@ fn a_task_that_was_woken_does_not_wait_for_the_one_that_hangs() {
     let hung = world.runtime.spawn(async move {
         // Give the other task time to start waiting.
         tokio::time::sleep(Duration::from_millis(20)).await;
-        let dir_io_of_a = dir_io.clone();
+        let dir_io_in_job = dir_io.clone();
         dir_io.run(A, move || {
             sender.send(()).unwrap();
-            dir_io_of_a.record_woken(A);
+            dir_io_in_job.record_woken(A);
         });
         dir_io.run(B, work).done().await
     });

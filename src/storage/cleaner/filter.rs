@@ -56,22 +56,22 @@ struct Choice {
 impl Filter<'_> {
     /// Determines whether a complete batch is retained, rewritten or removed. For the marker of an aborted transaction,
     /// also returns the entry for the new transaction index.
-    pub fn check_batch(
+    pub fn filter_batch(
         &self,
         batch: &AnyBatch,
         bytes: &[u8],
         transactions: &mut TransactionsInPass,
     ) -> Result<(BatchRetention, Option<AbortedTxn>), BatchError> {
         match batch {
-            AnyBatch::Legacy(legacy) => Ok((self.check_legacy(legacy, bytes)?, None)),
+            AnyBatch::Legacy(legacy) => Ok((self.filter_legacy(legacy, bytes)?, None)),
             AnyBatch::Current(header) if header.is_control() => {
-                self.check_control(header, bytes, transactions)
+                self.filter_control(header, bytes, transactions)
             }
-            AnyBatch::Current(header) => Ok((self.check_data(header, bytes, transactions)?, None)),
+            AnyBatch::Current(header) => Ok((self.filter_data(header, bytes, transactions)?, None)),
         }
     }
 
-    fn check_data(
+    fn filter_data(
         &self,
         header: &BatchHeader,
         bytes: &[u8],
@@ -96,7 +96,7 @@ impl Filter<'_> {
         Ok(BatchRetention::Replace(rewrite(header, &kept, horizon_ms)?))
     }
 
-    fn check_control(
+    fn filter_control(
         &self,
         header: &BatchHeader,
         bytes: &[u8],
@@ -158,7 +158,7 @@ impl Filter<'_> {
     }
 
     /// Retained records of magic 0 and 1 are converted to the current format.
-    fn check_legacy(&self, legacy: &LegacyHeader, bytes: &[u8]) -> Result<BatchRetention, BatchError> {
+    fn filter_legacy(&self, legacy: &LegacyHeader, bytes: &[u8]) -> Result<BatchRetention, BatchError> {
         let choice = self.choose(bytes, self.keeps_legacy_tombstones)?;
         let kept = retained_records(bytes, &choice)?;
         let Some(first) = kept.first() else {

@@ -258,7 +258,7 @@ impl<'a> LogCompaction<'a> {
             let (positioned, bytes) = found.map_err(|error| segment.walk_failed(error))?;
             let failed = |error: &BatchError| unreadable(segment, &positioned.batch, error);
             let (retention, aborted) = filter
-                .check_batch(&positioned.batch, bytes, transactions)
+                .filter_batch(&positioned.batch, bytes, transactions)
                 .map_err(|error| failed(&error))?;
             let mut moved = bytes.len() as u64;
             self.done.bytes_read += moved;

@@ -335,7 +335,10 @@ mod tests {
             );
         }
         dirs.deferred_io().run_due(dirs.dirs()[0].disk(), 0);
-        assert!(taken(&synced, a.path()).is_empty(), "it is synced already");
+        assert!(
+            taken(&synced, a.path()).is_empty(),
+            "the directory is already synced"
+        );
 
         create(&dirs, 1);
         dirs.deferred_io().run_due(dirs.dirs()[0].disk(), 0);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::end::{End, LastBatch};
-use super::roll::has_capacity;
+use super::roll::fits_without_roll;
 use super::{Log, Writer, limits_of};
 use crate::batch::{
     AnyBatch, BatchError, BatchHeader, HEADER_BYTES, TimestampType, ValidBatch, control, header,
@@ -188,7 +188,7 @@ impl Log {
         for (previous, next) in headers.iter().zip(headers.iter().skip(1)) {
             let total_bytes = size_bytes + next.size_bytes();
             if !may_share_write(previous, next)
-                || !has_capacity(
+                || !fits_without_roll(
                     writer,
                     config,
                     &segment,

@@ -258,7 +258,7 @@ impl Log {
 
 /// Returns whether the segment takes `count` batches that end with `last`, without a roll in between. The age of an empty segment
 /// is unknown, so it takes only one batch.
-pub(super) fn has_capacity(
+pub(super) fn fits_without_roll(
     writer: &Writer,
     config: &LogConfig,
     active: &Segment,

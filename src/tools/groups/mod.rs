@@ -189,7 +189,7 @@ pub enum DeletionError {
     Api(ApiError),
 }
 
-/// Result for each group of a deletion.
+/// Deletion result of each group, by group id.
 pub type Deletions = BTreeMap<String, Result<(), DeletionError>>;
 
 /// Returns for each group that cannot be deleted the reason: it has members, or is not of this type.

@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 use ottla_base::{ErrorCode, Uuid};
 
 use super::{code, create_topic, find_coordinator, group, is_starting, text, topic};
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, TIMEOUT};
 use crate::node::Node;
 
 fn start() -> Node {
@@ -166,7 +166,7 @@ fn a_regular_expression_is_resolved_apart_from_the_heartbeat() {
         .is_none_or(|found| found.topic_partitions.is_empty())
     {
         assert!(
-            answer.error_code == 0 && started.elapsed() < PATIENCE,
+            answer.error_code == 0 && started.elapsed() < TIMEOUT,
             "{answer:?}"
         );
         sleep(Duration::from_millis(10));
@@ -219,7 +219,7 @@ fn group_configs_apply_immediately_and_after_a_restart() {
 
     node.restart();
     let mut client = node.client();
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + TIMEOUT;
     let answer = loop {
         let answer = members[0].beat(&mut client, 1, topic_id);
         if !is_starting(answer.error_code) || std::time::Instant::now() > deadline {

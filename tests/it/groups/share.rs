@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
 };
 
 use super::{find_coordinator, group, text};
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, TIMEOUT};
 use crate::console::{json, metrics};
 use crate::node::Node;
 use crate::records::{Topic, batch, create_topic, produce_request};
@@ -82,7 +82,7 @@ pub fn configure(client: &mut Client, resource_type: i8, resource: &str, key: &s
 
 /// Sends heartbeats until the member has an assignment. The share state of the partition is then initialized.
 pub fn join(client: &mut Client, topic: &Topic) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut says = ShareGroupHeartbeatRequest::default()
         .with_group_id(group("g"))
         .with_member_id(text(MEMBER))
@@ -106,7 +106,7 @@ pub fn join(client: &mut Client, topic: &Topic) {
 
 /// Acknowledges records, and fetches until there are new ones.
 pub fn read(client: &mut Client, topic: &Topic, epoch: i32, said: &[(i64, i64, i8)]) -> Vec<Acquired> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut request = fetch(topic, epoch, said);
     loop {
         let answer = client.call(1, &request);

@@ -14,7 +14,7 @@ use ottla_wire::messages::streams_group_describe::{
 use ottla_wire::messages::streams_group_heartbeat::*;
 
 use super::{code, create_topic, find_coordinator, is_starting};
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, TIMEOUT};
 use crate::node::Node;
 
 const HEARTBEAT: i16 = 88;
@@ -86,7 +86,7 @@ fn beat_until(
     request: &StreamsGroupHeartbeatRequest,
     is_done: impl Fn(&StreamsGroupHeartbeatResponse) -> bool,
 ) -> StreamsGroupHeartbeatResponse {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let answer: StreamsGroupHeartbeatResponse = call(client, HEARTBEAT, request);
         if is_done(&answer) || Instant::now() > deadline {

@@ -17,7 +17,7 @@ use kafka_protocol::records::RecordBatchDecoder;
 use ottla_base::ErrorCode;
 use producer::{Producer, TxnProtocol};
 
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, TIMEOUT};
 use crate::node::Node;
 
 const TOPIC: &str = "ledger";
@@ -235,7 +235,7 @@ fn forget_last_batch(log: &Path) {
 }
 
 fn until(mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline, "it never comes");
         sleep(Duration::from_millis(10));

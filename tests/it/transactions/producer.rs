@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 
 use super::{describe, id, topic_name, until};
-use crate::client::{Client, PATIENCE};
+use crate::client::{Client, TIMEOUT};
 use crate::node::Node;
 use crate::records::batch_of;
 
@@ -210,7 +210,7 @@ impl Producer {
         &mut self,
         mut ask: impl FnMut(&mut Self) -> Result<(), ErrorCode>,
     ) -> Result<(), ErrorCode> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match ask(self) {
                 Err(error) if passes(error) && Instant::now() < deadline => sleep(Duration::from_millis(5)),

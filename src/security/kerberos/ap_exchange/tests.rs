@@ -245,8 +245,8 @@ proptest! {
     #[test]
     fn modified_messages_are_rejected(index in any::<prop::sample::Index>(), with in 1u8..) {
         let mut message = Forged::default().message();
-        let index = index.index(message.len());
-        message[index] ^= with;
+        let position = index.index(message.len());
+        message[position] ^= with;
         // Some unencrypted bytes are not validated, so a modified message may still be accepted, but never for another
         // client.
         if let Ok(login) = Login::read(&message, &keytab(), NOW_MS, SKEW_MS) {

@@ -93,8 +93,8 @@ proptest! {
         let key = key(CIPHERS[which]);
         let mut message = key.encrypt(usage, &confounder, &text);
         prop_assert_eq!(key.decrypt(usage, &message), Some(text));
-        let index = index.index(message.len());
-        message[index] ^= 1;
+        let position = index.index(message.len());
+        message[position] ^= 1;
         prop_assert_eq!(key.decrypt(usage, &message), None);
     }
 

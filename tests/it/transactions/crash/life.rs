@@ -16,7 +16,7 @@ use ottla_broker::Environment;
 use ottla_storage::disk::{DiskOp, Faults};
 
 use super::super::producer::{Producer, TxnProtocol, passes};
-use super::super::{Client, Node, PATIENCE, fetch, state, topic_name, visible};
+use super::super::{Client, Node, TIMEOUT, fetch, state, topic_name, visible};
 use super::Step::{self, Begin, End, Fenced, Move, Send, TimeOut};
 use super::history::{History, Outcome, Seen};
 use super::{COMMIT, LIFE, New, Old, PARTITIONS, SETTINGS, Successor, Who};
@@ -166,7 +166,7 @@ impl Life {
         who: Who,
         mut ask: impl FnMut(&mut Producer) -> Result<(), ErrorCode>,
     ) -> Result<Result<(), ErrorCode>, Lost> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let producer = self.producers.get_mut(&who).expect("it has begun");
             let answer = ask(producer);
@@ -190,7 +190,7 @@ impl Life {
     }
 
     fn until(&mut self, holds: impl Fn(&mut Self) -> bool) -> Result<(), Lost> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !holds(self) {
             assert!(Instant::now() < deadline, "{}: it never comes", self.name);
             if self.is_dying() {

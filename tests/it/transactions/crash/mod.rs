@@ -32,7 +32,7 @@ const SETTINGS: [(&str, &str); 5] = [
 const PARTITIONS: i32 = 2;
 /// Number of parallel runs. Each run spends most of its time waiting for sockets.
 const THREADS: usize = 4;
-/// Lower bound for the number of changes of a complete run, on a machine of any speed.
+/// Minimum number of disk changes in a complete run, regardless of machine speed.
 const CHANGES_MIN: usize = 130;
 
 /// The producers: two with the new protocol and the same transactional id, and one with the old protocol.
@@ -159,7 +159,7 @@ fn crash_everywhere(level: i16, every: usize) {
     });
     // Periodic writes add changes to a slow run. If the first run was slow, others end before their crash point.
     let deaths = deaths.into_inner();
-    assert!(deaths >= CHANGES_MIN / every, "only {deaths} runs have crashed");
+    assert!(deaths >= CHANGES_MIN / every, "only {deaths} runs crashed");
 }
 
 #[test]
