@@ -24,7 +24,8 @@ from workers import side_by_side
 
 # Checks run in parallel, because they mostly wait for timeouts, rebalances and JVM starts.
 JOBS = 7
-FIRST = ("cluster/check_rolling", "clients/check_clients", "streams/check_streams", "connect/check_distributed", "connect/check_mirror", "tools/takeover", "tools/takeover_consumers", "tools/compaction")
+FIRST = ("cluster/check_rolling", "clients/check_clients", "streams/check_streams", "connect/check_distributed", "connect/check_mirror", "tools/takeover",
+         "tools/dialogues", "tools/takeover_consumers", "tools/takeover_compacted", "tools/compaction")
 SLOWEST = 10
 # Number of characters of each failure that are repeated at the end.
 SUMMARY_CHARS = 2000
