@@ -15,19 +15,19 @@ SETTINGS = {
 }
 # KIP-1071: the broker knows the topology, creates the internal topics and assigns the tasks.
 BY_BROKER = {"group.protocol": "streams"}
-LINES = 3000
-ORDERS = 2000
+LINES = 8000
+ORDERS = 5000
 CUSTOMERS = 300
 WINDOW_MS = 10_000
 SOURCES = ("lines", "orders", "payments", "customers")
 # A transaction that is open when a broker stops must not time out before the next broker has started.
 EXACTLY_ONCE = {"processing.guarantee": "exactly_once_v2", "producer.transaction.timeout.ms": 120000}
-# Session timeout of applications that outlive their broker. After an expired session, Streams has unclean stores and may lose records; see
-# exactly_once_application_killed().
+# Session timeout for exactly-once applications whose broker restarts. It prevents a rebalance, in which Streams may find unclean stores and
+# lose records; see exactly_once_application_killed().
 LONG_SESSION_MS = 60000
 # Delay per record in microseconds. A round then takes seconds, so that the application can be killed in the middle of
 # it.
-SLOW = 1500
+SLOW = 500
 MIDDLE = (LINES + 2 * ORDERS) // 4
 # Configs of the application's internal topics, as Apache Kafka shows them.
 INTERNAL = {
