@@ -4,6 +4,7 @@ import shutil
 import subprocess
 
 from side_by_side import Broker
+from toolchains import install_if_missing
 
 VGDB_TIMEOUT_S = 60
 
@@ -37,6 +38,7 @@ class CountedBroker(Broker):
 
 
 def require_valgrind():
+    install_if_missing("valgrind", lambda: shutil.which("valgrind"))
     missing = [name for name in ("valgrind", "vgdb") if shutil.which(name) is None]
     if missing:
         raise SystemExit(f"{' and '.join(missing)} not found: this needs valgrind (Debian, Ubuntu: apt-get install valgrind)")

@@ -19,6 +19,7 @@ def need(*programs):
 @contextmanager
 def locked(name):
     """Lock for one build or download, shared by all processes. Not reentrant."""
+    TARGET.mkdir(exist_ok=True)
     with open(TARGET / f"{name}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
