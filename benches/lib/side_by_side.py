@@ -18,14 +18,14 @@ from jvm import KAFKA_HOME, TARGET  # noqa: E402
 
 KINDS = ("kafka", "ottla")
 DRIVER_TIMEOUT_S = 900
-# The defaults of the settings that the checks in compat/ lower to save time.
+# The checks in compat/ lower these settings to save time. Benchmarks use the default values.
 PRODUCTION_SETTINGS = {"broker.session.timeout.ms": "9000", "broker.heartbeat.interval.ms": "2000", "log.cleaner.dedupe.buffer.size": str(128 << 20)}
 
 
 class BenchBroker(Broker):
     """A broker with production settings. Apache Kafka has the JVM flags of its own start script. Both log at their default level."""
 
-    # A smoke test is too short for the optimizing compiler of the JVM, whose threads would use half of Apache Kafka's CPU time.
+    # In a smoke test, Apache Kafka has the JVM flags of the compat checks. The optimizing compiler would use half of its CPU time.
     is_smoke_test = False
 
     def properties(self):

@@ -26,9 +26,6 @@ _OWN_PROCESS = {"kafka-verifiable-producer", "kafka-metadata-shell"}
 # By default, the console producer has a request timeout of 1.5 s and retries three times, which is not enough on a busy
 # machine.
 PATIENT_PRODUCER = ("--request-timeout-ms", "60000")
-# For the first batches of a new topic. Apache Kafka may reject the first of several requests because the partition does not exist yet, and
-# accept the second. The first one then fails with OUT_OF_ORDER_SEQUENCE_NUMBER.
-ONE_IN_FLIGHT = ("--producer-property", "max.in.flight.requests.per.connection=1")
 
 
 class CheckFailed(AssertionError):

@@ -5,12 +5,15 @@ import random
 import re
 
 from batches import HEADER
-from harness import ONE_IN_FLIGHT, eventually, expect, expect_in
+from harness import eventually, expect, expect_in
 
 BROKERS = (1, 2, 3)
 # Partition 0 is led by broker 1, partition 1 by broker 2, and partition 2 by broker 3.
 ASSIGNMENT = "1:2:3,2:3:1,3:1:2"
 PER_ROUND = 300
+# For the first batches of a new topic. Apache Kafka may reject the first of several requests because the partition does not exist yet, and
+# accept the second. The first one then fails with OUT_OF_ORDER_SEQUENCE_NUMBER.
+ONE_IN_FLIGHT = ("--producer-property", "max.in.flight.requests.per.connection=1")
 
 
 def replicated(ctx, broker):

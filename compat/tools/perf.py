@@ -104,7 +104,7 @@ def share_consumer_perf(ctx):
     heading, *progress, first, second, total = result.lines
     expect_eq(heading, "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, data.consumed.in.nMsg, fetch.time.ms", "heading", result)
     numbers = r"([\d :-]+, ){2}(\d+\.\d{4}, ){3}\d+, \d+"
-    # Apache Kafka's tool prints a line and its end separately, so the lines of two threads may be joined.
+    # Apache Kafka's tool prints the line break separately, so the lines of two threads may be joined.
     expect_match(rf"^({numbers} for share consumer [12])+$", "".join(progress), result)
     for number, line in enumerate((first, second), 1):
         expect_match(rf"^Share consumer {number} having client id perf-share-consumer-client-{number} consumption metrics- {numbers}$", line, result)
