@@ -304,13 +304,25 @@ impl Life {
             }
         }
         for group in [New.id(), Old.id()] {
-            let (error, offset) = fetch_offset(&mut client, group);
+            let (error, offset) = fetch_offset_when_loaded(&mut client, group);
             assert_eq!(error, 0, "{}: the offset of {group}", self.name);
             if offset >= 0 {
                 seen.offsets.insert(group, offset);
             }
         }
         seen
+    }
+}
+
+/// Like [`fetch_offset`], but waits until the coordinator of a restarted broker has loaded the group.
+fn fetch_offset_when_loaded(client: &mut Client, group: &'static str) -> (i16, i64) {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let (error, offset) = fetch_offset(client, group);
+        if error != ErrorCode::CoordinatorLoadInProgress.code() || Instant::now() >= deadline {
+            return (error, offset);
+        }
+        sleep(Duration::from_millis(1));
     }
 }
 
