@@ -139,9 +139,11 @@ impl Client {
         }
     }
 
-    /// Sends a request that every node can serve. Begins with the node that answered last, because the others may be
-    /// down, and each would delay the request until the connection times out.
-    pub async fn any<R: PeerRequest>(&self, request: &R) -> Result<R::Answer, ClientError> {
+    /// Returns the connections to all bootstrap servers and known nodes. The node that answered last comes first, because
+    /// the others may be down, and each would delay a request until the connection times out.
+    ///
+    /// This is not part of the generic [`Self::any`], so that the sort is compiled once and not for each request type.
+    fn all_peers(&self) -> Vec<Arc<Peer>> {
         let cluster = self.cluster();
         let known = cluster.nodes.values().map(|node| self.peer(node));
         let bootstrap = self.settings.bootstrap.iter().enumerate();
@@ -151,8 +153,13 @@ impl Client {
         if let Some(responsive) = &*self.responsive.lock() {
             peers.sort_by_key(|peer| !Arc::ptr_eq(peer, responsive));
         }
+        peers
+    }
+
+    /// Sends a request that every node can serve.
+    pub async fn any<R: PeerRequest>(&self, request: &R) -> Result<R::Answer, ClientError> {
         let mut last = None;
-        for peer in peers {
+        for peer in self.all_peers() {
             match peer.call(request, self.settings.request_timeout).await {
                 Err(
                     error @ (PeerError::Connect { .. }
