@@ -32,7 +32,7 @@ import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.ListOffsetsOptions;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
-import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -43,7 +43,8 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 public final class TopicData {
-    private static final long LOOK_AGAIN_MS = 100;
+    private static final long RETRY_BACKOFF_MS = 200;
+    private static final Duration POLL_TIMEOUT = Duration.ofMillis(100);
 
     private final String server;
 
@@ -98,43 +99,45 @@ public final class TopicData {
                 required.addAll(partitions(consumer, topic));
             }
             while (true) {
-                Map<String, String> left = left(admin, consumer, group, required);
-                if (left.isEmpty()) {
+                Map<String, String> lagging = laggingPartitions(admin, consumer, group, required);
+                if (lagging.isEmpty()) {
                     return;
                 }
                 if (System.currentTimeMillis() > deadlineMs) {
-                    throw new IllegalStateException("not read after " + seconds + " s: " + left);
+                    throw new IllegalStateException("not read after " + seconds + " s: " + lagging);
                 }
-                Thread.sleep(LOOK_AGAIN_MS);
+                Thread.sleep(RETRY_BACKOFF_MS);
             }
         }
     }
 
     /**
-     * What the group has still to read. The commits are asked for before the ends: when the sources are read to the end, all that the
-     * application sends to topics in between is there, so one look is enough. A partition in between without a commit is read from its
-     * start: its task may still be restoring its stores when the sources are done. The control records of transactions are not "left".
+     * Returns at least one partition with lag, or an empty map if the group has no lag. Control records do not count.
+     *
+     * The committed offsets are fetched before the end offsets. If the sources are fully committed, the intermediate topics are therefore
+     * complete. An intermediate partition without a commit is read from its start, because its task may still be restoring its stores.
      */
-    private static Map<String, String> left(Admin admin, KafkaConsumer<String, String> consumer, String group, Set<TopicPartition> required) throws Exception {
+    private static Map<String, String> laggingPartitions(Admin admin, KafkaConsumer<String, String> consumer, String group, Set<TopicPartition> required) throws Exception {
         Map<TopicPartition, OffsetAndMetadata> committed = new HashMap<>(admin.listConsumerGroupOffsets(group).partitionsToOffsetAndMetadata().get());
-        Map<String, String> left = new TreeMap<>();
-        required.stream().filter(partition -> committed.get(partition) == null).forEach(partition -> left.put(partition.toString(), "no commit"));
-        if (!left.isEmpty()) {
-            return left;
+        Map<String, String> lagging = new TreeMap<>();
+        required.stream().filter(partition -> committed.get(partition) == null).forEach(partition -> lagging.put(partition.toString(), "no commit"));
+        if (!lagging.isEmpty()) {
+            return lagging;
         }
-        between(admin, group).forEach(partition -> committed.putIfAbsent(partition, new OffsetAndMetadata(0)));
+        intermediatePartitions(admin, group).forEach(partition -> committed.putIfAbsent(partition, new OffsetAndMetadata(0)));
         Map<TopicPartition, Long> ends = ends(admin, committed.keySet());
         Set<TopicPartition> behind = committed.keySet().stream().filter(p -> committed.get(p).offset() < ends.get(p)).collect(Collectors.toSet());
         consumer.assign(behind);
         behind.forEach(partition -> consumer.seek(partition, committed.get(partition)));
-        for (ConsumerRecord<String, String> record : toTheEnd(consumer, ends)) {
-            left.putIfAbsent(record.topic() + "-" + record.partition(), record.offset() + " of " + ends);
+        while (lagging.isEmpty() && isBehind(consumer, ends)) {
+            ConsumerRecords<String, String> unread = consumer.poll(POLL_TIMEOUT);
+            unread.partitions().forEach(p -> lagging.put(p.toString(), unread.records(p).get(0).offset() + " of " + ends.get(p)));
         }
-        return left;
+        return lagging;
     }
 
-    /** What the application writes for itself and reads again; never its changelogs, whose readers do not commit. */
-    private static List<TopicPartition> between(Admin admin, String group) throws Exception {
+    /** Returns the partitions that the application writes and reads itself. Changelogs are excluded, because their consumers do not commit. */
+    private static List<TopicPartition> intermediatePartitions(Admin admin, String group) throws Exception {
         List<String> names = admin.listTopics().names().get().stream()
             .filter(name -> name.startsWith(group + "-") && (name.endsWith("-repartition") || name.endsWith("-topic"))).toList();
         return admin.describeTopics(names).allTopicNames().get().values().stream()
@@ -147,8 +150,9 @@ public final class TopicData {
             List<TopicPartition> partitions = partitions(consumer, topic);
             consumer.assign(partitions);
             consumer.seekToBeginning(partitions);
-            for (ConsumerRecord<String, String> record : toTheEnd(consumer, ends(admin, partitions))) {
-                text.append(record.key()).append('\t').append(record.value()).append('\n');
+            Map<TopicPartition, Long> ends = ends(admin, partitions);
+            while (isBehind(consumer, ends)) {
+                consumer.poll(POLL_TIMEOUT).forEach(record -> text.append(record.key()).append('\t').append(record.value()).append('\n'));
             }
         }
         System.out.print(text);
@@ -160,12 +164,8 @@ public final class TopicData {
             .collect(Collectors.toMap(Map.Entry::getKey, entry -> entry.getValue().offset()));
     }
 
-    private static List<ConsumerRecord<String, String>> toTheEnd(KafkaConsumer<String, String> consumer, Map<TopicPartition, Long> ends) {
-        List<ConsumerRecord<String, String>> records = new ArrayList<>();
-        while (consumer.assignment().stream().anyMatch(partition -> consumer.position(partition) < ends.get(partition))) {
-            consumer.poll(Duration.ofMillis(LOOK_AGAIN_MS)).forEach(records::add);
-        }
-        return records;
+    private static boolean isBehind(KafkaConsumer<String, String> consumer, Map<TopicPartition, Long> ends) {
+        return consumer.assignment().stream().anyMatch(partition -> consumer.position(partition) < ends.get(partition));
     }
 
     private static List<TopicPartition> partitions(KafkaConsumer<String, String> consumer, String topic) {
@@ -176,7 +176,7 @@ public final class TopicData {
         return Admin.create(Map.of("bootstrap.servers", server));
     }
 
-    /** What an application deletes while we look, it has read: hence "earliest". */
+    /** The application may delete records that it has processed, so the consumer resets to the earliest offset. */
     private KafkaConsumer<String, String> consumer() {
         Map<String, Object> config = Map.of(
             "bootstrap.servers", server, "isolation.level", "read_committed", "fetch.max.wait.ms", 50, "auto.offset.reset", "earliest");
