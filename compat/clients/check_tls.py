@@ -7,7 +7,6 @@ import ssl
 
 import toolchains
 from harness import check, eventually, expect, expect_eq, expect_in
-from jvm import LOW_CPU_OPTIONS
 from ports import free_ports
 
 PASSWORD = "secret"
@@ -39,7 +38,8 @@ class Stores:
         return self.dir / name
 
     def keytool(self, store, command, *args):
-        return self.ctx.sh("keytool", *(f"-J{option}" for option in LOW_CPU_OPTIONS), command, "-noprompt", "-keystore", self.path(store), "-storepass", PASSWORD, *args)
+        # With -debug, keytool reports a failure with an exception instead of System.exit(), which would end the warm JVM.
+        return self.ctx.tool("keytool", command, "-debug", "-noprompt", "-keystore", self.path(store), "-storepass", PASSWORD, *args)
 
     def add(self, store, dname, names=NAMES, kind="PKCS12", keyalg=("RSA", "-keysize", "2048")):
         """Creates a key store with a new key and a signed certificate. Replaces an existing one."""

@@ -2,8 +2,8 @@
 // the calls.
 //
 // Protocol on the real stdin/stdout: a 4-byte length, then JSON. Request {"class", "args", "input" (base64)}; response
-// {"rc", "out", "err"} (base64). Each call loads the tools' classes with a new class loader, so that their static state
-// is reset (ConsoleConsumer counts its messages in a static field), while the client library stays warm.
+// {"rc", "out", "err"} (base64). The console consumers count their messages in static fields, so each call loads their
+// package with a new class loader. The other tools of Apache Kafka 4.4 have no such state.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -25,6 +25,7 @@ import java.util.ArrayList;
 import java.util.Base64;
 import java.util.Collections;
 import java.util.List;
+import java.util.regex.Pattern;
 import org.apache.kafka.common.utils.internals.Exit;
 
 public final class ToolRunner {
@@ -190,10 +191,9 @@ public final class ToolRunner {
         };
     }
 
-    /** Loads the tools' own packages anew, everything else from the application class path. */
+    /** Loads the package of the console consumers again, and all other classes from the application class path. */
     private static final class ToolClassLoader extends URLClassLoader {
-        private static final List<String> FRESH = List.of(
-            "org.apache.kafka.tools.", "org.apache.kafka.shell.", "kafka.admin.", "kafka.tools.");
+        private static final Pattern RELOADED = Pattern.compile("org\\.apache\\.kafka\\.tools\\.consumer\\.[^.]+");
 
         ToolClassLoader() throws IOException {
             super(toolJars(), ToolRunner.class.getClassLoader());
@@ -201,7 +201,7 @@ public final class ToolRunner {
 
         @Override
         protected Class<?> loadClass(String name, boolean resolve) throws ClassNotFoundException {
-            if (FRESH.stream().noneMatch(name::startsWith)) {
+            if (!RELOADED.matcher(name).matches()) {
                 return super.loadClass(name, resolve);
             }
             synchronized (getClassLoadingLock(name)) {
@@ -221,7 +221,7 @@ public final class ToolRunner {
             List<URL> urls = new ArrayList<>();
             for (String entry : System.getProperty("java.class.path").split(File.pathSeparator)) {
                 String jar = new File(entry).getName();
-                if (jar.matches("(kafka-tools|kafka-shell|kafka_2\\.13)-[0-9.]+\\.jar")) {
+                if (jar.matches("kafka-tools-[0-9.]+\\.jar")) {
                     urls.add(new File(entry).toURI().toURL());
                 }
             }

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from beside import PATIENCE
 from jvm import KAFKA_HOME, java_command
+from node_jvm import PooledNode
 from ports import free_ports
 
 START_TIMEOUT_S = 60 * PATIENCE
@@ -61,6 +62,7 @@ class Broker:
         self.env = {}  # additional environment variables of the process
         self.program = None  # path of another Ottla binary than $OTTLA_BIN
         self.jars = KAFKA_HOME / "libs"  # another directory is that of an older Apache Kafka
+        self.jvm_pool = None  # None starts a new JVM for each start of Apache Kafka
         self.format_options = ["--standalone"]
         self.process = None
         self.starts = 0
@@ -120,9 +122,12 @@ class Broker:
     def launch(self):
         """Starts the process with the files that start() has written, without waiting."""
         self.starts += 1
-        log = open(self.log_path, "wb")
-        self.process = subprocess.Popen(self._command(), stdout=log, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL,
-                                        cwd=self.work_dir, env={**os.environ, **self.env})
+        with open(self.log_path, "wb") as log:
+            if self._can_use_jvm_pool():
+                self.process = PooledNode(self.jvm_pool, self.properties_path, self.log_path)
+            else:
+                self.process = subprocess.Popen(self._command(), stdout=log, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL,
+                                                cwd=self.work_dir, env={**os.environ, **self.env})
         return self
 
     def write_properties(self, path=None):
@@ -130,11 +135,18 @@ class Broker:
         (path or self.properties_path).write_text("".join(lines))
 
     def stop(self):
-        """Stops the broker with SIGTERM. Returns the exit code, which is 143 for Kafka's JVM."""
+        """Stops the broker with SIGTERM. Returns the exit code: 0, or 143 for Apache Kafka in its own JVM."""
         return self._signal(signal.SIGTERM)
 
     def kill9(self):
         return self._signal(signal.SIGKILL)
+
+    def discard(self):
+        """Stops the broker as fast as possible. A pooled JVM is kept for the next node."""
+        if isinstance(self.process, PooledNode):
+            self.process.discard()
+        else:
+            self.kill9()
 
     def copy(self, kind, work_dir):
         """Copies a stopped broker's directories for a broker of any kind with the same ports and settings. Does not start it."""
@@ -172,6 +184,9 @@ class Broker:
                 break
             time.sleep(0.05)
         raise BrokerError(f"no directory {topic}-{partition} in {[str(d) for d in self.log_dirs]}")
+
+    def _can_use_jvm_pool(self):
+        return self.kind == "kafka" and self.jvm_pool is not None and not self.env and self.jars == KAFKA_HOME / "libs"
 
     def _command(self):
         if self.kind == "kafka":

@@ -102,7 +102,4 @@ class Cluster:
             time.sleep(0.1)
 
     def _node(self, kind, role, node_id):
-        node = Node(self, kind, role, node_id)
-        # Register the node, so that it is stopped at the end of the check even if the check fails.
-        self.ctx._brokers.append(node)
-        return node
+        return self.ctx.register_broker(Node(self, kind, role, node_id))

@@ -4,13 +4,14 @@ import argparse
 import fnmatch
 import importlib.util
 import itertools
-import resource
+import os
 import shutil
 import signal
 import sys
 import tempfile
 import time
 import traceback
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -19,13 +20,14 @@ import harness
 from beside import PATIENCE
 from broker import Broker
 from jvm import COMPAT, TARGET, ToolJvm, ToolTimeout, clip
+from node_jvm import JvmPool
 from ports import take_ports
 from workers import side_by_side
 
 # Checks run in parallel, because they mostly wait for timeouts, rebalances and JVM starts.
 JOBS = 7
 FIRST = ("cluster/check_rolling", "clients/check_clients", "streams/check_streams", "connect/check_distributed", "connect/check_mirror", "tools/takeover",
-         "tools/dialogues", "tools/takeover_consumers", "tools/takeover_compacted", "tools/compaction")
+         "tools/dialogues", "tools/takeover_consumers", "tools/takeover_compacted", "tools/compaction", "realtext/check_realtext")
 SLOWEST = 10
 # Number of characters of each failure that are repeated at the end.
 SUMMARY_CHARS = 2000
@@ -38,7 +40,7 @@ PATTERNS = ["tools/*.py", "*/check*.py"]
 
 
 class Suite:
-    """State of a run: the shared broker, the warm JVM, and the directory for all files."""
+    """State of a run: the shared broker, the warm JVMs, and the directory for all files."""
 
     def __init__(self, kind, run_dir, record):
         self.kind = kind
@@ -47,6 +49,7 @@ class Suite:
         self._fixtures_built = 0
         self._fixtures = {}  # key -> (value or failure, context in which it was built)
         self.tools = ToolJvm(run_dir)
+        self.jvm_pool = JvmPool()
         self._shared = None
         self._shared_starts = 0
 
@@ -81,6 +84,7 @@ class Suite:
             if ctx.runs_something():
                 ctx.close()
                 del self._fixtures[key]
+        self.tools.close_if_clients_remain()
 
     def shared_broker_died(self):
         return self._shared is not None and self._shared.starts > 0 and not self._shared.running()
@@ -95,6 +99,7 @@ class Suite:
             except AssertionError as error:
                 failure = error
         self.tools.close()
+        self.jvm_pool.close()
         return failure
 
 
@@ -220,7 +225,7 @@ def in_order(checks):
 
 @dataclass
 class Outcome:
-    """Result of a check. `error` is None if it passed. `cpu_s` does not include the shared broker and the warm JVM."""
+    """Result of a check. `error` is None if it passed."""
 
     name: str
     seconds: float
@@ -234,7 +239,7 @@ class Outcome:
 
 def run_one(suite, found):
     ctx = harness.Ctx(suite, found["name"])
-    started, cpu_before_s = time.monotonic(), cpu_of_children_s()
+    started, cpu_before_s = time.monotonic(), cpu_used_s()
     error = None
     timeout_s = PATIENCE * found["timeout_s"]
     signal.signal(signal.SIGALRM, lambda *_: (_ for _ in ()).throw(ToolTimeout(f"the check did not end within {timeout_s} s")))
@@ -253,12 +258,19 @@ def run_one(suite, found):
         ctx.close()
     if error is None and suite.shared_broker_died():
         error = f"the shared broker died; see {suite._shared.log_path}"
-    return Outcome(found["name"], time.monotonic() - started, cpu_of_children_s() - cpu_before_s, error)
+    return Outcome(found["name"], time.monotonic() - started, cpu_used_s() - cpu_before_s, error)
 
 
-def cpu_of_children_s():
-    used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return used.ru_utime + used.ru_stime
+def cpu_used_s():
+    """Returns the CPU time of this process and its children, including those that still run, such as the warm JVMs."""
+    ticks = 0
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            fields = Path(f"/proc/{pid}/stat").read_text(errors="replace").rsplit(")", 1)[1].split()
+            # See proc(5): ppid is field 4, and utime, stime, cutime and cstime are fields 14 to 17.
+            if os.getpid() in (int(pid), int(fields[1])):
+                ticks += sum(map(int, fields[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def print_slowest(outcomes):
@@ -281,7 +293,7 @@ def print_summary(checks, failed, seconds, run_dir, keep):
         print(f"directories and logs: {run_dir.relative_to(COMPAT.parent)}")
     else:
         shutil.rmtree(run_dir, ignore_errors=True)
-    print(f"{seconds:.0f} s, {cpu_of_children_s():.0f} s of CPU")
+    print(f"{seconds:.0f} s, {cpu_used_s():.0f} s of CPU")
     print(f"{len(checks) - len([n for n in failed if any(c['name'] == n for c in checks)])} passed, {len(failed)} failed", flush=True)
 
 

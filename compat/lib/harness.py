@@ -19,7 +19,7 @@ from jvm import COMPAT, KAFKA_HOME, TARGET, Result, ToolProcess, ToolTimeout, cl
 
 REGISTRY = []
 # Tools that read files, or that use another option for the server.
-_NO_BOOTSTRAP = {"kafka-metadata-shell", "kafka-dump-log", "kafka-storage", "connect-distributed", "connect-standalone", "connect-mirror-maker", "kafka-replica-verification"}
+_NO_BOOTSTRAP = {"keytool", "kafka-metadata-shell", "kafka-dump-log", "kafka-storage", "connect-distributed", "connect-standalone", "connect-mirror-maker", "kafka-replica-verification"}
 # Tools that cannot run in the warm JVM: the producer sends its last records and prints its summary only when the JVM
 # exits, and the shell would wait forever for the end of a snapshot.
 _OWN_PROCESS = {"kafka-verifiable-producer", "kafka-metadata-shell"}
@@ -66,15 +66,20 @@ class Ctx:
     def new_broker(self, overrides=None, log_dirs=1, start=True, kind=None, name=None):
         """Returns a new broker for this check. It is stopped, or killed, when the check ends."""
         kind = kind or self.suite.kind
-        broker = Broker(kind, self.work_dir / (name or f"{kind}-{len(self._brokers)}"), self.tools, overrides, log_dirs)
-        self._brokers.append(broker)
+        broker = self.register_broker(Broker(kind, self.work_dir / (name or f"{kind}-{len(self._brokers)}"), self.tools, overrides, log_dirs))
         return broker.start() if start else broker
 
     def twin(self, broker, kind=None):
         """Returns a broker with a copy of a stopped broker's directories. It is not started; see Broker.copy()."""
-        twin = broker.copy(kind or self.suite.kind, self.work_dir / f"twin-{len(self._brokers)}")
-        self._brokers.append(twin)
-        return twin
+        return self.register_broker(broker.copy(kind or self.suite.kind, self.work_dir / f"twin-{len(self._brokers)}"))
+
+    def register_broker(self, broker):
+        """Adds a broker to those that are stopped when the check ends, and returns it."""
+        # With --peer, Apache Kafka is the broker under test, and checks examine its process.
+        if not self.peer:
+            broker.jvm_pool = self.suite.jvm_pool
+        self._brokers.append(broker)
+        return broker
 
     def unique(self, prefix="t"):
         """Returns a name that no other check uses."""
@@ -167,9 +172,10 @@ class Ctx:
     def close(self):
         for process in self.processes:
             process.stop()
-        for broker in self._brokers:
+        # Stop the controllers last, because a broker shuts down faster while a controller is available.
+        for broker in reversed(self._brokers):
             if broker.running():
-                broker.kill9()
+                broker.discard()
 
     def _tool_process(self, name, args, stdin=False, heap="-Xmx128m", log_level="WARN", class_path=None):
         work_dir = self.work_dir / f"process-{len(self.processes)}"

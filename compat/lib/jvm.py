@@ -7,6 +7,7 @@ import os
 import shlex
 import subprocess
 import threading
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -18,8 +19,11 @@ COMPAT = LIB.parent
 TARGET = COMPAT / "target"
 KAFKA_HOME = TARGET / "kafka-home"
 TOOL_HEAP = "-Xmx512m"
-# The JVMs of the checks run for seconds or minutes. These options reduce their CPU time, at the cost of peak throughput.
+KEYTOOL_PACKAGE = "sun.security.tools.keytool"
+# The JVMs of the checks run for seconds or minutes. These options reduce their CPU time, at the cost of peak throughput. They compile more
+# methods than by default, so the code cache is larger.
 LOW_CPU_OPTIONS = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmn32m", "-XX:-UsePerfData",
+                   "-XX:CompileThresholdScaling=0.3", "-XX:ReservedCodeCacheSize=128m",
                    "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote")
 
 
@@ -56,7 +60,7 @@ def clip(text, limit=6000):
 
 def tool_classes():
     rows = (line.split() for line in (LIB / "kafka-tools.txt").read_text().splitlines() if not line.startswith("#"))
-    return {"together": "Together", "topic-data": "TopicData", **dict(row for row in rows if row)}
+    return {"together": "Together", "topic-data": "TopicData", "keytool": f"{KEYTOOL_PACKAGE}.Main", **dict(row for row in rows if row)}
 
 
 @cache
@@ -132,6 +136,13 @@ class ToolJvm:
             raise AssertionError(f"a tool panicked, or failed without a message\n{result}")
         return result
 
+    def close_if_clients_remain(self):
+        """Stops the JVM if threads of Kafka clients remain. Some tools do not close their clients, which then reconnect continuously.
+        The next call starts a new JVM."""
+        # For example, kafka-admin-client-thread and kafka-producer-network-thread.
+        if self.process is not None and any(name.startswith("kafka-") for name in _thread_names(self.process.pid)):
+            self.close()
+
     def close(self):
         if self.process is not None and self.process.poll() is None:
             self.process.stdin.close()
@@ -139,12 +150,13 @@ class ToolJvm:
                 self.process.wait(5)
             except subprocess.TimeoutExpired:
                 self.process.kill()
+                self.process.wait()
 
     def _start(self):
         class_path = f"{KAFKA_HOME}/libs/*:{KAFKA_HOME}/classes"
         log = open(TARGET / "tool-jvm.log", "ab")
-        return subprocess.Popen(java_command(TOOL_HEAP, f"-Djava.io.tmpdir={self.temporary}", "-cp", class_path, "ToolRunner"), stdin=subprocess.PIPE,
-                                stdout=subprocess.PIPE, stderr=log)
+        options = [f"-Djava.io.tmpdir={self.temporary}", f"--add-exports=java.base/{KEYTOOL_PACKAGE}=ALL-UNNAMED"]
+        return subprocess.Popen(java_command(TOOL_HEAP, *options, "-cp", class_path, "ToolRunner"), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log)
 
     def _exchange(self, request):
         try:
@@ -159,6 +171,13 @@ class ToolJvm:
         if len(data) != size:
             raise EOFError
         return data
+
+
+def _thread_names(pid):
+    with suppress(OSError):
+        for thread in os.listdir(f"/proc/{pid}/task"):
+            with suppress(OSError):
+                yield Path(f"/proc/{pid}/task/{thread}/comm").read_text()
 
 
 class ToolProcess(Beside):
