@@ -4,7 +4,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from build import java_classes, locked, maven_jars, need, once, run
+from build import WITHOUT_LINTS, java_classes, locked, maven_jars, need, once, run
 from jvm import TARGET, java_command
 
 HERE = Path(__file__).resolve().parent
@@ -65,5 +65,5 @@ def go():
 def rust():
     need("cargo")
     target = TARGET / "testcontainers-rust"
-    run(["cargo", "build", "--locked"], cwd=HERE / "rust", env={"CARGO_TARGET_DIR": str(target)})
+    run(["cargo", "build", "--locked"], cwd=HERE / "rust", env={"CARGO_TARGET_DIR": str(target), **WITHOUT_LINTS})
     return [target / "debug" / "first-record"]

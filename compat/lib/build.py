@@ -10,6 +10,9 @@ from pathlib import Path
 
 from jvm import KAFKA_HOME, LOW_CPU_OPTIONS, TARGET, clip
 
+# Environment for Cargo that disables the wrapper with which .ci/run runs clippy.
+WITHOUT_LINTS = {"RUSTC_WORKSPACE_WRAPPER": ""}
+
 
 def need(*programs):
     missing = [p for p in programs if not any(shutil.which(name) for name in p.split(" or "))]

@@ -10,7 +10,7 @@ import sys
 from functools import cache
 from pathlib import Path
 
-from build import java_classes, locked, maven_jars, need, once, run
+from build import WITHOUT_LINTS, java_classes, locked, maven_jars, need, once, run
 from jvm import COMPAT, KAFKA_HOME, TARGET, java_command
 
 CLIENTS = COMPAT / "clients"
@@ -22,7 +22,8 @@ def rust():
     need("cargo", "cmake or make", "gcc")
     target = TARGET / "rust"
     # Optimizing librdkafka takes longer than all checks that use it.
-    run(["cargo", "build", "--locked", "--manifest-path", COMPAT / "Cargo.toml"], env={"CARGO_TARGET_DIR": str(target), "CFLAGS": "-O0", "CXXFLAGS": "-O0"})
+    environment = {"CARGO_TARGET_DIR": str(target), "CFLAGS": "-O0", "CXXFLAGS": "-O0", **WITHOUT_LINTS}
+    run(["cargo", "build", "--locked", "--manifest-path", COMPAT / "Cargo.toml"], env=environment)
     return [str(target / "debug" / "rdkafka-client")]
 
 

@@ -213,9 +213,10 @@ mod tests {
         let logs = [10, 11, 12].map(|number| Scratch::new(&dir, number).unwrap());
         let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let dial = |number: usize| connect(&listeners[number].local_addr().unwrap().to_string()).unwrap();
-        let mut producer = dial(0);
-        producer.write_all(&FRAME.repeat(3)).unwrap();
         thread::scope(|scope| {
+            // A failed assertion drops the producer, which ends the threads.
+            let mut producer = dial(0);
+            producer.write_all(&FRAME.repeat(3)).unwrap();
             let followers = vec![dial(1), dial(2)];
             for (number, followers) in [(0, followers), (1, Vec::new()), (2, Vec::new())] {
                 let (listener, log) = (&listeners[number], &logs[number].file);
