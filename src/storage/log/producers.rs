@@ -38,7 +38,8 @@ impl Source<'_> {
         let mut producers = newest_snapshot(self.dir, self.snapshots, self.log_start, offset)?;
         let from = producers.end_offset();
         for segment in self.segments.iter().skip(index_of(self.segments, from)) {
-            if segment.base_offset() >= offset {
+            // A snapshot at `offset` needs no replay, which would fail if the segment before it is damaged.
+            if segment.base_offset().max(from) >= offset {
                 break;
             }
             if segment.base_offset() > from {

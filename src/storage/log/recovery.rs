@@ -255,6 +255,7 @@ impl<'a> Recovery<'a> {
         progress: &mut Progress,
     ) -> Result<Option<u64>> {
         let mut walk = BatchIter::batches(to_recover.file, progress.position, to_recover.size);
+        let mut next_copy_search = 0;
         loop {
             progress.position = walk.position();
             let (positioned, bytes) = match walk.next_complete() {
@@ -265,6 +266,23 @@ impl<'a> Recovery<'a> {
             };
             if !to_recover.accepts(&positioned, progress.next_offset) {
                 return Ok(Some(progress.position));
+            }
+            // In a log without compaction, batches after an offset gap may be a misplaced copy of later ones.
+            if to_recover.is_gapless
+                && positioned.first_offset() > progress.next_offset
+                && positioned.position >= next_copy_search
+            {
+                let start = SearchStart {
+                    position: progress.position,
+                    offset: progress.next_offset,
+                    offset_position: progress.position,
+                };
+                let after_copy = to_recover.after_misplaced_copy(&positioned, start);
+                if after_copy.map_err(|error| segment.walk_failed(error))?.is_some() {
+                    return Ok(Some(progress.position));
+                }
+                // Limits the work in a segment with many gaps.
+                next_copy_search = positioned.position + MISPLACED_BYTES_MAX;
             }
             segment.reindex(&positioned, self.limits)?;
             self.record_batch(segment, &positioned, bytes)?;
@@ -466,8 +484,21 @@ impl SegmentToRecover<'_> {
         }
     }
 
+    /// Checks whether `batch` starts a misplaced copy of later batches, which is recognized by the same or a lower offset
+    /// after it. If so, returns the first batch after the copy.
+    fn after_misplaced_copy(
+        &self,
+        batch: &PositionedBatch,
+        start: SearchStart,
+    ) -> Result<Option<PositionedBatch>, BatchIterError> {
+        let (end, _) = self.skip_valid(batch.position, batch.position + MISPLACED_BYTES_MAX, start.offset)?;
+        let position = end.max(batch.end());
+        let later = self.find_valid(SearchStart { position, ..start })?;
+        Ok(later.filter(|later| later.first_offset() <= batch.first_offset()))
+    }
+
     /// Returns the batch with which the log continues after the invalid one at `damage`. The damaged range may contain
-    /// a misplaced copy of later batches. It is recognized by the same or lower offsets that follow it.
+    /// a misplaced copy of later batches.
     fn resume_after(&self, damage: u64, expected: i64) -> Result<Option<PositionedBatch>, BatchIterError> {
         let start = search_start(self.file, damage, self.size, expected)?;
         let next = after_legacy_message(self.file, damage, self.size);
@@ -475,14 +506,10 @@ impl SegmentToRecover<'_> {
             return Ok(next);
         }
         let mut found = self.find_valid(start)?;
-        while let Some(candidate) = found {
-            let limit = candidate.position + MISPLACED_BYTES_MAX;
-            let (end, _) = self.skip_valid(candidate.position, limit, start.offset)?;
-            let position = end.max(candidate.end());
-            match self.find_valid(SearchStart { position, ..start })? {
-                Some(later) if later.first_offset() <= candidate.first_offset() => found = Some(later),
-                _ => break,
-            }
+        while let Some(candidate) = found
+            && let Some(later) = self.after_misplaced_copy(&candidate, start)?
+        {
+            found = Some(later);
         }
         Ok(found)
     }

@@ -349,3 +349,38 @@ fn complete_files_are_not_rewritten_after_a_kill() {
     assert_eq!(again.log_end_offset(), 60);
     assert_eq!(files(), before);
 }
+
+#[test]
+fn a_misplaced_copy_of_later_batches_does_not_hide_missing_offsets() {
+    let mut bench = Bench::new(LogConfig::default());
+    for i in 0..10 {
+        bench.append(i, &["0123456789", "b"]);
+    }
+    // The copy has the offsets 12 to 15 and continues with a part of the next batch.
+    mutate(&bench, 0, |bytes| {
+        let batch_bytes = bytes.len() / 10;
+        bytes.copy_within(6 * batch_bytes..8 * batch_bytes + 40, 0);
+    });
+    restart_knowing_nothing(&mut bench);
+    let gaps = bench.log.gaps();
+    let offsets: Vec<_> = gaps.iter().map(|gap| gap.first_offset..gap.next_offset).collect();
+    assert_eq!(offsets.as_slice(), std::slice::from_ref(&(0..6)));
+    assert_eq!(read_from(&bench.log, 6, 500, ReadBound::LogEnd).len(), 14);
+}
+
+#[test]
+fn recovery_does_not_read_a_synced_segment_before_a_producer_snapshot() {
+    let (mut bench, bases) = written();
+    let [.., synced, last] = bases[..] else {
+        unreachable!()
+    };
+    bench.log.flush().unwrap();
+    assert!(bench.file(&format!("{last:020}.snapshot")).exists());
+    mutate(&bench, synced, |bytes| bytes.fill(0xa2));
+    let known = Checkpointed {
+        recovery_point: last,
+        ..Checkpointed::NOTHING
+    };
+    bench.log = open(bench.dir.path(), &bench.config, known);
+    assert_eq!(bench.log.log_end_offset(), 60);
+}
