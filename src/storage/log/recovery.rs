@@ -272,13 +272,8 @@ impl<'a> Recovery<'a> {
                 && positioned.first_offset() > progress.next_offset
                 && positioned.position >= next_copy_search
             {
-                let start = SearchStart {
-                    position: progress.position,
-                    offset: progress.next_offset,
-                    offset_position: progress.position,
-                };
-                let after_copy = to_recover.after_misplaced_copy(&positioned, start);
-                if after_copy.map_err(|error| segment.walk_failed(error))?.is_some() {
+                let is_copy = to_recover.is_misplaced_copy(&positioned, progress.next_offset);
+                if is_copy.map_err(|error| segment.walk_failed(error))? {
                     return Ok(Some(progress.position));
                 }
                 // Limits the work in a segment with many gaps.
@@ -495,6 +490,31 @@ impl SegmentToRecover<'_> {
         let position = end.max(batch.end());
         let later = self.find_valid(SearchStart { position, ..start })?;
         Ok(later.filter(|later| later.first_offset() <= batch.first_offset()))
+    }
+
+    /// Returns whether the same batch follows again within [`MISPLACED_BYTES_MAX`], among batches that continue the log
+    /// from `expected`. Lower offsets alone prove nothing: they may be damaged, or be the content of a torn record.
+    fn is_misplaced_copy(&self, batch: &PositionedBatch, expected: i64) -> Result<bool, BatchIterError> {
+        let AnyBatch::Current(header) = batch.batch else {
+            return Ok(false);
+        };
+        let size = self.size.min(batch.position + MISPLACED_BYTES_MAX);
+        let start = SearchStart {
+            position: batch.position,
+            offset: expected,
+            offset_position: batch.position,
+        };
+        let window = Self { size, ..*self };
+        let Some(later) = window.after_misplaced_copy(batch, start)? else {
+            return Ok(false);
+        };
+        let mut walk = BatchIter::headers(self.file, later.position, size);
+        while let Some(Ok(next)) = walk.next_header() {
+            if next.first_offset() >= header.base_offset {
+                return Ok(matches!(next.batch, AnyBatch::Current(original) if original == header));
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the batch with which the log continues after the invalid one at `damage`. The damaged range may contain

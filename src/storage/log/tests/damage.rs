@@ -384,3 +384,23 @@ fn recovery_does_not_read_a_synced_segment_before_a_producer_snapshot() {
     bench.log = open(bench.dir.path(), &bench.config, known);
     assert_eq!(bench.log.log_end_offset(), 60);
 }
+
+#[test]
+fn a_lowered_offset_does_not_hide_the_batches_after_an_offset_gap() {
+    let mut bench = Bench::new(LogConfig::default());
+    for i in 0..10 {
+        bench.append(i, &["0123456789", "b"]);
+    }
+    // Remove the offsets 2 to 7, and change the base offset 14 to 6.
+    mutate(&bench, 0, |bytes| {
+        let batch_bytes = bytes.len() / 10;
+        bytes[7 * batch_bytes + 7] ^= 8;
+        bytes.drain(batch_bytes..4 * batch_bytes);
+    });
+    restart_knowing_nothing(&mut bench);
+    let gaps = bench.log.gaps();
+    assert_eq!(
+        (gaps.len(), gaps[0].first_offset, gaps[0].next_offset),
+        (1, 14, 16)
+    );
+}
