@@ -20,8 +20,8 @@ TARGET = COMPAT / "target"
 KAFKA_HOME = TARGET / "kafka-home"
 TOOL_HEAP = "-Xmx512m"
 KEYTOOL_PACKAGE = "sun.security.tools.keytool"
-# The JVMs of the checks run for seconds or minutes. These options reduce their CPU time, at the cost of peak throughput. They compile more
-# methods than by default, so the code cache is larger.
+# The JVMs of the checks run for seconds or minutes. These options reduce their CPU time, at the cost of peak throughput. The lower
+# compile threshold requires a larger code cache.
 LOW_CPU_OPTIONS = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmn32m", "-XX:-UsePerfData",
                    "-XX:CompileThresholdScaling=0.3", "-XX:ReservedCodeCacheSize=128m",
                    "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote")

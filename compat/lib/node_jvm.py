@@ -63,7 +63,7 @@ class PooledNode:
         self.send_signal(signal.SIGKILL)
 
     def discard(self):
-        """Ends a node whose state no longer matters. Keeps its JVM if the node shuts down in time."""
+        """Stops the node without a controlled shutdown. Kills its JVM after a timeout."""
         self._stop("discard")
         if self._wait_for_exit(DISCARD_TIMEOUT_S) is None:
             self.kill()

@@ -98,7 +98,7 @@ def source_with_bugs():
         replace(name, bug["file"], bug["text"], bug["replacement"].replace("TEXT", bug["text"]).replace("BUG", call))
     for crate in {"/".join(Path(bug["file"]).parts[:2]) for bug in BUGS.values()}:
         files[f"{crate}/deliberate_bugs.rs"] = (HERE / "deliberate_bugs.rs").read_bytes()
-        # In .ci/run, this build runs clippy.
+        # In .ci/run, this build runs clippy, which may reject the inserted code.
         files[f"{crate}/lib.rs"] = b"#![allow(warnings, clippy::all, clippy::pedantic, clippy::restriction)]\n" + files[f"{crate}/lib.rs"]
         # The checksum changes when a bug is removed, so Cargo compiles the crate again.
         files[f"{crate}/lib.rs"] += f"mod deliberate_bugs; // {zlib.crc32(repr(BUGS).encode())}\n".encode()

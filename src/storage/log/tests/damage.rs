@@ -350,12 +350,18 @@ fn complete_files_are_not_rewritten_after_a_kill() {
     assert_eq!(files(), before);
 }
 
-#[test]
-fn a_misplaced_copy_of_later_batches_does_not_hide_missing_offsets() {
-    let mut bench = Bench::new(LogConfig::default());
+/// Returns a log with one segment, which contains ten batches of two records and of equal size.
+fn ten_batches() -> Bench {
+    let bench = Bench::new(LogConfig::default());
     for i in 0..10 {
         bench.append(i, &["0123456789", "b"]);
     }
+    bench
+}
+
+#[test]
+fn a_misplaced_copy_of_later_batches_does_not_hide_missing_offsets() {
+    let mut bench = ten_batches();
     // The copy has the offsets 12 to 15 and continues with a part of the next batch.
     mutate(&bench, 0, |bytes| {
         let batch_bytes = bytes.len() / 10;
@@ -387,10 +393,7 @@ fn recovery_does_not_read_a_synced_segment_before_a_producer_snapshot() {
 
 #[test]
 fn a_lowered_offset_does_not_hide_the_batches_after_an_offset_gap() {
-    let mut bench = Bench::new(LogConfig::default());
-    for i in 0..10 {
-        bench.append(i, &["0123456789", "b"]);
-    }
+    let mut bench = ten_batches();
     // Remove the offsets 2 to 7, and change the base offset 14 to 6.
     mutate(&bench, 0, |bytes| {
         let batch_bytes = bytes.len() / 10;
