@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::cluster_view::Cluster;
-use super::dir_io::{DirIo, SubmittedJob};
+use super::dir_io::{Backlog, DirIo, SubmittedJob};
 use super::error::ReplicaError;
 use super::group_commit::{GroupCommit, Syncers};
 use super::isr::{Isr, LeaderEnd};
@@ -50,6 +50,7 @@ pub struct Partition {
     log: ArcSwap<Log>,
     role: RwLock<Role>,
     waiters: Arc<Purgatory>,
+    backlog: Backlog,
     commits: GroupCommit,
     threads: DiskThreads,
     traffic: PartitionTraffic,
@@ -129,6 +130,7 @@ impl Partition {
             log: ArcSwap::new(log),
             role: RwLock::new(Role::Idle { epoch: NO_EPOCH }),
             waiters: Arc::new(Purgatory::default()),
+            backlog: Backlog::default(),
             commits: GroupCommit::default(),
             threads,
             traffic: PartitionTraffic::default(),
@@ -289,7 +291,7 @@ impl Partition {
     }
 
     /// Like [`Self::append_blocking`], but appends in the order of the calls, and runs on the current thread only if
-    /// the log directory has no queued work and its disk does not hang.
+    /// the partition has no queued work and its disk does not hang.
     pub fn append(
         self: &Arc<Self>,
         batch: ValidBatch,
@@ -310,9 +312,7 @@ impl Partition {
         now_ms: i64,
     ) -> impl Future<Output = Result<AppendInfo, ReplicaError>> + Send + use<> {
         let partition = self.clone();
-        let queued = self.threads.dir_io.queue(self.log.load().dir_id(), move || {
-            partition.append_blocking(batch, origin, acks, now_ms)
-        });
+        let queued = self.queue(move || partition.append_blocking(batch, origin, acks, now_ms));
         async move { queued.await.unwrap_or(Err(ReplicaError::Offline)) }
     }
 
@@ -454,7 +454,8 @@ impl Partition {
         let (after, is_settled) = log.lift_high_watermark(to);
         if !is_settled && !log.try_advance_last_stable_offset(LOCK_WAIT_MAX) {
             let (log, waiters) = (log.clone(), self.waiters.clone());
-            self.threads.dir_io.queue_detached(log.dir_id(), move || {
+            let dir_io = &self.threads.dir_io;
+            dir_io.queue_detached(log.dir_id(), &self.backlog, move || {
                 log.advance_last_stable_offset();
                 waiters.wake();
             });
@@ -551,7 +552,8 @@ impl Partition {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> SubmittedJob<T> {
-        self.threads.dir_io.run(self.log.load().dir_id(), work)
+        let dir = self.log.load().dir_id();
+        self.threads.dir_io.run(dir, &self.backlog, work)
     }
 }
 

@@ -2,15 +2,16 @@
 //!
 //! A write to a log takes microseconds while the page cache accepts the data, which is less than the cost of handing it
 //! to another thread. Therefore it runs directly on the runtime thread that handles the request, unless other work for
-//! the directory is queued ([`DirIo::run`]). But any write may hang because the disk is slow, busy or frozen. Three
+//! the partition is queued ([`DirIo::run`]). But any write may hang because the disk is slow, busy or frozen. Three
 //! rules limit the damage:
 //!
 //! - The number of runtime threads that write is limited, for each directory and in total, so that at least one thread
 //!   is always free ([`watch`]; each thread occupies a slot while it writes).
 //! - A directory is stuck if a thread has been writing there for more than a moment. All further writes go to the
 //!   directory's own thread ([`queue`]), and the requests wait without occupying a thread.
-//! - Operations of one connection run in the order in which they were started: nothing runs directly while the queue is
-//!   not empty, and the queue is processed in order.
+//! - Operations on a partition run in the order in which they were started: nothing runs directly while the partition has
+//!   a [`Backlog`], and the queue is processed in order. Other partitions bypass the queue while it makes progress, so a
+//!   request with hundreds of queued appends does not delay them.
 //!
 //! A runtime thread that hangs may have been the one that polls the sockets, and it may have woken a task that it was
 //! going to run next. The watchdog wakes another thread for the sockets; [`DirIo::release_woken`] handles the task.
@@ -23,12 +24,14 @@ mod watch;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use ottla_base::Uuid;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task;
 
+pub(super) use queue::Backlog;
 use queue::Queue;
 pub use queue::Queued;
 use watch::Watch;
@@ -38,6 +41,9 @@ use crate::scheduler::release_lifo_slot;
 /// Maximum number of concurrent lookups per directory. Each may hold a batch and a decoder, whose window is up to 128
 /// MiB.
 const LOOKUPS_MAX: usize = 4;
+/// Duration of a queued job after which its directory is stuck. Creating a segment takes about a millisecond, and Linux
+/// pauses a thread that dirties too many pages for at least 10 ms.
+const QUEUED_JOB_MAX: Duration = Duration::from_millis(10);
 
 /// I/O queues of all log directories.
 pub(super) struct DirIo {
@@ -45,6 +51,8 @@ pub(super) struct DirIo {
     watch: Arc<Watch>,
     /// Maximum number of runtime threads that may write to one directory concurrently.
     inline_writers_max: usize,
+    /// [`QUEUED_JOB_MAX`], except in tests.
+    queued_job_max: Duration,
 }
 
 struct DirQueue {
@@ -101,19 +109,21 @@ impl DirIo {
             queues: queues.collect(),
             watch: Watch::new(dirs.len(), threads - 1, runtime),
             inline_writers_max,
+            queued_job_max: QUEUED_JOB_MAX,
         }
     }
 
-    /// Runs `work` for a directory: directly if possible, otherwise after all work that was queued before.
+    /// Runs `work` for the partition with this backlog: directly if possible, otherwise after all work that was queued for
+    /// the directory before.
     pub fn run<T: Send + 'static>(
         &self,
         dir: Uuid,
+        backlog: &Backlog,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> SubmittedJob<T> {
-        let number = self.number_of(dir);
-        match self.enter(number) {
+        match self.enter(self.number_of(dir), backlog) {
             Some(_guard) => SubmittedJob::Done(work()),
-            None => SubmittedJob::Queued(self.queues[number].queue.push(work)),
+            None => SubmittedJob::Queued(self.queue(dir, backlog, work)),
         }
     }
 
@@ -121,14 +131,16 @@ impl DirIo {
     pub fn queue<T: Send + 'static>(
         &self,
         dir: Uuid,
+        backlog: &Backlog,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Queued<T> {
-        self.queues[self.number_of(dir)].queue.push(work)
+        self.queues[self.number_of(dir)].queue.push(backlog.track(work))
     }
 
     /// Like [`Self::queue`], for work without a result.
-    pub fn queue_detached(&self, dir: Uuid, work: impl FnOnce() + Send + 'static) {
-        self.queues[self.number_of(dir)].queue.push_detached(work);
+    pub fn queue_detached(&self, dir: Uuid, backlog: &Backlog, work: impl FnOnce() + Send + 'static) {
+        let queue = &self.queues[self.number_of(dir)].queue;
+        queue.push_detached(backlog.track(work));
     }
 
     /// Runs a lookup that may wait for the disk or decompress a batch on a blocking thread, at most [`LOOKUPS_MAX`] at
@@ -156,9 +168,12 @@ impl DirIo {
         }
     }
 
-    fn enter(&self, number: usize) -> Option<InlineWriteGuard<'_>> {
+    fn enter(&self, number: usize, backlog: &Backlog) -> Option<InlineWriteGuard<'_>> {
         let dir_queue = &self.queues[number];
-        if !dir_queue.queue.is_empty() || self.watch.is_stuck(number) {
+        if !backlog.is_empty()
+            || dir_queue.queue.is_stalled(self.queued_job_max)
+            || self.watch.is_stuck(number)
+        {
             return None;
         }
         if dir_queue.inline_writers.fetch_add(1, Ordering::AcqRel) >= self.inline_writers_max {

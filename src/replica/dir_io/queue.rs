@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
@@ -22,6 +22,8 @@ pub(super) struct Queue {
     thread_name: String,
     /// Number of unfinished jobs.
     open: AtomicUsize,
+    /// Time at which the latest job started.
+    job_started: Mutex<Instant>,
     jobs: Mutex<Jobs>,
     wake: Condvar,
 }
@@ -43,6 +45,7 @@ impl Queue {
         Arc::new(Self {
             thread_name,
             open: AtomicUsize::new(0),
+            job_started: Mutex::new(Instant::now()),
             jobs: Mutex::new(Jobs {
                 waiting: VecDeque::new(),
                 thread: QueueThread::Absent,
@@ -51,9 +54,9 @@ impl Queue {
         })
     }
 
-    /// Whether all jobs are finished.
-    pub fn is_empty(&self) -> bool {
-        self.open.load(Ordering::Acquire) == 0
+    /// Returns whether there are unfinished jobs, and no job has started within `limit`.
+    pub fn is_stalled(&self, limit: Duration) -> bool {
+        self.open.load(Ordering::Acquire) > 0 && self.job_started.lock().elapsed() >= limit
     }
 
     /// Queues `work` after all previous jobs.
@@ -116,12 +119,41 @@ impl Queue {
         let due = std::mem::take(&mut jobs.waiting);
         drop(jobs);
         for job in due {
+            *self.job_started.lock() = Instant::now();
             if catch_unwind(AssertUnwindSafe(|| job.run())).is_err() {
                 tracing::error!(thread = %self.thread_name, "log directory write panicked");
             }
             self.open.fetch_sub(1, Ordering::AcqRel);
         }
         true
+    }
+}
+
+/// Number of unfinished jobs of one partition in a queue.
+#[derive(Default)]
+pub struct Backlog(Arc<AtomicUsize>);
+
+impl Backlog {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.load(Ordering::Acquire) == 0
+    }
+
+    /// Adds `work` to the backlog until the returned function has run or is dropped.
+    pub(super) fn track<T, W: FnOnce() -> T>(&self, work: W) -> impl FnOnce() -> T + use<T, W> {
+        self.0.fetch_add(1, Ordering::AcqRel);
+        let entry = BacklogEntry(self.0.clone());
+        move || {
+            let _entry = entry;
+            work()
+        }
+    }
+}
+
+struct BacklogEntry(Arc<AtomicUsize>);
+
+impl Drop for BacklogEntry {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::AcqRel);
     }
 }
 

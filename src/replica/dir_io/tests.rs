@@ -39,7 +39,7 @@ impl TestDirs {
     ) -> tokio::task::JoinHandle<Option<T>> {
         let dir_io = self.dir_io.clone();
         self.runtime
-            .spawn(async move { dir_io.run(dir, work).done().await })
+            .spawn(async move { dir_io.run(dir, &Backlog::default(), work).done().await })
     }
 
     fn wait<T>(&self, task: tokio::task::JoinHandle<Option<T>>) -> T {
@@ -63,7 +63,8 @@ fn writes_run_inline_if_the_disk_responds() {
     let done = world.runtime.spawn(async move {
         let here = std::thread::current().id();
         matches!(
-            dir_io.run(A, move || std::thread::current().id() == here),
+            dir_io.run(A, &Backlog::default(), move || std::thread::current().id()
+                == here),
             SubmittedJob::Done(true)
         )
     });
@@ -107,7 +108,7 @@ fn sockets_are_waited_for_while_the_thread_hangs_that_did_so() {
         let (mut echoes, _) = listener.accept().await.unwrap();
         let hung = tokio::spawn(async move {
             hangs.read_u8().await.unwrap();
-            dir_io.run(B, work).done().await
+            dir_io.run(B, &Backlog::default(), work).done().await
         });
         tokio::spawn(async move {
             while let Ok(byte) = echoes.read_u8().await {
@@ -138,11 +139,11 @@ fn a_task_that_was_woken_does_not_wait_for_the_one_that_hangs() {
         // Give the other task time to start waiting.
         tokio::time::sleep(Duration::from_millis(20)).await;
         let dir_io_in_job = dir_io.clone();
-        dir_io.run(A, move || {
+        dir_io.run(A, &Backlog::default(), move || {
             sender.send(()).unwrap();
             dir_io_in_job.record_woken(A);
         });
-        dir_io.run(B, work).done().await
+        dir_io.run(B, &Backlog::default(), work).done().await
     });
     world.wait(woken);
     assert!(!hung.is_finished());
@@ -160,9 +161,10 @@ fn queued_jobs_run_in_order() {
     let queued = world.runtime.spawn(async move {
         let mut jobs = Vec::new();
         let mut gate = Some(gate);
+        let backlog = Backlog::default();
         for number in 0..1000 {
             let list = list.clone();
-            jobs.push(dir_io.run(B, move || list.lock().push(number)));
+            jobs.push(dir_io.run(B, &backlog, move || list.lock().push(number)));
             if number == 500 {
                 // The disk no longer hangs, so some of the work may run directly again.
                 drop(gate.take());
@@ -180,17 +182,39 @@ fn queued_jobs_run_in_order() {
     assert_eq!(*done.lock(), (0..1000).collect::<Vec<_>>());
 }
 
+/// Queues a job that hangs. Returns whether later work for its partition, and for another one, runs directly.
+fn runs_inline_beside_a_queued_job(queued_job_max: Duration) -> [bool; 2] {
+    let mut world = TestDirs::new(3);
+    Arc::get_mut(&mut world.dir_io).unwrap().queued_job_max = queued_job_max;
+    let (own, other) = (Backlog::default(), Backlog::default());
+    let (_gate, work) = hang();
+    let _hung = world.dir_io.queue(A, &own, work);
+    [&own, &other].map(|backlog| matches!(world.dir_io.run(A, backlog, || {}), SubmittedJob::Done(())))
+}
+
+#[test]
+fn only_other_partitions_bypass_a_queue_that_makes_progress() {
+    assert_eq!(runs_inline_beside_a_queued_job(Duration::MAX), [false, true]);
+}
+
+#[test]
+fn no_partition_bypasses_a_stalled_queue() {
+    assert_eq!(runs_inline_beside_a_queued_job(Duration::ZERO), [false, false]);
+}
+
 #[test]
 fn dropped_waiters_are_removed() {
     let world = TestDirs::new(2);
     let (gate, work) = hang();
-    let hung = world.dir_io.queue(B, work);
+    let hung = world.dir_io.queue(B, &Backlog::default(), work);
     let payload = Arc::new(());
     let held = payload.clone();
-    let queued = world.dir_io.queue(B, move || drop(held));
+    let backlog = Backlog::default();
+    let queued = world.dir_io.queue(B, &backlog, move || drop(held));
     assert_eq!(Arc::strong_count(&payload), 2);
     drop(queued);
     assert_eq!(Arc::strong_count(&payload), 1);
+    assert!(backlog.is_empty());
     drop(gate);
     assert_eq!(world.runtime.block_on(hung), Some(()));
 }
@@ -198,9 +222,12 @@ fn dropped_waiters_are_removed() {
 #[test]
 fn a_panic_affects_only_its_own_job() {
     let world = TestDirs::new(2);
-    let broken = world.dir_io.queue(A, || panic!("on purpose"));
+    let backlog = Backlog::default();
+    let broken = world.dir_io.queue(A, &backlog, || panic!("on purpose"));
     assert_eq!(world.runtime.block_on(broken), None::<()>);
-    assert_eq!(world.runtime.block_on(world.dir_io.queue(A, || 7)), Some(7));
+    let next = world.dir_io.queue(A, &backlog, || 7);
+    assert_eq!(world.runtime.block_on(next), Some(7));
+    assert!(backlog.is_empty());
 }
 
 #[test]

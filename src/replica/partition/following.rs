@@ -188,7 +188,8 @@ impl Partition {
 
     /// Like [`Self::run_in_dir_queue`], but never runs on the current thread. For work that always waits for the disk.
     pub(crate) fn queue<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Queued<T> {
-        self.threads.dir_io.queue(self.log.load().dir_id(), work)
+        let dir = self.log.load().dir_id();
+        self.threads.dir_io.queue(dir, &self.backlog, work)
     }
 }
 
