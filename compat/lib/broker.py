@@ -13,11 +13,13 @@ from pathlib import Path
 
 from beside import PATIENCE
 from jvm import KAFKA_HOME, java_command
-from node_jvm import PooledNode
+from jvm_pool import PooledProcess
 from ports import free_ports
 
 START_TIMEOUT_S = 60 * PATIENCE
 STOP_TIMEOUT_S = 60 * PATIENCE
+# All nodes in pooled JVMs have the same heap size.
+NODE_RUNNER = java_command("-Xmx512m", "-Dkafka.loglevel=INFO", "-cp", f"{KAFKA_HOME}/libs/*:{KAFKA_HOME}/classes", "NodeRunner")
 
 BASE_PROPERTIES = {
     "process.roles": "broker,controller",
@@ -124,7 +126,7 @@ class Broker:
         self.starts += 1
         with open(self.log_path, "wb") as log:
             if self._can_use_jvm_pool():
-                self.process = PooledNode(self.jvm_pool, self.properties_path, self.log_path)
+                self.process = PooledProcess(self.jvm_pool, NODE_RUNNER, [self.properties_path], self.log_path)
             else:
                 self.process = subprocess.Popen(self._command(), stdout=log, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL,
                                                 cwd=self.work_dir, env={**os.environ, **self.env})
@@ -143,7 +145,7 @@ class Broker:
 
     def discard(self):
         """Stops the broker as fast as possible. A pooled JVM is kept for the next node."""
-        if isinstance(self.process, PooledNode):
+        if isinstance(self.process, PooledProcess):
             self.process.discard()
         else:
             self.kill9()

@@ -20,7 +20,7 @@ import harness
 from beside import PATIENCE
 from broker import Broker
 from jvm import COMPAT, TARGET, ToolJvm, ToolTimeout, clip
-from node_jvm import JvmPool
+from jvm_pool import JvmPool
 from ports import take_ports
 from workers import side_by_side
 

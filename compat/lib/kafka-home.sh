@@ -61,7 +61,7 @@ for source in "$here"/*.java; do
   if [ "$source" -nt "$class" ] || [ "$home/libs" -nt "$class" ]; then outdated+=("$source"); fi
 done
 if [ ${#outdated[@]} -gt 0 ]; then
-  javac -J-XX:+UseSerialGC -J-XX:TieredStopAtLevel=1 -proc:none -nowarn -cp "$home/libs/*" -d "$home/classes" "${outdated[@]}"
+  javac -J-XX:+UseSerialGC -J-XX:TieredStopAtLevel=1 -proc:none -nowarn -cp "$home/libs/*:$home/classes" -d "$home/classes" "${outdated[@]}"
 fi
 
 # An archive of loaded classes saves half of the CPU time of each start. It depends on the JVM and the jars. Everything works without it, so

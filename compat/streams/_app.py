@@ -1,14 +1,14 @@
 """The process of the Streams application, and its input and output topics."""
 
 import re
-import subprocess
 import time
 from collections import Counter, defaultdict
 
 from beside import PATIENCE, Beside
 from build import java_classes, maven_jars
 from harness import COMPAT, CheckFailed, eventually, expect, expect_eq
-from jvm import clip, java_command
+from jvm import LIB, clip, java_command
+from jvm_pool import PooledProcess
 
 PARTITIONS = 4
 STEP_MS = 10
@@ -22,16 +22,17 @@ CONFIG = {
 
 
 STREAMS = COMPAT / "streams"
+SHARED = [LIB / "ReusedJvm.java"]
 
 
 def current():
     """Returns the class path of the application with the Streams version of the tools."""
-    return java_classes("streams-app", STREAMS / "java")
+    return java_classes("streams-app", STREAMS / "java", shared=SHARED)
 
 
 def older():
     """Returns the same application with an older Streams version, because applications are often older than their broker."""
-    return java_classes("streams-app-3.5", STREAMS / "java", maven_jars("kafka-3.5", STREAMS / "kafka-3.5.pom.xml"))
+    return java_classes("streams-app-3.5", STREAMS / "java", maven_jars("kafka-3.5", STREAMS / "kafka-3.5.pom.xml"), SHARED)
 
 
 class App(Beside):
@@ -43,9 +44,9 @@ class App(Beside):
         self.state_dir.mkdir(exist_ok=True)
         self.log = ctx.work_dir / f"app-{instance}-{len(ctx.processes)}.log"
         settings = [f"{key}={value}" for key, value in {**CONFIG, **config}.items()]
-        command = java_command("-Xmx256m", "-cp", class_path(), "StreamsApp", broker.bootstrap, prefix, prefix, str(self.state_dir), *settings)
-        with open(self.log, "wb") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT)
+        command = java_command("-Xmx256m", "-cp", class_path(), "StreamsApp")
+        self.log.write_bytes(b"")
+        self.process = PooledProcess(ctx.suite.jvm_pool, command, [broker.bootstrap, prefix, prefix, self.state_dir, *settings], self.log)
         ctx.processes.append(self)
 
     def told(self, word):

@@ -1,7 +1,9 @@
 import java.time.Duration;
 import java.util.List;
 import java.util.Properties;
-import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Callable;
+import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicLong;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.Serdes;
@@ -13,9 +15,9 @@ import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThr
 import org.apache.kafka.streams.processor.StateRestoreListener;
 
 /**
- * An ordinary Kafka Streams application, and what it says of itself for the check that watches it.
+ * A Kafka Streams application that prints its progress. It runs in a ReusedJvm until it is stopped. The JVM exits if it fails.
  * Arguments: SERVER APPLICATION-ID PREFIX STATE-DIR [slow=MICROSECONDS] [wide=yes] [CONFIG=VALUE]...
- * `slow` is how long every source record takes, so that there is a middle to be killed in; `wide` takes the other topology. It runs until SIGTERM or a failure.
+ * `slow` delays every source record, so that a check can kill the application before it has finished. `wide` selects WideTopology.
  *
  * Lines on stdout: "state S", "records N", "tasks ACTIVE STANDBY" (number of each, on every change), "restored STORE N", "failed E", "closed".
  */
@@ -24,19 +26,27 @@ public final class StreamsApp {
     private static final Duration CLOSE = Duration.ofSeconds(20);
 
     private final AtomicLong records = new AtomicLong();
-    private final CountDownLatch closed = new CountDownLatch(1);
     private final long slowNanos;
     private final boolean isStatic;
     private final KafkaStreams streams;
 
-    public static void main(String[] args) throws Exception {
+    public static void main(String[] args) {
+        ReusedJvm.serve(StreamsApp::run);
+    }
+
+    private static void run(String[] args, Callable<String> stopCommand) throws Exception {
         StreamsApp app = new StreamsApp(args);
-        Runtime.getRuntime().addShutdownHook(new Thread(app::close));
         app.streams.start();
-        app.report();
-        if (app.streams.state() == KafkaStreams.State.ERROR) {
-            System.exit(1);
+        FutureTask<Boolean> closed = new FutureTask<>(() -> {
+            stopCommand.call();
+            return app.close();
+        });
+        new Thread(closed).start();
+        app.reportUntil(closed);
+        if (!closed.get()) {
+            throw new IllegalStateException("failed to close within " + CLOSE);
         }
+        say("closed");
     }
 
     private StreamsApp(String[] args) {
@@ -72,10 +82,13 @@ public final class StreamsApp {
         }
     }
 
-    private void report() throws InterruptedException {
+    private void reportUntil(Future<?> closed) throws InterruptedException {
         long reported = 0;
         String tasks = "";
-        while (closed.getCount() > 0 && streams.state() != KafkaStreams.State.ERROR) {
+        while (!closed.isDone()) {
+            if (streams.state() == KafkaStreams.State.ERROR) {
+                throw new IllegalStateException("the application failed");
+            }
             long now = records.get();
             if (now != reported) {
                 reported = now;
@@ -100,12 +113,10 @@ public final class StreamsApp {
         return "tasks " + active + " " + standby;
     }
 
-    /** Leaves the group, so that the tasks move at once. A static instance keeps its tasks for its next start. */
-    @SuppressWarnings("deprecation") // of the newer form, the older release knows nothing
-    private void close() {
-        boolean done = streams.close(new KafkaStreams.CloseOptions().leaveGroup(!isStatic).timeout(CLOSE));
-        closed.countDown();
-        say(done ? "closed" : "failed to close in time");
+    /** Leaves the group, so that the tasks move at once. A static instance keeps its tasks for its next start. Returns false after a timeout. */
+    @SuppressWarnings("deprecation") // Streams 3.5 does not have the replacement.
+    private boolean close() {
+        return streams.close(new KafkaStreams.CloseOptions().leaveGroup(!isStatic).timeout(CLOSE));
     }
 
     private static synchronized void say(String line) {

@@ -1,53 +1,54 @@
-"""Runs Apache Kafka nodes in JVMs that have already run other nodes (NodeRunner.java). A start in a reused JVM needs a sixth of the CPU
-time.
+"""Runs Apache Kafka nodes and Streams applications in JVMs that have run the same program before (ReusedJvm.java). A node needs a sixth of
+the CPU time to start in a reused JVM.
 
-A JVM runs only one node at a time, so SIGKILL and SIGSTOP have their usual effect. All nodes have the same heap size and working directory.
+A JVM runs only one instance at a time, so SIGKILL and SIGSTOP have their usual effect. All instances have the same working directory.
 """
 
 import select
 import signal
 import subprocess
+from collections import defaultdict
 from contextlib import suppress
 
-from jvm import KAFKA_HOME, TARGET, java_command
+from jvm import TARGET
 
-HEAP = "-Xmx512m"
 DISCARD_TIMEOUT_S = 10
 
 
 class JvmPool:
-    """Pool of idle JVMs."""
+    """Idle JVMs, by their command line."""
 
     def __init__(self):
-        self._idle = []
+        self._idle = defaultdict(list)
 
-    def take(self):
-        """Returns an idle JVM, or starts one."""
-        while self._idle:
-            if (jvm := self._idle.pop()).poll() is None:
+    def take(self, command):
+        """Returns an idle JVM with this command line, or starts one."""
+        idle = self._idle[tuple(command)]
+        while idle:
+            if (jvm := idle.pop()).poll() is None:
                 return jvm
-        command = java_command(HEAP, "-Dkafka.loglevel=INFO", "-cp", f"{KAFKA_HOME}/libs/*:{KAFKA_HOME}/classes", "NodeRunner")
-        with open(TARGET / "node-jvm.log", "ab") as log:
+        with open(TARGET / "jvm-pool.log", "ab") as log:
             return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, bufsize=0)
 
     def release(self, jvm):
-        self._idle.append(jvm)
+        self._idle[tuple(jvm.args)].append(jvm)
 
     def close(self):
-        for jvm in self._idle:
-            jvm.kill()
-            jvm.wait()
+        for idle in self._idle.values():
+            for jvm in idle:
+                jvm.kill()
+                jvm.wait()
 
 
-class PooledNode:
-    """A running node, with the methods of subprocess.Popen that the checks use. Its exit code after a shutdown is 0."""
+class PooledProcess:
+    """A program in a pooled JVM, with the methods of subprocess.Popen that the checks use. Its exit code after a shutdown is 0."""
 
-    def __init__(self, pool, properties_path, log_path):
-        self._pool, self._jvm = pool, pool.take()
+    def __init__(self, pool, command, args, log_path):
+        self._pool, self._jvm = pool, pool.take(command)
         self._is_stopping = False
         self.pid = self._jvm.pid
         self.returncode = None
-        self._send(properties_path, log_path)
+        self._send("\t".join(map(str, args)), log_path)
 
     def send_signal(self, number):
         if self.poll() is not None:
@@ -59,11 +60,14 @@ class PooledNode:
         if number == signal.SIGKILL:
             self.returncode = self._jvm.wait()
 
+    def terminate(self):
+        self.send_signal(signal.SIGTERM)
+
     def kill(self):
         self.send_signal(signal.SIGKILL)
 
     def discard(self):
-        """Stops the node without a controlled shutdown. Kills its JVM after a timeout."""
+        """Stops a node without a controlled shutdown. Kills its JVM after a timeout."""
         self._stop("discard")
         if self._wait_for_exit(DISCARD_TIMEOUT_S) is None:
             self.kill()
