@@ -8,6 +8,7 @@ import re
 import socket
 import struct
 import zipfile
+from functools import cache
 
 NUMBERS = {"int8": "b", "int16": "h", "int32": "i", "int64": "q", "uint16": "H", "uint32": "I", "float64": "d"}
 NIL = bytes(16)
@@ -18,10 +19,7 @@ class Schemas:
     """The schemas of all requests and responses, or other schemas in Kafka's jars."""
 
     def __init__(self, libs, jar="kafka-clients", files=r"common/message/\w+(Request|Response)\.json"):
-        with zipfile.ZipFile(next(libs.glob(f"{jar}-[0-9]*.jar"))) as archive:
-            names = [n for n in archive.namelist() if re.fullmatch(files, n)]
-            schemas = [parse_schema(archive.read(name).decode()) for name in names]
-        self._by_name = {schema["name"]: schema for schema in schemas}
+        self._by_name = _read_schemas(next(libs.glob(f"{jar}-[0-9]*.jar")), files)
 
     def __getitem__(self, name):
         return self._by_name[name]
@@ -129,6 +127,13 @@ class Reader:
             shift += 7
 
 
+@cache
+def _read_schemas(jar_path, files):
+    with zipfile.ZipFile(jar_path) as archive:
+        schemas = [parse_schema(archive.read(name).decode()) for name in archive.namelist() if re.fullmatch(files, name)]
+    return {schema["name"]: schema for schema in schemas}
+
+
 def parse_schema(text):
     """Parses a schema file, which is JSON with comments."""
     text = re.sub(r"^\s*//.*$", "", text, flags=re.M)
@@ -142,6 +147,7 @@ def _range(versions):
     return int(first), 1 << 15 if versions.endswith("+") else int(last or first)
 
 
+@cache
 def _has(versions, version):
     first, last = _range(versions)
     return first <= version <= last
@@ -194,7 +200,7 @@ def _encode_fields(fields, message, layout):
     for field in fields:
         if not _has(field["versions"], layout.version):
             continue
-        value = message.get(field["name"], _default(field, layout))
+        value = message[field["name"]] if field["name"] in message else _default(field, layout)
         if not _is_tagged(field, layout):
             out += _encode(field, field["type"], value, layout)
         elif value != _default(field, layout):
