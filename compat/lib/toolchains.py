@@ -22,7 +22,7 @@ def rust():
     need("cargo", "cmake or make", "gcc")
     target = TARGET / "rust"
     # Optimizing librdkafka takes longer than all checks that use it.
-    environment = {"CARGO_TARGET_DIR": str(target), "CFLAGS": "-O0", "CXXFLAGS": "-O0", **WITHOUT_LINTS}
+    environment = {"CARGO_TARGET_DIR": str(target), "CFLAGS": "-O0 -g0", "CXXFLAGS": "-O0 -g0", **WITHOUT_LINTS}
     run(["cargo", "build", "--locked", "--manifest-path", COMPAT / "Cargo.toml"], env=environment)
     return [str(target / "debug" / "rdkafka-client")]
 
