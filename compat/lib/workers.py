@@ -7,7 +7,7 @@ from pathlib import Path
 
 FORKED = multiprocessing.get_context("fork")
 # Number of workers that take tasks regardless of the load. The others wait until the cores are partly idle. On an overloaded machine, timeouts
-# expire, and checks with a steady load use more CPU time because they run longer. Processes with a low priority also count as load.
+# expire, and checks with a steady load use more CPU time because they run longer.
 UNCONDITIONAL_WORKERS = 2
 IDLE_SHARE_MIN = 0.2
 SAMPLE_S = 3
@@ -57,13 +57,14 @@ def _next_of(pieces, taken, worker):
 
 
 def _idle_share(seconds):
-    """Waits, and returns the fraction of this time in which the cores were idle."""
+    """Waits, and returns the fraction of this time in which the cores were idle or ran processes with a lower priority."""
     def ticks():
         return [int(field) for field in Path("/proc/stat").read_text().split()[1:9]]
     before = ticks()
     time.sleep(seconds)
     elapsed = [now - earlier for now, earlier in zip(ticks(), before)]
-    return elapsed[3] / max(sum(elapsed), 1)
+    _user, nice, _system, idle, *_ = elapsed
+    return (nice + idle) / max(sum(elapsed), 1)
 
 
 def _send_results(writer, work, index, pieces):

@@ -39,6 +39,12 @@ BUGS = {bug["name"]: bug for bug in json.loads((HERE / "deliberate_bugs.json").r
 NOTHING = "nothing"
 
 
+@check("deliberate bugs: build the broker", tags=("ottla",), own_broker=True, timeout_s=900)
+def build_broker(_ctx):
+    """This is a separate check, so that .ci/run can run it with the other builds."""
+    build_with_bugs()
+
+
 @check("deliberate bugs are found", tags=("ottla",), own_broker=True, timeout_s=1500)
 def deliberate_bugs(ctx):
     program = build_with_bugs()
