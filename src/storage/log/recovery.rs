@@ -479,42 +479,41 @@ impl SegmentToRecover<'_> {
         }
     }
 
-    /// Checks whether `batch` starts a misplaced copy of later batches, which is recognized by the same or a lower offset
-    /// after it. If so, returns the first batch after the copy.
+    /// Checks whether `batch` starts a misplaced copy of later batches. If so, returns the first batch after the copy.
+    ///
+    /// A copy ends with an invalid batch, and lower offsets follow. The invalid batch itself proves nothing: its offset may be
+    /// damaged, and its records may contain batches.
     fn after_misplaced_copy(
         &self,
         batch: &PositionedBatch,
         start: SearchStart,
     ) -> Result<Option<PositionedBatch>, BatchIterError> {
-        let (end, _) = self.skip_valid(batch.position, batch.position + MISPLACED_BYTES_MAX, start.offset)?;
-        let position = end.max(batch.end());
-        let later = self.find_valid(SearchStart { position, ..start })?;
+        let limit = self.size.min(batch.end() + MISPLACED_BYTES_MAX);
+        let (end, expected) = self.skip_valid(batch.end(), limit, batch.batch.next_offset())?;
+        if end >= limit {
+            return Ok(None);
+        }
+        let after_invalid = search_start(self.file, end, self.size, expected)?;
+        let next = self.find(after_invalid.position, start.offset, |_| true)?;
+        if next.is_none_or(|next| next.first_offset() >= after_invalid.offset) {
+            return Ok(None);
+        }
+        let later = self.find_valid(SearchStart {
+            position: end,
+            ..start
+        })?;
         Ok(later.filter(|later| later.first_offset() <= batch.first_offset()))
     }
 
-    /// Returns whether the same batch follows again within [`MISPLACED_BYTES_MAX`], among batches that continue the log
-    /// from `expected`. Lower offsets alone prove nothing: they may be damaged, or be the content of a torn record.
+    /// Like [`Self::after_misplaced_copy`], for a batch without damage before it, where offset `expected` should follow.
     fn is_misplaced_copy(&self, batch: &PositionedBatch, expected: i64) -> Result<bool, BatchIterError> {
-        let AnyBatch::Current(header) = batch.batch else {
-            return Ok(false);
-        };
-        let size = self.size.min(batch.position + MISPLACED_BYTES_MAX);
         let start = SearchStart {
             position: batch.position,
             offset: expected,
             offset_position: batch.position,
         };
-        let window = Self { size, ..*self };
-        let Some(later) = window.after_misplaced_copy(batch, start)? else {
-            return Ok(false);
-        };
-        let mut walk = BatchIter::headers(self.file, later.position, size);
-        while let Some(Ok(next)) = walk.next_header() {
-            if next.first_offset() >= header.base_offset {
-                return Ok(matches!(next.batch, AnyBatch::Current(original) if original == header));
-            }
-        }
-        Ok(false)
+        // The offset of a compressed message set of magic 0 or 1 always looks like a gap.
+        Ok(matches!(batch.batch, AnyBatch::Current(_)) && self.after_misplaced_copy(batch, start)?.is_some())
     }
 
     /// Returns the batch with which the log continues after the invalid one at `damage`. The damaged range may contain
@@ -536,10 +535,22 @@ impl SegmentToRecover<'_> {
 
     /// Returns the next valid batch at or after `from`.
     fn find_valid(&self, from: SearchStart) -> Result<Option<PositionedBatch>, BatchIterError> {
+        self.find(from.position, from.offset, |found| {
+            self.accepts_after_damage(found, from)
+        })
+    }
+
+    /// Returns the first matching batch at or after position `start` that has a valid checksum and at least this offset.
+    fn find(
+        &self,
+        mut start: u64,
+        offset: i64,
+        matches: impl Fn(&PositionedBatch) -> bool,
+    ) -> Result<Option<PositionedBatch>, BatchIterError> {
         let mut chunk = Vec::new();
-        let mut start = from.position;
         while start + (HEADER_BYTES as u64) <= self.size {
-            chunk.resize(SEARCH_CHUNK_BYTES + HEADER_BYTES, 0);
+            let available = usize::try_from(self.size - start).unwrap_or(usize::MAX);
+            chunk.resize(available.min(SEARCH_CHUNK_BYTES + HEADER_BYTES), 0);
             let filled = read_up_to(self.file, &mut chunk, start, Blocking::Allowed).map_err(|source| {
                 BatchIterError::Io {
                     position: start,
@@ -548,9 +559,9 @@ impl SegmentToRecover<'_> {
             })?;
             chunk.truncate(filled);
             for (index, window) in chunk.windows(HEADER_BYTES).enumerate().take(SEARCH_CHUNK_BYTES) {
-                if is_plausible(window, from.offset)
+                if is_plausible(window, offset)
                     && let Some(positioned) = valid_at(self.file, start + index as u64, self.size)
-                    && self.accepts_after_damage(&positioned, from)
+                    && matches(&positioned)
                 {
                     return Ok(Some(positioned));
                 }

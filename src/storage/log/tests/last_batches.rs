@@ -60,6 +60,40 @@ fn a_misplaced_copy_of_the_next_batches_does_not_hide_them() {
 }
 
 #[test]
+fn a_misplaced_copy_is_detected_without_its_original() {
+    let bytes = [pair(0), pair(20), pair(22), pair(6), pair(8), pair(10)].concat();
+    assert_eq!(recover(&bytes), (vec![(2, 6)], 12));
+}
+
+#[test]
+fn a_lowered_offset_does_not_hide_the_batches_after_damage() {
+    let mut damaged = pair(2);
+    damaged[70] ^= 1;
+    // The second batch with offset 4 should have offset 8.
+    let bytes = [pair(0), damaged, pair(4), pair(6), pair(4), pair(10), pair(12)].concat();
+    assert_eq!(recover(&bytes), (vec![(2, 4), (8, 10)], 14));
+}
+
+#[test]
+fn batches_in_a_torn_tail_do_not_hide_the_batches_after_damage() {
+    let mut torn = containing(8, &[pair(4), pair(6), pair(8)].concat());
+    torn.pop();
+    for preallocated in [&[][..], &[1; 4096]] {
+        let bytes = [&pair(0)[..], &[0; 100], &pair(4), &pair(6), &torn, preallocated].concat();
+        assert_eq!(recover(&bytes), (vec![(2, 4)], 8));
+    }
+}
+
+#[test]
+fn batches_in_a_large_record_do_not_hide_the_batches_after_an_offset_gap() {
+    let large = containing(12, &[pair(10), pair(12), vec![0; 1 << 20]].concat());
+    assert_eq!(
+        recover(&[pair(0), pair(10), large, pair(13)].concat()),
+        (vec![], 15)
+    );
+}
+
+#[test]
 fn the_last_batch_survives_the_loss_of_several_batches() {
     let mut bench = Bench::new(LogConfig::default());
     for timestamp in 0..5 {
