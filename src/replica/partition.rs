@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::cluster_view::Cluster;
-use super::dir_io::{Backlog, DirIo, SubmittedJob};
+use super::dir_io::{DirIo, Queued, QueuedJobs, SubmittedJob};
 use super::error::ReplicaError;
 use super::group_commit::{GroupCommit, Syncers};
 use super::isr::{Isr, LeaderEnd};
@@ -50,7 +50,7 @@ pub struct Partition {
     log: ArcSwap<Log>,
     role: RwLock<Role>,
     waiters: Arc<Purgatory>,
-    backlog: Backlog,
+    queued_jobs: QueuedJobs,
     commits: GroupCommit,
     threads: DiskThreads,
     traffic: PartitionTraffic,
@@ -130,7 +130,7 @@ impl Partition {
             log: ArcSwap::new(log),
             role: RwLock::new(Role::Idle { epoch: NO_EPOCH }),
             waiters: Arc::new(Purgatory::default()),
-            backlog: Backlog::default(),
+            queued_jobs: QueuedJobs::default(),
             commits: GroupCommit::default(),
             threads,
             traffic: PartitionTraffic::default(),
@@ -455,7 +455,7 @@ impl Partition {
         if !is_settled && !log.try_advance_last_stable_offset(LOCK_WAIT_MAX) {
             let (log, waiters) = (log.clone(), self.waiters.clone());
             let dir_io = &self.threads.dir_io;
-            dir_io.queue_detached(log.dir_id(), &self.backlog, move || {
+            dir_io.queue_detached(log.dir_id(), &self.queued_jobs, move || {
                 log.advance_last_stable_offset();
                 waiters.wake();
             });
@@ -553,7 +553,14 @@ impl Partition {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> SubmittedJob<T> {
         let dir = self.log.load().dir_id();
-        self.threads.dir_io.run(dir, &self.backlog, work)
+        self.threads.dir_io.run(dir, &self.queued_jobs, work)
+    }
+
+    /// Like [`Self::run_in_dir_queue`], but never runs on the current thread. For work that always waits for the
+    /// disk, and for tasks that other tasks wait for.
+    pub(crate) fn queue<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Queued<T> {
+        let dir = self.log.load().dir_id();
+        self.threads.dir_io.queue(dir, &self.queued_jobs, work)
     }
 }
 

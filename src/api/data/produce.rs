@@ -1,6 +1,6 @@
 //! Produce, versions 3-13: appends batches to logs.
 //!
-//! Requests of a connection are appended in order. Waiting for replicas, or for the fsync that `flush.messages`
+//! Requests of a connection are appended to each partition in order. Waiting for replicas, or for the fsync that `flush.messages`
 //! requires, does not delay the next request. With acks=0 there is no response. A failure then closes the connection,
 //! because that is the only way to report it.
 //!

@@ -10,13 +10,14 @@
 //! - A directory is stuck if a thread has been writing there for more than a moment. All further writes go to the
 //!   directory's own thread ([`queue`]), and the requests wait without occupying a thread.
 //! - Operations on a partition run in the order in which they were started: nothing runs directly while the partition has
-//!   a [`Backlog`], and the queue is processed in order. Other partitions bypass the queue while it makes progress, so a
-//!   request with hundreds of queued appends does not delay them.
+//!   [`QueuedJobs`], and the queue is processed in order. Other partitions bypass the queue while it makes progress, so a
+//!   request with hundreds of queued appends usually does not delay theirs. Transaction markers always wait in the queue.
 //!
 //! A runtime thread that hangs may have been the one that polls the sockets, and it may have woken a task that it was
 //! going to run next. The watchdog wakes another thread for the sockets; [`DirIo::release_woken`] handles the task.
 
 mod queue;
+mod queued_jobs;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -31,9 +32,9 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task;
 
-pub(super) use queue::Backlog;
 use queue::Queue;
 pub use queue::Queued;
+pub(super) use queued_jobs::QueuedJobs;
 use watch::Watch;
 
 use crate::scheduler::release_lifo_slot;
@@ -43,7 +44,7 @@ use crate::scheduler::release_lifo_slot;
 const LOOKUPS_MAX: usize = 4;
 /// Duration of a queued job after which its directory is stuck. Creating a segment takes about a millisecond, and Linux
 /// pauses a thread that dirties too many pages for at least 10 ms.
-const QUEUED_JOB_MAX: Duration = Duration::from_millis(10);
+const QUEUE_STUCK_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// I/O queues of all log directories.
 pub(super) struct DirIo {
@@ -51,8 +52,8 @@ pub(super) struct DirIo {
     watch: Arc<Watch>,
     /// Maximum number of runtime threads that may write to one directory concurrently.
     inline_writers_max: usize,
-    /// [`QUEUED_JOB_MAX`], except in tests.
-    queued_job_max: Duration,
+    /// [`QUEUE_STUCK_TIMEOUT`], except in tests.
+    queue_stuck_timeout: Duration,
 }
 
 struct DirQueue {
@@ -109,21 +110,21 @@ impl DirIo {
             queues: queues.collect(),
             watch: Watch::new(dirs.len(), threads - 1, runtime),
             inline_writers_max,
-            queued_job_max: QUEUED_JOB_MAX,
+            queue_stuck_timeout: QUEUE_STUCK_TIMEOUT,
         }
     }
 
-    /// Runs `work` for the partition with this backlog: directly if possible, otherwise after all work that was queued for
+    /// Runs `work` for the partition with these `jobs`: directly if possible, otherwise after all work that was queued for
     /// the directory before.
     pub fn run<T: Send + 'static>(
         &self,
         dir: Uuid,
-        backlog: &Backlog,
+        jobs: &QueuedJobs,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> SubmittedJob<T> {
-        match self.enter(self.number_of(dir), backlog) {
+        match self.enter(self.number_of(dir), jobs) {
             Some(_guard) => SubmittedJob::Done(work()),
-            None => SubmittedJob::Queued(self.queue(dir, backlog, work)),
+            None => SubmittedJob::Queued(self.queue(dir, jobs, work)),
         }
     }
 
@@ -131,16 +132,17 @@ impl DirIo {
     pub fn queue<T: Send + 'static>(
         &self,
         dir: Uuid,
-        backlog: &Backlog,
+        jobs: &QueuedJobs,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Queued<T> {
-        self.queues[self.number_of(dir)].queue.push(backlog.track(work))
+        let (number, work) = jobs.add(self.number_of(dir), work);
+        self.queues[number].queue.push(work)
     }
 
     /// Like [`Self::queue`], for work without a result.
-    pub fn queue_detached(&self, dir: Uuid, backlog: &Backlog, work: impl FnOnce() + Send + 'static) {
-        let queue = &self.queues[self.number_of(dir)].queue;
-        queue.push_detached(backlog.track(work));
+    pub fn queue_detached(&self, dir: Uuid, jobs: &QueuedJobs, work: impl FnOnce() + Send + 'static) {
+        let (number, work) = jobs.add(self.number_of(dir), work);
+        self.queues[number].queue.push_detached(work);
     }
 
     /// Runs a lookup that may wait for the disk or decompress a batch on a blocking thread, at most [`LOOKUPS_MAX`] at
@@ -168,10 +170,10 @@ impl DirIo {
         }
     }
 
-    fn enter(&self, number: usize, backlog: &Backlog) -> Option<InlineWriteGuard<'_>> {
+    fn enter(&self, number: usize, jobs: &QueuedJobs) -> Option<InlineWriteGuard<'_>> {
         let dir_queue = &self.queues[number];
-        if !backlog.is_empty()
-            || dir_queue.queue.is_stalled(self.queued_job_max)
+        if !jobs.is_empty()
+            || dir_queue.queue.is_stuck(self.queue_stuck_timeout)
             || self.watch.is_stuck(number)
         {
             return None;

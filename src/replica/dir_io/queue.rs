@@ -22,8 +22,8 @@ pub(super) struct Queue {
     thread_name: String,
     /// Number of unfinished jobs.
     open: AtomicUsize,
-    /// Time at which the latest job started.
-    job_started: Mutex<Instant>,
+    /// Time at which the latest job started, or at which a job was added to the empty queue.
+    last_progress: Mutex<Instant>,
     jobs: Mutex<Jobs>,
     wake: Condvar,
 }
@@ -45,7 +45,7 @@ impl Queue {
         Arc::new(Self {
             thread_name,
             open: AtomicUsize::new(0),
-            job_started: Mutex::new(Instant::now()),
+            last_progress: Mutex::new(Instant::now()),
             jobs: Mutex::new(Jobs {
                 waiting: VecDeque::new(),
                 thread: QueueThread::Absent,
@@ -54,9 +54,9 @@ impl Queue {
         })
     }
 
-    /// Returns whether there are unfinished jobs, and no job has started within `limit`.
-    pub fn is_stalled(&self, limit: Duration) -> bool {
-        self.open.load(Ordering::Acquire) > 0 && self.job_started.lock().elapsed() >= limit
+    /// Returns whether there are unfinished jobs, and the queue has made no progress within `timeout`.
+    pub fn is_stuck(&self, timeout: Duration) -> bool {
+        self.open.load(Ordering::Acquire) > 0 && self.last_progress.lock().elapsed() >= timeout
     }
 
     /// Queues `work` after all previous jobs.
@@ -76,7 +76,9 @@ impl Queue {
     }
 
     fn submit(self: &Arc<Self>, job: Arc<dyn Job>) {
-        self.open.fetch_add(1, Ordering::AcqRel);
+        if self.open.fetch_add(1, Ordering::AcqRel) == 0 {
+            *self.last_progress.lock() = Instant::now();
+        }
         let mut jobs = self.jobs.lock();
         jobs.waiting.push_back(job);
         match jobs.thread {
@@ -97,9 +99,9 @@ impl Queue {
             Ok(_) => jobs.thread = QueueThread::Busy,
             Err(error) => {
                 tracing::error!(thread = %self.thread_name, %error, "failed to start log directory I/O thread");
-                // Dropping the jobs closes their channels, so that callers receive `None`.
+                // Cancelling the jobs closes their channels, so that callers receive `None`.
                 self.open.fetch_sub(jobs.waiting.len(), Ordering::AcqRel);
-                jobs.waiting.clear();
+                jobs.waiting.drain(..).for_each(|job| job.cancel());
             }
         }
     }
@@ -119,41 +121,13 @@ impl Queue {
         let due = std::mem::take(&mut jobs.waiting);
         drop(jobs);
         for job in due {
-            *self.job_started.lock() = Instant::now();
+            *self.last_progress.lock() = Instant::now();
             if catch_unwind(AssertUnwindSafe(|| job.run())).is_err() {
                 tracing::error!(thread = %self.thread_name, "log directory write panicked");
             }
             self.open.fetch_sub(1, Ordering::AcqRel);
         }
         true
-    }
-}
-
-/// Number of unfinished jobs of one partition in a queue.
-#[derive(Default)]
-pub struct Backlog(Arc<AtomicUsize>);
-
-impl Backlog {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.load(Ordering::Acquire) == 0
-    }
-
-    /// Adds `work` to the backlog until the returned function has run or is dropped.
-    pub(super) fn track<T, W: FnOnce() -> T>(&self, work: W) -> impl FnOnce() -> T + use<T, W> {
-        self.0.fetch_add(1, Ordering::AcqRel);
-        let entry = BacklogEntry(self.0.clone());
-        move || {
-            let _entry = entry;
-            work()
-        }
-    }
-}
-
-struct BacklogEntry(Arc<AtomicUsize>);
-
-impl Drop for BacklogEntry {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
@@ -196,5 +170,38 @@ impl<W: FnOnce() + Send> Job for JobOf<W> {
 
     fn cancel(&self) {
         drop(self.0.lock().take());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn each_job_has_its_own_timeout() {
+        let queue = Queue::new("test".to_owned());
+        let timeout = Duration::from_secs(20);
+        let expired = Instant::now() - timeout;
+        *queue.last_progress.lock() = expired;
+        assert!(!queue.is_stuck(timeout));
+
+        let (started, starts) = mpsc::channel();
+        let gates = [(); 2].map(|()| {
+            let (started, (gate, opened)) = (started.clone(), mpsc::channel::<()>());
+            queue.push_detached(move || {
+                started.send(()).unwrap();
+                let _ = opened.recv();
+            });
+            gate
+        });
+        assert!(!queue.is_stuck(timeout));
+        for _gate in gates {
+            starts.recv().unwrap();
+            assert!(!queue.is_stuck(timeout));
+            *queue.last_progress.lock() = expired;
+            assert!(queue.is_stuck(timeout));
+        }
     }
 }

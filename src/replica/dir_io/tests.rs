@@ -39,7 +39,7 @@ impl TestDirs {
     ) -> tokio::task::JoinHandle<Option<T>> {
         let dir_io = self.dir_io.clone();
         self.runtime
-            .spawn(async move { dir_io.run(dir, &Backlog::default(), work).done().await })
+            .spawn(async move { dir_io.run(dir, &QueuedJobs::default(), work).done().await })
     }
 
     fn wait<T>(&self, task: tokio::task::JoinHandle<Option<T>>) -> T {
@@ -63,7 +63,7 @@ fn writes_run_inline_if_the_disk_responds() {
     let done = world.runtime.spawn(async move {
         let here = std::thread::current().id();
         matches!(
-            dir_io.run(A, &Backlog::default(), move || std::thread::current().id()
+            dir_io.run(A, &QueuedJobs::default(), move || std::thread::current().id()
                 == here),
             SubmittedJob::Done(true)
         )
@@ -108,7 +108,7 @@ fn sockets_are_waited_for_while_the_thread_hangs_that_did_so() {
         let (mut echoes, _) = listener.accept().await.unwrap();
         let hung = tokio::spawn(async move {
             hangs.read_u8().await.unwrap();
-            dir_io.run(B, &Backlog::default(), work).done().await
+            dir_io.run(B, &QueuedJobs::default(), work).done().await
         });
         tokio::spawn(async move {
             while let Ok(byte) = echoes.read_u8().await {
@@ -139,11 +139,11 @@ fn a_task_that_was_woken_does_not_wait_for_the_one_that_hangs() {
         // Give the other task time to start waiting.
         tokio::time::sleep(Duration::from_millis(20)).await;
         let dir_io_in_job = dir_io.clone();
-        dir_io.run(A, &Backlog::default(), move || {
+        dir_io.run(A, &QueuedJobs::default(), move || {
             sender.send(()).unwrap();
             dir_io_in_job.record_woken(A);
         });
-        dir_io.run(B, &Backlog::default(), work).done().await
+        dir_io.run(B, &QueuedJobs::default(), work).done().await
     });
     world.wait(woken);
     assert!(!hung.is_finished());
@@ -161,10 +161,10 @@ fn queued_jobs_run_in_order() {
     let queued = world.runtime.spawn(async move {
         let mut jobs = Vec::new();
         let mut gate = Some(gate);
-        let backlog = Backlog::default();
+        let queued_jobs = QueuedJobs::default();
         for number in 0..1000 {
             let list = list.clone();
-            jobs.push(dir_io.run(B, &backlog, move || list.lock().push(number)));
+            jobs.push(dir_io.run(B, &queued_jobs, move || list.lock().push(number)));
             if number == 500 {
                 // The disk no longer hangs, so some of the work may run directly again.
                 drop(gate.take());
@@ -183,13 +183,14 @@ fn queued_jobs_run_in_order() {
 }
 
 /// Queues a job that hangs. Returns whether later work for its partition, and for another one, runs directly.
-fn runs_inline_beside_a_queued_job(queued_job_max: Duration) -> [bool; 2] {
+fn runs_inline_beside_a_queued_job(queue_stuck_timeout: Duration) -> [bool; 2] {
     let mut world = TestDirs::new(3);
-    Arc::get_mut(&mut world.dir_io).unwrap().queued_job_max = queued_job_max;
-    let (own, other) = (Backlog::default(), Backlog::default());
+    Arc::get_mut(&mut world.dir_io).unwrap().queue_stuck_timeout = queue_stuck_timeout;
+    let (own, other) = (QueuedJobs::default(), QueuedJobs::default());
     let (_gate, work) = hang();
     let _hung = world.dir_io.queue(A, &own, work);
-    [&own, &other].map(|backlog| matches!(world.dir_io.run(A, backlog, || {}), SubmittedJob::Done(())))
+    [&own, &other]
+        .map(|queued_jobs| matches!(world.dir_io.run(A, queued_jobs, || {}), SubmittedJob::Done(())))
 }
 
 #[test]
@@ -198,23 +199,37 @@ fn only_other_partitions_bypass_a_queue_that_makes_progress() {
 }
 
 #[test]
-fn no_partition_bypasses_a_stalled_queue() {
+fn no_partition_bypasses_a_stuck_queue() {
     assert_eq!(runs_inline_beside_a_queued_job(Duration::ZERO), [false, false]);
+}
+
+#[test]
+fn a_partition_keeps_its_queue_until_its_jobs_are_finished() {
+    let world = TestDirs::new(3);
+    let queued_jobs = QueuedJobs::default();
+    let thread_name = || std::thread::current().name().unwrap().to_owned();
+    let (gate, work) = hang();
+    let _before_move = world.dir_io.queue(A, &queued_jobs, work);
+    let after_move = world.dir_io.queue(B, &queued_jobs, thread_name);
+    drop(gate);
+    assert_eq!(world.runtime.block_on(after_move).unwrap(), "log-dir-0");
+    let later = world.dir_io.queue(B, &queued_jobs, thread_name);
+    assert_eq!(world.runtime.block_on(later).unwrap(), "log-dir-1");
 }
 
 #[test]
 fn dropped_waiters_are_removed() {
     let world = TestDirs::new(2);
     let (gate, work) = hang();
-    let hung = world.dir_io.queue(B, &Backlog::default(), work);
+    let hung = world.dir_io.queue(B, &QueuedJobs::default(), work);
     let payload = Arc::new(());
     let held = payload.clone();
-    let backlog = Backlog::default();
-    let queued = world.dir_io.queue(B, &backlog, move || drop(held));
+    let queued_jobs = QueuedJobs::default();
+    let queued = world.dir_io.queue(B, &queued_jobs, move || drop(held));
     assert_eq!(Arc::strong_count(&payload), 2);
     drop(queued);
     assert_eq!(Arc::strong_count(&payload), 1);
-    assert!(backlog.is_empty());
+    assert!(queued_jobs.is_empty());
     drop(gate);
     assert_eq!(world.runtime.block_on(hung), Some(()));
 }
@@ -222,12 +237,12 @@ fn dropped_waiters_are_removed() {
 #[test]
 fn a_panic_affects_only_its_own_job() {
     let world = TestDirs::new(2);
-    let backlog = Backlog::default();
-    let broken = world.dir_io.queue(A, &backlog, || panic!("on purpose"));
+    let queued_jobs = QueuedJobs::default();
+    let broken = world.dir_io.queue(A, &queued_jobs, || panic!("on purpose"));
     assert_eq!(world.runtime.block_on(broken), None::<()>);
-    let next = world.dir_io.queue(A, &backlog, || 7);
+    let next = world.dir_io.queue(A, &queued_jobs, || 7);
     assert_eq!(world.runtime.block_on(next), Some(7));
-    assert!(backlog.is_empty());
+    assert!(queued_jobs.is_empty());
 }
 
 #[test]

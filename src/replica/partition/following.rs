@@ -13,7 +13,6 @@ use ottla_storage::batch::BatchHeader;
 use ottla_storage::{AppendError, AppendInfo, Log, StorageError};
 
 use super::{NO_EPOCH, Partition, Role};
-use crate::dir_io::Queued;
 use crate::error::ReplicaError;
 
 /// Position from which a follower fetches.
@@ -184,12 +183,6 @@ impl Partition {
         !data.records.is_empty()
             || high_watermark > log.high_watermark()
             || data.log_start_offset > log.log_start_offset()
-    }
-
-    /// Like [`Self::run_in_dir_queue`], but never runs on the current thread. For work that always waits for the disk.
-    pub(crate) fn queue<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Queued<T> {
-        let dir = self.log.load().dir_id();
-        self.threads.dir_io.queue(dir, &self.backlog, work)
     }
 }
 

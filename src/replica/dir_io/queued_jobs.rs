@@ -1,0 +1,49 @@
+//! Count of the queued jobs of a partition, which keeps its operations in order.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// The unfinished jobs of one partition.
+#[derive(Default)]
+pub struct QueuedJobs(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    count: usize,
+    /// Number of the queue that contains the jobs.
+    queue: usize,
+}
+
+impl QueuedJobs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().count == 0
+    }
+
+    /// Counts `work` until the returned function has run or is dropped. Also returns the queue for it: `queue`, or that of the
+    /// unfinished jobs if the partition has moved to another log directory since they were queued.
+    pub(super) fn add<T, W: FnOnce() -> T>(
+        &self,
+        queue: usize,
+        work: W,
+    ) -> (usize, impl FnOnce() -> T + use<T, W>) {
+        let mut state = self.0.lock();
+        if state.count == 0 {
+            state.queue = queue;
+        }
+        state.count += 1;
+        let guard = JobGuard(self.0.clone());
+        (state.queue, move || {
+            let _guard = guard;
+            work()
+        })
+    }
+}
+
+struct JobGuard(Arc<Mutex<State>>);
+
+impl Drop for JobGuard {
+    fn drop(&mut self) {
+        self.0.lock().count -= 1;
+    }
+}
