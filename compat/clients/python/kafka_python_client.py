@@ -79,9 +79,9 @@ class KafkaPython:
         return bounds
 
 
-# kafka-python 3.0.12 sometimes stops sending requests after it has joined a group, in one of sixty runs on a busy
-# machine: all its requests were answered, but not even a heartbeat follows. An operator would restart the client, and
-# so does this check.
+# If poll() times out during a join, kafka-python 3.0.12 may lose the assignment and send no further requests, not even
+# heartbeats. A member without an assignment therefore polls longer, and a member that receives no records is restarted.
+JOIN_POLL_MS = 3000
 SILENT_S = 20
 
 
@@ -94,7 +94,7 @@ class Member:
         self.silent_since = time.time()
 
     def poll(self, count):
-        polled = self.consumer.poll(200, max_records=count)
+        polled = self.consumer.poll(200 if self.assignment() else JOIN_POLL_MS, max_records=count)
         if polled:
             self.silent_since = None
         elif self.silent_since and time.time() - self.silent_since > SILENT_S:
