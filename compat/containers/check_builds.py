@@ -1,6 +1,6 @@
 """Builds the Testcontainers programs. This is a separate module, so that it can run before or beside the other container checks.
 
-The program for Java is missing, because its build would hold the Maven lock, for which other checks wait.
+Skips the Java program, because its build holds the Maven lock that other checks need.
 """
 
 import _programs

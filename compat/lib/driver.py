@@ -32,7 +32,7 @@ SLOWEST = 10
 # Number of characters of each failure that are repeated at the end.
 SUMMARY_CHARS = 2000
 # If the machine freezes for seconds, clients that Ottla does not control can fail. A few failed checks are therefore
-# repeated with nothing else running. Checks that look for lost, duplicate or changed data are not repeated, because
+# repeated while no other check runs. Checks that look for lost, duplicate or changed data are not repeated, because
 # such a fault may occur only once in a hundred runs.
 RETRIED_MAX = 2
 NEVER_RETRIED = ("protocol/check_history", "protocol/check_deliberate_bugs", "tools/takeover*", "cluster/*", "disks/*", "streams/*", "realtext/*", "clients/check_transactions", "clients/check_share_kills", "clients/check_frameworks")
@@ -144,7 +144,7 @@ def run_all(worker, modules, jobs):
 
 
 def retry_failed(worker, checks, outcomes):
-    """Repeats the one or two failed checks with nothing else running. Returns the names of the checks that now pass, and replaces their
+    """Repeats the one or two failed checks while no other check runs. Returns the names of the checks that now pass, and replaces their
     outcomes."""
     failed = [found for found in checks if found["name"] in outcomes and outcomes[found["name"]].error is not None]
     failures = sum(outcome.error is not None for outcome in outcomes.values())

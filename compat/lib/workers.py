@@ -1,6 +1,7 @@
 """Runs tasks in several processes. Each process takes the next task when it has completed one."""
 
 import multiprocessing
+import os
 import time
 from multiprocessing import connection
 from pathlib import Path
@@ -57,14 +58,16 @@ def _next_of(pieces, taken, worker):
 
 
 def _idle_share(seconds):
-    """Waits, and returns the fraction of this time in which the cores were idle or ran processes with a lower priority."""
+    """Waits, and returns the fraction of this time in which the cores were idle or ran processes with a lower priority, such as the
+    background builds of .ci/run and the attackers of the latency checks."""
     def ticks():
         return [int(field) for field in Path("/proc/stat").read_text().split()[1:9]]
     before = ticks()
     time.sleep(seconds)
     elapsed = [now - earlier for now, earlier in zip(ticks(), before)]
     _user, nice, _system, idle, *_ = elapsed
-    return (nice + idle) / max(sum(elapsed), 1)
+    is_suite_nice = os.nice(0) > 0
+    return (idle if is_suite_nice else idle + nice) / max(sum(elapsed), 1)
 
 
 def _send_results(writer, work, index, pieces):

@@ -22,17 +22,17 @@ CONFIG = {
 
 
 STREAMS = COMPAT / "streams"
-SHARED = [LIB / "ReusedJvm.java"]
+SHARED_SOURCES = [LIB / "ReusedJvm.java"]
 
 
 def current():
     """Returns the class path of the application with the Streams version of the tools."""
-    return java_classes("streams-app", STREAMS / "java", shared=SHARED)
+    return java_classes("streams-app", STREAMS / "java", shared=SHARED_SOURCES)
 
 
 def older():
     """Returns the same application with an older Streams version, because applications are often older than their broker."""
-    return java_classes("streams-app-3.5", STREAMS / "java", maven_jars("kafka-3.5", STREAMS / "kafka-3.5.pom.xml"), SHARED)
+    return java_classes("streams-app-3.5", STREAMS / "java", maven_jars("kafka-3.5", STREAMS / "kafka-3.5.pom.xml"), SHARED_SOURCES)
 
 
 class App(Beside):
@@ -44,8 +44,10 @@ class App(Beside):
         self.state_dir.mkdir(exist_ok=True)
         self.log = ctx.work_dir / f"app-{instance}-{len(ctx.processes)}.log"
         settings = [f"{key}={value}" for key, value in {**CONFIG, **config}.items()]
-        command = java_command("-Xmx256m", "-cp", class_path(), "StreamsApp")
-        self.log.write_bytes(b"")
+        # RocksDB unpacks its native library there, and a killed JVM does not delete it.
+        command = java_command("-Xmx256m", f"-Djava.io.tmpdir={ctx.tools.temporary}", "-cp", class_path(), "StreamsApp")
+        # Checks read the log before the JVM has opened it.
+        self.log.touch()
         self.process = PooledProcess(ctx.suite.jvm_pool, command, [broker.bootstrap, prefix, prefix, self.state_dir, *settings], self.log)
         ctx.processes.append(self)
 

@@ -15,7 +15,7 @@ import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThr
 import org.apache.kafka.streams.processor.StateRestoreListener;
 
 /**
- * A Kafka Streams application that prints its progress. It runs in a ReusedJvm until it is stopped. The JVM exits if it fails.
+ * A Kafka Streams application that prints its progress. It runs in a ReusedJvm until it is stopped. The JVM exits if the application fails.
  * Arguments: SERVER APPLICATION-ID PREFIX STATE-DIR [slow=MICROSECONDS] [wide=yes] [CONFIG=VALUE]...
  * `slow` delays every source record, so that a check can kill the application before it has finished. `wide` selects WideTopology.
  *
