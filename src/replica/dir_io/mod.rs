@@ -114,8 +114,8 @@ impl DirIo {
         }
     }
 
-    /// Runs `work` for the partition with these `jobs`: directly if possible, otherwise after all work that was queued for
-    /// the directory before.
+    /// Runs `work` for the partition with these `jobs`: directly if possible, otherwise in a queue, after the partition's
+    /// earlier work.
     pub fn run<T: Send + 'static>(
         &self,
         dir: Uuid,

@@ -20,8 +20,8 @@ impl QueuedJobs {
         self.0.lock().count == 0
     }
 
-    /// Counts `work` until the returned function has run or is dropped. Also returns the queue for it: `queue`, or that of the
-    /// unfinished jobs if the partition has moved to another log directory since they were queued.
+    /// Counts `work` until the returned function has run or is dropped. Returns the queue to use and that function.
+    /// A partition keeps its queue while it has unfinished jobs, even if it has moved to the log directory of `queue`.
     pub(super) fn add<T, W: FnOnce() -> T>(
         &self,
         queue: usize,

@@ -481,28 +481,45 @@ impl SegmentToRecover<'_> {
 
     /// Checks whether `batch` starts a misplaced copy of later batches. If so, returns the first batch after the copy.
     ///
-    /// A copy ends with an invalid batch, and lower offsets follow. The invalid batch itself proves nothing: its offset may be
-    /// damaged, and its records may contain batches.
+    /// A copy ends with an invalid batch, and the log continues with lower offsets. They must continue beyond the invalid batch,
+    /// because its own offset may be damaged, and its records may contain batches.
     fn after_misplaced_copy(
         &self,
         batch: &PositionedBatch,
         start: SearchStart,
     ) -> Result<Option<PositionedBatch>, BatchIterError> {
         let limit = self.size.min(batch.end() + MISPLACED_BYTES_MAX);
-        let (end, expected) = self.skip_valid(batch.end(), limit, batch.batch.next_offset())?;
-        if end >= limit {
+        let (position, expected) = self.skip_valid(batch.end(), limit, batch.batch.next_offset())?;
+        if position >= limit {
             return Ok(None);
         }
-        let after_invalid = search_start(self.file, end, self.size, expected)?;
-        let next = self.find(after_invalid.position, start.offset, |_| true)?;
-        if next.is_none_or(|next| next.first_offset() >= after_invalid.offset) {
+        let lower = self.find_valid(SearchStart { position, ..start })?;
+        let Some(lower) = lower.filter(|lower| lower.first_offset() <= batch.first_offset()) else {
             return Ok(None);
+        };
+        let invalid_end = self.declared_end(position, expected);
+        let mut walk = BatchIter::batches(self.file, lower.position, self.size);
+        while let Some(Ok((next, _))) = walk.next_complete()
+            && next.first_offset() <= expected
+        {
+            // A batch inside a record ends with the file only if the write was torn exactly there.
+            if next.end() > invalid_end || (next.end() == self.size && invalid_end > self.size) {
+                return Ok(Some(lower));
+            }
         }
-        let later = self.find_valid(SearchStart {
-            position: end,
-            ..start
-        })?;
-        Ok(later.filter(|later| later.first_offset() <= batch.first_offset()))
+        Ok(None)
+    }
+
+    /// Returns the end of the invalid batch at `position` according to its header, which may be beyond the end of the file.
+    /// Returns `position` if neither the checksum nor the offset shows that a batch starts there.
+    fn declared_end(&self, position: u64, expected: i64) -> u64 {
+        let header = BatchIter::one(self.file, position, u64::MAX)
+            .next_header()
+            .and_then(Result::ok);
+        let plausible = header.filter(|header| header.first_offset() >= expected && self.fits(header));
+        plausible
+            .or_else(|| valid_at(self.file, position, self.size))
+            .map_or(position, |batch| batch.end())
     }
 
     /// Like [`Self::after_misplaced_copy`], for a batch without damage before it, where offset `expected` should follow.
@@ -535,18 +552,7 @@ impl SegmentToRecover<'_> {
 
     /// Returns the next valid batch at or after `from`.
     fn find_valid(&self, from: SearchStart) -> Result<Option<PositionedBatch>, BatchIterError> {
-        self.find(from.position, from.offset, |found| {
-            self.accepts_after_damage(found, from)
-        })
-    }
-
-    /// Returns the first matching batch at or after position `start` that has a valid checksum and at least this offset.
-    fn find(
-        &self,
-        mut start: u64,
-        offset: i64,
-        matches: impl Fn(&PositionedBatch) -> bool,
-    ) -> Result<Option<PositionedBatch>, BatchIterError> {
+        let mut start = from.position;
         let mut chunk = Vec::new();
         while start + (HEADER_BYTES as u64) <= self.size {
             let available = usize::try_from(self.size - start).unwrap_or(usize::MAX);
@@ -559,9 +565,9 @@ impl SegmentToRecover<'_> {
             })?;
             chunk.truncate(filled);
             for (index, window) in chunk.windows(HEADER_BYTES).enumerate().take(SEARCH_CHUNK_BYTES) {
-                if is_plausible(window, offset)
+                if is_plausible(window, from.offset)
                     && let Some(positioned) = valid_at(self.file, start + index as u64, self.size)
-                    && matches(&positioned)
+                    && self.accepts_after_damage(&positioned, from)
                 {
                     return Ok(Some(positioned));
                 }

@@ -66,6 +66,46 @@ fn a_misplaced_copy_is_detected_without_its_original() {
 }
 
 #[test]
+fn a_misplaced_copy_that_ends_in_a_large_batch_does_not_hide_the_original() {
+    let large = containing(8, &[0; 1000]);
+    for damage in [&[][..], &[0; 10]] {
+        let copy = [damage, &pair(6), &large[..HEADER_BYTES]].concat();
+        assert_eq!(
+            recover(&[pair(0), copy, pair(6), large.clone()].concat()),
+            (vec![(2, 6)], 9)
+        );
+    }
+}
+
+/// Returns a batch with one record, whose header has a wrong record count.
+fn with_damaged_header(offset: i64, value: &[u8]) -> Vec<u8> {
+    let mut bytes = containing(offset, value);
+    bytes[HEADER_BYTES - 1] ^= 2;
+    bytes
+}
+
+#[test]
+fn a_part_of_a_segment_in_a_damaged_batch_does_not_hide_the_next_batches() {
+    let part = [
+        &pair(100),
+        &pair(102),
+        &containing(104, &[0; 1000])[..HEADER_BYTES],
+    ]
+    .concat();
+    let bytes = [pair(0), with_damaged_header(2, &part), pair(3), pair(5)].concat();
+    assert_eq!(recover(&bytes), (vec![(2, 3)], 7));
+}
+
+#[test]
+fn batches_in_a_damaged_batch_do_not_hide_the_batches_after_an_offset_gap() {
+    let damaged = with_damaged_header(14, &[pair(4), pair(6)].concat());
+    assert_eq!(
+        recover(&[pair(0), pair(10), pair(12), damaged].concat()),
+        (vec![], 14)
+    );
+}
+
+#[test]
 fn a_lowered_offset_does_not_hide_the_batches_after_damage() {
     let mut damaged = pair(2);
     damaged[70] ^= 1;
@@ -77,7 +117,7 @@ fn a_lowered_offset_does_not_hide_the_batches_after_damage() {
 #[test]
 fn batches_in_a_torn_tail_do_not_hide_the_batches_after_damage() {
     let mut torn = containing(8, &[pair(4), pair(6), pair(8)].concat());
-    torn.pop();
+    torn.truncate(torn.len() - 2);
     for preallocated in [&[][..], &[1; 4096]] {
         let bytes = [&pair(0)[..], &[0; 100], &pair(4), &pair(6), &torn, preallocated].concat();
         assert_eq!(recover(&bytes), (vec![(2, 4)], 8));
