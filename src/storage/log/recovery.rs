@@ -507,7 +507,12 @@ impl SegmentToRecover<'_> {
                 return Ok(Some(lower));
             }
         }
-        Ok(None)
+        // Further damage may have interrupted the lower offsets.
+        let position = invalid_end;
+        let beyond = self.find_valid(SearchStart { position, ..start })?;
+        Ok(beyond
+            .filter(|beyond| beyond.first_offset() <= expected)
+            .map(|_| lower))
     }
 
     /// Returns the end of the invalid batch at `position` according to its header, which may be beyond the end of the file.

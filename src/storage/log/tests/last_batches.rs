@@ -77,6 +77,16 @@ fn a_misplaced_copy_that_ends_in_a_large_batch_does_not_hide_the_original() {
     }
 }
 
+#[test]
+fn a_misplaced_copy_is_detected_despite_further_damage() {
+    let mut damaged = pair(8);
+    damaged[70] ^= 1;
+    // The size in the last header of the copy extends into the damaged batch.
+    let copy = [&pair(20), &containing(22, &[0; 100])[..HEADER_BYTES]].concat();
+    let bytes = [pair(0), copy, pair(6), damaged, pair(10), pair(12)].concat();
+    assert_eq!(recover(&bytes), (vec![(2, 6), (8, 10)], 14));
+}
+
 /// Returns a batch with one record, whose header has a wrong record count.
 fn with_damaged_header(offset: i64, value: &[u8]) -> Vec<u8> {
     let mut bytes = containing(offset, value);
