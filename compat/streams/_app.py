@@ -44,9 +44,9 @@ class App(Beside):
         self.state_dir.mkdir(exist_ok=True)
         self.log = ctx.work_dir / f"app-{instance}-{len(ctx.processes)}.log"
         settings = [f"{key}={value}" for key, value in {**CONFIG, **config}.items()]
-        # RocksDB unpacks its native library there, and a killed JVM does not delete it.
+        # RocksDB unpacks its native library into java.io.tmpdir, and a killed JVM does not delete it.
         command = java_command("-Xmx256m", f"-Djava.io.tmpdir={ctx.tools.temporary}", "-cp", class_path(), "StreamsApp")
-        # Checks read the log before the JVM has opened it.
+        # Checks may read the log before the JVM has created it.
         self.log.touch()
         self.process = PooledProcess(ctx.suite.jvm_pool, command, [broker.bootstrap, prefix, prefix, self.state_dir, *settings], self.log)
         ctx.processes.append(self)

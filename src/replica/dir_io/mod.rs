@@ -11,7 +11,7 @@
 //!   directory's own thread ([`queue`]), and the requests wait without occupying a thread.
 //! - Operations on a partition run in the order in which they were started: nothing runs directly while the partition has
 //!   [`QueuedJobs`], and the queue is processed in order. Other partitions bypass the queue while it makes progress, so a
-//!   request with hundreds of queued appends usually does not delay theirs. Transaction markers always wait in the queue.
+//!   request with hundreds of queued appends rarely delays other requests. Transaction markers always use the queue.
 //!
 //! A runtime thread that hangs may have been the one that polls the sockets, and it may have woken a task that it was
 //! going to run next. The watchdog wakes another thread for the sockets; [`DirIo::release_woken`] handles the task.
@@ -42,8 +42,8 @@ use crate::scheduler::release_lifo_slot;
 /// Maximum number of concurrent lookups per directory. Each may hold a batch and a decoder, whose window is up to 128
 /// MiB.
 const LOOKUPS_MAX: usize = 4;
-/// Duration of a queued job after which its directory is stuck. Creating a segment takes about a millisecond, and Linux
-/// pauses a thread that dirties too many pages for at least 10 ms.
+/// A directory is stuck if a queued job runs for this long. Creating a segment takes about a millisecond. Linux typically
+/// pauses a thread for 10 ms or more if there are too many dirty pages.
 const QUEUE_STUCK_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// I/O queues of all log directories.
@@ -114,8 +114,8 @@ impl DirIo {
         }
     }
 
-    /// Runs `work` for the partition with these `jobs`: directly if possible, otherwise in a queue, after the partition's
-    /// earlier work.
+    /// Runs `work` for a partition: directly if possible, otherwise in a queue. In both cases, it runs after the partition's
+    /// queued `jobs`.
     pub fn run<T: Send + 'static>(
         &self,
         dir: Uuid,

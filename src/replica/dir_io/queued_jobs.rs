@@ -1,4 +1,4 @@
-//! Count of the queued jobs of a partition, which keeps its operations in order.
+//! Tracks the queued jobs of a partition, so that its later operations do not overtake them.
 
 use std::sync::Arc;
 
@@ -20,8 +20,10 @@ impl QueuedJobs {
         self.0.lock().count == 0
     }
 
-    /// Counts `work` until the returned function has run or is dropped. Returns the queue to use and that function.
-    /// A partition keeps its queue while it has unfinished jobs, even if it has moved to the log directory of `queue`.
+    /// Registers `work`. Returns the number of the queue to use, and a job that is unfinished until it has run or is dropped.
+    ///
+    /// `queue` belongs to the partition's current log directory. After a move, the partition keeps its previous queue until
+    /// it has no unfinished jobs.
     pub(super) fn add<T, W: FnOnce() -> T>(
         &self,
         queue: usize,

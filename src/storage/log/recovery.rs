@@ -481,8 +481,8 @@ impl SegmentToRecover<'_> {
 
     /// Checks whether `batch` starts a misplaced copy of later batches. If so, returns the first batch after the copy.
     ///
-    /// A copy ends with an invalid batch, and the log continues with lower offsets. They must continue beyond the invalid batch,
-    /// because its own offset may be damaged, and its records may contain batches.
+    /// A copy is followed by an invalid batch and then by lower offsets. Lower offsets inside the invalid batch are not sufficient,
+    /// because its offset may be damaged and its records may contain batches.
     fn after_misplaced_copy(
         &self,
         batch: &PositionedBatch,
@@ -502,12 +502,12 @@ impl SegmentToRecover<'_> {
         while let Some(Ok((next, _))) = walk.next_complete()
             && next.first_offset() <= expected
         {
-            // A batch inside a record ends with the file only if the write was torn exactly there.
+            // The end of the file also counts: a batch inside a record ends there only if the write was torn at that byte.
             if next.end() > invalid_end || (next.end() == self.size && invalid_end > self.size) {
                 return Ok(Some(lower));
             }
         }
-        // Further damage may have interrupted the lower offsets.
+        // The loop stops at further damage, so also search after the invalid batch.
         let position = invalid_end;
         let beyond = self.find_valid(SearchStart { position, ..start })?;
         Ok(beyond
