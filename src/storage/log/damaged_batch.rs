@@ -38,10 +38,21 @@ pub(super) fn search_start(
         offset: expected,
         offset_position: damage,
     };
-    if let Some(positioned) = valid_at(file, damage, size) {
+    if let Some(positioned) = valid_at(file, damage, size)? {
         // Only the offset is wrong.
         return Ok(unknown_offsets(positioned.end()));
     }
+    Ok(after_intact_header(file, damage, size, expected)?.unwrap_or(unknown_offsets(damage + 1)))
+}
+
+/// Returns the end of the invalid batch at `damage` if its header looks intact, apart from the length, and the batch is small
+/// enough to be skipped.
+pub(super) fn after_intact_header(
+    file: &File,
+    damage: u64,
+    size: u64,
+    expected: i64,
+) -> Result<Option<SearchStart>, BatchIterError> {
     let available = usize::try_from(size.saturating_sub(damage)).unwrap_or(usize::MAX);
     let mut bytes = vec![0; available.min(SKIPPED_BYTES_MAX)];
     let filled = read_up_to(file, &mut bytes, damage, Blocking::Allowed);
@@ -51,18 +62,15 @@ pub(super) fn search_start(
     })?);
     let header = BatchHeader::parse(&bytes).ok();
     let Some(header) = header.filter(|header| looks_intact(header, expected)) else {
-        return Ok(unknown_offsets(damage + 1));
+        return Ok(None);
     };
     let size_bytes = size_by_checksum(&header, &bytes).unwrap_or(header.size_bytes());
-    if size_bytes > SKIPPED_BYTES_MAX {
-        return Ok(unknown_offsets(damage + 1));
-    }
     let end = damage + size_bytes as u64;
-    Ok(SearchStart {
+    Ok((size_bytes <= SKIPPED_BYTES_MAX).then_some(SearchStart {
         position: end,
         offset: header.next_offset(),
         offset_position: end,
-    })
+    }))
 }
 
 /// Returns whether the header has the expected offset, and its two fields for the number of records agree.
@@ -103,35 +111,56 @@ fn has_all_records(mut header: BatchHeader, body: &[u8]) -> bool {
 
 /// Returns the valid batch directly after a damaged message of magic 0 or 1. Recovery does not search for such messages,
 /// because a compressed message set may contain its inner messages verbatim.
-pub(super) fn after_legacy_message(file: &File, damage: u64, size: u64) -> Option<PositionedBatch> {
-    let damaged = BatchIter::one(file, damage, size).next_header()?.ok()?;
-    match damaged.batch {
-        AnyBatch::Legacy(_) => valid_at(file, damaged.end(), size),
-        AnyBatch::Current(_) => None,
+pub(super) fn after_legacy_message(
+    file: &File,
+    damage: u64,
+    size: u64,
+) -> Result<Option<PositionedBatch>, BatchIterError> {
+    match header_at(file, damage, size)? {
+        Some(damaged) if matches!(damaged.batch, AnyBatch::Legacy(_)) => valid_at(file, damaged.end(), size),
+        _ => Ok(None),
     }
 }
 
 /// Returns the offset of the first record of a valid batch. The header of a compressed message set of magic 0 or 1
 /// contains only the last offset.
-pub(super) fn first_record_offset(file: &File, positioned: &PositionedBatch) -> i64 {
-    let inner_offset = || {
-        let mut walk = BatchIter::one(file, positioned.position, positioned.end());
-        let (_, bytes) = walk.next_complete()?.ok()?;
+pub(super) fn first_record_offset(file: &File, positioned: &PositionedBatch) -> Result<i64, BatchIterError> {
+    if let AnyBatch::Current(header) = positioned.batch {
+        return Ok(header.base_offset);
+    }
+    let mut walk = BatchIter::one(file, positioned.position, positioned.end());
+    let inner_offset = if_valid(walk.next_complete())?.and_then(|(_, bytes)| {
         let mut records = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
         let first = records.next()?.ok()?.offset;
         let last = records.flatten().last().map_or(first, |record| record.offset);
         (first <= last && last == positioned.batch.last_offset()).then_some(first)
-    };
-    match positioned.batch {
-        AnyBatch::Legacy(header) => inner_offset().unwrap_or(header.offset),
-        AnyBatch::Current(header) => header.base_offset,
-    }
+    });
+    Ok(inner_offset.unwrap_or(positioned.first_offset()))
 }
 
 /// Returns the batch at `position` if it is complete and its checksum is valid.
-pub(super) fn valid_at(file: &File, position: u64, end: u64) -> Option<PositionedBatch> {
-    match BatchIter::one(file, position, end).next_complete() {
-        Some(Ok((positioned, _))) => Some(positioned),
-        _ => None,
+pub(super) fn valid_at(
+    file: &File,
+    position: u64,
+    end: u64,
+) -> Result<Option<PositionedBatch>, BatchIterError> {
+    let mut walk = BatchIter::one(file, position, end);
+    Ok(if_valid(walk.next_complete())?.map(|(positioned, _)| positioned))
+}
+
+/// Returns the header at `position` if its batch ends at or before `end`. Does not verify the checksum.
+pub(super) fn header_at(
+    file: &File,
+    position: u64,
+    end: u64,
+) -> Result<Option<PositionedBatch>, BatchIterError> {
+    if_valid(BatchIter::one(file, position, end).next_header())
+}
+
+/// Converts an invalid batch to `None`. A read error remains an error, because the bytes on disk may be intact.
+pub(super) fn if_valid<T>(next: Option<Result<T, BatchIterError>>) -> Result<Option<T>, BatchIterError> {
+    match next {
+        Some(Err(BatchIterError::Batch { .. })) => Ok(None),
+        next => next.transpose(),
     }
 }

@@ -17,6 +17,7 @@
 //! [`segment_swap`].
 
 pub mod append;
+mod batch_search;
 mod close;
 mod damaged_batch;
 mod end;

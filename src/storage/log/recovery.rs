@@ -4,35 +4,29 @@
 //! segments are read completely: size and checksum of each batch are verified, and the indexes are rebuilt.
 //!
 //! - An invalid *tail* (an interrupted write) is truncated, except in a completed segment below the recovery point.
-//! - *Damage* followed by valid batches, in the same or a later segment, is retained as a [`Gap`], and reads inside it
-//!   return an error. (Apache Kafka truncates at the first invalid batch and deletes everything after it, so a flipped
-//!   bit costs the rest of the partition.)
+//! - *Damage* followed by valid batches, in the same or a later segment, is retained as a [`DamagedRange`], and reads
+//!   inside it return an error. (Apache Kafka truncates at the first invalid batch and deletes everything after it, so a
+//!   flipped bit costs the rest of the partition.)
 
 #![deny(clippy::indexing_slicing)]
 
-use std::cmp::Ordering;
-use std::fs::File;
+use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::Segments;
-use super::damaged_batch::{SearchStart, after_legacy_message, first_record_offset, search_start, valid_at};
+use super::batch_search::{BatchSearch, MISPLACED_BYTES_MAX};
+use super::damaged_batch::first_record_offset;
 use super::load::Checkpointed;
 use super::producers::{self, apply_batch};
-use crate::batch::{AnyBatch, BatchHeader, HEADER_BYTES, header};
+use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, BatchIterError, DamagedRange, PositionedBatch};
 use crate::epoch_cache::EpochCache;
 use crate::error::{Result, StorageError};
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::ProducerState;
-use crate::reads::{Blocking, read_up_to};
 use crate::segment::{Segment, SegmentLimits};
 use crate::txn_index::AbortedTxn;
-
-/// Number of bytes that are read at a time when searching for the next valid batch after damage.
-const SEARCH_CHUNK_BYTES: usize = 1 << 20;
-/// Maximum size of a write that the disk is assumed to misplace.
-const MISPLACED_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) struct Recovery<'a> {
     dir: &'a Arc<PartitionDir>,
@@ -133,27 +127,28 @@ impl<'a> Recovery<'a> {
             self.may_have_removed = true;
             self.producers = producers::at_segment_start(self.dir, kept, &self.gaps, segment)?;
         }
-        let to_recover = SegmentToRecover {
+        let search = BatchSearch {
             file: &*segment.open_log()?,
             size: segment.size_bytes(),
             base: segment.base_offset(),
             next_base,
             is_gapless: self.is_gapless,
             recovery_point: self.recovery_point,
+            invalid_bytes: Cell::new(0),
         };
         let mut progress = Progress {
             position: 0,
             next_offset: segment.base_offset(),
             batches: 0,
         };
-        let (mut gaps, mut is_cut) = self.rebuild_around_damage(segment, &to_recover, &mut progress)?;
+        let (mut gaps, mut is_cut) = self.rebuild_around_damage(segment, &search, &mut progress)?;
         // A synced segment has no torn tail. The rest may contain intact messages of magic 0 or 1, which the search does
         // not recognize.
         let synced_end = next_base.filter(|end| *end <= self.recovery_point);
         if is_cut && let Some(end) = synced_end.filter(|end| progress.next_offset < *end) {
             gaps.push(tail_gap(
                 segment,
-                progress.position..to_recover.size,
+                progress.position..search.size,
                 progress.next_offset..end,
             ));
             (is_cut, progress.next_offset) = (false, end);
@@ -186,16 +181,20 @@ impl<'a> Recovery<'a> {
     fn rebuild_around_damage(
         &mut self,
         segment: &Segment,
-        to_recover: &SegmentToRecover<'_>,
+        search: &BatchSearch<'_>,
         progress: &mut Progress,
     ) -> Result<(Vec<DamagedRange>, bool)> {
+        let failed = |error| segment.walk_failed(error);
         let mut gaps = Vec::new();
-        while let Some(damage) = self.rebuild(segment, to_recover, progress)? {
-            let next = to_recover.resume_after(damage, progress.next_offset);
-            let Some(next) = next.map_err(|error| segment.walk_failed(error))? else {
+        while let Some(damage) = self.rebuild(segment, search, progress)? {
+            let Some(next) = search
+                .resume_after(damage, progress.next_offset)
+                .map_err(failed)?
+            else {
                 return Ok((gaps, true));
             };
-            let next_offset = first_record_offset(to_recover.file, &next).max(progress.next_offset);
+            let first_offset = first_record_offset(search.file, &next).map_err(failed)?;
+            let next_offset = first_offset.max(progress.next_offset);
             gaps.push(gap(
                 segment,
                 damage..next.position,
@@ -251,10 +250,11 @@ impl<'a> Recovery<'a> {
     fn rebuild(
         &mut self,
         segment: &Segment,
-        to_recover: &SegmentToRecover<'_>,
+        search: &BatchSearch<'_>,
         progress: &mut Progress,
     ) -> Result<Option<u64>> {
-        let mut walk = BatchIter::batches(to_recover.file, progress.position, to_recover.size);
+        let mut walk = BatchIter::batches(search.file, progress.position, search.size);
+        let failed = |error| segment.walk_failed(error);
         let mut next_copy_search = 0;
         loop {
             progress.position = walk.position();
@@ -262,18 +262,19 @@ impl<'a> Recovery<'a> {
                 None => return Ok(None),
                 Some(Ok(found)) => found,
                 Some(Err(BatchIterError::Batch { position, .. })) => return Ok(Some(position)),
-                Some(Err(error)) => return Err(segment.walk_failed(error)),
+                Some(Err(error)) => return Err(failed(error)),
             };
-            if !to_recover.accepts(&positioned, progress.next_offset) {
+            let is_accepted = search.accepts(&positioned, progress.next_offset);
+            if !is_accepted.map_err(failed)? {
                 return Ok(Some(progress.position));
             }
             // In a log without compaction, batches after an offset gap may be a misplaced copy of later ones.
-            if to_recover.is_gapless
+            if search.is_gapless
                 && positioned.first_offset() > progress.next_offset
                 && positioned.position >= next_copy_search
             {
-                let is_copy = to_recover.is_misplaced_copy(&positioned, progress.next_offset);
-                if is_copy.map_err(|error| segment.walk_failed(error))? {
+                let is_copy = search.is_misplaced_copy(&positioned, progress.next_offset);
+                if is_copy.map_err(failed)? {
                     return Ok(Some(progress.position));
                 }
                 // Limits the work in a segment with many gaps.
@@ -362,22 +363,23 @@ fn tail_gap(segment: &Segment, positions: Range<u64>, offsets: Range<i64>) -> Da
 /// Returns the damaged ranges in the first `size` bytes of a segment that ends at `end_offset`. Changes no file.
 pub(super) fn find_damage(segment: &Segment, size: u64, end_offset: i64) -> Result<Vec<DamagedRange>> {
     let file = segment.open_log()?;
-    let to_recover = SegmentToRecover {
+    let search = BatchSearch {
         file: &file,
         size,
         base: segment.base_offset(),
         next_base: Some(end_offset),
         is_gapless: false,
         recovery_point: end_offset,
+        invalid_bytes: Cell::new(0),
     };
     let failed = |error| segment.walk_failed(error);
     let (mut gaps, mut position, mut expected) = (Vec::new(), 0, segment.base_offset());
     loop {
-        (position, expected) = to_recover.skip_valid(position, size, expected).map_err(failed)?;
-        let Some(next) = to_recover.resume_after(position, expected).map_err(failed)? else {
+        (position, expected) = search.skip_valid(position, size, expected).map_err(failed)?;
+        let Some(next) = search.resume_after(position, expected).map_err(failed)? else {
             break;
         };
-        let next_offset = first_record_offset(&file, &next).max(expected);
+        let next_offset = first_record_offset(&file, &next).map_err(failed)?.max(expected);
         gaps.push(gap(segment, position..next.position, expected..next_offset));
         (position, expected) = (next.position, next_offset);
     }
@@ -402,193 +404,4 @@ pub(super) fn trusted_count(segments: &Segments, known: &Checkpointed) -> usize 
     segments
         .partition_point(|segment| segment.base_offset() <= known.recovery_point)
         .saturating_sub(1)
-}
-
-/// A segment file and the constraints for its batches.
-struct SegmentToRecover<'a> {
-    file: &'a File,
-    size: u64,
-    base: i64,
-    /// Base offset of the next segment, or `None` for the last one.
-    next_base: Option<i64>,
-    is_gapless: bool,
-    recovery_point: i64,
-}
-
-impl SegmentToRecover<'_> {
-    /// Returns whether a batch is valid at a position where offset `expected` should follow. The checksum does not
-    /// cover the offset, so a flipped bit in it looks like a gap. Accepting such a batch would make all following ones
-    /// invalid.
-    fn accepts(&self, positioned: &PositionedBatch, expected: i64) -> bool {
-        let (first, next) = (positioned.first_offset(), positioned.batch.next_offset());
-        let fits = self.fits(positioned);
-        match first.cmp(&expected) {
-            Ordering::Less => false,
-            Ordering::Equal => fits,
-            // A gap is valid if the next batch has a higher offset. The last batch has no next one, so its gap is valid
-            // only if another segment follows, the log was compacted, or the batch is below the recovery point.
-            Ordering::Greater => {
-                let follower = BatchIter::headers(self.file, positioned.end(), self.size).next_header();
-                fits && match follower {
-                    Some(Ok(follower)) if follower.first_offset() >= next => true,
-                    // The next batch starts between `expected` and the end of this one, so the offset of this one is
-                    // too high. If it starts at or before `expected`, its own offset is damaged and proves nothing.
-                    Some(Ok(follower)) if follower.first_offset() > expected => false,
-                    _ => {
-                        self.next_base.is_some()
-                            || !self.is_gapless
-                            || next <= self.recovery_point
-                            || first_record_offset(self.file, positioned) == expected
-                    }
-                }
-            }
-        }
-    }
-
-    /// Returns whether the last offset of a batch can be in this segment.
-    fn fits(&self, positioned: &PositionedBatch) -> bool {
-        i32::try_from(positioned.batch.last_offset().saturating_sub(self.base)).is_ok()
-            && self
-                .next_base
-                .is_none_or(|base| positioned.batch.next_offset() <= base)
-    }
-
-    /// Like [`Self::accepts`], for a batch after damage. The damage explains an offset gap before the last batch of the
-    /// file if it has at least one byte for each missing offset. A batch inside a complete record never ends with the
-    /// file, because the headers of the record follow it.
-    fn accepts_after_damage(&self, positioned: &PositionedBatch, start: SearchStart) -> bool {
-        let missing_offsets = u64::try_from(positioned.first_offset().saturating_sub(start.offset));
-        let damaged_bytes = positioned.position.saturating_sub(start.offset_position);
-        let is_last = positioned.end() == self.size && self.fits(positioned);
-        (is_last && missing_offsets.is_ok_and(|missing| missing <= damaged_bytes))
-            || self.accepts(positioned, start.offset)
-    }
-
-    /// Skips valid batches from `position` on, at most until `limit`. Returns the position and the offset after them.
-    fn skip_valid(&self, position: u64, limit: u64, mut expected: i64) -> Result<(u64, i64), BatchIterError> {
-        let mut walk = BatchIter::batches(self.file, position, self.size);
-        loop {
-            let position = walk.position();
-            match walk.next_complete() {
-                Some(Ok((positioned, _))) if position < limit && self.accepts(&positioned, expected) => {
-                    expected = positioned.batch.next_offset();
-                }
-                None | Some(Ok(_) | Err(BatchIterError::Batch { .. })) => return Ok((position, expected)),
-                Some(Err(error)) => return Err(error),
-            }
-        }
-    }
-
-    /// Checks whether `batch` starts a misplaced copy of later batches. If so, returns the first batch after the copy.
-    ///
-    /// A copy is followed by an invalid batch and then by lower offsets. Lower offsets inside the invalid batch are not sufficient,
-    /// because its offset may be damaged and its records may contain batches.
-    fn after_misplaced_copy(
-        &self,
-        batch: &PositionedBatch,
-        start: SearchStart,
-    ) -> Result<Option<PositionedBatch>, BatchIterError> {
-        let limit = self.size.min(batch.end() + MISPLACED_BYTES_MAX);
-        let (position, expected) = self.skip_valid(batch.end(), limit, batch.batch.next_offset())?;
-        if position >= limit {
-            return Ok(None);
-        }
-        let lower = self.find_valid(SearchStart { position, ..start })?;
-        let Some(lower) = lower.filter(|lower| lower.first_offset() <= batch.first_offset()) else {
-            return Ok(None);
-        };
-        let invalid_end = self.declared_end(position, expected);
-        let mut walk = BatchIter::batches(self.file, lower.position, self.size);
-        while let Some(Ok((next, _))) = walk.next_complete()
-            && next.first_offset() <= expected
-        {
-            // The end of the file also counts: a batch inside a record ends there only if the write was torn at that byte.
-            if next.end() > invalid_end || (next.end() == self.size && invalid_end > self.size) {
-                return Ok(Some(lower));
-            }
-        }
-        // The loop stops at further damage, so also search after the invalid batch.
-        let position = invalid_end;
-        let beyond = self.find_valid(SearchStart { position, ..start })?;
-        Ok(beyond
-            .filter(|beyond| beyond.first_offset() <= expected)
-            .map(|_| lower))
-    }
-
-    /// Returns the end of the invalid batch at `position` according to its header, which may be beyond the end of the file.
-    /// Returns `position` if neither the checksum nor the offset shows that a batch starts there.
-    fn declared_end(&self, position: u64, expected: i64) -> u64 {
-        let header = BatchIter::one(self.file, position, u64::MAX)
-            .next_header()
-            .and_then(Result::ok);
-        let plausible = header.filter(|header| header.first_offset() >= expected && self.fits(header));
-        plausible
-            .or_else(|| valid_at(self.file, position, self.size))
-            .map_or(position, |batch| batch.end())
-    }
-
-    /// Like [`Self::after_misplaced_copy`], for a batch without damage before it, where offset `expected` should follow.
-    fn is_misplaced_copy(&self, batch: &PositionedBatch, expected: i64) -> Result<bool, BatchIterError> {
-        let start = SearchStart {
-            position: batch.position,
-            offset: expected,
-            offset_position: batch.position,
-        };
-        // The offset of a compressed message set of magic 0 or 1 always looks like a gap.
-        Ok(matches!(batch.batch, AnyBatch::Current(_)) && self.after_misplaced_copy(batch, start)?.is_some())
-    }
-
-    /// Returns the batch with which the log continues after the invalid one at `damage`. The damaged range may contain
-    /// a misplaced copy of later batches.
-    fn resume_after(&self, damage: u64, expected: i64) -> Result<Option<PositionedBatch>, BatchIterError> {
-        let start = search_start(self.file, damage, self.size, expected)?;
-        let next = after_legacy_message(self.file, damage, self.size);
-        if next.is_some_and(|next| self.accepts_after_damage(&next, start)) {
-            return Ok(next);
-        }
-        let mut found = self.find_valid(start)?;
-        while let Some(candidate) = found
-            && let Some(later) = self.after_misplaced_copy(&candidate, start)?
-        {
-            found = Some(later);
-        }
-        Ok(found)
-    }
-
-    /// Returns the next valid batch at or after `from`.
-    fn find_valid(&self, from: SearchStart) -> Result<Option<PositionedBatch>, BatchIterError> {
-        let mut start = from.position;
-        let mut chunk = Vec::new();
-        while start + (HEADER_BYTES as u64) <= self.size {
-            let available = usize::try_from(self.size - start).unwrap_or(usize::MAX);
-            chunk.resize(available.min(SEARCH_CHUNK_BYTES + HEADER_BYTES), 0);
-            let filled = read_up_to(self.file, &mut chunk, start, Blocking::Allowed).map_err(|source| {
-                BatchIterError::Io {
-                    position: start,
-                    source,
-                }
-            })?;
-            chunk.truncate(filled);
-            for (index, window) in chunk.windows(HEADER_BYTES).enumerate().take(SEARCH_CHUNK_BYTES) {
-                if is_plausible(window, from.offset)
-                    && let Some(positioned) = valid_at(self.file, start + index as u64, self.size)
-                    && self.accepts_after_damage(&positioned, from)
-                {
-                    return Ok(Some(positioned));
-                }
-            }
-            start += SEARCH_CHUNK_BYTES as u64;
-        }
-        Ok(None)
-    }
-}
-
-/// Checks a few header fields, so that a checksum is computed only at positions where a batch may start.
-fn is_plausible(window: &[u8], next_offset: i64) -> bool {
-    if window.get(header::MAGIC_AT) != Some(&2) {
-        return false;
-    }
-    BatchHeader::parse(window).is_ok_and(|header| {
-        header.base_offset >= next_offset && header.last_offset_delta >= 0 && header.record_count >= 0
-    })
 }

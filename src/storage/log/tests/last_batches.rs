@@ -87,6 +87,60 @@ fn a_misplaced_copy_is_detected_despite_further_damage() {
     assert_eq!(recover(&bytes), (vec![(2, 6), (8, 10)], 14));
 }
 
+#[test]
+fn a_misplaced_copy_is_detected_if_it_ends_after_an_offset_gap() {
+    let large = containing(9, &[0; 1000]);
+    let copy = [&[0; 10][..], &pair(6), &large[..HEADER_BYTES]].concat();
+    let bytes = [pair(0), copy, pair(4), pair(6), large, pair(10)].concat();
+    assert_eq!(recover(&bytes), (vec![(2, 4)], 12));
+}
+
+#[test]
+fn a_misplaced_copy_is_detected_if_it_ends_in_the_length_of_a_batch() {
+    let copy = [&[0; 10][..], &pair(10), &pair(12), &pair(14)[..8]].concat();
+    let overwritten_rest = [&[0, 1, 0, 0][..], &[0; 30]].concat();
+    let intact = [6, 8, 10, 12, 14, 16].map(pair).concat();
+    let bytes = [pair(0), copy, overwritten_rest, intact].concat();
+    assert_eq!(recover(&bytes), (vec![(2, 6)], 18));
+}
+
+#[test]
+fn a_damaged_length_does_not_hide_the_batches_after_an_offset_gap() {
+    let mut damaged = containing(14, &[4, 6, 8].map(pair).concat());
+    // The declared size now ends inside the first inner batch.
+    damaged[10] ^= 1;
+    let bytes = [pair(0), pair(10), pair(12), damaged, pair(15), pair(17)].concat();
+    assert_eq!(recover(&bytes), (vec![(14, 15)], 19));
+}
+
+#[test]
+fn the_search_ignores_large_batches_after_many_false_headers() {
+    let large = containing(3, &vec![0; 3 << 20]);
+    for (false_headers, gap) in [(8, (2, 3)), (9, (2, 4))] {
+        let damaged = with_damaged_header(2, &large[..HEADER_BYTES].repeat(false_headers));
+        let bytes = [pair(0), damaged, large.clone(), pair(4), pair(6)].concat();
+        assert_eq!(recover(&bytes), (vec![gap], 8));
+    }
+}
+
+#[test]
+fn headers_with_random_offsets_do_not_hide_large_batches() {
+    let large = containing(3, &vec![0; 3 << 20]);
+    let random_offset = 0x3a7f_19c4_5be2_d608_i64.to_be_bytes();
+    let header = [&random_offset, &large[8..HEADER_BYTES]].concat();
+    let bytes = [pair(0), with_damaged_header(2, &header.repeat(100)), large].concat();
+    assert_eq!(recover(&bytes), (vec![(2, 3)], 4));
+}
+
+#[test]
+fn a_raised_offset_in_a_damaged_batch_does_not_hide_the_batches_after_an_offset_gap() {
+    // The offset should be 14.
+    let mut damaged = containing(30, &[4, 6, 8].map(pair).concat());
+    damaged[30] ^= 1;
+    let bytes = [pair(0), pair(10), pair(12), damaged, pair(15), pair(17)].concat();
+    assert_eq!(recover(&bytes), (vec![(14, 15)], 19));
+}
+
 /// Returns a batch with one record, whose header has a wrong record count.
 fn with_damaged_header(offset: i64, value: &[u8]) -> Vec<u8> {
     let mut bytes = containing(offset, value);
