@@ -9,7 +9,7 @@
 //!   is always free ([`watch`]; each thread occupies a slot while it writes).
 //! - A directory is stuck if a thread has been writing there for more than a moment. All further writes go to the
 //!   directory's own thread ([`queue`]), and the requests wait without occupying a thread.
-//! - Operations on a partition run in the order in which they were started: nothing runs directly while the partition has
+//! - Operations on a partition run in the order in which a caller submits them: nothing runs directly while the partition has
 //!   [`QueuedJobs`], and the queue is processed in order. Other partitions bypass the queue while it makes progress, so a
 //!   request with hundreds of queued appends rarely delays other requests. Transaction markers always use the queue.
 //!
@@ -73,7 +73,7 @@ pub enum SubmittedJob<T> {
 }
 
 impl<T> SubmittedJob<T> {
-    /// Waits for the result. Returns `None` if the work panicked.
+    /// Waits for the result. Returns `None` if the work panicked or no thread could be started.
     pub async fn done(self) -> Option<T> {
         match self {
             Self::Done(outcome) => Some(outcome),

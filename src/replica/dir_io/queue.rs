@@ -17,20 +17,24 @@ use tokio::sync::oneshot;
 
 /// Idle time after which the thread exits.
 const IDLE_MAX: Duration = Duration::from_secs(10);
+/// Stack size of the thread: the default of Rust.
+const STACK_BYTES: usize = 2 << 20;
 
 pub(super) struct Queue {
     thread_name: String,
     /// Number of unfinished jobs.
-    open: AtomicUsize,
+    unfinished: AtomicUsize,
     /// Time at which the latest job started, or at which a job was added to the empty queue.
     last_progress: Mutex<Instant>,
-    jobs: Mutex<Jobs>,
+    state: Mutex<QueueState>,
     wake: Condvar,
 }
 
-struct Jobs {
+struct QueueState {
     waiting: VecDeque<Arc<dyn Job>>,
     thread: QueueThread,
+    /// [`STACK_BYTES`], except in tests.
+    stack_bytes: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,11 +48,12 @@ impl Queue {
     pub fn new(thread_name: String) -> Arc<Self> {
         Arc::new(Self {
             thread_name,
-            open: AtomicUsize::new(0),
+            unfinished: AtomicUsize::new(0),
             last_progress: Mutex::new(Instant::now()),
-            jobs: Mutex::new(Jobs {
+            state: Mutex::new(QueueState {
                 waiting: VecDeque::new(),
                 thread: QueueThread::Absent,
+                stack_bytes: STACK_BYTES,
             }),
             wake: Condvar::new(),
         })
@@ -56,7 +61,7 @@ impl Queue {
 
     /// Returns whether there are unfinished jobs, and the queue has made no progress within `timeout`.
     pub fn is_stuck(&self, timeout: Duration) -> bool {
-        self.open.load(Ordering::Acquire) > 0 && self.last_progress.lock().elapsed() >= timeout
+        self.unfinished.load(Ordering::Acquire) > 0 && self.last_progress.lock().elapsed() >= timeout
     }
 
     /// Queues `work` after all previous jobs.
@@ -76,56 +81,57 @@ impl Queue {
     }
 
     fn submit(self: &Arc<Self>, job: Arc<dyn Job>) {
-        if self.open.fetch_add(1, Ordering::AcqRel) == 0 {
+        if self.unfinished.fetch_add(1, Ordering::AcqRel) == 0 {
             *self.last_progress.lock() = Instant::now();
         }
-        let mut jobs = self.jobs.lock();
-        jobs.waiting.push_back(job);
-        match jobs.thread {
+        let mut state = self.state.lock();
+        state.waiting.push_back(job);
+        match state.thread {
             QueueThread::Busy => {}
             QueueThread::Asleep => {
                 self.wake.notify_one();
             }
-            QueueThread::Absent => self.start(&mut jobs),
+            QueueThread::Absent => self.start(&mut state),
         }
     }
 
-    fn start(self: &Arc<Self>, jobs: &mut Jobs) {
+    fn start(self: &Arc<Self>, state: &mut QueueState) {
         let queue = self.clone();
         let started = std::thread::Builder::new()
             .name(self.thread_name.clone())
+            .stack_size(state.stack_bytes)
             .spawn(move || while queue.run_jobs() {});
         match started {
-            Ok(_) => jobs.thread = QueueThread::Busy,
+            Ok(_) => state.thread = QueueThread::Busy,
             Err(error) => {
                 tracing::error!(thread = %self.thread_name, %error, "failed to start log directory I/O thread");
                 // Cancelling the jobs closes their channels, so that callers receive `None`.
-                self.open.fetch_sub(jobs.waiting.len(), Ordering::AcqRel);
-                jobs.waiting.drain(..).for_each(|job| job.cancel());
+                self.unfinished.fetch_sub(state.waiting.len(), Ordering::AcqRel);
+                state.waiting.drain(..).for_each(|job| job.cancel());
             }
         }
     }
 
     /// Runs the queued jobs. Returns false if the thread was idle for too long and must exit.
     fn run_jobs(&self) -> bool {
-        let mut jobs = self.jobs.lock();
-        while jobs.waiting.is_empty() {
-            jobs.thread = QueueThread::Asleep;
-            let is_over = self.wake.wait_for(&mut jobs, IDLE_MAX).timed_out();
-            if is_over && jobs.waiting.is_empty() {
-                jobs.thread = QueueThread::Absent;
+        let mut state = self.state.lock();
+        while state.waiting.is_empty() {
+            state.thread = QueueThread::Asleep;
+            let timed_out = self.wake.wait_for(&mut state, IDLE_MAX).timed_out();
+            if timed_out && state.waiting.is_empty() {
+                state.thread = QueueThread::Absent;
                 return false;
             }
         }
-        jobs.thread = QueueThread::Busy;
-        let due = std::mem::take(&mut jobs.waiting);
-        drop(jobs);
-        for job in due {
+        state.thread = QueueThread::Busy;
+        let ready = std::mem::take(&mut state.waiting);
+        drop(state);
+        for job in ready {
             *self.last_progress.lock() = Instant::now();
             if catch_unwind(AssertUnwindSafe(|| job.run())).is_err() {
                 tracing::error!(thread = %self.thread_name, "log directory write panicked");
             }
-            self.open.fetch_sub(1, Ordering::AcqRel);
+            self.unfinished.fetch_sub(1, Ordering::AcqRel);
         }
         true
     }
@@ -177,7 +183,26 @@ impl<W: FnOnce() + Send> Job for JobOf<W> {
 mod tests {
     use std::sync::mpsc;
 
+    use tokio::sync::oneshot::error::TryRecvError;
+
     use super::*;
+    use crate::dir_io::QueuedJobs;
+
+    #[test]
+    fn jobs_fail_if_the_thread_cannot_start() {
+        let (queue, jobs) = (Queue::new("test".to_owned()), QueuedJobs::default());
+        queue.state.lock().stack_bytes = 1 << 60;
+        // Dropping `failed` would cancel the job, so it has to outlive the assertions.
+        let mut failed = queue.push(jobs.add(0, || ()).1);
+        assert_eq!(failed.outcome.try_recv(), Err(TryRecvError::Closed));
+        assert!(jobs.is_empty());
+        assert!(!queue.is_stuck(Duration::ZERO));
+
+        queue.state.lock().stack_bytes = STACK_BYTES;
+        let (sender, ran) = mpsc::channel();
+        queue.push_detached(move || sender.send(()).unwrap());
+        ran.recv().unwrap();
+    }
 
     #[test]
     fn each_job_has_its_own_timeout() {

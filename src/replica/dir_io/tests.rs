@@ -72,7 +72,7 @@ fn writes_run_inline_if_the_disk_responds() {
 }
 
 #[test]
-fn a_directory_that_hangs_holds_up_no_other_and_loses_nothing() {
+fn a_hanging_directory_blocks_no_other_directory_and_loses_no_job() {
     let world = TestDirs::new(3);
     let (gates, hung): (Vec<_>, Vec<_>) = (0..50)
         .map(|_| {
@@ -93,7 +93,7 @@ fn a_directory_that_hangs_holds_up_no_other_and_loses_nothing() {
 }
 
 #[test]
-fn sockets_are_waited_for_while_the_thread_hangs_that_did_so() {
+fn sockets_are_polled_while_the_polling_thread_hangs() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let world = TestDirs::new(3);
     // The task that reads from the first socket hangs in directory B. Another thread must then poll the second socket.
@@ -129,7 +129,7 @@ fn sockets_are_waited_for_while_the_thread_hangs_that_did_so() {
 }
 
 #[test]
-fn a_task_that_was_woken_does_not_wait_for_the_one_that_hangs() {
+fn a_woken_task_does_not_wait_for_a_hanging_task() {
     let world = TestDirs::new(3);
     let dir_io = world.dir_io.clone();
     let (gate, work) = hang();
@@ -218,7 +218,7 @@ fn a_partition_keeps_its_queue_until_its_jobs_are_finished() {
 }
 
 #[test]
-fn dropped_waiters_are_removed() {
+fn dropping_the_future_cancels_the_job() {
     let world = TestDirs::new(2);
     let (gate, work) = hang();
     let hung = world.dir_io.queue(B, &QueuedJobs::default(), work);
