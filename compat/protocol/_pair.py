@@ -2,7 +2,7 @@
 
 import time
 
-from harness import KAFKA_HOME, expect
+from harness import KAFKA_HOME, eventually, expect
 from kafka_codec import NIL, Connection, Schemas
 
 # Fields whose values are specific to a node. Whether a value is missing (-1, empty, null) is still compared.
@@ -41,6 +41,16 @@ class Pair:
             answer = self.settled(side, "CreateTopics", 7, {"Topics": [topic], "timeoutMs": 10_000})
             assert answer["Topics"][0]["ErrorCode"] == 0, answer
             self.ids[side][name] = answer["Topics"][0]["TopicId"]
+
+    def disable_feature(self, name):
+        """Downgrades a feature to level 0. The controller responds before the broker applies the change, so this waits for both brokers."""
+        def is_enabled(connection):
+            features = connection.call("ApiVersions", 4, {"ClientSoftwareName": "compat", "ClientSoftwareVersion": "1"})["FinalizedFeatures"]
+            return any(feature["Name"] == name and feature["MaxVersionLevel"] > 0 for feature in features)
+
+        expect(all(map(is_enabled, self.connections)), f"{name} is not enabled on both brokers")
+        self.ask("UpdateFeatures", {"FeatureUpdates": [{"Feature": name, "MaxVersionLevel": 0, "UpgradeType": 2}]}, [2])
+        eventually(lambda: not any(map(is_enabled, self.connections)), f"both brokers disable {name}")
 
     def expect_no_differences(self):
         shown = "\n".join(self.differences[:40])

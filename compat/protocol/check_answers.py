@@ -372,7 +372,7 @@ def _consumer_groups(pair):
     describe("deleted")
 
     # A cluster in which the feature is disabled.
-    pair.ask("UpdateFeatures", {"FeatureUpdates": [{"Feature": "group.version", "MaxVersionLevel": 0, "UpgradeType": 2}]}, [2])
+    pair.disable_feature("group.version")
     pair.ask("ConsumerGroupHeartbeat", first, note="without group.version")
     describe("without group.version")
 

@@ -75,7 +75,7 @@ def answers(ctx):
     pair.ask("DeleteGroups", {"GroupsNames": ["app"]}, [2])
     members.describe("deleted")
     offsets(pair, "deleted")
-    pair.ask("UpdateFeatures", {"FeatureUpdates": [{"Feature": "share.version", "MaxVersionLevel": 0, "UpgradeType": 2}]}, [2])
+    pair.disable_feature("share.version")
     members.join("a", note="without share.version")
     members.describe("without share.version")
     offsets(pair, "without share.version")

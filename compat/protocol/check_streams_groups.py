@@ -142,7 +142,7 @@ def answers(ctx):
         scenario(members)
     full_group(members)
     invalid_configs(members)
-    pair.ask("UpdateFeatures", {"FeatureUpdates": [{"Feature": "streams.version", "MaxVersionLevel": 0, "UpgradeType": 2}]}, [2])
+    pair.disable_feature("streams.version")
     members.join("a", "without streams.version")
     members.describe("without streams.version")
     pair.expect_no_differences()

@@ -30,6 +30,9 @@ def producer_perf_check(codec, acks):
                           *(["enable.idempotence=false"] if acks == "0" else []))
         expect_match(r"^20000 records sent, [\d.]+ records/sec \([\d.]+ MB/sec\), [\d.]+ ms avg latency, [\d.]+ ms max latency, "
                      r"\d+ ms 50th, \d+ ms 95th, \d+ ms 99th, \d+ ms 99.9th\.$", result.out, result)
+        if acks == "0":
+            # The producer exits without waiting for the appends.
+            eventually(lambda: end_offsets(ctx, topic) >= 20000, "all records are appended")
         expect_eq(end_offsets(ctx, topic), 20000, "records in the topic", result)
 
 
