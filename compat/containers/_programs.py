@@ -4,7 +4,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from build import WITHOUT_LINTS, java_classes, locked, maven_jars, need, once, run
+from build import java_classes, locked, maven_jars, need, once, run, rust_program
 from jvm import TARGET, java_command
 
 HERE = Path(__file__).resolve().parent
@@ -63,7 +63,4 @@ def go():
 
 
 def rust():
-    need("cargo")
-    target = TARGET / "testcontainers-rust"
-    run(["cargo", "build", "--locked"], cwd=HERE / "rust", env={"CARGO_TARGET_DIR": str(target), **WITHOUT_LINTS})
-    return [target / "debug" / "first-record"]
+    return [rust_program("first-record", "ottla-compat-testcontainers", HERE / "rust", HERE / "rust")]

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from jvm import KAFKA_HOME, LOW_CPU_OPTIONS, TARGET, clip
 
-# Environment for Cargo that disables the wrapper with which .ci/run runs clippy.
-WITHOUT_LINTS = {"RUSTC_WORKSPACE_WRAPPER": ""}
+# Compiled third-party crates of the Rust clients, shared by all clones of the repository.
+CARGO_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ottla-compat"
 
 
 def need(*programs):
@@ -20,12 +20,12 @@ def need(*programs):
 
 
 @contextmanager
-def locked(name):
+def locked(name, directory=TARGET):
     """Lock for one build or download, shared by all processes. Not reentrant."""
-    TARGET.mkdir(exist_ok=True)
-    with open(TARGET / f"{name}.lock", "w") as lock:
+    directory.mkdir(parents=True, exist_ok=True)
+    with open(directory / f"{name}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
+        yield lock
 
 
 def once(name, inputs, build):
@@ -56,6 +56,31 @@ def java_classes(name, source_dir, jars=KAFKA_HOME / "libs", shared=()):
     return f"{jars}/*:{classes}"
 
 
+def rust_program(name, package, package_dir, source_dir, env=None, not_resumable=()):
+    """Returns the path of the program `name` of a Cargo package. Only the dependencies of the package come from CARGO_CACHE.
+    `not_resumable` lists the dependencies that cannot continue an interrupted build."""
+    need("cargo")
+    program, target = TARGET / name, CARGO_CACHE / name
+    # .ci/run runs clippy as a wrapper of the compiler.
+    env = {"CARGO_TARGET_DIR": str(target), "RUSTC_WORKSPACE_WRAPPER": "", **(env or {})}
+
+    def build():
+        program.unlink(missing_ok=True)
+        incomplete = CARGO_CACHE / f"{name}.incomplete"
+        with locked(name, CARGO_CACHE) as lock:
+            # Cargo compares modification times, so it could reuse the program of another clone.
+            outdated = [package, *(not_resumable if incomplete.exists() else ())]
+            incomplete.touch()
+            run(["cargo", "clean", "--locked", *(f"--package={crate}" for crate in outdated)], cwd=package_dir, env=env)
+            # Child processes that outlive this one keep the lock.
+            run(["cargo", "build", "--locked"], cwd=package_dir, env=env, pass_fds=[lock.fileno()])
+            incomplete.unlink()
+            shutil.copy(target / "debug" / name, program)
+
+    once(name, [package_dir / "Cargo.toml", package_dir / "Cargo.lock", *sorted(source_dir.rglob("*.rs"))], build)
+    return str(program)
+
+
 def maven_jars(name, pom):
     """Returns a directory with the jars of a pom and their dependencies."""
     jars = TARGET / name
@@ -75,6 +100,7 @@ def copy_dependencies(pom, directory, *options):
         run(["mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", f"-DoutputDirectory={directory}", "-DincludeScope=runtime", *options])
 
 
-def run(command, cwd=None, env=None):
-    done = subprocess.run([str(part) for part in command], cwd=cwd, env={**os.environ, **(env or {})}, capture_output=True, text=True, stdin=subprocess.DEVNULL)
+def run(command, cwd=None, env=None, pass_fds=()):
+    done = subprocess.run([str(part) for part in command], cwd=cwd, env={**os.environ, **(env or {})}, capture_output=True, text=True,
+                          stdin=subprocess.DEVNULL, pass_fds=pass_fds)
     assert done.returncode == 0, f"{' '.join(map(str, command))} ended with {done.returncode}\n{clip(done.stdout)}\n{clip(done.stderr)}"

@@ -10,7 +10,7 @@ import sys
 from functools import cache
 from pathlib import Path
 
-from build import WITHOUT_LINTS, java_classes, locked, maven_jars, need, once, run
+from build import java_classes, locked, maven_jars, need, once, run, rust_program
 from jvm import COMPAT, KAFKA_HOME, TARGET, java_command
 
 CLIENTS = COMPAT / "clients"
@@ -19,12 +19,10 @@ KARAPACE = "3.16.0"
 
 @cache
 def rust():
-    need("cargo", "cmake or make", "gcc")
-    target = TARGET / "rust"
+    need("cmake or make", "gcc")
     # Optimizing librdkafka takes longer than all checks that use it.
-    environment = {"CARGO_TARGET_DIR": str(target), "CFLAGS": "-O0 -g0", "CXXFLAGS": "-O0 -g0", **WITHOUT_LINTS}
-    run(["cargo", "build", "--locked", "--manifest-path", COMPAT / "Cargo.toml"], env=environment)
-    return [str(target / "debug" / "rdkafka-client")]
+    environment = {"CFLAGS": "-O0 -g0", "CXXFLAGS": "-O0 -g0"}
+    return [rust_program("rdkafka-client", "ottla-compat-rdkafka", COMPAT, CLIENTS / "rust", environment, not_resumable=["rdkafka-sys"])]
 
 
 @cache
