@@ -8,6 +8,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Maximum length of a function, including signature and braces.
 const FUNCTION_LINES_MAX: usize = 70;
@@ -301,5 +302,25 @@ fn deliberate_bugs_match_the_source() {
     report(
         "compat/protocol/deliberate_bugs.json: each text must occur exactly once in its file.",
         &offences,
+    );
+}
+
+/// No other check runs `cargo run --release`, because it needs a build of its own.
+#[test]
+fn cargo_run_selects_the_broker() {
+    let output = Command::new(env!("CARGO"))
+        .args(["metadata", "--no-deps", "--offline", "--format-version=1"])
+        .output()
+        .unwrap();
+    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let packages = metadata["packages"].as_array().unwrap();
+    let defaults: Vec<_> = packages
+        .iter()
+        .filter_map(|package| package["default_run"].as_str())
+        .collect();
+    assert_eq!(
+        defaults,
+        ["ottla"],
+        "the workspace has several binaries, so Cargo.toml must set default-run"
     );
 }
