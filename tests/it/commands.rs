@@ -209,6 +209,27 @@ fn errors_name_the_reason() {
 }
 
 #[test]
+fn a_consumer_stops_at_damaged_records() {
+    let (mut node, ottla) = start();
+    ottla.create("");
+    for value in ["a", "b", "c"] {
+        ottla.ok(&format!("produce t {value}"));
+    }
+    node.restart_after(|data| {
+        let segment = data.join("t-0/00000000000000000000.log");
+        let mut bytes = std::fs::read(&segment).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        std::fs::write(segment, bytes).unwrap();
+    });
+    let ottla = Commands(node.address());
+    let (code, out, error) = ottla.spawn("consume t --exit").finish();
+    assert_eq!((code, out.as_str()), (Some(1), "a\n"), "{error}");
+    assert!(error.contains("t-0 is damaged at offset 1"), "{error}");
+    assert_eq!(ottla.ok("consume t --exit --from 2"), "c\n");
+}
+
+#[test]
 fn failed_logins_are_explained() {
     let node = crate::sasl::start(&[("connection.failed.authentication.delay.ms", "0")]);
     let ottla = Commands(node.address_of("SAFE"));

@@ -520,6 +520,11 @@ impl Consumer {
                 assigned.seek = Some(self.settings.reset.ok_or(error)?);
                 return Ok(());
             }
+            Err(error) if error.code() == Some(ErrorCode::CorruptMessage) => {
+                let offset = assigned.fetch_offset;
+                let why = format!("{partition} is damaged at offset {offset}; see the log of its leader");
+                return Err(ApiError::new(ErrorCode::CorruptMessage, Some(&why)).into());
+            }
             Err(error) if error.is_temporary() => {
                 tracing::debug!(%partition, %error, "fetch failed; searching for the leader");
                 assigned.lose_leader();
