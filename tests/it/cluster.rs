@@ -225,8 +225,10 @@ fn listed(client: &mut Client, request: &MetadataRequest) -> Vec<i32> {
     brokers
 }
 
-#[test]
-fn producers_get_metadata_with_a_broker_that_has_just_ended() {
+/// Kills the second broker of a new cluster, and returns the first one once it has fenced the second. Returns `None` if the
+/// controller has not noticed the kill, for example because it had not yet connected to the broker. The manual clock prevents
+/// the session from expiring.
+fn cluster_with_ended_broker() -> Option<(Node, Arc<ManualClock>, Topic)> {
     let at = free_address();
     let mut first = controller(&at, "broker,controller");
     let clock = Arc::new(ManualClock::at(SystemClock.now_ms()));
@@ -238,7 +240,17 @@ fn producers_get_metadata_with_a_broker_that_has_just_ended() {
     let topic = create(&mut second.client(), "moved", &[2, 1]);
     wait_until_led(&[&first], &topic, 2, &[1, 2]);
     second.kill();
-    wait_until_led(&[&first], &topic, 1, &[1]);
+    let is_fenced = (0..500).any(|_| {
+        std::thread::sleep(Duration::from_millis(10));
+        state(&first, &topic) == Some((1, vec![1]))
+    });
+    is_fenced.then_some((first, clock, topic))
+}
+
+#[test]
+fn producers_get_metadata_with_a_broker_that_has_just_ended() {
+    let cluster = (0..10).find_map(|_| cluster_with_ended_broker());
+    let (first, clock, topic) = cluster.expect("the controller fences a broker whose process has ended");
     let mut client = first.client();
     let admin = MetadataRequest::default().with_topics(Some(Vec::new()));
     let named = MetadataRequestTopic::default().with_name(Some(topic.name.clone()));
