@@ -238,13 +238,18 @@ fn cluster_with_ended_broker() -> Option<(Node, Arc<ManualClock>, Topic)> {
     });
     let mut second = join(&at, "2");
     let topic = create(&mut second.client(), "moved", &[2, 1]);
-    wait_until_led(&[&first], &topic, 2, &[1, 2]);
+    wait_until_led(&[&first, &second], &topic, 2, &[1, 2]);
+    // The first broker notices the kill only if it has fetched from the second.
+    write(&second, &topic, "replicated");
     second.kill();
-    let is_fenced = (0..500).any(|_| {
+    let deadline = Instant::now() + Duration::from_secs(3);
+    while state(&first, &topic) != Some((1, vec![1])) {
+        if Instant::now() > deadline {
+            return None;
+        }
         std::thread::sleep(Duration::from_millis(10));
-        state(&first, &topic) == Some((1, vec![1]))
-    });
-    is_fenced.then_some((first, clock, topic))
+    }
+    Some((first, clock, topic))
 }
 
 #[test]
