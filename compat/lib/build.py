@@ -57,18 +57,18 @@ def java_classes(name, source_dir, jars=KAFKA_HOME / "libs", shared=()):
 
 
 def rust_program(name, package, package_dir, source_dir, env=None, not_resumable=()):
-    """Returns the path of the program `name` of a Cargo package. Only the dependencies of the package come from CARGO_CACHE.
+    """Builds the program `name` of a Cargo package and returns its path. Reuses the compiled dependencies in CARGO_CACHE.
     `not_resumable` lists the dependencies that cannot continue an interrupted build."""
     need("cargo")
     program, target = TARGET / name, CARGO_CACHE / name
-    # .ci/run runs clippy as a wrapper of the compiler.
+    # The empty wrapper disables clippy, which .ci/run enables for all builds.
     env = {"CARGO_TARGET_DIR": str(target), "RUSTC_WORKSPACE_WRAPPER": "", **(env or {})}
 
     def build():
         program.unlink(missing_ok=True)
         incomplete = CARGO_CACHE / f"{name}.incomplete"
         with locked(name, CARGO_CACHE) as lock:
-            # Cargo compares modification times, so it could reuse the program of another clone.
+            # Always clean the package: Cargo compares modification times, so it could reuse the program of another clone.
             outdated = [package, *(not_resumable if incomplete.exists() else ())]
             incomplete.touch()
             run(["cargo", "clean", "--locked", *(f"--package={crate}" for crate in outdated)], cwd=package_dir, env=env)

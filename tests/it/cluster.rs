@@ -225,10 +225,8 @@ fn listed(client: &mut Client, request: &MetadataRequest) -> Vec<i32> {
     brokers
 }
 
-/// Kills the second broker of a new cluster, and returns the first one once it has fenced the second. Returns `None` if the
-/// controller has not noticed the kill, for example because it had not yet connected to the broker. The manual clock prevents
-/// the session from expiring.
-fn cluster_with_ended_broker() -> Option<(Node, Arc<ManualClock>, Topic)> {
+#[test]
+fn producers_get_metadata_with_a_broker_that_has_just_ended() {
     let at = free_address();
     let mut first = controller(&at, "broker,controller");
     let clock = Arc::new(ManualClock::at(SystemClock.now_ms()));
@@ -239,23 +237,10 @@ fn cluster_with_ended_broker() -> Option<(Node, Arc<ManualClock>, Topic)> {
     let mut second = join(&at, "2");
     let topic = create(&mut second.client(), "moved", &[2, 1]);
     wait_until_led(&[&first, &second], &topic, 2, &[1, 2]);
-    // The first broker notices the kill only if it has fetched from the second.
+    // The first broker detects the kill only if it has fetched from the second.
     write(&second, &topic, "replicated");
     second.kill();
-    let deadline = Instant::now() + Duration::from_secs(3);
-    while state(&first, &topic) != Some((1, vec![1])) {
-        if Instant::now() > deadline {
-            return None;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    Some((first, clock, topic))
-}
-
-#[test]
-fn producers_get_metadata_with_a_broker_that_has_just_ended() {
-    let cluster = (0..10).find_map(|_| cluster_with_ended_broker());
-    let (first, clock, topic) = cluster.expect("the controller fences a broker whose process has ended");
+    wait_until_led(&[&first], &topic, 1, &[1]);
     let mut client = first.client();
     let admin = MetadataRequest::default().with_topics(Some(Vec::new()));
     let named = MetadataRequestTopic::default().with_name(Some(topic.name.clone()));

@@ -522,7 +522,7 @@ impl Consumer {
             }
             Err(error) if error.code() == Some(ErrorCode::CorruptMessage) => {
                 let offset = assigned.fetch_offset;
-                let why = format!("{partition} is damaged at offset {offset}; see the log of its leader");
+                let why = format!("{partition} is damaged at offset {offset}; see the leader's server log");
                 return Err(ApiError::new(ErrorCode::CorruptMessage, Some(&why)).into());
             }
             Err(error) if error.is_temporary() => {

@@ -10,8 +10,8 @@ use std::cmp::Ordering;
 use std::fs::File;
 
 use super::damaged_batch::{
-    SearchStart, after_intact_header, after_legacy_message, first_record_offset, header_at, if_valid,
-    search_start, valid_at,
+    SearchStart, after_legacy_message, first_record_offset, header_at, none_if_invalid, search_start,
+    search_start_from_header, valid_at,
 };
 use crate::batch::{AnyBatch, BatchHeader, HEADER_BYTES, header};
 use crate::batch_iter::{BatchIter, BatchIterError, PositionedBatch};
@@ -75,8 +75,8 @@ impl BatchSearch<'_> {
             })
     }
 
-    /// A gap is valid if the next batch has a higher offset. The last batch has no next one, so its gap is valid only if
-    /// another segment follows, the log was compacted, or the batch is below the recovery point.
+    /// Returns whether the offset gap before a batch is valid. It is valid if the next batch has a higher offset. Without a
+    /// next batch, another segment must follow, the log must be compacted, or the batch must be below the recovery point.
     fn accepts_gap(&self, positioned: &PositionedBatch, expected: i64) -> Result<bool> {
         let next_offset = positioned.batch.next_offset();
         Ok(match header_at(self.file, positioned.end(), self.size)? {
@@ -119,7 +119,7 @@ impl BatchSearch<'_> {
         let mut walk = BatchIter::batches(self.file, position, self.size);
         loop {
             let position = walk.position();
-            match if_valid(walk.next_complete())? {
+            match none_if_invalid(walk.next_complete())? {
                 Some((positioned, _)) if position < limit && self.accepts(&positioned, expected)? => {
                     expected = positioned.batch.next_offset();
                 }
@@ -150,8 +150,8 @@ impl BatchSearch<'_> {
         Ok(is_copy.then_some(first_after_copy))
     }
 
-    /// Returns whether batches with offsets up to that of `invalid` continue from `first` beyond the end of `invalid`. Batches
-    /// inside it prove nothing, because its records may contain them.
+    /// Returns whether the lower offsets that start at `first` continue beyond the end of `invalid`. Batches before that end
+    /// prove nothing, because they may be part of a record.
     fn lower_offsets_continue(
         &self,
         first: &PositionedBatch,
@@ -159,7 +159,7 @@ impl BatchSearch<'_> {
         start: SearchStart,
     ) -> Result<bool> {
         let mut walk = BatchIter::batches(self.file, first.position, self.size);
-        while let Some((next, _)) = if_valid(walk.next_complete())?
+        while let Some((next, _)) = none_if_invalid(walk.next_complete())?
             && invalid.cannot_precede(&next)
         {
             // The end of the file also counts: a batch inside a record ends there only if the write was torn at that byte.
@@ -198,7 +198,7 @@ impl BatchSearch<'_> {
         };
         let offset = header.first_offset();
         // The length may be damaged.
-        let end = after_intact_header(self.file, position, self.size, offset)?
+        let end = search_start_from_header(self.file, position, self.size, offset)?
             .map_or(header.end(), |after| after.position);
         Ok(InvalidBatch {
             expected,
@@ -207,7 +207,7 @@ impl BatchSearch<'_> {
         })
     }
 
-    /// Returns whether `batch`, which follows an offset gap from `expected` on, starts a misplaced copy.
+    /// Returns whether `batch`, whose offset is higher than `expected`, starts a misplaced copy.
     pub fn is_misplaced_copy(&self, batch: &PositionedBatch, expected: i64) -> Result<bool> {
         let start = SearchStart {
             position: batch.position,
@@ -252,7 +252,7 @@ impl BatchSearch<'_> {
             chunk.truncate(filled);
             for (index, window) in chunk.windows(HEADER_BYTES).enumerate().take(SEARCH_CHUNK_BYTES) {
                 if let Some(positioned) = plausible_batch(window, start + index as u64, from.offset)
-                    && self.verify(&positioned)?
+                    && self.is_valid_candidate(&positioned)?
                     && self.accepts_after_damage(&positioned, from)?
                 {
                     return Ok(Some(positioned));
@@ -264,7 +264,7 @@ impl BatchSearch<'_> {
     }
 
     /// Returns whether a batch fits into the segment and has a valid checksum, subject to [`INVALID_BYTES_FACTOR_MAX`].
-    fn verify(&self, candidate: &PositionedBatch) -> Result<bool> {
+    fn is_valid_candidate(&self, candidate: &PositionedBatch) -> Result<bool> {
         // Compressed data contains a plausible header every few KiB, but its offset almost never fits.
         if !self.fits(candidate) || candidate.end() > self.size {
             return Ok(false);
@@ -319,7 +319,7 @@ mod tests {
             position: 0,
         };
         assert!(search.accepts(&after_gap, 0).is_err());
-        assert!(search.verify(&after_gap).is_err());
+        assert!(search.is_valid_candidate(&after_gap).is_err());
         assert!(search.invalid_batch_at(0, 0).is_err());
         assert!(after_legacy_message(&write_only, 0, search.size).is_err());
     }

@@ -42,12 +42,12 @@ pub(super) fn search_start(
         // Only the offset is wrong.
         return Ok(unknown_offsets(positioned.end()));
     }
-    Ok(after_intact_header(file, damage, size, expected)?.unwrap_or(unknown_offsets(damage + 1)))
+    Ok(search_start_from_header(file, damage, size, expected)?.unwrap_or(unknown_offsets(damage + 1)))
 }
 
-/// Returns the end of the invalid batch at `damage` if its header looks intact, apart from the length, and the batch is small
-/// enough to be skipped.
-pub(super) fn after_intact_header(
+/// Returns the position and the offset after the invalid batch at `damage`. Corrects a damaged length. Returns `None` if the
+/// rest of the header looks damaged, or if the batch exceeds [`SKIPPED_BYTES_MAX`].
+pub(super) fn search_start_from_header(
     file: &File,
     damage: u64,
     size: u64,
@@ -129,7 +129,7 @@ pub(super) fn first_record_offset(file: &File, positioned: &PositionedBatch) -> 
         return Ok(header.base_offset);
     }
     let mut walk = BatchIter::one(file, positioned.position, positioned.end());
-    let inner_offset = if_valid(walk.next_complete())?.and_then(|(_, bytes)| {
+    let inner_offset = none_if_invalid(walk.next_complete())?.and_then(|(_, bytes)| {
         let mut records = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
         let first = records.next()?.ok()?.offset;
         let last = records.flatten().last().map_or(first, |record| record.offset);
@@ -145,7 +145,7 @@ pub(super) fn valid_at(
     end: u64,
 ) -> Result<Option<PositionedBatch>, BatchIterError> {
     let mut walk = BatchIter::one(file, position, end);
-    Ok(if_valid(walk.next_complete())?.map(|(positioned, _)| positioned))
+    Ok(none_if_invalid(walk.next_complete())?.map(|(positioned, _)| positioned))
 }
 
 /// Returns the header at `position` if its batch ends at or before `end`. Does not verify the checksum.
@@ -154,11 +154,13 @@ pub(super) fn header_at(
     position: u64,
     end: u64,
 ) -> Result<Option<PositionedBatch>, BatchIterError> {
-    if_valid(BatchIter::one(file, position, end).next_header())
+    none_if_invalid(BatchIter::one(file, position, end).next_header())
 }
 
 /// Converts an invalid batch to `None`. A read error remains an error, because the bytes on disk may be intact.
-pub(super) fn if_valid<T>(next: Option<Result<T, BatchIterError>>) -> Result<Option<T>, BatchIterError> {
+pub(super) fn none_if_invalid<T>(
+    next: Option<Result<T, BatchIterError>>,
+) -> Result<Option<T>, BatchIterError> {
     match next {
         Some(Err(BatchIterError::Batch { .. })) => Ok(None),
         next => next.transpose(),
