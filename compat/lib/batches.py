@@ -32,8 +32,8 @@ def batch(values, producer_id=-1, epoch=-1, sequence=-1, transactional=False, ti
 
 def keyed_batch(key, value, timestamp):
     """One uncompressed batch with one record that has a key."""
-    body = b"\0" + _varint(0) + _varint(0) + _varint(len(key)) + key + _varint(len(value)) + value + _varint(0)
-    return with_header(_varint(len(body)) + body, 1, 0, timestamp, timestamp)
+    body = b"\0" + varint(0) + varint(0) + varint(len(key)) + key + varint(len(value)) + value + varint(0)
+    return with_header(varint(len(body)) + body, 1, 0, timestamp, timestamp)
 
 
 def with_header(records, count, attributes, first_timestamp, last_timestamp, producer_id=-1, epoch=-1, sequence=-1):
@@ -44,13 +44,13 @@ def with_header(records, count, attributes, first_timestamp, last_timestamp, pro
 
 def record(offset_delta, value, timestamp_delta=0):
     """One record without a key and headers."""
-    return record_start(offset_delta, len(value), timestamp_delta) + value + _varint(0)
+    return record_start(offset_delta, len(value), timestamp_delta) + value + varint(0)
 
 
 def record_start(offset_delta, value_bytes, timestamp_delta=0):
     """The part of such a record before its value."""
-    body = b"\0" + _varint(timestamp_delta) + _varint(offset_delta) + _varint(-1) + _varint(value_bytes)
-    return _varint(len(body) + value_bytes + 1) + body
+    body = b"\0" + varint(timestamp_delta) + varint(offset_delta) + varint(-1) + varint(value_bytes)
+    return varint(len(body) + value_bytes + 1) + body
 
 
 def whole_batches(data):
@@ -65,7 +65,7 @@ def whole_batches(data):
     return found
 
 
-def _varint(number):
+def varint(number):
     number = (number << 1 ^ number >> 63) & (1 << 64) - 1
     out = b""
     while number > 0x7F:

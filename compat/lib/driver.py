@@ -35,7 +35,7 @@ SUMMARY_CHARS = 2000
 # repeated while no other check runs. Checks that look for lost, duplicate or changed data are not repeated, because
 # such a fault may occur only once in a hundred runs.
 RETRIED_MAX = 2
-NEVER_RETRIED = ("protocol/check_history", "protocol/check_deliberate_bugs", "tools/takeover*", "cluster/*", "disks/*", "streams/*", "realtext/*", "clients/check_transactions", "clients/check_share_kills", "clients/check_frameworks")
+NEVER_RETRIED = ("protocol/check_history", "protocol/check_deliberate_bugs", "tools/takeover*", "cluster/*", "operations/*", "disks/*", "streams/*", "realtext/*", "clients/check_transactions", "clients/check_share_kills", "clients/check_frameworks")
 PATTERNS = ["tools/*.py", "*/check*.py"]
 
 
@@ -180,6 +180,7 @@ def parse(argv):
     parser.add_argument("--list", action="store_true", help="list the checks and stop")
     parser.add_argument("--keep", action="store_true", help="keep the brokers' directories and logs even if all checks pass")
     parser.add_argument("--quick", action="store_true", help='skip checks tagged "slow"')
+    parser.add_argument("--full", action="store_true", help='also run checks tagged "full", which take too long for CI')
     parser.add_argument("--outside", action="store_true", help='also run checks tagged "outside", which use programs that are in no package registry')
     parser.add_argument("--containers", action="store_true", help='also run checks tagged "containers", which build and run the images with Docker')
     parser.add_argument("--jobs", type=int, default=JOBS, metavar="N", help=f"maximum number of modules that run in parallel ({JOBS})")
@@ -212,7 +213,7 @@ def discover():
 def wanted(found, options):
     def named(pattern):
         return any(pattern in text or fnmatch.fnmatch(text, pattern) for text in (found["module"], found["name"]))
-    left_out = {"slow": options.quick, "ottla": options.peer, "outside": not options.outside, "containers": not options.containers}
+    left_out = {"slow": options.quick, "ottla": options.peer, "full": not options.full, "outside": not options.outside, "containers": not options.containers}
     if any(left_out.get(tag) for tag in found["tags"]):
         return False
     return (not options.only or any(map(named, options.only))) and not any(map(named, options.skip))

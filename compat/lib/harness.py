@@ -34,8 +34,8 @@ class CheckFailed(AssertionError):
 
 def check(name, tags=(), own_broker=False, timeout_s=180):
     """Registers a function with one parameter (Ctx). Tags: --quick skips "slow", --peer skips "ottla" (features that Apache Kafka lacks),
-    "outside" (programs that are in no package registry) requires --outside, and "containers" (Docker) requires --containers. Checks with
-    the tag "alone" run one by one after all others.
+    "full" (too long for CI) requires --full, "outside" (programs that are in no package registry) requires --outside, and "containers"
+    (Docker) requires --containers. Checks with the tag "alone" run one by one after all others.
     With `own_broker`, the shared broker is not started. The check fails after `timeout_s`."""
     def register(function):
         REGISTRY.append({"name": name, "run": function, "tags": set(tags), "own_broker": own_broker, "timeout_s": timeout_s})

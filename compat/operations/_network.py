@@ -1,0 +1,110 @@
+"""Certificates and TCP proxies for the connections between nodes."""
+
+import socket
+import threading
+from contextlib import suppress
+
+DOMAIN = "cluster.test"
+
+
+class Authority:
+    """A certificate authority. `trust_store` has its certificate, and `key_store` a key and a certificate for all nodes. Both are PEM files."""
+
+    def __init__(self, ctx, name):
+        new = ("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", 10)
+        self.trust_store, self.key_store = ctx.work_dir / f"{name}-ca.pem", ctx.work_dir / f"{name}.pem"
+        ctx.sh(*new, "-subj", f"/CN={name}", "-keyout", f"{name}-ca.key", "-out", self.trust_store)
+        ctx.sh(*new, "-subj", "/CN=node", "-addext", f"subjectAltName=DNS:*.{DOMAIN}", "-addext", "basicConstraints=CA:false",
+               "-CA", self.trust_store, "-CAkey", f"{name}-ca.key", "-keyout", f"{name}.key", "-out", f"{name}.crt")
+        self.key_store.write_text("".join((ctx.work_dir / f"{name}.{part}").read_text() for part in ("key", "crt")))
+
+
+class Link:
+    """A proxy for the connections from one node to one port of another node."""
+
+    def __init__(self, address, target):
+        self.address, self.target = address, target
+        self.is_dropping = False
+        self.accepted = 0
+        self._connections = set()
+        self.listen()
+
+    def listen(self):
+        self._listener = socket.create_server(self.address)
+        _in_background(self._accept, self._listener)
+
+    def close(self):
+        """Closes the open connections, and refuses new ones until listen() is called."""
+        with suppress(OSError):
+            self._listener.shutdown(socket.SHUT_RDWR)
+        self._listener.close()
+        self.reset()
+
+    def reset(self):
+        """Closes the open connections."""
+        for connection in list(self._connections):
+            self._end(connection)
+
+    def silence(self):
+        """Discards all further data of the open connections without closing them, like a firewall that has lost its state."""
+        for connection in list(self._connections):
+            connection.is_silent = True
+
+    def drop(self):
+        """Silences open and new connections until heal() is called."""
+        self.is_dropping = True
+        self.silence()
+
+    def heal(self):
+        self.is_dropping = False
+        self.reset()
+
+    def _accept(self, listener):
+        with suppress(OSError):
+            while True:
+                _in_background(self._serve, listener.accept()[0])
+
+    def _serve(self, client):
+        connection = _Connection(client)
+        self._connections.add(connection)
+        connection.is_silent |= self.is_dropping
+        self.accepted += 1
+        try:
+            connection.server.connect(self.target)
+        except OSError:
+            return None if connection.is_silent else self._end(connection)
+        _in_background(self._copy, connection, connection.server, client)
+        return self._copy(connection, client, connection.server)
+
+    def _copy(self, connection, source, sink):
+        with suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(1 << 16):
+                if not connection.is_silent:
+                    sink.sendall(data)
+        if not connection.is_silent:
+            self._end(connection)
+
+    def _end(self, connection):
+        self._connections.discard(connection)
+        for side in (connection.client, connection.server):
+            with suppress(OSError):
+                side.shutdown(socket.SHUT_RDWR)
+
+
+class _Connection:
+    def __init__(self, client):
+        self.client, self.server, self.is_silent = client, socket.socket(), False
+
+
+def unresponsive(address):
+    """Returns sockets that make connection attempts to this address time out: the kernel drops them when the backlog is full."""
+    sockets = [socket.create_server(address, backlog=0), socket.socket(), socket.socket(), socket.socket()]
+    for client in sockets[1:]:
+        client.setblocking(False)
+        client.connect_ex(address)
+    return sockets
+
+
+def _in_background(function, *arguments):
+    threading.Thread(target=function, args=arguments, daemon=True).start()

@@ -1,0 +1,57 @@
+"""Replicas with damaged batches."""
+
+from _cluster import Cluster, TransactionalProducer, scenario, stays
+from _records import numbered
+from harness import eventually, expect, expect_eq
+
+
+def damage(cluster, node_id, offset):
+    """Damages a batch of the topic `t`, which the broker does not notice when it starts, and makes the broker its leader."""
+    replicas = cluster.state("t").replicas
+    cluster[node_id].stop()
+    cluster[node_id].flip_bit("t", offset)
+    cluster[node_id].start()
+    cluster.move("t", sorted(replicas, key=lambda replica: replica != node_id))
+
+
+@scenario("a reassignment does not delete the only intact copy of a batch", tags=())
+def reassignment(ctx):
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster.write("t", *numbered(5))
+    damage(cluster, 1, offset=2)
+    cluster.reassign("t", [3, 1])
+    eventually(lambda: cluster[3].replica_dir("t"), "the new replica exists")
+    stays(lambda: 3 not in cluster.state("t").isr or "v2" in cluster[3].stored("t"), "the new replica is only in sync if it has all records", 5)
+    expect(any("v2" in broker.stored("t") for broker in cluster.brokers), "no replica has the acknowledged record")
+
+
+@scenario("a damaged abort marker does not make aborted records visible on a new replica")
+def abort_marker(ctx):
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    producer = TransactionalProducer(cluster)
+    for value, commit in (("aborted", False), ("committed", True)):
+        producer.write("t", value)
+        producer.end(commit)
+    cluster.expect_values("t", ["committed"])
+    damage(cluster, 1, offset=1)
+    cluster.reassign("t", [3, 1])
+    eventually(lambda: cluster[3].replica_dir("t"), "the new replica exists")
+    stays(lambda: "aborted" not in cluster[3].read("t")[0], "the new replica hides the aborted record", 5)
+
+
+@scenario("an eligible replica keeps the records after a damaged batch", tags=())
+def eligible_replica(ctx):
+    cluster = Cluster(ctx, 2)
+    cluster.create("t", [1, 2], min_insync_replicas=2)
+    cluster.write("t", *numbered(20))
+    damage(cluster, 2, offset=1)
+    cluster[2].read("t")
+    cluster[1].pause()
+    cluster[2].restart()
+    cluster.wait_for("t", leader=2)
+    cluster[1].kill9()
+    cluster[1].start()
+    cluster.wait_for("t", isr=[1, 2])
+    expect_eq([value for value in numbered(20) if all(value not in broker.stored("t") for broker in cluster.brokers)], [], "lost records")

@@ -1,0 +1,249 @@
+"""Changes of settings, credentials and listeners in a running cluster."""
+
+from contextlib import ExitStack, closing
+
+import _records
+from _cluster import NOT_ENOUGH_REPLICAS, Cluster, TransactionalProducer, scenario, stays, succeeded
+from _nodes import BROKER, SCRAM
+from _records import numbered
+from harness import eventually, expect_eq
+from ports import free_ports
+
+TOPIC_AUTHORIZATION_FAILED, ALL, ALLOW, DENY = 29, 2, 3, 2
+
+
+def create_acl(cluster, user, topic, host="*", permission=ALLOW):
+    acl = {"ResourceType": 2, "ResourceName": topic, "ResourcePatternType": 3, "Principal": f"User:{user}", "Host": host, "Operation": ALL,
+           "PermissionType": permission}
+    succeeded(cluster.any.call("CreateAcls", Creations=[acl])["Results"][0])
+    cluster.wait_for_metadata()
+
+
+def lagging_follower(cluster):
+    """Leaves the partition of `t` offline, with a running replica that lacks the record "lost"."""
+    cluster.create("t", [1, 2])
+    cluster.write("t", "kept")
+    cluster[2].stop()
+    cluster.write("t", "lost")
+    cluster[1].stop()
+    cluster[2].start()
+    cluster.wait_for("t", leader=-1)
+
+
+@scenario("a new cluster-wide min.insync.replicas applies to existing topics")
+def min_isr(ctx):
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster[2].stop()
+    cluster.write("t", "before")
+    cluster.alter(None, min_insync_replicas=2)
+    expect_eq(cluster[1].produce("t", _records.encode(["refused"]))["ErrorCode"], NOT_ENOUGH_REPLICAS, "error code")
+    succeeded(cluster[1].produce("t", _records.encode(["uncommitted"]), acks=1))
+    expect_eq(cluster.offsets("t"), (0, 1), "offsets below the minimum")
+    cluster.alter(None, min_insync_replicas=1)
+    cluster.write("t", "after")
+    cluster.expect_values("t", ["before", "uncommitted", "after"])
+
+
+@scenario("enabling unclean elections for the whole cluster brings an offline partition back")
+def unclean_default(ctx):
+    cluster = Cluster(ctx, 3, settings={"unclean.leader.election.interval.ms": 1000})
+    lagging_follower(cluster)
+    cluster.alter(None, unclean_leader_election_enable="true")
+    cluster.write("t", "new")
+    cluster[1].start()
+    cluster.move("t", [1, 2])
+    cluster.expect_values("t", ["kept", "new"])
+
+
+@scenario("after an unclean election, the former leader truncates below its log start offset")
+def unclean_below_start(ctx):
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster.write("t", "kept")
+    cluster[2].stop()
+    cluster.write("t", *numbered(5))
+    succeeded(cluster[1].call("DeleteRecords", Topics=[{"Name": "t", "Partitions": [{"Offset": 4}]}], TimeoutMs=20000)["Topics"][0]["Partitions"][0])
+    cluster[1].stop()
+    cluster[2].start()
+    expect_eq(cluster.elect("t", is_unclean=True), 0, "error code of the election")
+    cluster.write("t", "new")
+    cluster[1].start()
+    cluster.wait_for("t", isr=[1, 2])
+    cluster.write("t", "newer")
+    cluster.move("t", [1, 2])
+    cluster.expect_values("t", ["new", "newer"], offset=1)
+
+
+@scenario("the retention of one broker overrides the cluster's, also during its start")
+def retention_at_start(ctx):
+    cluster = Cluster(ctx, 2, settings={"log.retention.ms": 1000, "log.initial.task.delay.ms": 30000})
+    cluster.alter(None, log_retention_ms=2000)
+    cluster.alter(1, log_retention_ms=-1)
+    cluster.create("t", [1], [2])
+    cluster.create("forever", [2], retention_ms=-1)
+    for topic, partition in (("t", 0), ("t", 1), ("forever", 0)):
+        cluster.write(topic, "v", partition=partition)
+    cluster.roll(cluster.brokers, {"log.initial.task.delay.ms": 8000})
+    eventually(lambda: cluster.offsets("t", 1) == (1, 1), "the record expires on broker 2", 30)
+    cluster.expect_values("t", ["v"])
+    cluster.expect_values("forever", ["v"])
+
+
+@scenario("clients that exhaust max.connections do not keep followers from connecting")
+def connection_limit(ctx):
+    cluster = Cluster(ctx, 3, settings={"max.connections": 20})
+    cluster.create("t", [1, 2])
+    cluster[2].stop()
+    cluster.write("t", "v")
+    with ExitStack() as stack:
+        for _ in range(30):
+            stack.enter_context(closing(cluster[1].connect()))
+        cluster[2].start()
+        cluster.wait_for("t", via=cluster[3], isr=[1, 2])
+
+
+@scenario("default quotas for clients do not throttle replication or transaction markers")
+def default_quotas(ctx):
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1])
+    values = [value.ljust(100000) for value in numbered(30)]
+    cluster.write("t", *values)
+    limits = [{"Key": "consumer_byte_rate", "Value": 100}, {"Key": "request_percentage", "Value": 0.001}]
+    entry = {"Entity": [{"EntityType": "user", "EntityName": "node"}], "Ops": limits}
+    succeeded(cluster.any.call("AlterClientQuotas", Entries=[entry])["Entries"][0])
+    cluster.wait_for_metadata()
+    cluster.move("t", [2, 3])
+    cluster.write("t", "replicated")
+    expect_eq(cluster[3].stored("t"), [*values, "replicated"], "records of the follower")
+
+
+@scenario("the brokers switch to another user, and the old one is deleted")
+def new_credentials(ctx):
+    cluster = Cluster(ctx, 3, settings={"super.users": "User:node;User:next;User:ANONYMOUS"})
+    cluster.create("t", [1, 2], [2, 3], min_insync_replicas=2)
+    user = ("kafka-configs", "--alter", "--entity-type", "users", "--entity-name")
+    ctx.tool(*user, "next", "--add-config", "SCRAM-SHA-512=[password=next-secret]", broker=cluster.any)
+    cluster.roll(cluster.brokers, {"listener.name.internal.scram-sha-512.sasl.jaas.config": f'{SCRAM} username="next" password="next-secret";'})
+    ctx.tool(*user, "node", "--delete-config", "SCRAM-SHA-512", broker=cluster.any)
+    cluster.roll([cluster[2]])
+    for partition in range(2):
+        cluster.write("t", "v", partition=partition)
+
+
+@scenario("replication moves to another listener in a rolling restart")
+def other_listener(ctx):
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2], [2, 3], min_insync_replicas=2)
+    producer = TransactionalProducer(cluster)
+    producer.write("t", "before")
+    cluster.roll(cluster.brokers, {"inter.broker.listener.name": "CLIENT"})
+    for broker in cluster.brokers:
+        cluster.roll([broker], {"listeners": f"CLIENT://{broker.bootstrap}", "advertised.listeners": None})
+    producer.write("t", "after")
+    producer.end(commit=True)
+    cluster.expect_values("t", ["before", "after"])
+
+
+@scenario("the controllers move to another listener in rolling restarts")
+def other_controller_listener(ctx):
+    protocols = "CLIENT:PLAINTEXT,APPS:SASL_PLAINTEXT,INTERNAL:SASL_SSL,CONTROLLER:SASL_SSL,NEXT:SSL"
+    cluster = Cluster(ctx, 1, 3, is_dynamic=True, settings={"listener.security.protocol.map": protocols})
+    ports = dict(zip(cluster.voters, free_ports(3)))
+    for names in ("CONTROLLER,NEXT", "NEXT,CONTROLLER"):
+        if names.startswith("NEXT"):
+            cluster.settings["controller.quorum.bootstrap.servers"] = ",".join(f"{node.name}:{port}" for node, port in ports.items())
+        for node, port in ports.items():
+            listeners = {key: f"CONTROLLER://{host}:{node.controller_port},NEXT://{host}:{port}"
+                         for key, host in (("listeners", node.address), ("advertised.listeners", node.name))}
+            node.restart({**listeners, "controller.listener.names": names})
+            eventually(lambda: cluster.wait_for_metadata() or True, "the quorum works", 30)
+    cluster[1].restart({"controller.listener.names": "NEXT"})
+    cluster.create("t", [1])
+
+
+@scenario("an authorizer is enabled in a rolling restart")
+def enable_authorizer(ctx):
+    cluster = Cluster(ctx, 3, settings={"authorizer.class.name": None})
+    cluster.create("t", [1, 2])
+    authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    cluster.roll([cluster[101], *cluster.brokers], authorizer)
+    create_acl(cluster, "alice", "t")
+    cluster.append("t", _records.encode(["v"]), user="alice")
+    expect_eq(cluster.leader("t").produce("t", _records.encode(["v"]), user="bob")["ErrorCode"], TOPIC_AUTHORIZATION_FAILED, "error code")
+
+
+@scenario("the controller authorizes forwarded requests with the user and the address of the client")
+def forwarded(ctx):
+    cluster = Cluster(ctx, 2)
+    create_acl(cluster, "alice", "allowed", host="127.0.0.1")
+    create_acl(cluster, "alice", "elsewhere", host="127.0.0.9")
+    create_acl(cluster, "bob", "*")
+    create_acl(cluster, "bob", "denied", permission=DENY)
+    for user, topic, code in (("alice", "allowed", 0), ("alice", "elsewhere", 29), ("alice", "other", 29), ("bob", "denied", 29), ("bob", "other", 0)):
+        response = cluster[2].call("CreateTopics", user=user, Topics=[{"Name": topic, "NumPartitions": 1, "ReplicationFactor": 1}])
+        expect_eq(response["Topics"][0]["ErrorCode"], code, f"error code for {user} and {topic}")
+
+
+@scenario("a restarted broker applies the ACLs before it accepts clients")
+def acls_at_start(ctx):
+    cluster = Cluster(ctx, 2, settings={"allow.everyone.if.no.acl.found": "true"})
+    cluster.create("t", [1])
+    cluster[2].stop()
+    create_acl(cluster, "alice", "t")
+    cluster[2].launch()
+    response = eventually(lambda: cluster[2].call("Metadata", user="bob", Topics=[{"Name": "t"}]), "the broker responds", 40, interval_s=0.005)
+    expect_eq(response["Topics"][0]["ErrorCode"], TOPIC_AUTHORIZATION_FAILED, "error code")
+
+
+@scenario("a consumer is directed to the follower in its rack, but only while that is in sync (KIP-392)")
+def nearest_replica(ctx):
+    cluster = Cluster(ctx, 3, is_proxied=True, start=False, settings={"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"})
+    for broker in cluster.brokers:
+        broker.overrides["broker.rack"] = f"rack-{broker.id}"
+    cluster.start()
+    cluster.create("t", [1, 2])
+    cluster.write("t", "v")
+
+    def preferred(rack):
+        return succeeded(cluster[1].fetch("t", 0, RackId=rack))["PreferredReadReplica"]
+    eventually(lambda: preferred("rack-2") == 2, "the follower is preferred")
+    expect_eq(preferred("rack-3"), -1, "preferred replica in a rack without one")
+    eventually(lambda: cluster[2].read("t") == (["v"], 0), "the follower serves the record")
+    cluster.links(2, 1)[0].drop()
+    cluster.write("t", "w")
+    expect_eq(preferred("rack-2"), -1, "preferred replica outside the ISR")
+
+
+@scenario("the offsets topic is not created with fewer replicas than configured")
+def too_few_brokers(ctx):
+    cluster = Cluster(ctx, 3, settings={"offsets.topic.replication.factor": 4})
+    stays(lambda: cluster.any.call("FindCoordinator", Key="g")["ErrorCode"], "there is no coordinator", 2)
+    cluster.create("t", [1])
+    cluster.add(BROKER, 4).format().start()
+    cluster.commit("g", "t", 1)
+    expect_eq(len(cluster.state("__consumer_offsets").replicas), 4, "replicas")
+
+
+@scenario("compaction resumes when log.cleaner.threads and the default cleanup policy change")
+def default_policy(ctx):
+    cluster = Cluster(ctx, 2)
+    cluster.create("t", [1, 2], segment_ms=100, min_cleanable_dirty_ratio=0)
+    cluster.write("t", ("key", "first"))
+    cluster.alter(None, log_cleaner_threads=2, log_cleanup_policy="compact")
+    eventually(lambda: cluster.write("t", ("key", "later")) or not any("first" in broker.stored("t") for broker in cluster.brokers), "both replicas are compacted")
+
+
+@scenario("leadership returns to the preferred replica, but not before it is in sync")
+def preferred_leader(ctx):
+    cluster = Cluster(ctx, 3, is_proxied=True, settings={"auto.leader.rebalance.enable": "true", "leader.imbalance.check.interval.seconds": 1})
+    cluster.create("t", [1, 2])
+    cluster[1].stop()
+    cluster.write("t", "v")
+    (link,) = cluster.links(1, 2)
+    link.drop()
+    cluster[1].start()
+    stays(lambda: cluster.state("t").leader == 2, "broker 2 is the leader", 4)
+    link.heal()
+    cluster.wait_for("t", leader=1)
+    cluster.expect_values("t", ["v"])
