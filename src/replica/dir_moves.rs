@@ -65,17 +65,18 @@ pub struct Move {
 
 impl ReplicaManager {
     /// Starts moving a replica to the log directory `dir`. Returns `None` if it is already there or already moving
-    /// there. Cancels a move to a different directory.
+    /// there. Cancels a move to a different directory. If this node has no such replica, a later one is created in `dir`.
     pub fn start_move(self: &Arc<Self>, name: &TopicPartition, dir: Uuid) -> Result<Option<Move>, MoveError> {
         if name.topic.len() + format!("-{}.{}-future", name.partition, dir.simple()).len()
             > DIR_NAME_BYTES_MAX
         {
             return Err(MoveError::NameTooLong);
         }
-        let partition = self
-            .by_name(&name.topic, name.partition)
-            .ok_or(MoveError::NotHosted)?;
         let _one_at_a_time = self.changes.lock();
+        let Some(partition) = self.by_name(&name.topic, name.partition) else {
+            self.dirs.set_preferred_dir(name, dir);
+            return Err(MoveError::NotHosted);
+        };
         let current = partition.log();
         if let Some(other) = self.dirs.future_log(name) {
             if other.dir_id() == dir {

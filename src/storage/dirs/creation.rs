@@ -17,6 +17,9 @@ use crate::log::load::{Checkpointed, LogIdentity, UnrecoveredLog};
 use crate::partition_dir::PartitionDir;
 use crate::partition_metadata;
 
+/// Limits the memory for preferred directories. A replica without one is moved when the tool repeats its request.
+const PREFERRED_DIRS_MAX: usize = 100_000;
+
 impl LogDirs {
     /// Applies `cordoned.log.dirs`: the listed directories receive no new logs. `*` means all directories.
     pub fn set_cordoned(&self, cordoned: &[String]) {
@@ -30,8 +33,17 @@ impl LogDirs {
         }
     }
 
-    /// Creates an empty log in the directory `wanted`. Without one, selects the online directory with the fewest logs
-    /// that is not cordoned.
+    /// Selects the directory for a log that does not exist yet (KIP-113). As in Apache Kafka, the choice is lost when the
+    /// process ends.
+    pub fn set_preferred_dir(&self, partition: &TopicPartition, dir: Uuid) {
+        let mut preferred = self.preferred_dirs.lock();
+        if preferred.len() < PREFERRED_DIRS_MAX || preferred.contains_key(partition) {
+            preferred.insert(partition.clone(), dir);
+        }
+    }
+
+    /// Creates an empty log in the directory `wanted`. Without one, selects an online directory that is not cordoned: the
+    /// preferred one, or the one with the fewest logs.
     pub fn create_log(
         &self,
         partition: &TopicPartition,
@@ -40,8 +52,9 @@ impl LogDirs {
         config: Arc<LogConfig>,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
+        let preferred = self.preferred_dirs.lock().remove(partition);
         loop {
-            let dir = self.choose_dir(wanted)?;
+            let dir = self.choose_dir(wanted, preferred)?;
             match self.create_log_in(&dir, partition, topic_id, config.clone(), now_ms) {
                 Err(_) if dir.is_offline() && is_unassigned(wanted) => {}
                 Err(error) if error.is_transient() => {
@@ -85,7 +98,7 @@ impl LogDirs {
 
     /// Opens or creates the metadata log. It is always recovered completely and has no checkpoint entries.
     pub fn open_metadata_log(&self, config: Arc<LogConfig>, now_ms: i64) -> Result<Arc<Log>> {
-        let dir = self.choose_dir(self.dirs.first().map(|dir| dir.id()))?;
+        let dir = self.choose_dir(self.dirs.first().map(|dir| dir.id()), None)?;
         let identity = LogIdentity {
             topic_partition: TopicPartition::new(ids::METADATA_TOPIC, 0),
             topic_id: ids::METADATA_TOPIC_ID,
@@ -115,7 +128,7 @@ impl LogDirs {
         )
     }
 
-    fn choose_dir(&self, wanted: Option<Uuid>) -> Result<Arc<LogDir>> {
+    fn choose_dir(&self, wanted: Option<Uuid>, preferred: Option<Uuid>) -> Result<Arc<LogDir>> {
         if let Some(dir) = wanted.and_then(|id| self.dir(id)) {
             dir.disk().check()?;
             return Ok(Arc::clone(dir));
@@ -130,7 +143,7 @@ impl LogDirs {
             .filter(|dir| !dir.disk().is_offline())
             // Use a cordoned directory if there is no other: the controller may have assigned the partition before it
             // knew that all directories are cordoned.
-            .min_by_key(|dir| (dir.is_cordoned(), dir.log_count.load(Ordering::Relaxed)))
+            .min_by_key(|dir| (dir.is_cordoned(), Some(dir.id()) != preferred, dir.log_count.load(Ordering::Relaxed)))
             .cloned()
             .ok_or_else(|| StorageError::Directory("no log directory is online".to_owned()))
     }
@@ -299,6 +312,20 @@ mod tests {
         for may_lie_there in [failing, ids::DIRECTORY_LOST] {
             assert!(matches!(create(1, may_lie_there), Err(StorageError::Offline(_))));
         }
+    }
+
+    #[test]
+    fn a_new_log_is_created_in_its_preferred_directory() {
+        let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let paths = folders.each_ref().map(|folder| folder.path().to_path_buf());
+        paths.iter().for_each(|path| format(path, 1));
+        let dirs = LogDirs::open(&paths, None).unwrap();
+        let preferred = dirs.dirs()[1].id();
+        for n in 0..3 {
+            dirs.set_preferred_dir(&partition(n), preferred);
+            assert_eq!(create(&dirs, n).dir_id(), preferred);
+        }
+        assert_ne!(create(&dirs, 3).dir_id(), preferred);
     }
 
     #[test]

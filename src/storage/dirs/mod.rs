@@ -49,6 +49,8 @@ pub struct LogDirs {
     futures: RwLock<HashMap<TopicPartition, Arc<Log>>>,
     /// Moves between log directories that were in progress when the last process ended.
     interrupted_moves: Mutex<Vec<(TopicPartition, Uuid)>>,
+    /// Directories that an operator has selected for logs that do not exist yet.
+    preferred_dirs: Mutex<HashMap<TopicPartition, Uuid>>,
     deferred_io: Arc<DeferredIo>,
 }
 
@@ -101,6 +103,7 @@ impl LogDirs {
             logs,
             futures: RwLock::default(),
             interrupted_moves: Mutex::default(),
+            preferred_dirs: Mutex::default(),
             deferred_io: Arc::default(),
         })
     }
