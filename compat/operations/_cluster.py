@@ -7,8 +7,9 @@ import time
 from collections import namedtuple
 
 import _records
-from _network import Authority, Link
-from _nodes import BROKER, COMBINED, CONTROLLER, NODE_USER, PLAIN, SCRAM, Node, new_id
+import inter_node
+from _nodes import BROKER, COMBINED, CONTROLLER, Node, new_id
+from _proxy import Link
 from harness import check, eventually, expect, expect_eq
 
 FIRST_CONTROLLER = 101
@@ -18,17 +19,9 @@ UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS = 3, 6, 
 # REQUEST_TIMED_OUT, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, CONCURRENT_TRANSACTIONS, UNSTABLE_OFFSET_COMMIT.
 RETRIED_AT_COORDINATOR = (7, 14, 15, 16, 51, 88)
 GROUP, TRANSACTION = 0, 1
-LOGIN = 'username="{}" password="{}"'.format(*NODE_USER)
 SETTINGS = {
-    "controller.listener.names": "CONTROLLER", "inter.broker.listener.name": "INTERNAL",
-    "listener.security.protocol.map": "CLIENT:PLAINTEXT,APPS:SASL_PLAINTEXT,INTERNAL:SASL_SSL,CONTROLLER:SASL_SSL",
-    "ssl.keystore.type": "PEM", "ssl.truststore.type": "PEM", "listener.name.internal.ssl.client.auth": "required",
-    "sasl.enabled.mechanisms": "PLAIN", "listener.name.internal.sasl.enabled.mechanisms": "SCRAM-SHA-512",
-    "sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-512", "sasl.mechanism.controller.protocol": "PLAIN",
-    "listener.name.internal.scram-sha-512.sasl.jaas.config": f"{SCRAM} {LOGIN};",
-    "listener.name.controller.plain.sasl.jaas.config": f'{PLAIN} {LOGIN} user_{NODE_USER[0]}="{NODE_USER[1]}";',
-    "listener.name.apps.plain.sasl.jaas.config": f'{PLAIN} user_alice="alice" user_bob="bob";',
-    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": f"User:{NODE_USER[0]};User:ANONYMOUS",
+    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,APPS:SASL_PLAINTEXT,INTERNAL:SASL_SSL,CONTROLLER:SASL_SSL",
+    "listener.name.apps.plain.sasl.jaas.config": f'{inter_node.PLAIN} user_alice="alice" user_bob="bob";',
     "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1, "transaction.state.log.min.isr": 1,
     "auto.create.topics.enable": "false", "auto.leader.rebalance.enable": "false",
     # The remaining settings shorten the scenarios.
@@ -52,10 +45,10 @@ class Cluster:
 
     def __init__(self, ctx, brokers=4, controllers=1, settings=None, log_dirs=1, is_dynamic=False, is_proxied=False, start=True):
         self.ctx, self.id, self.is_dynamic, self.is_proxied = ctx, new_id(), is_dynamic, is_proxied
-        self.authority = Authority(ctx, ctx.unique("authority"))
+        self.authority = inter_node.Authority(ctx.work_dir, ctx.unique("authority"))
         replicas = min(3, max(1, brokers - 1))
-        self.settings = {**SETTINGS, "ssl.keystore.location": self.authority.key_store, "ssl.truststore.location": self.authority.trust_store,
-                         "offsets.topic.replication.factor": replicas, "transaction.state.log.replication.factor": replicas, **(settings or {})}
+        self.settings = {**inter_node.settings(self.authority), **SETTINGS, "offsets.topic.replication.factor": replicas,
+                         "transaction.state.log.replication.factor": replicas, **(settings or {})}
         self.nodes, self.more_hosts, self._links = {}, [], {}
         self.voters = [self.add(CONTROLLER, FIRST_CONTROLLER + index) for index in range(controllers)]
         for index in range(brokers):
@@ -192,6 +185,7 @@ class Cluster:
     def wait_for_metadata(self):
         """Waits until all live brokers have applied the earlier changes of the metadata, which precede a new topic."""
         live = [node for node in self.brokers if node.running() and not node.is_paused and node.id in self.any.live_brokers()]
+        expect(live, "no broker is live")
         topic = self.ctx.unique("barrier")
         self.create(topic, [live[0].id])
         for node in live:

@@ -8,16 +8,13 @@ import uuid
 from contextlib import closing
 
 import _records
-from _network import DOMAIN
+import inter_node
 from broker import Broker
 from harness import KAFKA_HOME, CheckFailed, eventually, expect
 from kafka_codec import Connection, Schemas
 from ports import free_ports
 
 BROKER, CONTROLLER, COMBINED = "broker", "controller", "broker,controller"
-NODE_USER = ("node", "node-secret")
-PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
-SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
 CORRUPT_MESSAGE = 2
 # The versions that the scenarios use. They identify topics by name.
 VERSIONS = {
@@ -36,13 +33,13 @@ def new_id():
 
 
 class Node(Broker):
-    """Brokers have the listeners CLIENT (PLAINTEXT, a super user), APPS (SASL/PLAIN) and INTERNAL (TLS and SCRAM)."""
+    """Brokers have the listeners PLAINTEXT (for a super user), APPS (SASL/PLAIN) and INTERNAL (TLS and SCRAM)."""
 
     def __init__(self, cluster, role, node_id, log_dirs=1):
         super().__init__(cluster.ctx.suite.kind, cluster.ctx.work_dir / cluster.ctx.unique(f"node-{node_id}"), cluster.ctx.tools, None, log_dirs, "-Xmx256m")
         self.cluster, self.role, self.id = cluster, role, node_id
         self.cluster_id, self.initial_directory_id = cluster.id, new_id()
-        self.name, self.address = f"node-{node_id}.{DOMAIN}", f"127.0.1.{node_id}"
+        self.name, self.address = f"node-{node_id}.{inter_node.DOMAIN}", f"127.0.1.{node_id}"
         self.internal_port, self.apps_port = free_ports(2)
         self.is_paused = False
         # By default, the JVM caches addresses for 30 s.
@@ -59,7 +56,7 @@ class Node(Broker):
     def properties(self):
         """Returns the settings. An override with the value None removes a key."""
         def listeners(host):
-            by_role = {BROKER: f"CLIENT://{self.bootstrap},APPS://127.0.0.1:{self.apps_port},INTERNAL://{host}:{self.internal_port}",
+            by_role = {BROKER: f"PLAINTEXT://{self.bootstrap},APPS://127.0.0.1:{self.apps_port},INTERNAL://{host}:{self.internal_port}",
                        CONTROLLER: f"CONTROLLER://{host}:{self.controller_port}"}
             return ",".join(by_role[role] for role in self.role.split(","))
 
@@ -69,7 +66,7 @@ class Node(Broker):
 
     def format(self, *options):
         """Formats the directories that have no meta.properties yet."""
-        credential = ["--add-scram", f"SCRAM-SHA-512=[name={NODE_USER[0]},password={NODE_USER[1]}]"] if CONTROLLER in self.role else []
+        credential = inter_node.FORMAT_OPTIONS if CONTROLLER in self.role else []
         quorum = ["--no-initial-controllers"] if self.cluster.is_dynamic and not options else []
         self.format_options = ["--ignore-formatted", *credential, *quorum, *options]
         self._format()
@@ -107,7 +104,7 @@ class Node(Broker):
         return self
 
     def connect(self, user=None):
-        """Connects to the listener CLIENT, or to APPS as this user, whose password is its name."""
+        """Connects to the listener PLAINTEXT, or to APPS as this user, whose password is its name."""
         connection = Connection(Schemas(KAFKA_HOME / "libs"), f"127.0.0.1:{self.apps_port if user else self.port}")
         return _log_in(connection, user, user) if user else connection
 
@@ -120,7 +117,7 @@ class Node(Broker):
             connection = Connection(Schemas(KAFKA_HOME / "libs"), f"{self.address}:{self.controller_port}")
             tls = ssl.create_default_context(cafile=self.cluster.authority.trust_store)
             connection.socket = tls.wrap_socket(connection.socket, server_hostname=self.name)
-            return _log_in(connection, *NODE_USER)
+            return _log_in(connection, inter_node.USER, inter_node.PASSWORD)
         return self._call(connect, api, fields)
 
     def live_brokers(self):

@@ -4,9 +4,10 @@ import time
 
 import _records
 from _cluster import SESSION_TIMEOUT_S, Cluster, TransactionalProducer, scenario, stays, succeeded
-from _network import DOMAIN, Authority, Link, unresponsive
 from _nodes import BROKER
+from _proxy import Link, unresponsive
 from harness import eventually, expect_eq
+from inter_node import DOMAIN, Authority
 from ports import free_ports
 
 
@@ -73,7 +74,7 @@ def certificate_rotation(ctx):
     cluster = Cluster(ctx, 2, is_proxied=True)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", "before")
-    new, both = Authority(ctx, "new"), ctx.work_dir / "both.pem"
+    new, both = Authority(ctx.work_dir, "new"), ctx.work_dir / "both.pem"
     both.write_text(cluster.authority.trust_store.read_text() + new.trust_store.read_text())
     for store, path in (("truststore", both), ("keystore", new.key_store), ("truststore", new.trust_store)):
         for broker in cluster.brokers:
@@ -150,7 +151,7 @@ def firewall_restart(ctx):
 @scenario("every node gets a new address in a rolling restart")
 def new_addresses(ctx):
     cluster = Cluster(ctx, 3, 3)
-    cluster.create("t", [1, 2], [2, 3], [3, 1, 2])
+    cluster.create("t", [1, 2], [2, 3], [3, 1])
     producer = TransactionalProducer(cluster)
     for node in cluster.nodes.values():
         producer.write("t", f"before {node.id}")

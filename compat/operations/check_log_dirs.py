@@ -2,6 +2,7 @@
 
 import shutil
 
+import _records
 from _cluster import Cluster, TransactionalProducer, scenario, stays, succeeded
 from _records import numbered
 from harness import eventually, expect, expect_eq
@@ -26,7 +27,7 @@ def on_disk(broker, log_dir):
 def expect_broker_1_serves(cluster):
     for partition in PARTITIONS:
         cluster.move("t", [1, 2], partition)
-        cluster.expect_values("t", [f"v{partition}"], partition)
+        eventually(lambda: cluster[1].read("t", partition)[0][:1] == [f"v{partition}"], f"broker 1 serves partition {partition}")
 
 
 def fail(log_dir):
@@ -51,6 +52,8 @@ def failed_disk(ctx):
     broker, log_dir = cluster[1], cluster[1].log_dirs[1]
     lost = on_disk(broker, log_dir)
     fail(log_dir)
+    # The checkpoint of the new high watermark fails.
+    broker.produce("t", _records.encode(["extra"]), lost[0])
     for partition in lost:
         cluster.wait_for("t", partition, leader=2, isr=[2], offline=[1])
     for partition in on_disk(broker, broker.log_dirs[0]):

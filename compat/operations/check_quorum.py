@@ -217,15 +217,15 @@ def wrong_cluster_id(ctx):
 @scenario("a running broker that is unregistered by mistake returns with its records after a restart")
 def unregistered(ctx):
     cluster = Cluster(ctx, 3)
-    cluster.create("t", [2, 1], [2])
-    for partition in range(2):
-        cluster.write("t", "v", partition=partition)
+    for topic, replicas in (("t", [2, 1]), ("single", [2])):
+        cluster.create(topic, replicas)
+        cluster.write(topic, "v")
     succeeded(cluster[1].call("UnregisterBroker", BrokerId=2))
     cluster.wait_for("t", leader=1)
     cluster[2].kill9()
     cluster[2].start()
     cluster.wait_for("t", isr=[1, 2])
-    cluster.expect_values("t", ["v"], 1)
+    cluster.expect_values("single", ["v"])
 
 
 @scenario("a combined node becomes a broker after the quorum has moved to a dedicated controller")
@@ -279,9 +279,10 @@ def metadata_upgrade(ctx):
 @scenario("the whole cluster stops with the controllers first, and starts with the brokers first")
 def cold_restart(ctx):
     cluster = Cluster(ctx, 3)
-    cluster.create("t", [1, 2], [2, 3, 1], [3], min_insync_replicas=2)
-    for partition in range(3):
-        cluster.write("t", "v", partition=partition)
+    topics = {"one": [3], "two": [1, 2], "three": [2, 3, 1]}
+    for topic, replicas in topics.items():
+        cluster.create(topic, replicas, min_insync_replicas=2)
+        cluster.write(topic, "v")
     cluster[101].stop()
     for broker in cluster.brokers:
         broker.kill9()
@@ -289,9 +290,9 @@ def cold_restart(ctx):
         broker.launch()
     time.sleep(5)
     cluster[101].start()
-    for partition in range(3):
-        cluster.write("t", "w", partition=partition)
-        cluster.expect_values("t", ["v", "w"], partition)
+    for topic in topics:
+        cluster.write(topic, "w")
+        cluster.expect_values(topic, ["v", "w"])
 
 
 @scenario("producer ids are unique across restarts of brokers and failovers of the controller")

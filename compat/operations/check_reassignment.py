@@ -226,7 +226,8 @@ def moving_coordinator(ctx):
             "Protocols": [{"Name": "p", "Metadata": b""}]}
     joined = succeeded(cluster.coordinate(GROUP, "g", "JoinGroup", **join))
     member = {"GroupId": "g", "GroupInstanceId": "static", "MemberId": joined["MemberId"], "GenerationId": joined["GenerationId"]}
-    succeeded(cluster.coordinate(GROUP, "g", "SyncGroup", Assignments=[{"MemberId": joined["MemberId"], "Assignment": b"a"}], **member))
+    assignments = [{"MemberId": joined["MemberId"], "Assignment": b"a"}]
+    succeeded(cluster.coordinate(GROUP, "g", "SyncGroup", ProtocolType="test", ProtocolName="p", Assignments=assignments, **member))
     for replicas in ([1], [2], [1], [3, 4], [1, 2]):
         cluster.move("__consumer_offsets", replicas)
         succeeded(cluster.coordinate(GROUP, "g", "Heartbeat", **member))

@@ -4,9 +4,10 @@ from contextlib import ExitStack, closing
 
 import _records
 from _cluster import NOT_ENOUGH_REPLICAS, Cluster, TransactionalProducer, scenario, stays, succeeded
-from _nodes import BROKER, SCRAM
+from _nodes import BROKER
 from _records import numbered
 from harness import eventually, expect_eq
+from inter_node import SCRAM
 from ports import free_ports
 
 TOPIC_AUTHORIZATION_FAILED, ALL, ALLOW, DENY = 29, 2, 3, 2
@@ -137,9 +138,9 @@ def other_listener(ctx):
     cluster.create("t", [1, 2], [2, 3], min_insync_replicas=2)
     producer = TransactionalProducer(cluster)
     producer.write("t", "before")
-    cluster.roll(cluster.brokers, {"inter.broker.listener.name": "CLIENT"})
+    cluster.roll(cluster.brokers, {"inter.broker.listener.name": "PLAINTEXT"})
     for broker in cluster.brokers:
-        cluster.roll([broker], {"listeners": f"CLIENT://{broker.bootstrap}", "advertised.listeners": None})
+        cluster.roll([broker], {"listeners": f"PLAINTEXT://{broker.bootstrap}", "advertised.listeners": None})
     producer.write("t", "after")
     producer.end(commit=True)
     cluster.expect_values("t", ["before", "after"])
@@ -147,7 +148,7 @@ def other_listener(ctx):
 
 @scenario("the controllers move to another listener in rolling restarts")
 def other_controller_listener(ctx):
-    protocols = "CLIENT:PLAINTEXT,APPS:SASL_PLAINTEXT,INTERNAL:SASL_SSL,CONTROLLER:SASL_SSL,NEXT:SSL"
+    protocols = "PLAINTEXT:PLAINTEXT,APPS:SASL_PLAINTEXT,INTERNAL:SASL_SSL,CONTROLLER:SASL_SSL,NEXT:SSL"
     cluster = Cluster(ctx, 1, 3, is_dynamic=True, settings={"listener.security.protocol.map": protocols})
     ports = dict(zip(cluster.voters, free_ports(3)))
     for names in ("CONTROLLER,NEXT", "NEXT,CONTROLLER"):

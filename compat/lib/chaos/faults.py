@@ -1,5 +1,6 @@
 """The faults. Each is a function that injects the fault, waits, and removes the fault. It returns False if the fault had no effect."""
 
+import os
 import re
 import signal
 import time
@@ -9,6 +10,7 @@ from enum import Enum
 from typing import Callable
 
 import disks
+from batches import HEADER
 
 from . import limits
 from .network import CLIENTS, CONTROLLER_PORT
@@ -185,6 +187,15 @@ def slow_network(it):
     it.during(*(node.host.limit_bandwidth(it.chance.choice([16, 64, 256])) for node in it.victims))
 
 
+@fault(Effect.NETWORK, hits_several=True)
+def proxy_restart(it):
+    """Resets the connections of healthy nodes, and refuses new ones for up to a second."""
+    with ExitStack() as stack:
+        for node in it.victims:
+            stack.enter_context(node.host.reset_connections())
+        time.sleep(min(it.seconds, it.chance.uniform(0.2, 1)))
+
+
 @fault(Effect.NETWORK)
 def hold_request(it):
     """Delays one request to each node, possibly until after its retry."""
@@ -241,13 +252,24 @@ def power_cut_of_several(it):
 def file_damage(it):
     """Cuts the power and damages files of the active segments. A broker does not check older segments when it starts."""
     _cut_power(it.victims)
-    logs = [log for log in sorted(it.victim.data_dir.iterdir()) if re.fullmatch(PARTITION_DIRECTORY, log.name)]
-    segments = [max(log.glob("*.log"), default=None) for log in logs]
+    segments = [max(log.glob("*.log"), default=None) for log in _partition_directories(it.victim)]
     files = [file for segment in segments if segment for file in sorted(segment.parent.glob(f"{segment.stem}.*")) if file.stat().st_size]
     for file in it.chance.sample(files, min(len(files), 5)):
         _damage(file, it.chance)
     _restart_one_by_one(it)
     return bool(files)
+
+
+@fault(Effect.DATA_LOSS, kinds=("ottla",))
+def segment_damage(it):
+    """Damages the first batch of each log while the node runs and replicas move. An operator then restores the files and restarts the node."""
+    with ExitStack() as stack:
+        segments = [min(log.glob("*.log"), default=None) for log in _partition_directories(it.victim) if not log.name.startswith("__")]
+        damaged = [stack.enter_context(_flipped_bit(segment)) for segment in segments if segment]
+        it.wait()
+        it.victim.stop()
+    it.victim.launch()
+    return any(damaged)
 
 
 @fault(Effect.DATA_LOSS, kinds=("ottla",))
@@ -281,6 +303,29 @@ def disk_hang(it):
 @fault(Effect.DELAY, unavailable=limits.missing_controller("blkio"))
 def slow_disk(it):
     it.during(limits.disk_writes(it.victim.pid, it.victim.disk.path, it.chance.choice([5, 20, 50])))
+
+
+def _partition_directories(node):
+    return [log for log in sorted(node.data_dir.iterdir()) if re.fullmatch(PARTITION_DIRECTORY, log.name)]
+
+
+@contextmanager
+def _flipped_bit(segment):
+    """Flips a bit in the first record of a segment. Yields whether it has one. The broker may delete or truncate the file at any time."""
+    try:
+        file = open(segment, "r+b", buffering=0)
+    except FileNotFoundError:
+        yield False
+        return
+    with file:
+        intact = file.read(HEADER.size + 1)
+        has_record = len(intact) > HEADER.size
+        damaged = intact[:-1] + bytes([intact[-1] ^ 1]) if has_record else None
+        if has_record:
+            os.pwrite(file.fileno(), damaged[-1:], HEADER.size)
+        yield has_record
+        if os.pread(file.fileno(), len(intact), 0) == damaged:
+            os.pwrite(file.fileno(), intact[-1:], HEADER.size)
 
 
 def _damage(file, chance):

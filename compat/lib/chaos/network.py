@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import build
 
 CLIENTS = "10.0.0.254"
-BROKER_PORT, CONTROLLER_PORT = 9092, 9093
+BROKER_PORT, CONTROLLER_PORT, INTERNAL_PORT = 9092, 9093, 9094
 
 _tables = itertools.count()
 
@@ -32,6 +32,10 @@ class Host:
     def drop(self, *matches):
         """Returns a context in which incoming packets are dropped if they satisfy one of the nftables expressions."""
         return self._filter([f"{match} drop" for match in matches])
+
+    def reset_connections(self):
+        """Returns a context in which the node answers all TCP packets with a reset, like a proxy that is being restarted."""
+        return self._filter(["meta l4proto tcp reject with tcp reset"])
 
     def drop_from(self, addresses):
         return self.drop(*(f"ip saddr {address}" for address in addresses))

@@ -4,9 +4,11 @@ import re
 import shutil
 import time
 from contextlib import closing, suppress
+from pathlib import Path
 
 import build
 import history
+import inter_node
 import toolchains
 from broker import BASE_PROPERTIES, Broker
 from disks import Disk, DiskError
@@ -14,7 +16,7 @@ from harness import KAFKA_HOME, CheckFailed, eventually, expect
 from jvm import ToolJvm
 from kafka_codec import Connection, Schemas
 
-from .network import BROKER_PORT, CONTROLLER_PORT, Host
+from .network import BROKER_PORT, CONTROLLER_PORT, INTERNAL_PORT, Host
 
 CONTROLLERS, REPLICAS = 3, 3
 SETTINGS = {
@@ -35,10 +37,14 @@ class Node(Broker):
     def __init__(self, cluster, kind, node_id):
         super().__init__(kind, cluster.directory / f"node-{node_id}", cluster.tools, cluster.settings, heap="-Xmx256m")
         self.node_id = node_id
+        self.is_realistic = cluster.plan.is_realistic
+        self.is_controller = node_id <= CONTROLLERS
+        self.is_broker = not (self.is_controller and self.is_realistic)
         self.host = Host(node_id)
+        self.name = f"node-{node_id}.{inter_node.DOMAIN}" if self.is_realistic else self.host.address
         self.disk = Disk(self.work_dir / "disk", can_fail=True)
         self.log_dirs = [self.disk.path / "data"]
-        self.format_options = []
+        self.format_options = [] if self.is_broker else [*inter_node.FORMAT_OPTIONS]
         self.env = {
             # The JVM's performance data is in a file that is named after the process id, which is not unique among runs.
             "KAFKA_OPTS": "-XX:-UsePerfData",
@@ -55,13 +61,15 @@ class Node(Broker):
 
     @property
     def controller(self):
-        return f"{self.host.address}:{CONTROLLER_PORT}"
+        return f"{self.name}:{CONTROLLER_PORT}"
 
     def properties(self):
-        own = {"process.roles": "broker", "node.id": self.node_id, "listeners": f"PLAINTEXT://{self.bootstrap}", "log.dirs": self.data_dir}
-        if self.node_id <= CONTROLLERS:
-            own["process.roles"] += ",controller"
-            own["listeners"] += f",CONTROLLER://{self.controller}"
+        listeners = {}
+        if self.is_broker:
+            listeners["broker"] = f"PLAINTEXT://{self.bootstrap}" + (f",INTERNAL://{self.name}:{INTERNAL_PORT}" if self.is_realistic else "")
+        if self.is_controller:
+            listeners["controller"] = f"CONTROLLER://{self.controller}"
+        own = {"process.roles": ",".join(listeners), "node.id": self.node_id, "listeners": ",".join(listeners.values()), "log.dirs": self.data_dir}
         return {**BASE_PROPERTIES, **own, **self.overrides}
 
     def set_clock(self, offset_s):
@@ -86,11 +94,21 @@ class Cluster:
         self.recovery_timeout_s = RECOVERY_WITH_JAVA_TIMEOUT_S if has_java else RECOVERY_TIMEOUT_S
         if plan.is_durable:
             self.settings["log.flush.interval.messages"] = "1"
+        if plan.is_realistic:
+            self.settings.update(inter_node.settings(inter_node.Authority(directory, "cluster")))
         self.nodes = []
+
+    @property
+    def brokers(self):
+        return [node for node in self.nodes if node.is_broker]
 
     def start(self):
         for node_id, kind in enumerate(self.plan.kinds, 1):
             self.nodes.append(Node(self, kind, node_id))
+        if self.plan.is_realistic:
+            hosts = self.directory / "hosts"
+            hosts.write_text(Path("/etc/hosts").read_text() + "".join(f"\n{node.host.address} {node.name}" for node in self.nodes) + "\n")
+            build.run(["mount", "--bind", hosts, "/etc/hosts"])
         for node in self.nodes:
             node.cluster_id = self.nodes[0].cluster_id
             node.overrides["controller.quorum.voters"] = ",".join(f"{voter.node_id}@{voter.controller}" for voter in self.nodes[:CONTROLLERS])
@@ -102,6 +120,8 @@ class Cluster:
             node.launch()
         self.tools.close()
         self.wait_in_sync()
+        if self.plan.is_realistic:
+            self._create_small_topics()
 
     def kill(self):
         for node in self.nodes:
@@ -133,13 +153,13 @@ class Cluster:
 
         While the clients run, they keep starting reassignments, whose additional replicas are ignored by default."""
         def is_full(state):
-            return len(state["IsrNodes"]) >= (len(state["ReplicaNodes"]) if with_reassignments else REPLICAS)
+            return len(state["IsrNodes"]) >= min(len(state["ReplicaNodes"]), len(self.nodes) if with_reassignments else REPLICAS)
 
         def is_in_sync():
             self.restart_exited()
-            for node in self.nodes:
+            for node in self.brokers:
                 metadata = self._metadata(node)
-                expect(len(metadata["Brokers"]) == len(self.nodes), f"node {node.node_id} lists the brokers {metadata['Brokers']}")
+                expect(len(metadata["Brokers"]) == len(self.brokers), f"node {node.node_id} lists the brokers {metadata['Brokers']}")
                 lagging = {name: state for name, state in _partitions(metadata).items() if not is_full(state)}
                 expect(not lagging, f"node {node.node_id} lists replicas outside the ISR: {lagging}")
             return True
@@ -149,7 +169,7 @@ class Cluster:
         """Compares the logs byte by byte, except for the internal topics, which each replica compacts at different times."""
         def are_identical():
             compared_bytes = 0
-            for name, state in _partitions(self._metadata(self.nodes[0])).items():
+            for name, state in _partitions(self._metadata(self.brokers[0])).items():
                 if not name.startswith("__"):
                     logs = {node_id: _log_bytes(self.nodes[node_id - 1].data_dir / name) for node_id in state["ReplicaNodes"]}
                     expect(len(set(logs.values())) == 1, f"{name} differs; sizes by node: { {node_id: len(log) for node_id, log in logs.items()} }")
@@ -162,6 +182,13 @@ class Cluster:
         logs = (log for node in self.nodes for log in sorted(node.work_dir.glob("broker-*.log")))
         panics = ((log, panic) for log in logs for panic in re.findall(r"panicked at.*\n.*", log.read_text(errors="replace")))
         return [f"{log}: {panic}" for log, panic in panics if not re.search(NO_MEMORY_FOR_THREAD, panic)]
+
+    def _create_small_topics(self):
+        """Creates topics whose partitions go offline or below their minimum ISR when a single broker fails."""
+        topics = [{"Name": f"replicas-{count}", "NumPartitions": len(self.brokers), "ReplicationFactor": count} for count in range(1, REPLICAS)]
+        with closing(Connection(self.schemas, self.brokers[0].bootstrap)) as connection:
+            created = connection.call("CreateTopics", 7, {"Topics": topics})["Topics"]
+        expect(not any(topic["ErrorCode"] for topic in created), f"failed to create the topics: {created}")
 
     def _metadata(self, node):
         try:

@@ -17,8 +17,11 @@ class _Stored:
 class Plan(_Stored):
     seed: int
     seconds: int
-    # "ottla" or "kafka" for each node. The first three nodes are also the controllers.
+    # "ottla" or "kafka" for each node. The first three nodes are the controllers.
     kinds: list
+    # Whether the cluster is set up for production: dedicated controllers, host names, TLS and SASL between the nodes, an authorizer, and
+    # topics with one and two replicas beside those of the clients. Otherwise all nodes are brokers, and connect without TLS.
+    is_realistic: bool = False
     # Whether the nodes are replaced by the other kind, one after another.
     is_rolling: bool = False
     # Whether every write is synced before it is acknowledged. All nodes may then lose power at once.

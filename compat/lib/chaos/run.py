@@ -46,7 +46,7 @@ def check(cluster, report):
         return report.faults.total()
 
     plan = cluster.plan
-    run = history.judged(cluster.nodes, cluster.directory, plan.seconds, plan.seed, inject, patience_s=30 * PATIENCE, replicas=REPLICAS)
+    run = history.judged(cluster.brokers, cluster.directory, plan.seconds, plan.seed, inject, patience_s=30 * PATIENCE, replicas=REPLICAS)
     report.operations = run.counts
     if report.findings:
         return

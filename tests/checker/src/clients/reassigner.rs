@@ -35,23 +35,26 @@ pub async fn reassign(shared: Shared) -> Result<()> {
     Ok(())
 }
 
-/// Chooses a random partition and random registered brokers for its replicas.
+/// Chooses a random partition and random registered brokers for its replicas. If there are enough brokers, the replication
+/// factor varies by one.
 async fn choose(shared: &Shared, link: &mut Link) -> Option<(TopicName, i32, Vec<BrokerId>)> {
     let everything = MetadataRequest::default().with_topics(None);
     let reply = link.ask(&To::AnyBroker, 9, &everything, true, |_| 0).await;
     let answer = reply.answer?;
     let mut brokers: Vec<BrokerId> = answer.brokers.iter().map(|it| it.node_id).collect();
-    let count = usize::try_from(shared.replicas()).ok()?;
-    if brokers.len() < count {
+    let least = usize::try_from(shared.replicas()).ok()?;
+    if brokers.len() < least {
         return None;
     }
+    let count = brokers.len().min(least + shared.below(2) as usize);
     let replicas = (0..count).map(|_| brokers.swap_remove(shared.below(brokers.len() as u64) as usize));
     let replicas = replicas.collect();
     let topic = answer
         .topics
         .get(shared.below(answer.topics.len() as u64) as usize)?;
-    let partition = i32::try_from(shared.below(topic.partitions.len() as u64)).ok()?;
-    Some((topic.name.clone()?, partition, replicas))
+    let partition = topic.partitions.get(shared.below(topic.partitions.len() as u64) as usize)?;
+    // Topics with fewer replicas do not belong to the checker.
+    (partition.replica_nodes.len() >= least).then_some((topic.name.clone()?, partition.partition_index, replicas))
 }
 
 async fn move_replicas(link: &mut Link, topic: &TopicName, partition: i32, replicas: Vec<BrokerId>) {

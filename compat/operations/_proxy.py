@@ -1,22 +1,8 @@
-"""Certificates and TCP proxies for the connections between nodes."""
+"""TCP proxies for the connections between nodes."""
 
 import socket
 import threading
 from contextlib import suppress
-
-DOMAIN = "cluster.test"
-
-
-class Authority:
-    """A certificate authority. `trust_store` has its certificate, and `key_store` a key and a certificate for all nodes. Both are PEM files."""
-
-    def __init__(self, ctx, name):
-        new = ("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", 10)
-        self.trust_store, self.key_store = ctx.work_dir / f"{name}-ca.pem", ctx.work_dir / f"{name}.pem"
-        ctx.sh(*new, "-subj", f"/CN={name}", "-keyout", f"{name}-ca.key", "-out", self.trust_store)
-        ctx.sh(*new, "-subj", "/CN=node", "-addext", f"subjectAltName=DNS:*.{DOMAIN}", "-addext", "basicConstraints=CA:false",
-               "-CA", self.trust_store, "-CAkey", f"{name}-ca.key", "-keyout", f"{name}.key", "-out", f"{name}.crt")
-        self.key_store.write_text("".join((ctx.work_dir / f"{name}.{part}").read_text() for part in ("key", "crt")))
 
 
 class Link:
