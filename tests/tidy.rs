@@ -30,8 +30,8 @@ struct Source {
     path: PathBuf,
     name: String,
     lines: Vec<String>,
-    /// Index of the line at which the tests of the file begin. The rules for production code apply only before it.
-    tests_from: usize,
+    /// For each line, whether it is test code, to which the rules for production code do not apply.
+    is_test: Vec<bool>,
 }
 
 impl Source {
@@ -43,8 +43,8 @@ impl Source {
     fn production(&self) -> impl Iterator<Item = (usize, &str)> {
         self.lines
             .iter()
-            .take(self.tests_from)
             .enumerate()
+            .filter(|(i, _)| !self.is_test[*i])
             .map(|(i, line)| (i + 1, line.as_str()))
     }
 }
@@ -80,17 +80,46 @@ fn read(root: &Path, path: PathBuf) -> Source {
         .to_string_lossy()
         .into_owned();
     let is_test_file = name.starts_with("tests/") || name.contains("/tests") || name.ends_with("_tests.rs");
-    let tests_from = match lines.iter().position(|line| line.trim() == "#[cfg(test)]") {
-        _ if is_test_file => 0,
-        Some(line) => line,
-        None => lines.len(),
+    let is_test = if is_test_file {
+        vec![true; lines.len()]
+    } else {
+        test_lines(&text)
     };
     Source {
         path,
         name,
         lines,
-        tests_from,
+        is_test,
     }
+}
+
+/// Marks the lines of the items with `#[cfg(test)]`. The code is formatted by rustfmt, so an item ends at the first line
+/// with its own indentation that ends a statement, a field or a block.
+fn test_lines(text: &str) -> Vec<bool> {
+    let mut item_indent = None;
+    let is_test = |line: &str| {
+        let code = line.trim_start();
+        let indent = line.len() - code.len();
+        if code == "#[cfg(test)]" {
+            item_indent.get_or_insert(indent);
+        }
+        let is_test = item_indent.is_some();
+        if item_indent == Some(indent) && !code.starts_with("//") && code.ends_with([';', ',', '}']) {
+            item_indent = None;
+        }
+        is_test
+    };
+    text.lines().map(is_test).collect()
+}
+
+#[test]
+fn code_after_a_test_item_is_production_code() {
+    let text = "#[cfg(test)]\nmod tests;\nimpl A {\n    #[cfg(test)]\n    fn a() {\n        b();\n    }\n    fn c() {}\n}";
+    let marks: String = test_lines(text)
+        .iter()
+        .map(|is_test| if *is_test { 't' } else { '-' })
+        .collect();
+    assert_eq!(marks, "tt-tttt--");
 }
 
 fn report(rule: &str, offences: &[String]) {
