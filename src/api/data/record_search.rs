@@ -60,6 +60,12 @@ pub struct SearchResult {
     pub scanned_bytes: usize,
     /// True if a limit ended the search before it found enough records or reached the end.
     pub is_cut_short: bool,
+    /// Partitions that were not searched, because this node has no readable replica of them.
+    pub skipped_partitions: Vec<i32>,
+    /// Partitions whose replica on this node is not in the ISR, and can lack the newest records.
+    pub lagging_partitions: Vec<i32>,
+    /// Partitions in which a limit ended the search, with the range of offsets searched.
+    pub unfinished_partitions: Vec<(i32, (i64, i64))>,
     /// Number of batches whose records cannot be parsed.
     pub unreadable_batches: usize,
     /// Range of offsets searched, if the search covered one partition.
@@ -102,18 +108,23 @@ impl SearchRequest {
         if !ctx.authorize(Operation::Read, Resource::Topic, &self.topic) {
             return Err(ErrorCode::TopicAuthorizationFailed);
         }
-        let partitions = self.partitions(ctx)?;
+        let mut seen = SearchResult::default();
+        let partitions = self.partitions(ctx, &mut seen)?;
         let end = Instant::now() + SCAN_TIME_MAX;
         let mut look = Search {
             browse: self,
             until: end,
             bytes_max: SCANNED_BYTES_MAX,
-            seen: SearchResult::default(),
+            seen,
         };
         let mut found = Vec::new();
         for (done, partition) in partitions.iter().enumerate() {
             look.share(end, partitions.len() - done);
             let (records, range) = look.partition(partition)?;
+            if std::mem::take(&mut look.seen.is_cut_short) {
+                let index = partition.name().partition;
+                look.seen.unfinished_partitions.push((index, range));
+            }
             found.extend(records);
             match partitions.len() {
                 1 => look.seen.range = Some(range),
@@ -121,6 +132,7 @@ impl SearchRequest {
             }
         }
         let mut seen = look.seen;
+        seen.is_cut_short = !seen.unfinished_partitions.is_empty();
         seen.records = found;
         Ok(seen)
     }
@@ -134,17 +146,30 @@ impl SearchRequest {
         }
     }
 
-    fn partitions(&self, ctx: &Ctx) -> Result<Vec<Arc<Partition>>, ErrorCode> {
+    /// Returns the replicas to search. Adds the partitions that they do not cover completely to `result`.
+    fn partitions(&self, ctx: &Ctx, result: &mut SearchResult) -> Result<Vec<Arc<Partition>>, ErrorCode> {
         let image = ctx.image();
-        if let Some(index) = self.partition {
-            return Ok(vec![partition_lookup::by_name(ctx, &image, &self.topic, index)?]);
-        }
         let topic = image.topics.by_name(&self.topic);
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        let here = topic.partitions.keys();
-        Ok(here
-            .filter_map(|index| partition_lookup::of_topic(ctx, topic, *index).ok())
-            .collect())
+        let indexes = match self.partition {
+            Some(index) => vec![index],
+            None => topic.partitions.keys().copied().collect(),
+        };
+        let mut replicas = Vec::new();
+        for index in indexes {
+            match partition_lookup::of_topic(ctx, topic, index) {
+                Ok(replica) => {
+                    replicas.push(replica);
+                    let state = topic.partitions.get(&index);
+                    if state.is_some_and(|state| !state.isr.contains(&ctx.node.config.node_id)) {
+                        result.lagging_partitions.push(index);
+                    }
+                }
+                Err(error) if self.partition.is_some() => return Err(error),
+                Err(_) => result.skipped_partitions.push(index),
+            }
+        }
+        Ok(replicas)
     }
 
     fn matches(&self, record: &Record) -> bool {

@@ -1,11 +1,12 @@
 //! `/api/groups` and `/api/groups/NAME`: the groups that this broker coordinates, with their members and lag.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashSet};
 
 use futures::future::join_all;
 use ottla_api::Ctx;
 use ottla_api::groups::console_view::{self, Member};
 use ottla_api::groups::group_lag::{self, GroupOffset};
+use ottla_base::ids::CONSUMER_OFFSETS_TOPIC;
 use serde_json::{Value, json};
 
 use super::Problem;
@@ -31,7 +32,15 @@ pub async fn list(ctx: &Ctx) -> Result<Value, Problem> {
             "lag": lag,
         })
     });
-    Ok(json!({ "groups": join_all(listed).await }))
+    Ok(json!({ "groups": join_all(listed).await, "is_partial": has_other_coordinators(ctx) }))
+}
+
+/// Returns whether groups can exist that this node does not coordinate.
+fn has_other_coordinators(ctx: &Ctx) -> bool {
+    let image = ctx.image();
+    let topic = image.topics.by_name(CONSUMER_OFFSETS_TOPIC);
+    let mut partitions = topic.into_iter().flat_map(|topic| topic.partitions.values());
+    partitions.any(|partition| partition.leader != ctx.node.config.node_id)
 }
 
 pub async fn get(ctx: &Ctx, id: &str) -> Result<Value, Problem> {
@@ -49,6 +58,7 @@ pub async fn get(ctx: &Ctx, id: &str) -> Result<Value, Problem> {
             "member": readers.get(&(&*entry.topic, entry.partition)),
         })
     });
+    let uncommitted = uncommitted_rows(ctx, &readers, &offsets);
     let members = group.members.iter().map(|member| {
         let assigned = member.assigned.iter();
         let assigned =
@@ -66,15 +76,39 @@ pub async fn get(ctx: &Ctx, id: &str) -> Result<Value, Problem> {
         "type": group.kind,
         "state": group.state,
         "assignor": group.assignor,
-        "lag": total_lag(ctx, &offsets),
+        "lag": total_lag(ctx, &offsets).filter(|_| uncommitted.is_empty()),
         "members": members.collect::<Vec<_>>(),
-        "offsets": rows.collect::<Vec<_>>(),
+        "offsets": rows.chain(uncommitted).collect::<Vec<_>>(),
     }))
 }
 
+/// Returns a row for each assigned partition without a committed offset.
+fn uncommitted_rows(ctx: &Ctx, readers: &BTreeMap<(&str, i32), &str>, offsets: &[GroupOffset]) -> Vec<Value> {
+    let committed: HashSet<_> = offsets
+        .iter()
+        .map(|entry| (&*entry.topic, entry.partition))
+        .collect();
+    let uncommitted = readers
+        .iter()
+        .filter(|(partition, _)| !committed.contains(*partition));
+    let row = |((topic, partition), member): (&(&str, i32), &&str)| {
+        let replica = ctx.node.replicas.by_name(topic, *partition);
+        json!({
+            "topic": topic,
+            "partition": partition,
+            "committed": null,
+            "log_end": replica.map(|replica| replica.log().high_watermark()),
+            "lag": null,
+            "metadata": "",
+            "member": member,
+        })
+    };
+    uncommitted.map(row).collect()
+}
+
 /// Returns the assigned member of each partition.
-fn readers(members: &[Member]) -> HashMap<(&str, i32), &str> {
-    let mut readers = HashMap::new();
+fn readers(members: &[Member]) -> BTreeMap<(&str, i32), &str> {
+    let mut readers = BTreeMap::new();
     for member in members {
         for (topic, partitions) in &member.assigned {
             let of_topic = partitions

@@ -58,11 +58,17 @@ fn answer(browse: &SearchRequest, browsed: &SearchResult) -> Value {
     if matches!(browse.from, Position::Newest(_)) {
         records.reverse();
     }
+    let unfinished = browsed.unfinished_partitions.iter().map(
+        |(partition, (from, to))| json!({ "partition": partition, "from_offset": from, "to_offset": to }),
+    );
     json!({
         "records": records,
         "scanned_records": browsed.scanned_records,
         "scanned_bytes": browsed.scanned_bytes,
         "is_cut_short": browsed.is_cut_short,
+        "skipped_partitions": browsed.skipped_partitions,
+        "lagging_partitions": browsed.lagging_partitions,
+        "unfinished_partitions": unfinished.collect::<Vec<_>>(),
         "unreadable_batches": browsed.unreadable_batches,
         "from_offset": browsed.range.map(|(from, _)| from),
         "to_offset": browsed.range.map(|(_, to)| to),

@@ -49,6 +49,7 @@ fn summary(image: &Image, topic: &Topic, here: &[PartitionMetrics]) -> Value {
         "offline": count(&|state| state.leader < 0),
         "size_bytes": here.iter().map(|partition| partition.size_bytes).sum::<u64>(),
         "records": led().map(|partition| partition.high_watermark - partition.log_start).sum::<i64>(),
+        "led_partitions": led().count(),
         "messages_in": here.iter().map(|partition| partition.traffic.messages_in).sum::<u64>(),
         "bytes_in": here.iter().map(|partition| partition.traffic.bytes_in).sum::<u64>(),
         "bytes_out": here.iter().map(|partition| partition.traffic.bytes_out).sum::<u64>(),
