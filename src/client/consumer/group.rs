@@ -1,6 +1,6 @@
 //! Consumer that is a member of a group, or reads all partitions of its topics.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,25 +66,34 @@ impl GroupConsumer {
 
     /// Returns the next record, or a change of the assignment. Can be cancelled.
     pub async fn next(&mut self) -> Result<ConsumerEvent, ClientError> {
+        loop {
+            if let Some(event) = self.next_until(&BTreeMap::new()).await? {
+                return Ok(event);
+            }
+        }
+    }
+
+    /// Like [`Self::next`], but returns `None` when the positions have reached `ends`, unless that is empty.
+    pub async fn next_until(
+        &mut self,
+        ends: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<Option<ConsumerEvent>, ClientError> {
         self.commit_if_due().await;
         if let Some(record) = self.next_ready()? {
-            return Ok(ConsumerEvent::Record(record));
+            return Ok(Some(ConsumerEvent::Record(record)));
         }
         loop {
             let commit_at = self.commit_at;
             let change = tokio::select! {
                 biased;
                 change = self.membership.change() => change?,
-                record = self.consumer.next() => match record? {
-                    Some(record) => return Ok(ConsumerEvent::Record(record)),
-                    None => continue,
-                },
+                record = self.consumer.next_until(ends) => return Ok(record?.map(ConsumerEvent::Record)),
                 () = tokio::time::sleep_until(commit_at), if self.auto_commit.is_some() => {
                     self.commit_if_due().await;
                     continue;
                 }
             };
-            return self.apply(change);
+            return self.apply(change).map(Some);
         }
     }
 

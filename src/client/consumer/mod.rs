@@ -16,6 +16,7 @@
 mod fetch;
 mod group;
 mod membership;
+mod settings;
 pub mod share;
 mod subscription;
 
@@ -27,7 +28,6 @@ use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
-use ottla_config::{ClientConfig, SettingError, StartError};
 use ottla_peers::PeerError;
 use ottla_peers::brokers::BrokerPeers;
 use ottla_storage::batch::{AnyBatch, Record, TimestampType};
@@ -36,10 +36,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use crate::partitions::topic_names;
-use crate::{ApiError, Client, ClientError, CommittedOffsets, Isolation, OffsetAndEpoch, Position, check};
+use crate::{ApiError, Client, ClientError, CommittedOffsets, OffsetAndEpoch, Position, check};
 use fetch::{Fetch, FetchedRecords};
 pub use group::{ConsumerEvent, GroupConsumer};
 pub use membership::{GroupSettings, Membership};
+pub use settings::ConsumerSettings;
 pub use subscription::Subscription;
 
 /// No requests are sent while more records than this are waiting.
@@ -47,55 +48,6 @@ const READ_AHEAD_BYTES: usize = 32 << 20;
 /// Initial and maximum time between attempts to find a leader.
 const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
-
-/// Settings of Kafka's consumer, with its defaults.
-#[derive(Clone, Debug)]
-pub struct ConsumerSettings {
-    /// `isolation.level`
-    pub isolation: Isolation,
-    /// Position if there is no committed offset, or if records have been deleted. `None` is an error.
-    /// `auto.offset.reset`
-    pub reset: Option<Position>,
-    /// `fetch.max.wait.ms`
-    pub max_wait_ms: i32,
-    /// `fetch.min.bytes`
-    pub min_bytes: i32,
-    /// `fetch.max.bytes`
-    pub max_bytes: i32,
-    /// `max.partition.fetch.bytes`
-    pub partition_bytes: i32,
-}
-
-impl ConsumerSettings {
-    pub fn new(config: &ClientConfig) -> Result<Self, ClientError> {
-        let number = |key, default| config.number(key, default).map_err(StartError::from);
-        let invalid = |key, message: &str| {
-            let error = SettingError::new(key, message.to_owned());
-            StartError::from(config.locate(error))
-        };
-        let isolation = match config.get("isolation.level") {
-            None | Some("read_uncommitted") => Isolation::ReadUncommitted,
-            Some("read_committed") => Isolation::ReadCommitted,
-            Some(_) => {
-                return Err(invalid("isolation.level", "expected read_uncommitted or read_committed").into());
-            }
-        };
-        let reset = match config.get("auto.offset.reset") {
-            Some("earliest") => Some(Position::Earliest),
-            None | Some("latest") => Some(Position::Latest),
-            Some("none") => None,
-            Some(_) => return Err(invalid("auto.offset.reset", "expected earliest, latest or none").into()),
-        };
-        Ok(Self {
-            isolation,
-            reset,
-            max_wait_ms: number("fetch.max.wait.ms", 500)?,
-            min_bytes: number("fetch.min.bytes", 1)?,
-            max_bytes: number("fetch.max.bytes", 50 << 20)?,
-            partition_bytes: number("max.partition.fetch.bytes", 1 << 20)?,
-        })
-    }
-}
 
 /// A record with its partition and the header of its batch.
 #[derive(Clone, Debug)]
@@ -283,11 +235,27 @@ impl Consumer {
 
     /// Returns the next record, or `None` if all partitions have reached their stop offsets. Can be cancelled.
     pub async fn next(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
+        self.next_until(&BTreeMap::new()).await
+    }
+
+    /// Like [`Self::next`], but also returns `None` when no fetched record is left and all positions have reached `ends`.
+    /// A position can advance without a record, for example over a transaction marker.
+    async fn next_until(
+        &mut self,
+        ends: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<Option<ConsumedRecord>, ClientError> {
         loop {
             if let Some(record) = self.next_ready()? {
                 return Ok(Some(record));
             }
-            if self.partitions.values().all(Assigned::is_at_stop) && !self.partitions.is_empty() {
+            let is_reached = |(partition, end): (&TopicPartition, &i64)| {
+                let assigned = self.partitions.get(partition);
+                assigned.is_some_and(|assigned| assigned.seek.is_none() && assigned.position.offset >= *end)
+            };
+            let is_at_end = !ends.is_empty() && ends.iter().all(is_reached);
+            let is_at_stop =
+                !self.partitions.is_empty() && self.partitions.values().all(Assigned::is_at_stop);
+            if is_at_end || is_at_stop {
                 return Ok(None);
             }
             self.wait().await?;
@@ -551,6 +519,8 @@ impl Consumer {
 
 #[cfg(test)]
 mod tests {
+    use ottla_config::ClientConfig;
+
     use super::*;
     use crate::ClientSettings;
 

@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
 use ottla_base::TopicPartition;
 
 use super::{PartitionResults, by_topic, in_topic};
+use crate::time::now_ms;
 use crate::versions::AtLeast;
 use crate::{Client, ClientError};
 
@@ -43,6 +44,8 @@ pub enum Position {
     Latest,
     /// First record whose timestamp is not lower, in milliseconds since the epoch. Without such a record, the end.
     Time(i64),
+    /// Like [`Self::Time`], this number of milliseconds before the lookup.
+    Age(i64),
 }
 
 impl OffsetSpec {
@@ -164,6 +167,7 @@ impl Client {
                 Position::Earliest => OffsetSpec::Earliest,
                 Position::Latest => OffsetSpec::Latest,
                 Position::Time(timestamp_ms) => OffsetSpec::at_time(*timestamp_ms),
+                Position::Age(age_ms) => OffsetSpec::at_time(now_ms().saturating_sub(*age_ms)),
             };
             specs.insert(partition.clone(), spec);
         }

@@ -218,11 +218,7 @@ impl<T: Send + 'static> Delivery<T> {
         let client = &self.core.client;
         client.refresh().await?;
         let found = client.topic_or_create(&self.topic.name).await?;
-        for partition in found.partitions {
-            if let Some(known) = self.topic.partitions.get(partition.index as usize) {
-                known.set_leader(partition.leader);
-            }
-        }
+        self.topic.update(&self.core, &found);
         let none = || ApiError::new(ErrorCode::LeaderNotAvailable, Some("the partition has no leader"));
         Ok(self.partition.leader().ok_or_else(none)?)
     }

@@ -10,9 +10,10 @@
 //!
 //! The batches are sent by tasks of the Tokio runtime, so it needs a worker thread if the caller does not wait often.
 //!
-//! Reading order: [`settings`], [`partitioner`], [`queue`], [`delivery`], [`transactions`].
+//! Reading order: [`settings`], [`destination`], [`partitioner`], [`queue`], [`delivery`], [`transactions`].
 
 mod delivery;
+mod destination;
 pub mod partitioner;
 mod queue;
 mod settings;
@@ -28,7 +29,8 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::{ApiError, Client, ClientError};
-use delivery::{Delivery, Progress};
+use delivery::Delivery;
+use destination::{Destination, keep_current};
 use partitioner::{StickyPartition, partition_of_key};
 use queue::Partition;
 pub use settings::ProducerSettings;
@@ -140,23 +142,13 @@ impl<T: Send + 'static> Producer<T> {
         let core = &self.core;
         let find = async || core.client.topic_or_create(name).await;
         let found = core.client.retry_for(core.settings.max_block, find).await?;
-        let progress = Progress::new(core.transactions.identity());
-        let partitions = found.partitions.iter().map(|partition| {
-            let batch_bytes = core.settings.batch_bytes;
-            Arc::new(Partition::new(
-                partition.index,
-                partition.leader,
-                batch_bytes,
-                progress,
-            ))
-        });
+        let topic = Arc::new(Destination::new(core, &found));
+        let age = core.settings.metadata_age;
+        tokio::spawn(keep_current(Arc::downgrade(core), Arc::downgrade(&topic), age));
         Ok(TopicWriter {
             core: core.clone(),
             sticky: Mutex::new(StickyPartition::new(found.partitions.len())),
-            topic: Arc::new(Destination {
-                name: name.to_owned(),
-                partitions: partitions.collect(),
-            }),
+            topic,
         })
     }
 
@@ -232,11 +224,6 @@ pub struct TopicWriter<T> {
     sticky: Mutex<StickyPartition>,
 }
 
-struct Destination<T> {
-    name: String,
-    partitions: Vec<Arc<Partition<T>>>,
-}
-
 impl<T: Send + 'static> TopicWriter<T> {
     /// Adds a record to the batch of its partition. Waits only while `buffer.memory` is exhausted.
     pub async fn send(&self, record: Record<'_>, context: T) {
@@ -262,7 +249,7 @@ impl<T: Send + 'static> TopicWriter<T> {
             let delivery = Delivery {
                 core: self.core.clone(),
                 topic: self.topic.clone(),
-                partition: partition.clone(),
+                partition,
             };
             tokio::spawn(delivery.run(progress));
         } else if !self.core.settings.linger.is_zero() && partition.open_since().is_none() {
@@ -271,7 +258,7 @@ impl<T: Send + 'static> TopicWriter<T> {
     }
 
     /// Checks the record, waits for memory and chooses the partition.
-    async fn accept(&self, record: &Record<'_>, bytes: usize) -> Result<&Arc<Partition<T>>, ApiError> {
+    async fn accept(&self, record: &Record<'_>, bytes: usize) -> Result<Arc<Partition<T>>, ApiError> {
         let settings = &self.core.settings;
         if bytes + HEADER_BYTES > settings.record_bytes_max {
             let problem = format!(
@@ -295,26 +282,30 @@ impl<T: Send + 'static> TopicWriter<T> {
             };
             waiting.await.map_err(full)?;
         }
-        let partitions = &self.topic.partitions;
+        // The partition may have been added since the last refresh.
+        if record
+            .partition
+            .is_some_and(|index| self.topic.partition(index).is_none())
+        {
+            self.topic.refresh(&self.core).await;
+        }
+        let count = self.topic.partition_count();
         let chosen = match (record.partition, record.key) {
             (Some(partition), _) => partition,
-            (None, Some(key)) => partition_of_key(key, partitions.len()),
+            (None, Some(key)) => partition_of_key(key, count),
             (None, None) => {
                 let mut sticky = self.sticky.lock();
-                sticky.next(bytes, settings.batch_bytes, partitions.len()) as i32
+                sticky.next(bytes, settings.batch_bytes, count) as i32
             }
         };
         let unknown = || {
-            let (topic, count) = (&self.topic.name, partitions.len());
+            let topic = &self.topic.name;
             let problem = format!(
                 "Topic {topic} has no partition {chosen}, only 0 to {}.",
                 count.saturating_sub(1)
             );
             ApiError::new(ErrorCode::UnknownTopicOrPartition, Some(&problem))
         };
-        usize::try_from(chosen)
-            .ok()
-            .and_then(|index| partitions.get(index))
-            .ok_or_else(unknown)
+        self.topic.partition(chosen).ok_or_else(unknown)
     }
 }

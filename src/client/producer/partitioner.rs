@@ -53,7 +53,7 @@ impl StickyPartition {
             self.bytes = 0;
         }
         self.bytes += bytes;
-        self.current
+        self.current % partitions.max(1)
     }
 }
 

@@ -49,10 +49,10 @@ struct Queue<T> {
 }
 
 impl<T> Partition<T> {
-    pub fn new(index: i32, leader: Option<i32>, batch_bytes_max: usize, progress: Progress) -> Self {
+    pub fn new(index: i32, batch_bytes_max: usize, progress: Progress) -> Self {
         Self {
             index,
-            leader: AtomicI32::new(leader.unwrap_or(NO_LEADER)),
+            leader: AtomicI32::new(NO_LEADER),
             queue: Mutex::new(Queue {
                 batches: VecDeque::new(),
                 batch_bytes_max,

@@ -28,6 +28,8 @@ pub struct ProducerSettings {
     pub delivery_timeout: Duration,
     /// Time to wait for metadata or memory. `max.block.ms`
     pub max_block: Duration,
+    /// Time until new partitions are noticed. `metadata.max.age.ms`
+    pub metadata_age: Duration,
     /// Whether the broker removes duplicates caused by retries. `enable.idempotence`
     pub is_idempotent: bool,
     pub transactional_id: Option<String>,
@@ -89,6 +91,7 @@ impl ProducerSettings {
                 Duration::ZERO
             },
             max_block: duration("max.block.ms", 60_000)?,
+            metadata_age: duration("metadata.max.age.ms", 300_000)?,
             is_idempotent,
             transactional_id,
             transaction_timeout_ms: config.number("transaction.timeout.ms", 60_000)?,

@@ -1,0 +1,103 @@
+//! The partitions of a topic that a producer writes to. They follow the metadata of the topic.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ottla_base::Uuid;
+use parking_lot::RwLock;
+use tokio::time::sleep;
+
+use super::Core;
+use super::delivery::Progress;
+use super::queue::Partition;
+use crate::Topic;
+
+/// Minimum time between two periodic Metadata requests.
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// Maximum time until a failed Metadata request is repeated.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+pub(super) struct Destination<T> {
+    pub name: String,
+    state: RwLock<State<T>>,
+}
+
+struct State<T> {
+    topic_id: Uuid,
+    /// Number of partitions of the topic.
+    count: usize,
+    /// Can be longer than `count` after the topic was created again. Queues are never dropped, because each has the
+    /// sequence of its partition.
+    queues: Vec<Arc<Partition<T>>>,
+}
+
+impl<T> Destination<T> {
+    pub fn new(core: &Core<T>, topic: &Topic) -> Self {
+        let destination = Self {
+            name: topic.name.clone(),
+            state: RwLock::new(State {
+                topic_id: topic.id,
+                count: 0,
+                queues: Vec::new(),
+            }),
+        };
+        destination.update(core, topic);
+        destination
+    }
+
+    pub fn partition_count(&self) -> usize {
+        self.state.read().count
+    }
+
+    pub fn partition(&self, index: i32) -> Option<Arc<Partition<T>>> {
+        let state = self.state.read();
+        let index = usize::try_from(index).ok().filter(|index| *index < state.count)?;
+        state.queues.get(index).cloned()
+    }
+
+    /// Applies the leaders and the number of partitions in a Metadata response.
+    pub fn update(&self, core: &Core<T>, topic: &Topic) {
+        let progress = Progress::new(core.transactions.identity());
+        let mut state = self.state.write();
+        let count = topic.partitions.len();
+        // A topic never loses partitions, but the metadata of a broker can be out of date.
+        if count > state.count || (count > 0 && topic.id != state.topic_id) {
+            (state.topic_id, state.count) = (topic.id, count);
+        }
+        for index in state.queues.len()..count {
+            let queue = Partition::new(index as i32, core.settings.batch_bytes, progress);
+            state.queues.push(Arc::new(queue));
+        }
+        for partition in &topic.partitions {
+            if let Some(queue) = state.queues.get(partition.index as usize) {
+                queue.set_leader(partition.leader);
+            }
+        }
+    }
+
+    /// Requests the metadata of the topic, without creating it. Returns whether that succeeded.
+    pub async fn refresh(&self, core: &Core<T>) -> bool {
+        let topics = core.client.topics(&[&self.name]).await.unwrap_or_default();
+        let Some((_, Ok(topic))) = topics.first() else {
+            return false;
+        };
+        self.update(core, topic);
+        true
+    }
+}
+
+/// Refreshes the metadata every `age`, until the producer or the destination is dropped.
+pub(super) async fn keep_current<T>(core: Weak<Core<T>>, destination: Weak<Destination<T>>, age: Duration) {
+    let mut pause = age;
+    loop {
+        sleep(pause.max(REFRESH_INTERVAL_MIN)).await;
+        let (Some(core), Some(destination)) = (core.upgrade(), destination.upgrade()) else {
+            return;
+        };
+        pause = if destination.refresh(&core).await {
+            age
+        } else {
+            age.min(RETRY_BACKOFF)
+        };
+    }
+}
