@@ -42,6 +42,9 @@ pub(super) struct Format {
     /// Initial SCRAM credential, as `SCRAM-SHA-256=[name=alice,password=secret]`. Can be repeated.
     #[arg(long, short = 'S')]
     add_scram: Vec<String>,
+    /// Print the initial metadata records, as `kafka-storage.sh` does.
+    #[arg(long, hide = true)]
+    print_bootstrap_metadata: bool,
 }
 
 pub(super) fn run(arguments: &Format) -> ExitCode {
@@ -95,13 +98,10 @@ fn try_run(arguments: &Format) -> Result<Vec<String>> {
         ..options(&config, arguments.cluster_id.clone())
     };
     let formatted = format(&options).map_err(explain)?;
-    Ok(report(&formatted))
+    Ok(report(&formatted, arguments.print_bootstrap_metadata))
 }
 
-fn report(formatted: &Formatted) -> Vec<String> {
-    if formatted.directories.is_empty() {
-        return vec!["All of the log directories are already formatted.".to_owned()];
-    }
+fn bootstrap_metadata(formatted: &Formatted) -> String {
     let records: Vec<String> = formatted
         .features
         .iter()
@@ -114,10 +114,17 @@ fn report(formatted: &Formatted) -> Vec<String> {
         .iter()
         .find(|(name, _)| name == "metadata.version")
         .map_or(0, |(_, level)| *level);
-    let mut lines = vec![format!(
+    format!(
         "Bootstrap metadata: BootstrapMetadata(records=[{}], metadataVersionLevel={version}, source=format command)",
         records.join(", ")
-    )];
+    )
+}
+
+fn report(formatted: &Formatted, with_bootstrap_metadata: bool) -> Vec<String> {
+    if formatted.directories.is_empty() {
+        return vec!["All of the log directories are already formatted.".to_owned()];
+    }
+    let mut lines = Vec::from_iter(with_bootstrap_metadata.then(|| bootstrap_metadata(formatted)));
     for (directory, kind) in &formatted.directories {
         lines.push(format!(
             "Formatting {} {} with metadata.version {}.",

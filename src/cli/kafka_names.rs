@@ -76,7 +76,11 @@ pub(super) fn to_command(arguments: &[String]) -> Option<Vec<String>> {
     };
     let (_, command) = COMMANDS.iter().find(|(name, _)| *name == tool)?;
     let words = ["ottla"].iter().chain(*command).copied();
-    Some(words.map(str::to_owned).chain(rest.iter().cloned()).collect())
+    let mut words: Vec<String> = words.map(str::to_owned).chain(rest.iter().cloned()).collect();
+    if tool == STORAGE && rest.first().is_some_and(|command| command == "format") {
+        words.insert(2, "--print-bootstrap-metadata".to_owned());
+    }
+    Some(words)
 }
 
 fn tool_and_arguments(arguments: &[String]) -> Option<(&str, &[String])> {

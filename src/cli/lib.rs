@@ -12,6 +12,7 @@ mod directories;
 mod dump_log;
 mod format;
 mod full_disk;
+mod guesses;
 mod info;
 mod kafka_names;
 mod log_rate_limit;
@@ -32,7 +33,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, Parser, Subcommand};
 use kafka_names::Called;
 use ottla_base::ids::{random_id, uuid_to_string};
@@ -99,6 +100,9 @@ fn parse(mut arguments: Vec<String>) -> Cli {
     let is_word = |text: &String| text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
     let first = arguments.get(1).filter(|first| !first.starts_with('-'));
     if first.is_some_and(|first| is_word(first) && !Path::new(first).exists()) {
+        if let Err(hint) = guesses::resolve(&mut arguments) {
+            clap::Error::raw(ErrorKind::InvalidSubcommand, hint + "\n").exit();
+        }
         let parsed = OnlyCommands::try_parse_from(arguments);
         let OnlyCommands { command } = parsed.unwrap_or_else(|error| without_deletion(error).exit());
         return Cli {
@@ -170,7 +174,7 @@ enum Command {
     Serve(serve::Serve),
     /// Format the log directories of a node, like kafka-storage.sh format.
     Format(format::Format),
-    /// Show the metadata of the log directories.
+    /// Show the metadata of the log directories. For a running cluster, use 'ottla cluster info'.
     Info(info::Info),
     /// Generate a random id for a cluster or a directory.
     RandomUuid,

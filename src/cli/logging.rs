@@ -2,11 +2,17 @@
 //!
 //! `OTTLA_LOG` or else `RUST_LOG` contains the filter, in the usual syntax (`info,ottla_net=debug`). The levels can be
 //! changed at runtime with IncrementalAlterConfigs on a broker logger. Repeated lines are suppressed
-//! ([`super::log_rate_limit`]).
+//! ([`super::log_rate_limit`]). Control characters are escaped, because clients choose many of the logged names.
+
+use std::{fmt, io};
 
 use clap::ValueEnum;
 use ottla_api::configs::loggers;
+use ottla_client::terminal::{Escaping, escape_line};
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::time::SystemTime;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload;
@@ -34,20 +40,7 @@ pub(super) fn init_at_level(format: LogFormat, level: &str) {
     let directives = directives.unwrap_or_else(|_| level.to_owned());
     let filter = parse_filter(&loggers::with_request_logger(&directives));
     let (filter, handle) = reload::Layer::new(filter);
-    let lines = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
-        .with_timer(SystemTime);
-    let lines: Box<dyn Layer<Registry> + Send + Sync> = match format {
-        LogFormat::Text => lines
-            .with_ansi(is_terminal())
-            .map_event_format(RateLimited::new)
-            .boxed(),
-        LogFormat::Json => lines
-            .json()
-            .flatten_event(true)
-            .map_event_format(RateLimited::new)
-            .boxed(),
-    };
+    let lines = lines(format, is_terminal(), io::stderr);
     // A second call, for example in tests, keeps the first configuration.
     if tracing_subscriber::registry()
         .with(lines.with_filter(filter))
@@ -60,6 +53,41 @@ pub(super) fn init_at_level(format: LogFormat, level: &str) {
     }
 }
 
+/// Returns the layer that formats events and writes them to the writers that `open` returns.
+fn lines<W: io::Write + 'static>(
+    format: LogFormat,
+    has_colors: bool,
+    open: impl Fn() -> W + Send + Sync + 'static,
+) -> Box<dyn Layer<Registry> + Send + Sync> {
+    let lines = tracing_subscriber::fmt::layer().with_timer(SystemTime);
+    match format {
+        LogFormat::Text => lines
+            .with_writer(open)
+            .with_ansi(has_colors)
+            .fmt_fields(EscapedFields)
+            .map_event_format(RateLimited::new)
+            .boxed(),
+        LogFormat::Json => lines
+            // JSON allows some control characters in strings.
+            .with_writer(move || Escaping::new(open()))
+            .json()
+            .flatten_event(true)
+            .map_event_format(RateLimited::new)
+            .boxed(),
+    }
+}
+
+/// Formats the message and the fields of an event as a single line, so that a client cannot forge other lines.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape_line(&text))
+    }
+}
+
 /// Parses directives such as `info,ottla_net=debug`. Invalid ones have no effect.
 fn parse_filter(directives: &str) -> Targets {
     let directives = directives.split(',').map(str::trim);
@@ -69,5 +97,27 @@ fn parse_filter(directives: &str) -> Targets {
 
 fn is_terminal() -> bool {
     use std::io::IsTerminal;
-    std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none()
+    io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_cannot_forge_lines_or_control_a_terminal() {
+        for format in [LogFormat::Text, LogFormat::Json] {
+            let log = tempfile::NamedTempFile::new().expect("a file");
+            let file = log.reopen().expect("a file");
+            let lines = lines(format, false, move || file.try_clone().expect("a file"));
+            let name = "a\x1b[2J\u{9b}\r\nforged";
+            tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
+                tracing::warn!(user = %name, client_id = name, "login of {name} failed");
+            });
+            let text = std::fs::read_to_string(log.path()).expect("text");
+            let line = text.strip_suffix('\n').expect("a line");
+            assert!(!line.contains(char::is_control), "{line:?}");
+            assert_eq!(line.matches(r"\r\nforged").count(), 3, "{line}");
+        }
+    }
 }

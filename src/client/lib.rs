@@ -16,6 +16,7 @@
 //! - [`quorum`], [`features`]
 //! - [`time`]: dates in UTC
 //! - [`signals`]: SIGINT and SIGTERM in commands and tools
+//! - [`terminal`]: control characters in the output of commands and tools
 //! - `versions`: requests that old brokers do not support
 
 pub mod acls;
@@ -33,6 +34,7 @@ pub mod quotas;
 pub mod scram;
 pub mod settings;
 pub mod signals;
+pub mod terminal;
 pub mod time;
 pub mod topics;
 pub mod transactions;

@@ -1,11 +1,14 @@
 //! `ottla acl`: permissions of users.
 
+use std::net::IpAddr;
+
 use clap::{Args, Subcommand};
 use ottla_base::ErrorCode;
+use ottla_base::address::{AddressRange, java_text};
 use ottla_client::acls::{
     Acl, AclEntry, AclFilter, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,
 };
-use ottla_client::{Client, join};
+use ottla_client::{Client, join, terminal};
 use serde::Serialize;
 
 use super::connection::Verbs;
@@ -68,7 +71,7 @@ pub struct Grant {
     #[arg(required = true, value_parser = parse_resource)]
     resources: Vec<ResourcePattern>,
     /// Address from which the user connects, or a range such as 10.1.0.0/16.
-    #[arg(long, value_name = "IP", default_value = "*")]
+    #[arg(long, value_name = "IP", default_value = "*", value_parser = parse_host)]
     host: String,
 }
 
@@ -172,6 +175,20 @@ async fn add(
         }
     }
     client.create_acls(&acls).await?;
+    let has = |kind| {
+        grant
+            .resources
+            .iter()
+            .any(|resource| resource.resource_type == kind)
+    };
+    let is_consumer = grant.operations.split(',').any(|name| name.trim() == "consume");
+    if permission == Permission::Allow && is_consumer && has(ResourceType::Topic) && !has(ResourceType::Group)
+    {
+        eprintln!(
+            "note: consumers in a group also need a permission for it: ottla acl allow '{}' consume group:NAME",
+            grant.user
+        );
+    }
     let rows: Vec<Row> = acls.iter().map(row).collect();
     output.print(&rows, || {
         acls.iter().for_each(|acl| println!("{}", sentence(acl)))
@@ -196,7 +213,7 @@ async fn remove(
     let mut acls = find(client, resources.collect()).await?;
     acls.retain(|acl| {
         user.as_ref().is_none_or(|user| acl.entry.principal == *user)
-            && removal.host.as_ref().is_none_or(|host| acl.entry.host == *host)
+            && removal.host.as_ref().is_none_or(|host| is_host_of(acl, host))
             && operations.is_none_or(|operations| has_operation(acl, operations))
     });
     if acls.is_empty() {
@@ -230,6 +247,39 @@ fn principal(user: &str) -> String {
         Some(_) => user.to_owned(),
         None => format!("User:{user}"),
     }
+}
+
+/// Parses the host of a new ACL. Brokers store any text, but only match addresses in Java's notation, ranges and `*`.
+fn parse_host(text: &str) -> Result<String, String> {
+    if let Ok(address) = text.parse::<IpAddr>() {
+        return Ok(java_text(address.to_canonical()));
+    }
+    if text.contains('/') {
+        text.parse::<AddressRange>().map_err(|error| error.to_string())?;
+    } else if text != "*" {
+        let range = wildcard_range(text).unwrap_or_else(|| "10.1.0.0/16".to_owned());
+        return Err(format!(
+            "host names and wildcards match no client; use an IP address, or a range such as {range}"
+        ));
+    }
+    Ok(text.to_owned())
+}
+
+/// Converts a pattern such as `10.1.*` to CIDR notation.
+fn wildcard_range(text: &str) -> Option<String> {
+    let octets = text
+        .trim_end_matches(".*")
+        .split('.')
+        .map(|octet| octet.parse().ok());
+    let mut octets: Vec<u8> = octets.collect::<Option<_>>()?;
+    let bits = Some(octets.len() * 8).filter(|bits| *bits < 32)?;
+    octets.resize(4, 0);
+    Some(format!("{}/{bits}", join(octets, ".")))
+}
+
+/// Returns whether an ACL has this host. Other tools can have stored one that [`parse_host`] refuses or converts.
+fn is_host_of(acl: &Acl, host: &str) -> bool {
+    acl.entry.host == host || parse_host(host).is_ok_and(|host| acl.entry.host == host)
 }
 
 fn parse_resource(text: &str) -> Result<ResourcePattern, String> {
@@ -354,7 +404,7 @@ fn sentence(acl: &Acl) -> String {
     } else {
         format!(" from {host}")
     };
-    format!("{user} {verb} {operation} {resource}{from}")
+    terminal::name(format!("{user} {verb} {operation} {resource}{from}"))
 }
 
 #[cfg(test)]
@@ -376,6 +426,24 @@ mod tests {
         assert_eq!(text("cluster"), pattern("CLUSTER", "kafka-cluster", "LITERAL"));
         assert_eq!(text("topic"), None);
         assert_eq!(text("alice"), None);
+    }
+
+    #[test]
+    fn hosts_that_match_no_client_are_refused() {
+        for host in ["*", "10.0.0.7", "10.1.0.0/16"] {
+            assert_eq!(parse_host(host).as_deref(), Ok(host));
+        }
+        assert_eq!(parse_host("::1").as_deref(), Ok("0:0:0:0:0:0:0:1"));
+        for (host, part) in [
+            ("192.168.7.*", "192.168.7.0/24"),
+            ("app-1", "IP address"),
+            ("10.0.0.0/33", "0 to 32"),
+        ] {
+            assert!(
+                parse_host(host).is_err_and(|error| error.contains(part)),
+                "{host}"
+            );
+        }
     }
 
     #[test]

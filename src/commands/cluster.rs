@@ -1,28 +1,44 @@
 //! `ottla cluster`: nodes and health of a cluster.
 
-use clap::Subcommand;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
 use ottla_base::ids::uuid_to_string;
-use ottla_client::Client;
 use ottla_client::quorum::{Endpoint, QuorumReplica};
 use ottla_client::time::now_ms;
+use ottla_client::{Client, ClientError};
 use serde::Serialize;
+use tokio::time::{Instant, sleep_until};
 
 use super::CommandError;
 use super::connection::Verbs;
+use super::error::fail_if_any;
 use super::health::{Health, State};
-use super::output::{Output, count};
+use super::output::{Output, count, ids, or_dash};
+use super::times::duration_ms;
+
+/// Time between two health checks with `--wait`.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 #[derive(Subcommand)]
 pub enum Verb {
+    /// Show the id of the cluster, its brokers and its controllers.
+    #[command(aliases = ["describe", "metadata"])]
+    Info,
     /// Check the health of the cluster. The exit code is 1 if there is a problem.
-    #[command(after_help = "\
-Example:
-  ottla cluster health && systemctl restart ottla
+    #[command(
+        alias = "status",
+        after_help = "\
+Examples:
+  ottla cluster health --can-stop 2 --wait && systemctl restart ottla      on node 2
+  ottla cluster health --wait 30m                                          until all replicas have caught up
 
 Reported are offline, under-replicated and under-min-ISR partitions, fenced brokers, full or failed log
 directories, and a missing or lagging controller. Nodes that cannot be stopped now without an interruption
-are listed, too.")]
-    Health,
+are listed, too; they only affect the exit code with --can-stop."
+    )]
+    Health(HealthCheck),
     /// List the brokers.
     #[command(visible_alias = "nodes")]
     Brokers,
@@ -31,6 +47,26 @@ are listed, too.")]
     Quorum,
     /// List the feature levels.
     Features,
+}
+
+#[derive(Args)]
+pub struct HealthCheck {
+    /// Also fail if stopping this node would make a partition unavailable, or leave the controllers without a majority.
+    #[arg(long, value_name = "ID")]
+    can_stop: Option<i32>,
+    /// Repeat the check until it succeeds, for at most this time. Default: 10m.
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "10m", value_parser = wait_time)]
+    wait: Option<Duration>,
+}
+
+#[derive(Serialize)]
+struct Info {
+    cluster_id: Option<String>,
+    brokers: Vec<i32>,
+    fenced_brokers: Vec<i32>,
+    /// `None` if the quorum cannot be described.
+    controllers: Option<Vec<i32>>,
+    active_controller: Option<i32>,
 }
 
 #[derive(Serialize)]
@@ -62,9 +98,17 @@ struct Feature {
 }
 
 impl Verbs for Verb {
+    fn connect_timeout(&self) -> Option<Duration> {
+        match self {
+            Self::Health(check) => check.wait,
+            _ => None,
+        }
+    }
+
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         match self {
-            Self::Health => health(client, output).await,
+            Self::Info => info(client, output).await,
+            Self::Health(check) => check.run(client, output).await,
             Self::Brokers => brokers(client, output).await,
             Self::Quorum => quorum(client, output).await,
             Self::Features => features(client, output).await,
@@ -72,16 +116,119 @@ impl Verbs for Verb {
     }
 }
 
-async fn health(client: &Client, output: Output) -> Result<(), CommandError> {
-    let health = Health::of(&State::read(client).await?);
-    output.print(&health, || print_health(&health))?;
-    match health.problems.len() {
-        0 => Ok(()),
-        problems => Err(CommandError::Failed(format!(
-            "the cluster has {}",
-            count(problems, "problem")
-        ))),
+impl HealthCheck {
+    async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
+        let deadline = Instant::now() + self.wait.unwrap_or_default();
+        let mut reported = None;
+        loop {
+            let is_last = Instant::now() >= deadline;
+            let reason = match State::read(client).await {
+                Ok(state) => {
+                    self.check_node(&state)?;
+                    let health = Health::of(&state);
+                    match self.failure(&health) {
+                        Some(reason) if !is_last => reason,
+                        failure => {
+                            output.print(&health, || self.print(&health))?;
+                            return fail_if_any(failure.as_slice());
+                        }
+                    }
+                }
+                Err(error) if !is_last && may_recover(&error) => error.to_string(),
+                Err(error) => return Err(error.into()),
+            };
+            if reported.as_ref() != Some(&reason) {
+                eprintln!("waiting: {reason}");
+                reported = Some(reason);
+            }
+            sleep_until(deadline.min(Instant::now() + CHECK_INTERVAL)).await;
+        }
     }
+
+    /// Fails for a mistyped id, on which no partition depends.
+    fn check_node(&self, state: &State) -> Result<(), CommandError> {
+        match self.can_stop {
+            // Without the quorum, the ids of the controllers are unknown, and the check fails for that reason.
+            Some(id) if !state.has_node(id) && !state.has_no_controller && !state.is_quorum_denied => {
+                Err(CommandError::Usage(format!(
+                    "the cluster has no node {id}. List all with: ottla cluster quorum"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns why the check fails.
+    fn failure(&self, health: &Health) -> Option<String> {
+        if let Some(id) = self.can_stop {
+            if let Some(node) = health.required_nodes.iter().find(|node| node.id == id) {
+                return Some(format!("node {id} cannot be stopped now: {}", node.reason));
+            }
+            if let Some(unchecked) = health.unchecked.first() {
+                return Some(format!(
+                    "failed to check {unchecked}, so it is unknown whether node {id} can be stopped"
+                ));
+            }
+        }
+        let problems = count(health.problems.len(), "problem");
+        (!health.healthy).then(|| format!("the cluster has {problems}"))
+    }
+
+    fn print(&self, health: &Health) {
+        print_health(health);
+        for unchecked in &health.unchecked {
+            println!("Not checked: {unchecked}.");
+        }
+        if let Some(id) = self.can_stop.filter(|_| self.failure(health).is_none()) {
+            println!("Node {id} can be stopped.");
+        }
+    }
+}
+
+fn may_recover(error: &ClientError) -> bool {
+    error.is_temporary() || matches!(error, ClientError::TimedOut { .. })
+}
+
+/// Parses a duration such as `90s` or `10m`, or a number of seconds.
+fn wait_time(text: &str) -> Result<Duration, &'static str> {
+    let millis = duration_ms(text).or_else(|| duration_ms(&format!("{text}s")));
+    let time = millis.map(|millis| Duration::from_millis(millis.unsigned_abs()));
+    time.filter(|time| *time <= WAIT_MAX)
+        .ok_or("expected a duration such as 90s or 10m, at most 30d")
+}
+
+async fn info(client: &Client, output: Output) -> Result<(), CommandError> {
+    let nodes = client.describe_nodes(true).await?;
+    let with_state = |is_fenced: bool| {
+        let nodes = nodes.iter().filter(|(_, fenced)| *fenced == is_fenced);
+        let mut ids: Vec<i32> = nodes.map(|(node, _)| node.id).collect();
+        ids.sort_unstable();
+        ids
+    };
+    // The id of the cluster is also needed while there is no active controller.
+    let quorum = client.describe_quorum().await;
+    let quorum = quorum
+        .inspect_err(|error| eprintln!("warning: the controllers are not shown: {error}"))
+        .ok();
+    let info = Info {
+        cluster_id: client.cluster().id.clone(),
+        brokers: with_state(false),
+        fenced_brokers: with_state(true),
+        active_controller: quorum.as_ref().map(|quorum| quorum.leader),
+        controllers: quorum.map(|quorum| quorum.voters.iter().map(|voter| voter.id).collect()),
+    };
+    output.print(&info, || {
+        println!("Cluster id         {}", or_dash(info.cluster_id.as_ref()));
+        println!("Brokers            {}", ids(&info.brokers));
+        if !info.fenced_brokers.is_empty() {
+            println!("Fenced brokers     {}", ids(&info.fenced_brokers));
+        }
+        println!(
+            "Controllers        {}",
+            or_dash(info.controllers.as_deref().map(ids))
+        );
+        println!("Active controller  {}", or_dash(info.active_controller));
+    })
 }
 
 async fn brokers(client: &Client, output: Output) -> Result<(), CommandError> {

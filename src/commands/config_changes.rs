@@ -2,7 +2,7 @@
 
 use ottla_client::Client;
 use ottla_client::configs::{ConfigEntry, ConfigResource, ConfigSource, ResourceKind};
-use ottla_config::Scope;
+use ottla_config::{Scope, similar_key_in};
 
 use super::output::Output;
 use super::{CommandError, Confirm};
@@ -23,7 +23,13 @@ pub async fn check(
     changes: &[(String, Option<String>)],
     confirm: Confirm,
 ) -> Result<Vec<ConfigEntry>, CommandError> {
-    client.alter_configs(resource, changes, true).await?;
+    if let Err(error) = client.alter_configs(resource, changes, true).await {
+        let keys = changes.iter().map(|(key, _)| key);
+        return Err(match suggestion(resource.kind, keys, &error.to_string()) {
+            Some(message) => CommandError::Failed(message),
+            None => error.into(),
+        });
+    }
     let described = client.describe_configs(resource).await.ok();
     let current = described.as_deref().unwrap_or_default();
     let mut lines = Vec::new();
@@ -33,12 +39,19 @@ pub async fn check(
             // Brokers reset any name without an error. They also set any name for themselves, because of plugins.
             match (value, &described) {
                 (None, Some(_)) => {
-                    return Err(CommandError::Failed(format!("there is no config {key} to reset")));
+                    let message = format!("there is no config {key} to reset");
+                    return Err(CommandError::Failed(
+                        suggestion(resource.kind, [key], &message).unwrap_or(message),
+                    ));
                 }
                 (None, None) => eprintln!("warning: {key} is not a config of Apache Kafka"),
                 (Some(_), _) if resource.kind == ResourceKind::Broker => {
+                    let message = format!(
+                        "brokers have no config {key}, so it only has an effect if a plugin reads it"
+                    );
                     eprintln!(
-                        "warning: brokers have no config {key}, so it only has an effect if a plugin reads it"
+                        "warning: {}",
+                        suggestion(resource.kind, [key], &message).unwrap_or(message)
                     );
                 }
                 (Some(_), _) => {}
@@ -66,17 +79,34 @@ pub fn own_source(resource: &ConfigResource) -> ConfigSource {
     }
 }
 
+/// Adds the correct spelling to an error message that names a misspelled key.
+pub fn suggestion<'a>(
+    kind: ResourceKind,
+    keys: impl IntoIterator<Item = &'a String>,
+    message: &str,
+) -> Option<String> {
+    let mut named = keys.into_iter().filter(|key| message.contains(*key));
+    let similar = named.find_map(|key| similar_key_in(scope(kind, key)?, key))?;
+    Some(format!(
+        "{}; did you mean {similar}?",
+        message.trim_end_matches('.')
+    ))
+}
+
 fn is_known(kind: ResourceKind, key: &str) -> bool {
-    let scope = match kind {
-        ResourceKind::Topic => Scope::Topic,
-        ResourceKind::Broker if key.starts_with("listener.name.") => return true,
-        ResourceKind::Broker => Scope::Broker,
-        ResourceKind::Group => Scope::Group,
-        ResourceKind::ClientMetrics => Scope::ClientMetrics,
-        // Brokers check the names of loggers.
-        ResourceKind::BrokerLogger => return true,
-    };
-    ottla_config::find(scope, key).is_some()
+    scope(kind, key).is_none_or(|scope| ottla_config::find(scope, key).is_some())
+}
+
+/// Returns the definitions that apply to a key, or `None` if only the brokers can check it.
+fn scope(kind: ResourceKind, key: &str) -> Option<Scope> {
+    match kind {
+        ResourceKind::Topic => Some(Scope::Topic),
+        ResourceKind::Broker if key.starts_with("listener.name.") => None,
+        ResourceKind::Broker => Some(Scope::Broker),
+        ResourceKind::Group => Some(Scope::Group),
+        ResourceKind::ClientMetrics => Some(Scope::ClientMetrics),
+        ResourceKind::BrokerLogger => None,
+    }
 }
 
 /// Describes a change that lowers the retention or adds a cleanup policy. An unknown old value counts as unlimited.

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, stdin};
 
 use clap::Args;
+use ottla_client::terminal::escape_line;
 use ottla_client::{Client, join};
 use serde::Serialize;
 
@@ -34,6 +35,7 @@ impl Confirm {
         changes: &[T],
         lines: &[String],
     ) -> Result<bool, CommandError> {
+        let lines: Vec<_> = lines.iter().map(|line| escape_line(line)).collect();
         let print = || lines.iter().for_each(|line| println!("{line}"));
         if self.dry_run {
             output.print(changes, print)?;

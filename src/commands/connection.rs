@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand};
-use ottla_client::{Client, ClientSettings};
-use ottla_config::ClientConfig;
+use ottla_client::{Client, ClientSettings, join};
+use ottla_config::{ClientConfig, Scope};
 use tokio::runtime::Builder;
 
 use super::output::Output;
@@ -21,6 +21,7 @@ const API_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 const DEFAULT_BROKERS: &str = "localhost:9092";
+const DEFAULT_PORT: u16 = 9092;
 const BROKERS_VARIABLE: &str = "OTTLA_BROKERS";
 const CONFIG_VARIABLE: &str = "OTTLA_CONFIG";
 const PROFILE_VARIABLE: &str = "OTTLA_PROFILE";
@@ -29,7 +30,7 @@ const PROFILE_VARIABLE: &str = "OTTLA_PROFILE";
 #[command(next_help_heading = "Connection")]
 pub struct Connection {
     /// Brokers to connect to first. The others are found through them. Default: bootstrap.servers of the profile or of
-    /// the config file, or else localhost:9092.
+    /// the config file, or else localhost:9092. The default port is 9092.
     #[arg(
         short = 'b',
         long,
@@ -82,18 +83,39 @@ impl Connection {
 
     /// Connects to the cluster. Warns of unknown settings.
     pub async fn connect(&self) -> Result<Client, CommandError> {
+        self.connect_within(None).await
+    }
+
+    /// Like [`Self::connect`], with another time limit for the attempts.
+    async fn connect_within(&self, limit: Option<Duration>) -> Result<Client, CommandError> {
         let config = self.client_config()?;
         for unknown in config.unknown_settings() {
+            self.refuse_topic_config(&unknown.key)?;
             eprintln!("warning: {unknown}");
         }
-        let mut settings = ClientSettings::new(self.brokers(&config), &config)?;
-        if config.get("default.api.timeout.ms").is_some() {
-            return Client::connect(settings).await.map_err(CommandError::Bootstrap);
-        }
-        settings.api_timeout = API_TIMEOUT;
-        Client::connect_within(settings, CONNECT_TIMEOUT)
+        let mut settings = ClientSettings::new(&with_default_port(self.brokers(&config)), &config)?;
+        let default_limit = if config.get("default.api.timeout.ms").is_some() {
+            settings.api_timeout
+        } else {
+            settings.api_timeout = API_TIMEOUT;
+            CONNECT_TIMEOUT
+        };
+        Client::connect_within(settings, limit.unwrap_or(default_limit))
             .await
             .map_err(CommandError::Bootstrap)
+    }
+
+    /// Fails if `--set` has a config of topics, for which rpk has that option.
+    fn refuse_topic_config(&self, key: &str) -> Result<(), CommandError> {
+        match self.settings.iter().find(|(name, _)| name == key) {
+            Some((_, value)) if ottla_config::find(Scope::Topic, key).is_some() => {
+                Err(CommandError::Usage(format!(
+                    "--set (-X) is for settings of the client, and {key} is a config of topics.\n\
+                 To set it with 'ottla topic create' or 'ottla topic alter', use -c {key}={value}"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the file with the settings: the config file, or that of the profile.
@@ -140,6 +162,19 @@ impl Connection {
     }
 }
 
+/// Adds Kafka's default port to the addresses without one. A number alone is a port without a host, and stays invalid.
+pub fn with_default_port(brokers: &str) -> String {
+    let complete = |address: &str| {
+        let has_port = address.contains(':') && !address.ends_with(']');
+        if has_port || address.bytes().all(|byte| byte.is_ascii_digit()) {
+            address.to_owned()
+        } else {
+            format!("{address}:{DEFAULT_PORT}")
+        }
+    };
+    join(brokers.split(',').map(str::trim).map(complete), ",")
+}
+
 /// Returns the value of an option or of its environment variable. An empty variable counts as unset.
 fn given<'a, T: AsRef<OsStr>>(variable: &str, value: &'a Option<T>) -> Option<&'a T> {
     let value = value.as_ref()?;
@@ -164,13 +199,21 @@ pub struct Noun<V: Subcommand> {
 
 /// Verbs of a noun with their arguments.
 pub trait Verbs: Subcommand {
+    /// Returns the time to wait for the first broker, if the verb waits for a cluster that is starting.
+    fn connect_timeout(&self) -> Option<Duration> {
+        None
+    }
+
     fn run(self, client: &Client, output: Output) -> impl Future<Output = Result<(), CommandError>>;
 }
 
 impl<V: Verbs> Noun<V> {
     pub fn run(self) -> Result<(), CommandError> {
         block_on(async {
-            let client = self.connection.connect().await?;
+            let client = self
+                .connection
+                .connect_within(self.verb.connect_timeout())
+                .await?;
             self.verb.run(&client, self.output).await
         })
     }
@@ -195,4 +238,17 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, CommandError>>) -> Resul
 pub fn key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key.trim().to_owned(), value.trim().to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_without_a_port_get_the_default() {
+        assert_eq!(
+            with_default_port("a, b:1,[::1],[::1]:2,9092,"),
+            "a:9092,b:1,[::1]:9092,[::1]:2,9092,"
+        );
+    }
 }

@@ -4,7 +4,7 @@ mod group;
 mod last;
 
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, stdout};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::signals::StopSignal;
 use ottla_client::time::now_ms;
 use ottla_client::{
-    Client, ClientError, Consumer, ConsumerSettings, Isolation, Position, Subscription, Topic,
+    Client, ClientError, Consumer, ConsumerSettings, Isolation, Position, Subscription, Topic, terminal,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::connection::block_on;
 use super::consume_watch::{find_new_partitions, warn_of_outages};
-use super::error::{missing, permission};
+use super::error::{missing_topic, permission};
 use super::record_format;
 use super::record_printer::{RecordOptions, RecordPrinter, output_closed};
 use super::schema_registry::SchemaOptions;
@@ -75,6 +75,7 @@ pub struct Consume {
     /// Exit after this number of records. -10 prints the last 10, like --last 10.
     #[arg(
         short = 'n',
+        short_alias = 'c',
         long = "count",
         value_name = "NUMBER",
         allow_hyphen_values = true
@@ -141,7 +142,7 @@ impl Consume {
                 "a URL is not a topic; select a schema registry with --schema-registry URL",
             ));
         }
-        let mut printer = RecordPrinter::new(self.records.clone(), stdout());
+        let mut printer = RecordPrinter::new(self.records.clone(), terminal::record_output());
         let result = block_on(async {
             let result = match self.consume(&mut printer).await {
                 Err(CommandError::Interrupted(_)) if !self.has_end() => Ok(()),
@@ -230,6 +231,9 @@ impl Consume {
         printer: &mut RecordPrinter,
         stop: &StopSignal,
     ) -> Result<(), CommandError> {
+        if let From::At(Position::Offset(offset)) = self.from {
+            check_start(&client, &partitions, offset).await?;
+        }
         let starts = offsets(&client, &partitions, self.from, &settings).await?;
         let ends = self.ends(&client, &partitions).await?;
         let until = if self.exit {
@@ -358,8 +362,7 @@ impl Consume {
             }
         } else {
             for name in &self.topics {
-                let topic = client.topic(name).await;
-                topics.push(topic.map_err(|error| unknown_topic(name, error))?);
+                topics.push(find_topic(client, name).await?);
             }
         }
         let mut partitions: Vec<TopicPartition> = topics.iter().flat_map(Topic::topic_partitions).collect();
@@ -391,6 +394,38 @@ fn warn_of_open_transactions(stops: &BTreeMap<TopicPartition, i64>, ends: &BTree
             );
         }
     }
+}
+
+/// Fails if all partitions end before the offset. Warns if its record has been deleted in all of them.
+async fn check_start(
+    client: &Client,
+    partitions: &[TopicPartition],
+    offset: i64,
+) -> Result<(), CommandError> {
+    let find = async |position: Position| {
+        let targets = partitions.iter().map(|partition| (partition.clone(), position));
+        client
+            .find_positions(&targets.collect(), Isolation::ReadUncommitted)
+            .await
+    };
+    let (starts, ends) = (find(Position::Earliest).await?, find(Position::Latest).await?);
+    check_offset(offset, ends.values().copied())?;
+    let (Some(start), Some(end)) = (starts.values().min(), ends.values().max()) else {
+        return Ok(());
+    };
+    let owner = match partitions {
+        [partition] => partition.to_string(),
+        _ => "the partitions".to_owned(),
+    };
+    let problem =
+        format!("offset {offset} is out of range: the offsets of {owner} start at {start} and end at {end}");
+    if offset > *end {
+        return Err(usage(&problem));
+    }
+    if offset < *start {
+        eprintln!("warning: {problem}");
+    }
+    Ok(())
 }
 
 /// Converts a position to offsets that exist.
@@ -430,13 +465,15 @@ fn usage(message: &str) -> CommandError {
     CommandError::Usage(message.to_owned())
 }
 
-pub fn unknown_topic(name: &str, error: ClientError) -> CommandError {
-    match error.code() {
-        Some(ErrorCode::UnknownTopicOrPartition) => missing("topic", name),
-        Some(ErrorCode::InvalidTopicException) => CommandError::Usage(format!(
+/// Returns a topic, or an error that says what to do about a wrong name.
+pub async fn find_topic(client: &Client, name: &str) -> Result<Topic, CommandError> {
+    let topic = client.topic(name).await;
+    match topic.as_ref().err().and_then(ClientError::code) {
+        Some(ErrorCode::UnknownTopicOrPartition) => Err(missing_topic(client, name).await),
+        Some(ErrorCode::InvalidTopicException) => Err(CommandError::Usage(format!(
             "{name} is not a valid topic name. For a regular expression, use --regex"
-        )),
-        _ => error.into(),
+        ))),
+        _ => Ok(topic?),
     }
 }
 

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use ottla_base::ErrorCode;
 use ottla_client::{ApiError, Client, ClientError, join};
-use ottla_config::StartError;
+use ottla_config::{StartError, nearest_key};
 use ottla_peers::PeerError;
 
 /// Reason why a command fails. The message says what to do if that is not obvious.
@@ -70,6 +70,18 @@ pub fn missing(noun: &str, name: &str) -> CommandError {
     CommandError::Failed(format!(
         "{noun} {name} does not exist. List all with: ottla {noun} list"
     ))
+}
+
+/// Like [`missing`] for a topic, with a similar name if the cluster has one.
+pub async fn missing_topic(client: &Client, name: &str) -> CommandError {
+    let topics = client.all_topics().await.unwrap_or_default();
+    let names = topics.iter().map(|topic| topic.name.as_str());
+    match nearest_key(name, names.filter(|other| *other != name)) {
+        Some(similar) => {
+            CommandError::Failed(format!("topic {name} does not exist; did you mean {similar}?"))
+        }
+        None => missing("topic", name),
+    }
 }
 
 /// Fails if there are failures. They are printed on a line each.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use ottla_base::{ErrorCode, TopicPartition};
-use ottla_client::{Client, ClientError, Group, GroupKind, GroupMember, GroupState};
+use ottla_client::{Client, ClientError, Group, GroupKind, GroupMember, GroupState, terminal};
 use serde::Serialize;
 
 use super::connection::Verbs;
@@ -28,6 +28,7 @@ pub enum Verb {
     #[command(visible_alias = "ls")]
     List(Filter),
     /// Show the lag, the members and the state of groups.
+    #[command(alias = "lag")]
     Describe {
         /// Names of the groups.
         #[arg(required = true, value_name = "GROUP")]
@@ -321,7 +322,7 @@ fn total_lag(partitions: &[PartitionView]) -> String {
 
 /// Prints the partitions with their members, and then the members without a partition of their own.
 fn print(view: &GroupView) {
-    println!("Group        {}", view.group);
+    println!("Group        {}", terminal::name(&view.group));
     println!("Type         {}", view.r#type);
     println!(
         "State        {}, {}",

@@ -4,16 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
+use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::quorum::{Quorum, QuorumReplica};
-use ottla_client::{Client, ClientError, Topic};
+use ottla_client::{Client, ClientError, Partition, Reassignment, Topic};
 use serde::Serialize;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::output::count;
 
 const MIN_INSYNC: &str = "min.insync.replicas";
 /// A voter lags if it last had the whole metadata log more than this time before the leader.
 const LAG_MAX_MS: i64 = 10_000;
+/// Time in which a running voter sends its next Fetch request, and time between two checks for it.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+const FETCH_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A log directory with less free space is reported as full, because a batch of the default maximum size does not fit.
 const FULL_BELOW_BYTES: i64 = 1 << 20;
 /// Timeout for the responses of the active controller and of each broker.
@@ -29,6 +33,8 @@ pub struct Health {
     pub controller: Option<i32>,
     pub problems: Vec<String>,
     pub required_nodes: Vec<RequiredNode>,
+    /// Parts of the cluster that could not be checked. With these, `required_nodes` can be incomplete.
+    pub unchecked: Vec<String>,
 }
 
 /// A node that cannot be stopped now without an interruption.
@@ -43,14 +49,21 @@ pub struct RequiredNode {
 pub struct State {
     pub topics: Vec<Topic>,
     pub min_insync: BTreeMap<String, usize>,
+    pub reassignments: BTreeMap<TopicPartition, Reassignment>,
     pub brokers: Vec<i32>,
     pub fenced: Vec<i32>,
+    /// Brokers that are not fenced, but do not respond to this client.
+    pub unresponsive: Vec<i32>,
     /// Broker and path of the log directories that have failed or are full.
     pub unwritable_dirs: Vec<(i32, String)>,
     /// `None` if it is unknown. ZooKeeper-based clusters have no quorum.
     pub quorum: Option<Quorum>,
     /// Whether the brokers cannot reach an active controller.
     pub has_no_controller: bool,
+    /// Whether the user may not describe the quorum.
+    pub is_quorum_denied: bool,
+    /// Voters that have not fetched from the active controller during this check.
+    pub silent_voters: BTreeSet<i32>,
 }
 
 impl State {
@@ -75,18 +88,117 @@ impl State {
             quorum,
             Err(_) | Ok(Err(ClientError::TimedOut { .. } | ClientError::NoController))
         );
+        let error = quorum.as_ref().ok().and_then(|quorum| quorum.as_ref().err());
+        let is_quorum_denied =
+            error.and_then(ClientError::code) == Some(ErrorCode::ClusterAuthorizationFailed);
+        let quorum = quorum.ok().and_then(Result::ok);
         let brokers = with_state(false);
+        let (unresponsive, silent_voters, reassignments) = tokio::join!(
+            unresponsive_brokers(client, &brokers),
+            silent_voters(client, quorum.as_ref()),
+            timeout(RESPONSE_TIMEOUT, client.reassignments()),
+        );
         let dirs = join_all(brokers.iter().map(|id| unwritable_dirs(client, *id))).await;
         Ok(Self {
             unwritable_dirs: dirs.concat(),
             brokers,
             fenced: with_state(true),
             has_no_controller,
-            quorum: quorum.ok().and_then(Result::ok),
+            is_quorum_denied,
+            quorum,
+            silent_voters,
+            unresponsive,
+            reassignments: reassignments.ok().and_then(Result::ok).unwrap_or_default(),
             min_insync,
             topics,
         })
     }
+
+    /// Returns whether the cluster has a broker or a controller with this id.
+    pub fn has_node(&self, id: i32) -> bool {
+        let quorum = self.quorum.iter();
+        let mut replicas = quorum.flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers));
+        self.brokers.contains(&id) || self.fenced.contains(&id) || replicas.any(|replica| replica.id == id)
+    }
+
+    /// Returns the size of the ISR that writes with `acks=all` require. Brokers limit it to the number of replicas.
+    fn min_isr(&self, topic: &Topic, partition: &Partition) -> usize {
+        let configured = self.min_insync.get(&topic.name).copied().unwrap_or(1);
+        configured.min(partition.replicas.len()).max(1)
+    }
+
+    /// Returns the number of replicas, without those that a reassignment is still adding.
+    fn replication_factor(&self, topic: &Topic, partition: &Partition) -> usize {
+        let name = TopicPartition::new(topic.name.as_str(), partition.index);
+        let adding = self
+            .reassignments
+            .get(&name)
+            .map_or(&[][..], |change| &change.adding);
+        let is_pending = |id: &&i32| adding.contains(id) && !partition.isr.contains(id);
+        partition.replicas.iter().filter(|id| !is_pending(id)).count()
+    }
+
+    fn has_replicas_on(&self, broker: i32) -> bool {
+        let mut partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.any(|partition| partition.replicas.contains(&broker))
+    }
+
+    fn unchecked(&self) -> Vec<String> {
+        let mut unchecked = Vec::new();
+        let topics = self.topics.iter().map(|topic| topic.name.clone());
+        let topics: Vec<String> = topics
+            .filter(|name| !self.min_insync.contains_key(name))
+            .collect();
+        if !topics.is_empty() {
+            let topics = names(&topics);
+            unchecked.push(format!(
+                "{MIN_INSYNC} of {topics} (requires describe-configs on the topics)"
+            ));
+        }
+        if self.is_quorum_denied {
+            unchecked.push("the controllers and log directories (requires describe on cluster)".to_owned());
+        }
+        unchecked
+    }
+}
+
+/// Returns the brokers that do not answer a request. A failed broker stays in the ISR until its session has expired.
+async fn unresponsive_brokers(client: &Client, brokers: &[i32]) -> Vec<i32> {
+    let check = |id: i32| async move {
+        let response = timeout(RESPONSE_TIMEOUT, client.features(Some(id))).await;
+        let is_unresponsive = match response {
+            Ok(Ok(_)) => false,
+            Ok(Err(error)) => error.code().is_none(),
+            Err(_) => true,
+        };
+        is_unresponsive.then_some(id)
+    };
+    let results = join_all(brokers.iter().copied().map(check)).await;
+    results.into_iter().flatten().collect()
+}
+
+/// Waits for the next Fetch request of each voter, and returns the voters that send none. The state of a voter that has
+/// just stopped cannot be told from that of a running one.
+async fn silent_voters(client: &Client, quorum: Option<&Quorum>) -> BTreeSet<i32> {
+    // The leader reports its current time. Before Kafka 3.3 the times are unknown.
+    let start_ms = quorum.and_then(|quorum| quorum.leader()?.last_fetch_ms);
+    let (Some(quorum), Some(start_ms)) = (quorum, start_ms) else {
+        return BTreeSet::new();
+    };
+    let voters = quorum.voters.iter().map(|voter| voter.id);
+    let mut silent: BTreeSet<i32> = voters.filter(|id| *id != quorum.leader).collect();
+    let wait = async {
+        while !silent.is_empty() {
+            sleep(FETCH_CHECK_INTERVAL).await;
+            for voter in client.describe_quorum().await.unwrap_or_default().voters {
+                if voter.last_fetch_ms > Some(start_ms) {
+                    silent.remove(&voter.id);
+                }
+            }
+        }
+    };
+    let _ = timeout(FETCH_TIMEOUT, wait).await;
+    silent
 }
 
 /// Returns the log directories of a broker that have failed or are full. Returns none if the broker does not answer, or
@@ -125,9 +237,17 @@ impl Health {
         }
         let partitions = check_partitions(state, &mut problems);
         for id in &state.fenced {
-            problems.push(format!(
-                "Broker {id} is fenced: the controller receives no heartbeats from it."
-            ));
+            problems.push(if state.has_replicas_on(*id) {
+                format!("Broker {id} is fenced: the controller receives no heartbeats from it.")
+            } else {
+                format!(
+                    "Broker {id} is fenced and has no replicas. If it was removed, unregister it: \
+                     ottla kafka-cluster unregister --bootstrap-server HOST:PORT --id {id}"
+                )
+            });
+        }
+        for id in &state.unresponsive {
+            problems.push(format!("Broker {id} does not respond at its advertised address."));
         }
         for (id, path) in &state.unwritable_dirs {
             problems.push(format!(
@@ -136,7 +256,7 @@ impl Health {
         }
         let mut required = required_brokers(state);
         if let Some(quorum) = &state.quorum {
-            check_quorum(quorum, &mut problems, &mut required);
+            check_quorum(quorum, &state.silent_voters, &mut problems, &mut required);
         }
         let required_nodes = required
             .into_iter()
@@ -148,6 +268,7 @@ impl Health {
             controller: state.quorum.as_ref().map(|quorum| quorum.leader),
             problems,
             required_nodes: required_nodes.collect(),
+            unchecked: state.unchecked(),
         }
     }
 }
@@ -156,14 +277,13 @@ fn check_partitions(state: &State, problems: &mut Vec<String>) -> usize {
     let (mut offline, mut few, mut behind) = (Affected::default(), Affected::default(), Affected::default());
     let mut total = 0;
     for topic in &state.topics {
-        let min_insync = state.min_insync.get(&topic.name).copied().unwrap_or(1);
         for partition in &topic.partitions {
             total += 1;
             let affected = if partition.leader.is_none() {
                 &mut offline
-            } else if partition.isr.len() < min_insync {
+            } else if partition.isr.len() < state.min_isr(topic, partition) {
                 &mut few
-            } else if partition.isr.len() < partition.replicas.len() {
+            } else if partition.isr.len() < state.replication_factor(topic, partition) {
                 &mut behind
             } else {
                 continue;
@@ -184,10 +304,9 @@ fn check_partitions(state: &State, problems: &mut Vec<String>) -> usize {
 fn required_brokers(state: &State) -> BTreeMap<i32, String> {
     let mut required: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     for topic in &state.topics {
-        let min_insync = state.min_insync.get(&topic.name).copied().unwrap_or(1).max(1);
         for partition in &topic.partitions {
-            // With fewer replicas, the partition is unavailable already.
-            if partition.leader.is_some() && partition.isr.len() == min_insync {
+            // Below the minimum, the partition still serves reads.
+            if partition.leader.is_some() && partition.isr.len() <= state.min_isr(topic, partition) {
                 for id in &partition.isr {
                     let name = format!("{}-{}", topic.name, partition.index);
                     required.entry(*id).or_default().push(name);
@@ -205,7 +324,12 @@ fn required_brokers(state: &State) -> BTreeMap<i32, String> {
         .collect()
 }
 
-fn check_quorum(quorum: &Quorum, problems: &mut Vec<String>, required: &mut BTreeMap<i32, String>) {
+fn check_quorum(
+    quorum: &Quorum,
+    silent: &BTreeSet<i32>,
+    problems: &mut Vec<String>,
+    required: &mut BTreeMap<i32, String>,
+) {
     let Some(leader) = quorum.leader() else {
         problems.push("The controllers are electing a leader.".to_owned());
         return;
@@ -213,7 +337,7 @@ fn check_quorum(quorum: &Quorum, problems: &mut Vec<String>, required: &mut BTre
     let lagging: BTreeSet<i32> = quorum
         .voters
         .iter()
-        .filter(|voter| is_lagging(voter, leader))
+        .filter(|voter| silent.contains(&voter.id) || is_lagging(voter, leader))
         .map(|voter| voter.id)
         .collect();
     for id in &lagging {
@@ -223,7 +347,7 @@ fn check_quorum(quorum: &Quorum, problems: &mut Vec<String>, required: &mut BTre
         ));
     }
     let majority = quorum.voters.len() / 2 + 1;
-    if quorum.voters.len() - lagging.len() == majority {
+    if quorum.voters.len() - lagging.len() <= majority {
         for voter in quorum.voters.iter().filter(|voter| !lagging.contains(&voter.id)) {
             let reason = required.entry(voter.id).or_default();
             if !reason.is_empty() {
@@ -257,7 +381,6 @@ fn names(names: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use ottla_base::Uuid;
-    use ottla_client::Partition;
 
     use super::*;
 
@@ -312,6 +435,74 @@ mod tests {
         assert_eq!(health.required_nodes, [RequiredNode { id: 1, reason }]);
     }
 
+    fn required(health: &Health) -> Vec<i32> {
+        health.required_nodes.iter().map(|node| node.id).collect()
+    }
+
+    #[test]
+    fn the_minimum_is_limited_to_the_number_of_replicas() {
+        let health = Health::of(&State {
+            topics: vec![
+                topic("a", Some(1), &[1], &[1]),
+                topic("b", Some(2), &[2, 3], &[2, 3]),
+            ],
+            min_insync: BTreeMap::from([("a".to_owned(), 2), ("b".to_owned(), 3)]),
+            brokers: vec![1, 2, 3, 4],
+            ..State::default()
+        });
+        assert!(health.healthy && health.unchecked.is_empty(), "{health:?}");
+        assert_eq!(required(&health), [1, 2, 3]);
+    }
+
+    #[test]
+    fn the_last_replica_of_a_partition_without_writes_is_required() {
+        let health = Health::of(&State {
+            topics: vec![topic("a", Some(1), &[1, 2], &[1])],
+            min_insync: BTreeMap::from([("a".to_owned(), 2)]),
+            ..State::default()
+        });
+        assert_eq!(required(&health), [1]);
+    }
+
+    #[test]
+    fn replicas_that_a_reassignment_adds_are_not_missing() {
+        let is_healthy = |isr: &[i32]| {
+            let change = Reassignment {
+                replicas: vec![1, 2, 3],
+                adding: vec![3],
+                removing: vec![2],
+            };
+            let state = State {
+                topics: vec![topic("a", Some(1), &[1, 2, 3], isr)],
+                reassignments: BTreeMap::from([(TopicPartition::new("a", 0), change)]),
+                ..State::default()
+            };
+            Health::of(&state).healthy
+        };
+        assert_eq!([&[1, 2][..], &[1], &[1, 3]].map(is_healthy), [true, false, false]);
+    }
+
+    #[test]
+    fn a_voter_that_has_just_stopped_does_not_count_for_the_majority() {
+        let health = Health::of(&State {
+            quorum: Some(quorum(&[90_000, 90_000, 90_000])),
+            silent_voters: BTreeSet::from([2]),
+            ..State::default()
+        });
+        assert!(!health.healthy);
+        assert_eq!(required(&health), [1, 3]);
+    }
+
+    #[test]
+    fn missing_permissions_are_reported() {
+        let health = Health::of(&State {
+            topics: vec![topic("a", Some(1), &[1, 2], &[1, 2])],
+            is_quorum_denied: true,
+            ..State::default()
+        });
+        assert_eq!(health.unchecked.len(), 2, "{health:?}");
+    }
+
     #[test]
     fn everything_that_is_wrong_is_reported() {
         let health = Health::of(&State {
@@ -325,7 +516,7 @@ mod tests {
             fenced: vec![3],
             unwritable_dirs: vec![(2, "/data".to_owned())],
             quorum: Some(quorum(&[90_000, 90_000, 10_000])),
-            has_no_controller: false,
+            ..State::default()
         });
         assert!(!health.healthy);
         assert_eq!(
@@ -339,7 +530,6 @@ mod tests {
                 "Controller 3 is down or lags behind the active controller 1.",
             ]
         );
-        let required: Vec<i32> = health.required_nodes.iter().map(|node| node.id).collect();
-        assert_eq!(required, [1, 2]);
+        assert_eq!(required(&health), [1, 2]);
     }
 }

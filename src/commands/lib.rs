@@ -4,6 +4,10 @@
 //! Each noun has its own file with its verbs. [`connection`] has the options that they share, [`output`] prints tables
 //! for terminals and JSON or YAML for scripts, [`confirm`] has the confirmation of changes that lose data.
 
+// The print macros of the client escape control characters, and replace those of the standard library.
+#[macro_use]
+extern crate ottla_client;
+
 mod acl;
 mod bench;
 mod cluster;
@@ -43,6 +47,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use confirm::Confirm;
+pub use connection::with_default_port;
 use connection::{Connection, Noun};
 use error::CommandError;
 pub use names::{NameKind, names};
@@ -63,7 +68,7 @@ pub enum Command {
     /// Show and change the configs of topics, brokers and groups.
     #[command(alias = "configs", after_help = config::EXAMPLES)]
     Config(Noun<config::Verb>),
-    /// Show the nodes and the health of a cluster.
+    /// Show the id, the nodes and the health of a cluster.
     Cluster(Noun<cluster::Verb>),
     /// Show the disk usage of brokers and topics.
     LogDirs(log_dirs::LogDirs),

@@ -8,7 +8,7 @@ use ottla_client::check;
 use serde::Serialize;
 
 use super::connection::block_on;
-use super::consume::unknown_topic;
+use super::consume::find_topic;
 use super::error::check_broker;
 use super::output::Output;
 use super::{CommandError, Connection};
@@ -158,8 +158,7 @@ impl LogDirs {
         }
         for name in &self.topics {
             if !replicas.iter().any(|replica| replica.topic == *name) {
-                let topic = client.topic(name).await;
-                topic.map_err(|error| unknown_topic(name, error))?;
+                find_topic(&client, name).await?;
             }
         }
         replicas.sort_by(|a, b| {

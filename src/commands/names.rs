@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, FromArgMatches as _};
+use ottla_client::terminal::escape_line;
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
@@ -30,7 +31,10 @@ pub fn names(kind: NameKind, command: &ArgMatches) -> Vec<String> {
     let names = runtime.block_on(async { timeout(TIME_LIMIT, read(kind, command)).await });
     // Otherwise the runtime would wait for a slow name server.
     runtime.shutdown_background();
-    names.ok().and_then(Result::ok).unwrap_or_default()
+    let mut names = names.ok().and_then(Result::ok).unwrap_or_default();
+    // The shell would print control characters, and take a line feed for the end of a name.
+    names.retain(|name| escape_line(name) == **name);
+    names
 }
 
 async fn read(kind: NameKind, command: &ArgMatches) -> Result<Vec<String>, CommandError> {

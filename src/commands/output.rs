@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, stdout};
 
 use clap::{Args, ValueEnum};
-use ottla_client::join;
+use ottla_client::{join, terminal};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -67,7 +67,7 @@ impl<'a, T> Table<'a, T> {
     }
 
     pub fn column<C: ToString>(mut self, name: &'static str, cell: impl Fn(&'a T) -> C) -> Self {
-        let cells = self.items.iter().map(|item| cell(item).to_string());
+        let cells = self.items.iter().map(|item| terminal::name(cell(item)));
         self.columns.push((name, cells.collect()));
         self
     }
@@ -79,7 +79,7 @@ impl<'a, T> Table<'a, T> {
             .split_first()
             .map_or(("", &[][..]), |(first, rows)| (first, rows));
         if stdout().is_terminal() {
-            println!("\x1b[1m{heading}\x1b[0m");
+            std::println!("\x1b[1m{heading}\x1b[0m");
         } else {
             println!("{heading}");
         }

@@ -8,14 +8,14 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ottla_base::TopicPartition;
 use ottla_client::partitions::reassignment_plan::{Assignment, Plan};
-use ottla_client::{Client, Node, PartitionResults, Reassignment, topic_names};
+use ottla_client::{Client, Node, PartitionResults, Reassignment, Topic, join, topic_names};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::connection::Verbs;
-use super::error::{fail_if_any, missing};
-use super::output::{Output, ids};
-use super::{CommandError, Confirm};
+use super::error::{fail_if_any, missing_topic};
+use super::output::{Output, count, ids};
+use super::{CommandError, Confirm, units};
 
 /// Time between two requests for the progress.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -23,7 +23,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub const EXAMPLES: &str = "\
 Examples:
   ottla reassign plan orders --to 1,2,3 > plan.json
-  ottla reassign apply plan.json --throttle 50000000
+  ottla reassign plan --to 1,2,4 > plan.json          all topics; empties broker 3
+  ottla reassign apply plan.json --throttle 50MB
   ottla reassign status
   ottla reassign cancel orders";
 
@@ -31,10 +32,11 @@ Examples:
 pub enum Verb {
     /// Print a plan that spreads topics evenly over brokers and racks.
     Plan {
-        /// Topics to move. Default: all except internal topics.
+        /// Topics to move. Default: all. Internal topics are only included if they have replicas on a broker that
+        /// the plan omits.
         #[arg(value_name = "TOPIC")]
         topics: Vec<String>,
-        /// Brokers for the replicas. Default: all.
+        /// Brokers for the replicas. Default: all that are running.
         #[arg(long, value_name = "ID,...", value_delimiter = ',')]
         to: Vec<i32>,
     },
@@ -58,10 +60,10 @@ pub struct Apply {
     /// The plan, or - for standard input.
     #[arg(value_name = "FILE")]
     plan: PathBuf,
-    /// Limit for the traffic between brokers. The command waits for the moves, and then removes the limit. If it is
-    /// interrupted, 'kafka-reassign-partitions --verify' removes the limit.
-    #[arg(long, value_name = "BYTES_PER_SECOND")]
-    throttle: Option<u32>,
+    /// Limit for the traffic between brokers, such as 50MB. The command waits for the moves, and then removes the
+    /// limit. If it is interrupted, 'kafka-reassign-partitions --verify' removes the limit.
+    #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = units::bytes)]
+    throttle: Option<i64>,
     /// Wait until the moves are complete.
     #[arg(long)]
     wait: bool,
@@ -109,9 +111,8 @@ async fn plan(client: &Client, names: &[String], to: &[i32]) -> Result<(), Comma
         .iter()
         .find(|name| !topics.iter().any(|topic| topic.name == **name))
     {
-        return Err(missing("topic", unknown));
+        return Err(missing_topic(client, unknown).await);
     }
-    topics.retain(|topic| names.contains(&topic.name) || (names.is_empty() && !topic.is_internal));
     let cluster = client.cluster();
     if let Some(unknown) = to.iter().find(|id| !cluster.nodes.contains_key(id)) {
         return Err(CommandError::Failed(format!(
@@ -123,10 +124,18 @@ async fn plan(client: &Client, names: &[String], to: &[i32]) -> Result<(), Comma
         .values()
         .filter(|node| to.is_empty() || to.contains(&node.id));
     let brokers: Vec<Node> = brokers.cloned().collect();
+    topics.retain(|topic| match names {
+        [] => !topic.is_internal || has_replicas_outside(topic, &brokers),
+        names => names.contains(&topic.name),
+    });
     let too_few = || {
+        let topics = topics
+            .iter()
+            .filter(|topic| topic.replication_factor() > brokers.len());
+        let topics = join(topics.map(|topic| &topic.name), ", ");
         CommandError::Failed(format!(
-            "{} brokers are fewer than the replicas of a partition",
-            brokers.len()
+            "the plan has {}, fewer than the replication factor of {topics}",
+            count(brokers.len(), "broker")
         ))
     };
     let plan = Plan::spread(&topics, &brokers).ok_or_else(too_few)?;
@@ -134,6 +143,11 @@ async fn plan(client: &Client, names: &[String], to: &[i32]) -> Result<(), Comma
         serde_json::to_string_pretty(&plan).map_err(|error| CommandError::Failed(error.to_string()))?;
     println!("{plan}");
     Ok(())
+}
+
+fn has_replicas_outside(topic: &Topic, brokers: &[Node]) -> bool {
+    let mut replicas = topic.partitions.iter().flat_map(|partition| &partition.replicas);
+    replicas.any(|id| brokers.iter().all(|broker| broker.id != *id))
 }
 
 fn read(path: &Path) -> Result<Plan, CommandError> {
@@ -182,7 +196,7 @@ impl Apply {
         if let Some(limit) = self.throttle {
             let in_progress = client.reassignments().await?;
             client
-                .throttle_reassignment(&in_progress, &current, &targets, i64::from(limit))
+                .throttle_reassignment(&in_progress, &current, &targets, limit)
                 .await?;
         }
         let requested = targets

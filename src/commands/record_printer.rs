@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fmt::Write as _;
-use std::io::{self, BufWriter, Stdout, Write, stdout};
+use std::io::{self, Write, stdout};
 use std::os::fd::AsFd as _;
 
 use base64::Engine as _;
@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Args, Command, ValueEnum};
+use ottla_client::terminal;
 use regex::bytes::Regex;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -75,7 +76,7 @@ impl TypedValueParser for OutputParser {
             let tip = match text.parse::<i64>() {
                 Ok(count @ ..0) => format!("to print the last records, use --last {}", count.unsigned_abs()),
                 Err(_) if !["beginning", "start", "end"].contains(&&*text) => return error,
-                _ => format!("to select the first record, use --from {text}"),
+                _ => format!("to choose where to start, use --from {text}"),
             };
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
             error
@@ -144,9 +145,9 @@ impl RecordOptions {
 }
 
 /// Prints records to standard output.
-pub struct RecordPrinter<W: Write = Stdout> {
+pub struct RecordPrinter<W: Write = terminal::RecordOutput> {
     options: RecordOptions,
-    out: BufWriter<W>,
+    out: W,
     buffer: Vec<u8>,
     /// Number of printed records.
     pub count: u64,
@@ -159,7 +160,7 @@ impl<W: Write> RecordPrinter<W> {
     pub fn new(options: RecordOptions, out: W) -> Self {
         Self {
             options,
-            out: BufWriter::new(out),
+            out,
             buffer: Vec::new(),
             count: 0,
             decoder: SchemaDecoder::default(),

@@ -35,6 +35,15 @@ pub fn config(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// Parses a number of bytes, optionally with a unit.
+pub fn bytes(text: &str) -> Result<i64, String> {
+    let bytes = text.parse().ok().or_else(|| size_bytes(text));
+    bytes.filter(|bytes| *bytes >= 0).ok_or_else(|| {
+        let units = SIZES.map(|(unit, _)| unit).join(", ");
+        format!("expected a number of bytes, optionally with a unit: {units}")
+    })
+}
+
 /// Parses a number of bytes with a unit.
 pub fn size_bytes(text: &str) -> Option<i64> {
     let (unit, factor) = SIZES.iter().find(|(unit, _)| text.ends_with(unit))?;

@@ -24,6 +24,8 @@ const JAAS: &str = "sasl.jaas.config";
 const MECHANISMS: &str = "sasl.mechanisms";
 const USERNAME: &str = "sasl.username";
 const PASSWORD: &str = "sasl.password";
+const CA_LOCATION: &str = "ssl.ca.location";
+const TRUSTSTORE: &str = "ssl.truststore.";
 const NODE_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 
 /// Values of a `client.properties` file and of the command line. References to config providers are resolved.
@@ -46,6 +48,9 @@ impl ClientConfig {
         }
         if overrides.iter().any(|(key, _)| key == JAAS) {
             originals.retain(|key, _| key != USERNAME && key != PASSWORD);
+        }
+        if overrides.iter().any(|(key, _)| key == CA_LOCATION) {
+            originals.retain(|key, _| !key.starts_with(TRUSTSTORE));
         }
         for (key, value) in overrides {
             let key = if key == MECHANISMS { MECHANISM } else { key };
@@ -223,7 +228,7 @@ impl ClientConfig {
         for (key, entry) in &self.originals {
             let key = match key.as_str() {
                 MECHANISM => NODE_MECHANISM.to_owned(),
-                USERNAME | PASSWORD => continue,
+                USERNAME | PASSWORD | CA_LOCATION => continue,
                 // Nodes read these keys only with the listener and the mechanism.
                 JAAS | "sasl.login.callback.handler.class" => {
                     format!("{PREFIX}{mechanism}.{key}")
@@ -232,6 +237,14 @@ impl ClientConfig {
                 _ => continue,
             };
             given.insert(key, entry.clone());
+        }
+        let has_truststore = ["location", "certificates"]
+            .iter()
+            .any(|key| self.get(&format!("{TRUSTSTORE}{key}")).is_some());
+        if let Some(file) = self.originals.get(CA_LOCATION).filter(|_| !has_truststore) {
+            given.insert(format!("{PREFIX}{TRUSTSTORE}location"), file.clone());
+            let key = format!("{PREFIX}{TRUSTSTORE}type");
+            broker::insert(&mut given, &key, "PEM", ValueLocation::BuiltIn);
         }
         given
     }
@@ -300,6 +313,14 @@ mod tests {
             .connection()
             .expect("settings");
         assert!(settings.tls.is_some_and(|tls| tls.truststore.is_none()));
+    }
+
+    #[test]
+    fn certificate_authorities_are_read_from_the_key_of_kcat() {
+        let config = load(&[(PROTOCOL, "ssl"), (CA_LOCATION, "/ca.pem")]);
+        assert!(config.unknown_settings().is_empty());
+        let tls = config.connection().expect("settings").tls.expect("TLS");
+        assert!(matches!(tls.truststore, Some(StoreLocation::Pem(path)) if path == Path::new("/ca.pem")));
     }
 
     #[test]

@@ -152,7 +152,7 @@ const KEYS: &[&str] = &[
 ];
 
 /// Settings of librdkafka and kcat that Ottla reads.
-const KCAT_KEYS: &[&str] = &["sasl.password", "sasl.username"];
+const KCAT_KEYS: &[&str] = &["sasl.password", "sasl.username", "ssl.ca.location"];
 
 /// Settings that end with a name of the user, and those of Confluent's clients for a schema registry.
 const PREFIXES: &[&str] = &[

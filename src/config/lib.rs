@@ -57,6 +57,7 @@ pub use listeners::{Address, Listener, Listeners, SecurityProtocol};
 pub use peer_connections::{LoginSettings, PeerConnectionSettings, Proof};
 pub use sasl::{SaslMechanism, SaslSettings};
 pub use settings::Settings;
+pub use suggestions::{nearest_key, similar_key_in};
 pub use tls::TlsSettings;
 pub use tls::client::TlsClientSettings;
 pub use value::{Value, parse_value};

@@ -1,6 +1,6 @@
 //! Suggestions for misspelled configuration keys.
 
-use super::defs;
+use super::defs::{self, Scope};
 
 /// Maximum edit distance between similar keys.
 const EDITS_MAX: usize = 2;
@@ -17,8 +17,13 @@ pub(super) fn similar_key(unknown: &str) -> Option<&'static str> {
     nearest_key(unknown, defs::broker().map(|def| def.name))
 }
 
+/// Returns the key of a scope that most resembles `key`, or `None` if the scope has `key` itself.
+pub fn similar_key_in(scope: Scope, key: &str) -> Option<&'static str> {
+    nearest_key(key, defs::all(scope).map(|def| def.name)).filter(|similar| *similar != key)
+}
+
 /// Returns the key with the fewest differences, unless it has too many.
-pub(super) fn nearest_key(unknown: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
+pub fn nearest_key<'a>(unknown: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     if unknown.chars().count() < KEY_CHARS_MIN {
         return None;
     }

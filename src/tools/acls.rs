@@ -8,6 +8,7 @@ use ottla_client::acls::{
     Acl, AclEntry, AclFilter, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,
 };
 use ottla_client::join;
+use ottla_client::terminal;
 
 use super::connect::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, CONTROLLER, SERVER, block_on, connect};
 use super::{Options, Stop, bail};
@@ -177,13 +178,19 @@ fn print_entries(found: &Selection, is_wanted: impl Fn(&AclEntry) -> bool) {
     for (resource, entries) in found {
         let entries: Vec<&AclEntry> = entries.iter().filter(|entry| is_wanted(entry)).collect();
         if !entries.is_empty() {
+            let resource = terminal::name(resource);
             println!("Current ACLs for resource `{resource}`:\n{}\n", lines(entries));
         }
     }
 }
 
 fn lines(entries: impl IntoIterator<Item = impl Display>) -> String {
-    join(entries.into_iter().map(|entry| format!("\t{entry}")), "\n")
+    join(
+        entries
+            .into_iter()
+            .map(|entry| format!("\t{}", terminal::name(entry))),
+        "\n",
+    )
 }
 
 /// Returns the entries that the options describe, by resource. Without principals, there are none.

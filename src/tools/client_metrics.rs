@@ -3,6 +3,7 @@
 use ottla_base::ids::{random_id, uuid_to_string};
 use ottla_client::Client;
 use ottla_client::configs::{ConfigEntry, ConfigResource, ResourceKind};
+use ottla_client::terminal;
 
 use super::configs::subscriptions;
 use super::connect::{BOOTSTRAP_SERVER, SERVER, block_on, connect};
@@ -55,7 +56,10 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 async fn execute(client: &Client, options: &Options) -> Result<(), Stop> {
     let name = options.value("name");
     if options.has("list") {
-        println!("{}", subscriptions(client).await?.join("\n"));
+        println!(
+            "{}",
+            ottla_client::join(subscriptions(client).await?.iter().map(terminal::name), "\n")
+        );
         return Ok(());
     }
     if options.has("describe") {

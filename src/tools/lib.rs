@@ -8,6 +8,10 @@
 //! The texts that scripts may read are Kafka's: everything on standard output, and the exit code. Help and errors use
 //! our own words.
 
+// The print macros of the client escape control characters, and replace those of the standard library.
+#[macro_use]
+extern crate ottla_client;
+
 mod acls;
 mod broker_api_versions;
 mod client_metrics;
@@ -90,6 +94,7 @@ pub fn run(program: &str, arguments: &[String]) -> Option<ExitCode> {
     let name = program.rsplit('/').next()?;
     let name = name.strip_suffix(".sh").unwrap_or(name);
     let (_, run) = TOOLS.iter().find(|(tool, _)| *tool == name)?;
+    ottla_client::terminal::escape_only_for_terminal();
     Some(match run(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(stop) => stop.report(),

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::iter::repeat_n;
 
+use ottla_client::terminal;
+
 /// A table that is built column by column. Columns are padded, and separated by spaces.
 pub struct Table<'a, T> {
     rows: &'a [T],
@@ -46,7 +48,7 @@ impl<'a, T> Table<'a, T> {
     }
 
     fn cells<C: ToString>(&self, name: &str, cell: impl Fn(&'a T) -> C) -> Vec<String> {
-        let cells = self.rows.iter().map(|row| cell(row).to_string());
+        let cells = self.rows.iter().map(|row| terminal::name(cell(row)));
         std::iter::once(name.to_owned()).chain(cells).collect()
     }
 

@@ -1,5 +1,10 @@
 //! Tests of the commands for clusters, such as `ottla consume`, against a broker in the test process.
 
+mod administration;
+mod hints;
+mod metadata;
+mod terminal;
+
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};

@@ -11,11 +11,12 @@ mod decoders;
 mod indexes;
 mod problems;
 
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use decoders::Decoder;
+use ottla_client::terminal;
 use ottla_storage::names::{FileKind, file_name};
 use problems::Problems;
 
@@ -66,7 +67,7 @@ pub(super) struct DumpLog {
 }
 
 pub(super) fn run(arguments: &DumpLog) -> ExitCode {
-    let mut out = BufWriter::new(io::stdout().lock());
+    let mut out = terminal::record_output();
     let outcome = Dump::new(arguments, &mut out).files();
     match outcome.and_then(|all_read| out.flush().map(|()| all_read)) {
         Ok(true) => ExitCode::SUCCESS,

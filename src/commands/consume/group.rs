@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use ottla_base::TopicPartition;
 use ottla_client::signals::StopSignal;
 use ottla_client::{
     Client, ConsumedRecord, ConsumerEvent, ConsumerSettings, GroupConsumer, Isolation, Position,
@@ -25,8 +24,10 @@ impl Consume {
         config: &ClientConfig,
         printer: &mut RecordPrinter,
     ) -> Result<(), CommandError> {
-        let From::At(position @ (Position::Earliest | Position::Latest)) = self.from else {
-            let message = "with --group, --from is start or end; 'ottla group seek' sets other positions";
+        let From::At(position @ (Position::Earliest | Position::Latest | Position::Time(_))) = self.from
+        else {
+            let message =
+                "with --group, --from is start, end or a time; 'ottla group seek' sets other positions";
             return Err(usage(message));
         };
         settings.reset = Some(position);
@@ -79,21 +80,15 @@ impl Consume {
                 Some(record) => ConsumerEvent::Record(record),
                 None => {
                     printer.flush()?;
-                    let positions = consumer.positions();
-                    let is_at_end = |(partition, end): (&TopicPartition, &i64)| {
-                        positions
-                            .get(partition)
-                            .is_some_and(|position| position.offset >= *end)
-                    };
-                    if !ends.is_empty() && ends.iter().all(is_at_end) {
-                        break;
-                    }
                     let unassigned = consumer.unassigned();
                     tokio::select! {
                         biased;
                         code = stop.wait() => return Err(CommandError::Interrupted(code)),
                         () = &mut closed => return Err(io::Error::from(ErrorKind::BrokenPipe).into()),
-                        event = consumer.next() => event?,
+                        event = consumer.next_until(&ends) => match event? {
+                            Some(event) => event,
+                            None => break,
+                        },
                         () = unassigned, if self.exit && ends.is_empty() => {
                             eprintln!("warning: the group has assigned all partitions to other members");
                             break;

@@ -128,7 +128,7 @@ impl Progress {
         };
         if stderr().is_terminal() {
             // Erase the progress, which is longer than the summary.
-            eprint!("\r\x1b[K");
+            std::eprint!("\r\x1b[K");
         }
         output.print(&summary, || {
             let location =
@@ -152,7 +152,7 @@ pub async fn show(progress: Arc<Progress>, input_bytes: Option<u64>) {
             .filter(|size| *size > 0)
             .map(|size| format!("{:3}%  ", read * 100 / size));
         let mib = read as f64 / f64::from(1 << 20);
-        eprint!(
+        std::eprint!(
             "\r{}{} written, {mib:.1} MiB read, {:.1} MiB/s\x1b[K\r",
             part.unwrap_or_default(),
             records(progress.written.load(Ordering::Relaxed)),

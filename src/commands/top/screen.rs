@@ -6,6 +6,7 @@ use std::thread;
 
 use nix::libc;
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
+use ottla_client::terminal::escape_line;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
@@ -113,10 +114,9 @@ fn write(text: &str) -> io::Result<()> {
     terminal.flush()
 }
 
-/// Cuts a line to the width of the screen. Control characters, which names of groups can contain, are replaced.
+/// Cuts a line to the width of the screen. Control characters are escaped.
 pub fn fit(line: &str, width: usize) -> String {
-    let printable = |c: char| if c.is_control() { '?' } else { c };
-    line.chars().take(width).map(printable).collect()
+    escape_line(line).chars().take(width).collect()
 }
 
 /// Returns the width and the height of the terminal.

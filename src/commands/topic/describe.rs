@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ottla_base::ids::uuid_to_string;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::configs::ConfigSource;
+use ottla_client::terminal;
 use ottla_client::{Client, Isolation, OffsetSpec, Partition, Topic};
 use serde::Serialize;
 
@@ -117,7 +118,8 @@ fn print(topic: &DescribedTopic) {
         topic.id
     );
     for (name, value) in topic.configs.iter().flatten() {
-        println!("  {name}={}", value.as_deref().unwrap_or("(hidden)"));
+        let value = value.as_deref().unwrap_or("(hidden)");
+        println!("  {name}={}", terminal::name(value));
     }
     Table::new(&topic.partitions)
         .column("PARTITION", |partition| partition.partition)

@@ -237,7 +237,9 @@ impl Create {
                     (format!("{name} exists"), false)
                 }
                 Err(ClientError::Api(error)) => {
-                    failures.push(format!("{name}: {error}"));
+                    let keys = self.configs.iter().map(|(key, _)| key);
+                    let suggestion = config_changes::suggestion(ResourceKind::Topic, keys, &error.message);
+                    failures.push(format!("{name}: {}", suggestion.unwrap_or(error.message)));
                     continue;
                 }
                 Err(error) => return Err(error.into()),

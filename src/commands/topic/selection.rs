@@ -6,7 +6,7 @@ use ottla_client::{Client, Topic};
 use regex::Regex;
 
 use crate::CommandError;
-use crate::error::{fail_if_any, missing, permission};
+use crate::error::{fail_if_any, missing_topic, permission};
 
 #[derive(Args)]
 pub struct Selection {
@@ -76,7 +76,7 @@ async fn describe(
             Ok(topic) => topics.push(topic),
             Err(error) if error.code == ErrorCode::UnknownTopicOrPartition && skips_missing => {}
             Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {
-                failures.push(missing("topic", &name).to_string());
+                failures.push(missing_topic(client, &name).await.to_string());
             }
             Err(error) if error.code == ErrorCode::InvalidTopicException => {
                 failures.push(format!(

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ottla_base::{ErrorCode, topic_name};
 use ottla_client::configs::{ConfigEntry, ConfigResource, ConfigSource, ResourceKind};
 use ottla_client::quotas::{Quota, QuotaEntityKind, QuotaMatch};
+use ottla_client::terminal;
 use ottla_client::{Client, join};
 use ottla_config::Value;
 
@@ -84,7 +85,7 @@ async fn describe_resources(
         let source = dynamic_source(&resource);
         let is_shown = |config: &&ConfigEntry| all || source.is_none_or(|source| config.source == source);
         for config in configs.iter().filter(is_shown) {
-            println!("  {}", line(config));
+            println!("  {}", terminal::name(line(config)));
         }
     }
     Ok(())

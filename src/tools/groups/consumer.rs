@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_base::{ErrorCode, TopicPartition};
+use ottla_client::terminal;
 use ottla_client::{Client, ClientError, GroupKind, GroupState, ListedGroup, PartitionResults};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
@@ -154,7 +155,9 @@ async fn list(client: &Client, options: &Options) -> Result<(), Stop> {
     })?;
     let mut groups = consumer_groups(client).await?;
     if !has_type && !has_state {
-        groups.iter().for_each(|group| println!("{}", group.id));
+        groups
+            .iter()
+            .for_each(|group| println!("{}", terminal::name(&group.id)));
         return Ok(());
     }
     // Brokers that do not report the type only have classic groups.

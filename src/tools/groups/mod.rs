@@ -15,6 +15,7 @@ mod times;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_client::terminal;
 use ottla_client::{ApiError, Client, ClientError, GroupKind, GroupState, ListedGroup, join};
 use thiserror::Error;
 
@@ -145,7 +146,9 @@ pub async fn list(
     let states = filter(options, "state", parse)?;
     let mut groups = listed(client, kind).await?;
     if !options.has("state") {
-        groups.iter().for_each(|group| println!("{}", group.id));
+        groups
+            .iter()
+            .for_each(|group| println!("{}", terminal::name(&group.id)));
         return Ok(());
     }
     groups.retain(|group| states.is_empty() || group.state.is_some_and(|state| states.contains(&state)));

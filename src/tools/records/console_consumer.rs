@@ -3,10 +3,11 @@
 //! Without `--group`, Kafka's tool joins a group with a random name. This one reads the partitions directly, which
 //! saves the wait for other members.
 
-use std::io::{self, BufWriter, Write, stderr, stdout};
+use std::io::{Write, stderr};
 use std::time::Duration;
 
 use ottla_base::TopicPartition;
+use ottla_client::terminal;
 use ottla_client::{
     ClientError, ConsumedRecord, Consumer, ConsumerEvent, ConsumerSettings, GroupConsumer, Position,
     Subscription,
@@ -59,7 +60,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let (limit, timeout) = limits(&options)?;
     let mut printer = Printer {
         formatter,
-        out: BufWriter::new(stdout()),
+        out: terminal::record_output(),
         is_closed: false,
         count: 0,
         limit,
@@ -252,7 +253,7 @@ impl Source {
 
 struct Printer {
     formatter: Formatter,
-    out: BufWriter<io::Stdout>,
+    out: terminal::RecordOutput,
     /// Whether writing has failed.
     is_closed: bool,
     count: u64,

@@ -1,10 +1,11 @@
 //! `kafka-console-share-consumer`: prints records as a member of a share group, and acknowledges them.
 
-use std::io::{BufWriter, Write, stdout};
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use ottla_client::consumer::share::{Acknowledgement, ShareConsumer};
+use ottla_client::terminal;
 
 use crate::connect::{
     BOOTSTRAP_SERVER, COMMAND_CONFIG, COMMAND_PROPERTY, PROPERTY, SERVER, block_on, connect_with,
@@ -87,7 +88,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 
 impl Printer {
     async fn print(&mut self, consumer: &mut ShareConsumer) -> Result<(), Stop> {
-        let mut out = BufWriter::new(stdout());
+        let mut out = terminal::record_output();
         let result = self.print_to(&mut out, consumer).await;
         self.is_closed |= out.flush().is_err();
         result

@@ -5,6 +5,7 @@ use std::io::{Write as _, stdout};
 use std::time::Duration;
 
 use ottla_base::TopicPartition;
+use ottla_client::terminal;
 use ottla_client::time::now_ms;
 use ottla_client::{
     ClientError, CommittedOffsets, ConsumedRecord, ConsumerEvent, ConsumerSettings, GroupConsumer,
@@ -239,6 +240,9 @@ fn partition_list(partitions: &BTreeSet<TopicPartition>) -> String {
 /// Prints an event. `fields` begins with a comma, unless it is empty.
 fn print(name: &str, fields: &str) -> Result<(), Stop> {
     let now = now_ms();
-    writeln!(stdout(), "{{\"timestamp\":{now},\"name\":\"{name}\"{fields}}}")
+    let event = terminal::for_stdout(format_args!(
+        "{{\"timestamp\":{now},\"name\":\"{name}\"{fields}}}"
+    ));
+    writeln!(stdout(), "{event}")
         .map_err(|error| Stop::Failed(format!("failed to write to standard output: {error}")))
 }

@@ -1,0 +1,109 @@
+//! Commands and options that users of other Kafka tools try: hidden aliases, and hints where the meaning would differ.
+
+/// Words that stand for a command of Ottla. The first match applies.
+const ALIASES: &[(&str, &str)] = &[
+    ("topic produce", "produce"),
+    ("topic consume", "consume"),
+    ("broker list", "cluster brokers"),
+    ("broker ls", "cluster brokers"),
+    ("broker", "cluster brokers"),
+    ("health", "cluster health"),
+    ("status", "cluster health"),
+];
+
+/// Words that are not a command, with a purpose and the command for it.
+const HINTS: &[(&str, &str, &str)] = &[
+    ("start", "run a node", "ottla [server.properties]"),
+    ("tail", "print new records", "ottla consume TOPIC --from end"),
+    (
+        "topic add-partitions",
+        "add partitions",
+        "ottla topic alter TOPIC --partitions TOTAL",
+    ),
+    (
+        "topic alter-config",
+        "change a config",
+        "ottla topic alter TOPIC -c KEY=VALUE",
+    ),
+    (
+        "topic purge",
+        "delete all records of a topic",
+        "ottla topic trim TOPIC --before end",
+    ),
+];
+
+/// Replaces an alias in the arguments, which begin with the name of the program. The error is a hint.
+pub(super) fn resolve(arguments: &mut Vec<String>) -> Result<(), String> {
+    if let Some((guess, purpose, command)) = HINTS.iter().find(|(guess, ..)| has_command(arguments, guess)) {
+        return Err(format!(
+            "there is no command '{guess}'. To {purpose}, use: {command}"
+        ));
+    }
+    if let Some((alias, command)) = ALIASES.iter().find(|(alias, _)| has_command(arguments, alias)) {
+        arguments.splice(
+            1..=alias.split(' ').count(),
+            command.split(' ').map(str::to_owned),
+        );
+    }
+    if has_command(arguments, "produce") || has_command(arguments, "consume") {
+        move_topic_first(arguments);
+    }
+    Ok(())
+}
+
+/// Returns whether the arguments begin with these words. Nouns can be in the plural.
+fn has_command(arguments: &[String], command: &str) -> bool {
+    command.split(' ').zip(1..).all(|(word, index)| {
+        let argument = arguments.get(index);
+        argument.is_some_and(|argument| argument == word || argument.strip_suffix('s') == Some(word))
+    })
+}
+
+/// Turns `-t TOPIC` of kcat, or `--topic TOPIC` of Kafka's tools, into the first argument of the command.
+fn move_topic_first(arguments: &mut Vec<String>) {
+    let mut options = arguments.iter().take_while(|argument| *argument != "--");
+    let option = options.position(|argument| argument == "-t" || argument == "--topic");
+    if let Some(option) = option.filter(|option| option + 1 < arguments.len()) {
+        arguments.remove(option);
+        let topic = arguments.remove(option);
+        arguments.insert(2, topic);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::Cli;
+
+    fn resolved(line: &str) -> Result<String, String> {
+        let mut arguments = format!("ottla {line}").split(' ').map(str::to_owned).collect();
+        resolve(&mut arguments)?;
+        assert!(Cli::try_parse_from(&arguments).is_ok(), "{arguments:?}");
+        Ok(arguments[1..].join(" "))
+    }
+
+    #[test]
+    fn aliases_become_valid_commands() {
+        for (guess, command) in [
+            ("topic produce orders a", "produce orders a"),
+            ("topics consume orders", "consume orders"),
+            ("broker list -o json", "cluster brokers -o json"),
+            ("brokers", "cluster brokers"),
+            ("status --wait", "cluster health --wait"),
+            ("consume -c 1 -t orders -e", "consume orders -c 1 -e"),
+            ("produce a --topic orders", "produce orders a"),
+            ("produce orders -- -t a", "produce orders -- -t a"),
+            ("group lag billing", "group lag billing"),
+            ("group list -t share", "group list -t share"),
+        ] {
+            assert_eq!(resolved(guess).as_deref(), Ok(command));
+        }
+    }
+
+    #[test]
+    fn a_command_that_deletes_records_is_only_a_hint() {
+        assert!(resolved("topic purge orders").is_err_and(|hint| hint.contains("topic trim")));
+    }
+}

@@ -1,0 +1,141 @@
+//! Commands and the console in a cluster with more brokers than replicas, and with several replication factors.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::{Commands, wait_until};
+use crate::cluster::{controller_with, create_with, free_address, join_with, wait_until_led};
+use crate::console;
+use crate::node::Node;
+
+const SETTINGS: [(&str, &str); 6] = [
+    ("broker.session.timeout.ms", "30000"),
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("offsets.topic.num.partitions", "4"),
+    ("offsets.topic.replication.factor", "2"),
+    ("ottla.console.listeners", "127.0.0.1:0"),
+    ("auto.create.topics.enable", "false"),
+];
+
+/// Starts the controller 1 and the brokers 2 to 5, in this order.
+fn start_cluster() -> (Vec<Node>, Commands) {
+    let at = free_address();
+    let mut nodes = vec![controller_with(&at, "controller", &SETTINGS)];
+    nodes.extend(["2", "3", "4", "5"].map(|id| join_with(&at, id, &SETTINGS)));
+    let ottla = Commands(nodes[1].address());
+    wait_until(|| ottla.ok("cluster info").contains("2,3,4,5"));
+    (nodes, ottla)
+}
+
+/// Stops the nodes while the controller is still running.
+fn stop(mut nodes: Vec<Node>) {
+    while nodes.pop().is_some() {}
+}
+
+#[test]
+fn health_depends_on_the_replicas_of_each_partition() {
+    let (mut nodes, ottla) = start_cluster();
+    for (name, replicas) in [("one", &[2][..]), ("two", &[2, 3]), ("four", &[2, 3, 4, 5])] {
+        let topic = create_with(&mut nodes[1].client(), name, replicas, 2);
+        wait_until_led(&[&nodes[1]], &topic, 2, replicas);
+    }
+    let info: Value = serde_json::from_str(&ottla.ok("cluster info -o json")).expect("JSON");
+    assert_eq!(
+        info["cluster_id"],
+        console::json(&nodes[1], "/api/node")["cluster_id"]
+    );
+    ottla.ok("cluster health --wait 50s");
+    ottla.ok("cluster health --can-stop 4");
+    ottla.fails(
+        "cluster health --can-stop 3",
+        1,
+        "1 partition would become unavailable: two-0",
+    );
+    ottla.fails("cluster health --can-stop 1", 1, "lose their majority");
+    ottla.fails("cluster health --can-stop 9 --wait", 2, "no node 9");
+
+    nodes[4].close();
+    ottla.fails("cluster health --can-stop 4 --wait 1s", 1, "problem");
+    let mut waiting = ottla.spawn("cluster health --can-stop 4 --wait");
+    let mut first = [0; 8];
+    std::io::Read::read_exact(waiting.0.stderr.as_mut().expect("a pipe"), &mut first).expect("a message");
+    assert_eq!(&first, b"waiting:");
+    nodes[4].restart();
+    let (code, out, error) = waiting.finish();
+    assert!(
+        code == Some(0) && out.contains("Node 4 can be stopped."),
+        "{out} {error}"
+    );
+    stop(nodes);
+}
+
+/// The procedure "Remove a broker" of `docs/clusters.md`.
+#[test]
+fn a_broker_is_removed_with_its_replicas_of_internal_topics() {
+    let (mut nodes, ottla) = start_cluster();
+    ottla.create("-p 4 -r 1");
+    ottla.ok("produce t a");
+    assert_eq!(ottla.ok("consume t -g g -e"), "a\n");
+    assert!(!ottla.ok("reassign plan").contains("__consumer_offsets"));
+    ottla.fails(
+        "reassign plan --to 2",
+        1,
+        "replication factor of __consumer_offsets",
+    );
+
+    let plan = ottla.ok("reassign plan --to 2,3,4");
+    let mut apply = ottla.spawn("reassign apply - --yes --throttle 50MB");
+    apply.write(&plan);
+    let (code, _, error) = apply.finish();
+    assert_eq!(code, Some(0), "{error}");
+    ottla.ok("cluster health --can-stop 5 --wait 50s");
+    nodes[4].close();
+    wait_until(|| {
+        ottla
+            .spawn("cluster health")
+            .finish()
+            .1
+            .contains("kafka-cluster unregister")
+    });
+    let unregister = format!("kafka-cluster unregister --bootstrap-server {} --id 5", ottla.0);
+    let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
+        .args(unregister.split(' '))
+        .output();
+    assert!(output.expect("the binary runs").status.success());
+    ottla.ok("cluster health --wait 50s");
+    assert_eq!(ottla.ok("consume t -g g -e"), "");
+    stop(nodes);
+}
+
+#[test]
+fn the_console_reports_what_is_on_other_brokers() {
+    let (nodes, ottla) = start_cluster();
+    ottla.create("-p 4 -r 1");
+    ottla.ok("consume t -g g -e");
+    let partitions = console::json(&nodes[1], "/api/topics/t")["partitions"].clone();
+    let partitions = partitions.as_array().expect("a list").iter();
+    let elsewhere = partitions.filter(|partition| partition["leader"] != 2);
+    let elsewhere: Vec<&Value> = elsewhere.map(|partition| &partition["partition"]).collect();
+    assert_eq!(elsewhere.len(), 3);
+    let found = console::json(&nodes[1], "/api/topics/t/records?text=a");
+    assert_eq!(found["skipped_partitions"], json!(elsewhere));
+    assert_eq!(console::json(&nodes[1], "/api/groups")["is_partial"], true);
+    stop(nodes);
+}
+
+#[test]
+fn the_console_shows_assigned_partitions_without_a_committed_offset() {
+    let node = Node::start_with(&[&SETTINGS[..], &[("offsets.topic.replication.factor", "1")]].concat());
+    let ottla = Commands(node.address());
+    ottla.create("-p 3");
+    ottla.ok("produce t -p 0 a");
+    wait_until(|| ottla.succeeds("group seek g --topic t:0 --to start -y"));
+    let mut consumer = ottla.spawn("consume t -g g -X auto.commit.interval.ms=600000");
+    assert_eq!(consumer.read_line(), "a\n");
+    let group = console::json(&node, "/api/groups/g");
+    let rows = group["offsets"].as_array().expect("a list").iter();
+    let committed: Vec<&Value> = rows.map(|row| &row["committed"]).collect();
+    assert_eq!(json!([committed, group["lag"]]), json!([[0, null, null], null]));
+    assert_eq!(console::json(&node, "/api/groups")["is_partial"], false);
+}
