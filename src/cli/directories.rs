@@ -8,6 +8,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use ottla_base::ids::uuid_to_string;
 use ottla_config::{BrokerConfig, SettingError, Settings as _};
 use ottla_storage::dirs::MetaProperties;
+use ottla_storage::names::{FileKind, file_name};
 use tracing::{info, warn};
 
 use super::system_error::explain;
@@ -24,9 +25,8 @@ pub(super) enum ConfigSource<'a> {
 
 /// Formats the log directories of a new node.
 ///
-/// Without any configuration, the directories are always formatted. Otherwise, all of them must be empty, and the node
-/// must either form a cluster of its own or know its cluster id. If the directories contain other files, the operator
-/// must decide.
+/// All of them must be empty, and [`cluster_of`] must allow it (decision 1). Without any configuration, they may contain
+/// other files, but no logs.
 pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<()> {
     let directories = config::directories(config);
     if let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir()) {
@@ -45,7 +45,7 @@ pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_
         None => uuid_to_string(ottla_base::ids::random_id()),
     };
     let is_configured = !matches!(source, ConfigSource::Nothing);
-    if is_configured && !directories.iter().all(|dir| is_empty(dir)) {
+    if !are_new(&directories, is_configured) {
         return Err(not_empty(&directories, source));
     }
     let existing: Vec<PathBuf> = directories.iter().filter(|dir| dir.exists()).cloned().collect();
@@ -92,48 +92,54 @@ fn check_cluster_id(formatted: &Path, source: ConfigSource<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns the cluster id for a new node; `None` if it starts a new cluster.
+/// Returns the cluster id for a new node; `None` if it starts a new cluster. Fails if the node may belong to an existing
+/// cluster.
+///
+/// Quorum settings do not show that a node is alone, even if they only name the node itself: brokers and controllers may
+/// have joined it later.
 fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Option<&'a str>> {
-    // The default bootstrap server is the default address of this node, even if the node has another one.
-    let has_others = config.voters.len() > 1
-        || config.is_set("controller.quorum.bootstrap.servers")
-            && !config.bootstrap_controllers.iter().all(|at| is_own(config, at));
-    // If the voters are stored in the metadata log, a shared cluster id is not sufficient: several new controllers
-    // would each become the only voter of their own quorum.
-    let is_named_elsewhere = !config.is_controller || !config.voters.is_empty() || !has_others;
-    let why = if !config.is_controller {
-        "a broker must know which cluster it joins"
-    } else if has_others {
-        "a controller that is not the only one must know its cluster id"
-    } else {
+    let has_quorum_settings =
+        !config.voters.is_empty() || config.is_set("controller.quorum.bootstrap.servers");
+    let is_local = config
+        .listeners
+        .controller()
+        .all(|listener| is_loopback(&listener.host));
+    if config.is_controller && !has_quorum_settings && is_local {
         return Ok(cluster_id(source));
-    };
-    if let Some(id) = cluster_id(source).filter(|_| is_named_elsewhere) {
-        return Ok(Some(id));
     }
     let what_to_do = match source {
-        ConfigSource::Nothing => return Ok(None),
-        ConfigSource::File(file) => format!(
-            "ottla format --config {} --cluster-id ID, with the id that kafka-cluster.sh cluster-id prints or, for a new cluster, the \
-             same new id on each node",
-            file.display()
-        ),
-        ConfigSource::Variables(None) => "set the variable CLUSTER_ID, the same on each node".to_owned(),
-        ConfigSource::Variables(Some(_)) => {
-            "name all controllers in KAFKA_CONTROLLER_QUORUM_VOTERS, which the images of Apache Kafka require as well"
-                .to_owned()
+        // The images of Apache Kafka, Confluent and Bitnami format these nodes, and compose files rely on it.
+        ConfigSource::Variables(Some(id)) if !config.is_controller || !config.voters.is_empty() => {
+            return Ok(Some(id));
         }
+        ConfigSource::Variables(None) if config.is_controller && config.voters.len() == 1 => return Ok(None),
+        ConfigSource::Variables(_) if config.is_controller && config.voters.is_empty() => format!(
+            "Name all controllers in KAFKA_CONTROLLER_QUORUM_VOTERS, which the images of Apache Kafka require as well. {}",
+            format_advice(config, source)
+        ),
+        ConfigSource::Variables(_) => "Set the variable CLUSTER_ID, the same on each node".to_owned(),
+        ConfigSource::Nothing | ConfigSource::File(_) => format_advice(config, source),
     };
-    bail!("No `meta.properties` found in the log dirs, and {why}: {what_to_do}")
+    bail!(
+        "No `meta.properties` found in the log dirs, and this node may belong to an existing cluster: is a disk not mounted? {what_to_do}"
+    )
 }
 
-/// Returns whether the address is a controller listener of this node, as far as the configuration shows.
-fn is_own(config: &BrokerConfig, (host, port): &(String, u16)) -> bool {
-    let is_here = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    let mut own = config.listeners.controller();
-    // With port 0, the operating system chooses the port. Other controllers could not know it, so the address must
-    // belong to this node.
-    own.any(|own| own.port == 0 || own.port == *port && (is_here || own.host == *host))
+fn format_advice(config: &BrokerConfig, source: ConfigSource<'_>) -> String {
+    let command = format_command(source, "--cluster-id ID");
+    let voters = if config.is_controller && config.voters.is_empty() {
+        ". Add --no-initial-controllers to join a cluster, or --standalone to create one"
+    } else {
+        ""
+    };
+    format!(
+        "To format a new disk: {command}, with the id that kafka-cluster.sh cluster-id prints or, for a new cluster, the same id \
+         from ottla random-uuid on each node{voters}"
+    )
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 fn cluster_id(source: ConfigSource<'_>) -> Option<&str> {
@@ -141,6 +147,33 @@ fn cluster_id(source: ConfigSource<'_>) -> Option<&str> {
         ConfigSource::Variables(id) => id,
         ConfigSource::Nothing | ConfigSource::File(_) => None,
     }
+}
+
+/// Returns whether the directories, none of which is known to be formatted, have never been used by a node.
+fn are_new(directories: &[PathBuf], must_be_empty: bool) -> bool {
+    // One of several directories that cannot be read may be a failed disk. For a single one, formatting reports the reason.
+    let are_readable = directories.len() == 1 || directories.iter().all(|dir| can_be_used(dir));
+    let is_new = |dir: &PathBuf| {
+        if must_be_empty {
+            is_empty(dir)
+        } else {
+            !has_logs(dir)
+        }
+    };
+    are_readable && directories.iter().all(is_new)
+}
+
+/// Returns whether a subdirectory contains a log segment.
+fn has_logs(dir: &Path) -> bool {
+    let entries = |dir: &Path| {
+        dir.read_dir()
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+    };
+    let mut files = entries(dir).flat_map(|partition| entries(&partition));
+    files.any(|file| matches!(FileKind::parse(file_name(&file)), Some((FileKind::Log, _))))
 }
 
 /// Returns whether the directory is empty, apart from the files of a new file system.
@@ -263,6 +296,54 @@ mod tests {
         ]);
         let file = ConfigSource::File(Path::new("server.properties"));
         prepare_directories(&config, file).expect("formatted");
+    }
+
+    #[test]
+    fn nodes_that_others_may_have_joined_are_not_formatted() {
+        let root = tempfile::tempdir().expect("a directory");
+        let dirs = root.path().display().to_string();
+        let file = ConfigSource::File(Path::new("server.properties"));
+        let all = [
+            ConfigSource::Nothing,
+            file,
+            ConfigSource::Variables(None),
+            ConfigSource::Variables(Some("id")),
+        ];
+        for (setting, sources) in [
+            (
+                ("controller.quorum.bootstrap.servers", "localhost:9093"),
+                &all[..],
+            ),
+            (("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"), &all[..]),
+            (
+                ("controller.quorum.voters", "1@localhost:9093,2@b:9093"),
+                &all[..3],
+            ),
+            (("controller.quorum.voters", "1@localhost:9093"), &all[..2]),
+        ] {
+            let config = load(&[("log.dirs", &dirs), setting]);
+            for source in sources {
+                let refusal = error(&config, *source);
+                assert!(refusal.contains("may belong to an existing cluster"), "{refusal}");
+            }
+        }
+        assert!(is_empty(root.path()));
+        // A compose file for Bitnami's image has no cluster id.
+        let only_voter = load(&[
+            ("log.dirs", &dirs),
+            ("controller.quorum.voters", "1@localhost:9093"),
+        ]);
+        prepare_directories(&only_voter, ConfigSource::Variables(None)).expect("formatted");
+    }
+
+    #[test]
+    fn a_directory_with_logs_is_never_formatted() {
+        let root = tempfile::tempdir().expect("a directory");
+        let config = load(&[("log.dirs", &root.path().display().to_string())]);
+        std::fs::create_dir(root.path().join("t-0")).expect("a directory");
+        std::fs::write(root.path().join("t-0/00000000000000000000.log"), "").expect("a file");
+        let refusal = error(&config, ConfigSource::Nothing);
+        assert!(refusal.contains("the directories are not empty"), "{refusal}");
     }
 
     #[test]
