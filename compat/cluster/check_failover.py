@@ -9,12 +9,14 @@ NEVER_MS = 3_600_000
 SETTINGS = {"broker.session.timeout.ms": NEVER_MS, "controller.quorum.fetch.timeout.ms": NEVER_MS}
 
 
-@check("cluster: a killed broker of either kind is fenced before its session expires", tags=("ottla",), own_broker=True, timeout_s=300)
+@check("cluster: a killed broker of either kind leaves its ISRs before its session expires, also if it has a single replica", tags=("ottla",), own_broker=True, timeout_s=300)
 def brokers(ctx):
     cluster = Cluster(ctx, kind="ottla", role=BOTH, settings=SETTINGS)
     first, java, ottla = cluster.brokers[0], cluster.broker("kafka", 2), cluster.broker("ottla", 3)
     cluster.wait_for(3)
     topic, sent = replicated(ctx, first), []
+    # Broker 3 stays the leader of this partition, so it is not fenced.
+    ctx.tool("kafka-topics", "--create", "--topic", ctx.unique("single"), "--replica-assignment", "3", broker=first)
     wait_in_sync(ctx, topic, first)
     for victim in (java, ottla):
         victim.kill9()

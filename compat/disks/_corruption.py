@@ -170,8 +170,8 @@ def damage_a_file(data_dir, chance):
     """Damages one file. All kinds of files are equally likely, except that segments of topics get a quarter of all damage."""
     files = defaultdict(list)
     for path in sorted(data_dir.rglob("*")):
-        # The content of the reserve is never read.
-        if path.name != "disk-reserve" and path.is_file() and path.stat().st_size and path.suffix not in (".deleted", ".tmp") and not path.parent.name.endswith("-stray"):
+        # The content of the reserve is never read, and a single node does not use the committed offset.
+        if path.name not in ("disk-reserve", "committed-offset") and path.is_file() and path.stat().st_size and path.suffix not in (".deleted", ".tmp") and not path.parent.name.endswith("-stray"):
             files[kind_of(path)].append(path)
     while True:
         path = chance.choice(files["*.log" if chance.random() < 0.25 else chance.choice(sorted(files))])

@@ -3,8 +3,7 @@
 //! Clients that were connected to it request the new leaders and coordinators from another broker at once.
 //! librdkafka repeats such a request up to a second later, so the first response should be final:
 //!
-//! - Metadata and FindCoordinator wait until the controller has fenced the broker, usually some milliseconds. Until then,
-//!   the metadata names it as leader.
+//! - Metadata and FindCoordinator wait until the controller has elected other leaders, usually some milliseconds.
 //! - For producers, Metadata lists the broker although it is fenced. If a response omits a broker, librdkafka (since 2.10)
 //!   closes it together with its partitions, and ignores their new leaders in the same response.
 //!
@@ -50,7 +49,7 @@ pub(super) fn listed(ctx: &Ctx, request: &MetadataRequest) -> BTreeMap<i32, i64>
     }
 }
 
-/// Returns a future that waits until the brokers that have just ended are fenced; `None` if there are none.
+/// Returns a future that waits until the brokers that have just ended are replaced as leaders; `None` if there are none.
 /// `is_relevant` selects the brokers that the response depends on.
 pub(super) fn fencing(
     ctx: &Ctx,
@@ -58,7 +57,7 @@ pub(super) fn fencing(
 ) -> Option<impl Future<Output = ()> + Send + use<>> {
     let image = ctx.image();
     let mut brokers = ended(ctx, FENCING_MAX_MS);
-    brokers.retain(|id, _| is_active(&image, *id) && is_relevant(&image, *id));
+    brokers.retain(|id, _| awaits_failover(&image, *id) && is_relevant(&image, *id));
     let remaining_ms = brokers.values().max()? + FENCING_MAX_MS - ctx.monotonic_ms();
     let limit = Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0));
     let fenced = fenced(ctx.node.controller.published(), brokers.into_keys().collect());
@@ -66,9 +65,17 @@ pub(super) fn fencing(
 }
 
 async fn fenced(mut published: watch::Receiver<Arc<Image>>, brokers: Vec<i32>) {
-    let are_fenced = |image: &Arc<Image>| !brokers.iter().any(|id| is_active(image, *id));
+    let are_fenced = |image: &Arc<Image>| !brokers.iter().any(|id| awaits_failover(image, *id));
     // An error means that the node stops.
     let _ = published.wait_for(are_fenced).await;
+}
+
+/// Returns whether the broker leads a partition that another replica can take over. The controller does not fence a broker
+/// with other partitions before its session expires.
+fn awaits_failover(image: &Image, broker_id: i32) -> bool {
+    let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    is_active(image, broker_id)
+        && partitions.any(|partition| partition.leader == broker_id && partition.isr.len() > 1)
 }
 
 fn is_active(image: &Image, broker_id: i32) -> bool {
@@ -79,7 +86,7 @@ fn is_active(image: &Image, broker_id: i32) -> bool {
 mod tests {
     use futures::FutureExt;
     use ottla_metadata::Delta;
-    use ottla_metadata::records::{FenceBrokerRecord, Record, RegisterBrokerRecord};
+    use ottla_metadata::records::{PartitionRecord, Record, RegisterBrokerRecord, TopicRecord};
 
     use super::*;
 
@@ -91,17 +98,31 @@ mod tests {
     }
 
     #[test]
-    fn responses_wait_until_a_broker_is_fenced() {
+    fn responses_wait_until_the_replicated_partitions_have_other_leaders() {
         let registered = RegisterBrokerRecord {
             broker_id: 2,
             fenced: false,
             ..RegisterBrokerRecord::default()
         };
-        let active = apply(&Image::empty(), registered);
+        let topic_id = ottla_base::Uuid::from_u128(1000);
+        let partition = |partition_id, isr: &[i32]| PartitionRecord {
+            partition_id,
+            topic_id,
+            replicas: isr.to_vec(),
+            isr: isr.to_vec(),
+            leader: isr[0],
+            ..PartitionRecord::default()
+        };
+        let name = "t".to_owned();
+        let active = apply(
+            &apply(&Image::empty(), registered),
+            TopicRecord { name, topic_id },
+        );
+        let active = apply(&apply(&active, partition(0, &[2])), partition(1, &[2, 1]));
         let publisher = watch::Sender::new(active.clone());
         let mut waiting = Box::pin(fenced(publisher.subscribe(), vec![2]));
         assert_eq!((&mut waiting).now_or_never(), None);
-        publisher.send_replace(apply(&active, FenceBrokerRecord { id: 2, epoch: 0 }));
+        publisher.send_replace(apply(&active, partition(1, &[1])));
         assert_eq!(waiting.now_or_never(), Some(()));
     }
 }

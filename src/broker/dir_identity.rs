@@ -4,8 +4,11 @@
 use ottla_base::TopicPartition;
 use ottla_base::ids::METADATA_TOPIC;
 use ottla_config::{BrokerConfig, SettingError};
-use ottla_storage::StorageError;
+use ottla_metadata::Image;
+use ottla_replica::ReplicaManager;
 use ottla_storage::dirs::Owner;
+use ottla_storage::names::{PartitionDirName, file_name};
+use ottla_storage::{StorageError, read_topic_id};
 
 use super::BrokerError;
 
@@ -38,6 +41,40 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
             ))));
         }
     }
+    Ok(())
+}
+
+/// Loads the partitions, unless the cluster metadata contains neither this broker nor any of them. The metadata has then
+/// been lost, and all partitions would be renamed as strays (decision 14). Blocks.
+pub(super) fn load_partitions(
+    replicas: &ReplicaManager,
+    config: &BrokerConfig,
+    image: &Image,
+) -> Result<(), BrokerError> {
+    if !image.brokers.contains_key(&config.node_id) {
+        // Unreadable directories and files are reported when they are loaded.
+        let dirs = config.log_dirs.iter().filter_map(|dir| dir.read_dir().ok());
+        let paths = dirs.flatten().flatten().map(|entry| entry.path());
+        let partitions: Vec<_> = paths
+            .filter(|path| match PartitionDirName::parse(file_name(path)) {
+                Some(PartitionDirName::Current(partition)) => &*partition.topic != METADATA_TOPIC,
+                _ => false,
+            })
+            .filter_map(|path| Some((read_topic_id(&path).ok()??, path)))
+            .collect();
+        if let Some((_, example)) = partitions.first()
+            && partitions.iter().all(|(id, _)| image.topics.by_id(*id).is_none())
+        {
+            return Err(BrokerError::Storage(StorageError::Directory(format!(
+                "the cluster metadata contains neither broker {} nor any of its partitions, such as {}. The controllers have \
+                 probably lost their metadata log: see \"Several controllers have lost their disks\" in docs/clusters.md. If the \
+                 partitions are no longer needed, delete their directories",
+                config.node_id,
+                example.display()
+            ))));
+        }
+    }
+    replicas.load(image)?;
     Ok(())
 }
 

@@ -183,8 +183,8 @@ impl Broker {
             .join(runtime.clone(), || serve_controllers(&mut server))
             .await?;
         if config.is_broker {
-            let (replicas, image) = (node.replicas.clone(), source.image());
-            blocking(move || replicas.load(&image).map_err(BrokerError::from)).await?;
+            let (replicas, image, config) = (node.replicas.clone(), source.image(), config.clone());
+            blocking(move || dir_identity::load_partitions(&replicas, &config, &image)).await?;
         }
         let replication = replicate(&node, &config, &controller, &brokers);
         let (known, is_known) = oneshot::channel();

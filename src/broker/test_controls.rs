@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_metadata::Problem;
+use ottla_metadata::{Outcome, Problem};
 use tokio::task::spawn_blocking;
 use tracing::error;
 
@@ -29,18 +29,10 @@ impl Broker {
 
     /// Fences a broker that was aborted, without waiting for its session timeout. This node must be the active controller.
     pub async fn fence(&self, broker_id: i32) -> Result<(), Problem> {
-        let fenced = self.node.controller.try_write(move |controller, image, now_ms| {
-            let mut others = image.brokers.values().filter(|other| other.id != broker_id);
+        let fenced = self.node.controller.try_write(move |controller, image, _now_ms| {
             match image.brokers.get(&broker_id) {
-                Some(broker) if others.any(|other| other.is_active()) => {
-                    let outcome = controller.fence_ended(image, broker_id, broker.epoch)?;
-                    Ok(outcome.map(drop))
-                }
-                // The last active broker is fenced only when its session expires.
-                _ => {
-                    let after_any_timeout_ms = now_ms + 2 * i64::from(i32::MAX);
-                    Ok(controller.fence_stale(image, after_any_timeout_ms)?.map(drop))
-                }
+                Some(broker) if !broker.fenced => controller.fence(image, broker),
+                _ => Ok(Outcome::nothing(())),
             }
         });
         fenced.await

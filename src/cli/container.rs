@@ -84,7 +84,11 @@ impl Container {
             |dir: &&&str| exists(Path::new(dir)) || dir.starts_with(BITNAMI) && exists(Path::new(BITNAMI));
         let data = DATA.iter().find(is_there);
         let own = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-        container.settings.defaults = vec![own(("log.dirs", data.unwrap_or(&OWN_DATA)))];
+        container.settings.defaults = vec![
+            own(("log.dirs", data.unwrap_or(&OWN_DATA))),
+            // A container formats an empty volume, even if it replaces the lost volume of a voter.
+            own(("ottla.first.election.requires.all.voters", "true")),
+        ];
         container.settings.single_node_defaults = SINGLE_NODE.map(own).to_vec();
         container
     }
@@ -175,6 +179,10 @@ mod tests {
             &["/var/lib/kafka/data"],
         );
         assert!(configured.is_configured());
+        assert_eq!(
+            default(&configured, "ottla.first.election.requires.all.voters"),
+            Some("true")
+        );
         assert_eq!(configured.cluster_id.as_deref(), Some("c"));
         assert_eq!(default(&configured, "log.dirs"), Some("/var/lib/kafka/data"));
         assert!(container(&[], &[MOUNTED_FILE]).is_configured());

@@ -48,5 +48,6 @@ pub use log::{
     AbortedRange, AppendError, AppendInfo, FoundTimestamp, Log, ProducerSummary, ReadBound, ReadError,
     ReadOptions, ReadResult,
 };
+pub use partition_metadata::read as read_topic_id;
 pub use producer_state::{AppendOrigin, TransactionStart, VerificationGuard};
 pub use reads::Blocking;

@@ -235,7 +235,7 @@ fn producers_get_metadata_with_a_broker_that_has_just_ended() {
         ..Environment::default()
     });
     let mut second = join(&at, "2");
-    let topic = create(&mut second.client(), "moved", &[2, 1]);
+    let topic = create_with(&mut second.client(), "moved", &[2, 1], 1);
     wait_until_led(&[&first, &second], &topic, 2, &[1, 2]);
     // The first broker detects the kill only if it has fetched from the second.
     write(&second, &topic, "replicated");

@@ -152,6 +152,19 @@ impl Node {
         self.open();
     }
 
+    /// Starts a closed node, and returns the reason if it does not start.
+    pub fn try_start(&mut self) -> Result<(), String> {
+        self.broker = Some(self.try_open().map_err(|error| error.to_string())?);
+        Ok(())
+    }
+
+    /// Closes the node, and replaces its disk with a newly formatted one.
+    pub fn replace_disk(&mut self) {
+        self.close();
+        fs::remove_dir_all(self.data()).unwrap();
+        format_dirs(&self.config, &[], true);
+    }
+
     /// Returns whether the node has detected a fatal error.
     pub fn has_failed(&self) -> bool {
         let broker = self.broker.as_ref().expect("the node runs");

@@ -10,16 +10,22 @@ use kafka_protocol::messages::{DescribeQuorumRequest, EnvelopeRequest, TopicName
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_broker::Environment;
+use ottla_kraft::metadata_log::batches::{Entry, decode_first};
+use ottla_kraft::metadata_log::quorum_state::QuorumState;
+use ottla_metadata::Record;
 use ottla_storage::disk::DiskOp;
 
 use crate::client::Client;
-use crate::cluster::{INTERNAL, create, free_address, read, until, wait_until_led, write};
+use crate::cluster::{
+    INTERNAL, controller_with, create, free_address, join_with, read, until, wait_until_led, write,
+};
 use crate::frozen_dir::{Freezer, Thaw};
 use crate::node::Node;
+use crate::records::Topic;
 
 const IDS: [i32; 3] = [1, 2, 3];
 
-fn start(id: i32, at: &str, voters: &str) -> Node {
+fn start(id: i32, at: &str, voters: &str, settings: &[(&str, &str)]) -> Node {
     let (id, listeners) = (
         id.to_string(),
         format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{at}"),
@@ -30,7 +36,7 @@ fn start(id: i32, at: &str, voters: &str) -> Node {
         ("listeners", &listeners),
         ("controller.quorum.voters", voters),
     ];
-    Node::start_with(&[&INTERNAL[..], &own].concat())
+    Node::start_with(&[&INTERNAL[..], &own, settings].concat())
 }
 
 /// Returns the leader and the voters of the quorum, as the active controller reports them through a broker.
@@ -67,6 +73,10 @@ fn wait_until_all_keep_up(node: &Node) {
 }
 
 fn start_three() -> Vec<Node> {
+    start_three_with(&[])
+}
+
+fn start_three_with(settings: &[(&str, &str)]) -> Vec<Node> {
     let at = IDS.map(|_| free_address());
     let voters: Vec<String> = IDS.iter().zip(&at).map(|(id, at)| format!("{id}@{at}")).collect();
     let voters = voters.join(",");
@@ -75,7 +85,7 @@ fn start_three() -> Vec<Node> {
         let starts = IDS
             .iter()
             .zip(&at)
-            .map(|(id, at)| scope.spawn(|| start(*id, at, &voters)));
+            .map(|(id, at)| scope.spawn(|| start(*id, at, &voters, settings)));
         let starts: Vec<_> = starts.collect();
         starts.into_iter().map(|start| start.join().unwrap()).collect()
     });
@@ -139,4 +149,133 @@ fn three_nodes_elect_another_when_their_leader_stops() {
         wait_until_led(&[&nodes[leader]], &topic, ids[0], &ids);
         wait_until_all_keep_up(&nodes[leader]);
     }
+}
+
+/// Returns the number of RegisterController records in the metadata log of a node.
+fn registrations(node: &Node) -> usize {
+    let log = std::fs::read(node.data().join("__cluster_metadata-0/00000000000000000000.log")).unwrap();
+    let (mut rest, mut count) = (&log[..], 0);
+    while let Ok(Some((header, entries))) = decode_first(rest) {
+        let is_registration = |entry: &&Entry| matches!(entry, Entry::Record(Record::RegisterController(_)));
+        count += entries.iter().filter(is_registration).count();
+        rest = &rest[header.size_bytes()..];
+    }
+    count
+}
+
+#[test]
+fn each_controller_process_registers_once() {
+    let nodes = start_three();
+    until("all controllers are registered", || registrations(&nodes[0]) >= 3);
+    // Standby controllers check their registration every second. The leader appends two NoOpRecords per second.
+    let end = quorum(&nodes[0]).high_watermark;
+    until("the log grows", || quorum(&nodes[0]).high_watermark >= end + 6);
+    assert_eq!(registrations(&nodes[0]), 3);
+}
+
+#[test]
+fn a_voter_with_a_new_disk_is_described_by_its_latest_fetch() {
+    let mut nodes = start_three();
+    let leader = IDS
+        .iter()
+        .position(|id| *id == quorum(&nodes[0]).leader_id.0)
+        .unwrap();
+    let follower = (leader + 1) % 3;
+    // The leader sorts its followers by their random directory ids.
+    for _ in 0..3 {
+        nodes[follower].replace_disk();
+        let end = quorum(&nodes[leader]).high_watermark;
+        nodes[follower].try_start().unwrap();
+        until("the voter is described with its new log", || {
+            let voters = quorum(&nodes[leader]).current_voters;
+            voters.len() == 3 && voters[follower].log_end_offset > end
+        });
+    }
+}
+
+/// Writes a record to a topic on the third node, stops all nodes, and replaces the disks of the other two.
+fn lose_two_disks(settings: &[(&str, &str)]) -> (Vec<Node>, Topic) {
+    let mut nodes = start_three_with(settings);
+    let topic = create(&mut nodes[2].client(), "kept", &[3]);
+    wait_until_led(&[&nodes[2]], &topic, 3, &[3]);
+    write(&nodes[2], &topic, "old");
+    nodes[2].close();
+    nodes[0].replace_disk();
+    nodes[1].replace_disk();
+    (nodes, topic)
+}
+
+fn start_together(nodes: &mut [Node]) {
+    std::thread::scope(|scope| {
+        for node in nodes {
+            scope.spawn(|| node.try_start().unwrap());
+        }
+    });
+}
+
+#[test]
+fn voters_with_new_disks_wait_for_the_voter_that_has_the_metadata() {
+    // Without the first setting, the two would elect a leader long before the third starts.
+    let (mut nodes, topic) = lose_two_disks(&[
+        ("ottla.first.election.requires.all.voters", "true"),
+        ("controller.quorum.election.timeout.ms", "300"),
+    ]);
+    let (new, intact) = nodes.split_at_mut(2);
+    std::thread::scope(|scope| {
+        scope.spawn(|| start_together(new));
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        intact[0].try_start().unwrap();
+    });
+    wait_until_led(&[&nodes[0], &nodes[2]], &topic, 3, &[3]);
+    assert_eq!(read(&nodes[2], &topic), ["old"]);
+}
+
+#[test]
+fn a_voter_keeps_its_data_if_the_majority_has_started_a_new_log() {
+    let (mut nodes, topic) = lose_two_disks(&[]);
+    start_together(&mut nodes[..2]);
+    // The new log must have the higher epoch. Otherwise the third node may win an election, and the others stop.
+    let epoch_of = |node: &Node| {
+        let state = QuorumState::read(&node.data().join("__cluster_metadata-0"));
+        state.unwrap().unwrap().leader_epoch
+    };
+    while epoch_of(&nodes[0]) <= epoch_of(&nodes[2]) {
+        nodes[..2].iter_mut().for_each(Node::close);
+        start_together(&mut nodes[..2]);
+    }
+    let refusal = nodes[2].try_start().unwrap_err();
+    assert!(refusal.contains("the controller stopped"), "{refusal}");
+    // A single voter with a new disk can only elect the third node.
+    nodes[0].replace_disk();
+    nodes[1].replace_disk();
+    start_together(&mut nodes[1..]);
+    wait_until_led(&[&nodes[2]], &topic, 3, &[3]);
+    assert_eq!(read(&nodes[2], &topic), ["old"]);
+}
+
+#[test]
+fn brokers_keep_their_data_if_the_controller_has_a_new_disk() {
+    let at = free_address();
+    let mut controller = controller_with(&at, "controller", &[("metadata.max.idle.interval.ms", "20")]);
+    let (mut stopped, running) = (join_with(&at, "2", &[]), join_with(&at, "3", &[]));
+    let topic = create(&mut stopped.client(), "kept", &[2]);
+    wait_until_led(&[&stopped], &topic, 2, &[2]);
+    stopped.close();
+    let end = quorum(&running).high_watermark;
+    controller.replace_disk();
+    controller.try_start().unwrap();
+    until("the running broker stops", || running.has_failed());
+    // The new log has the same epoch and is longer, so the Fetch request of the broker shows no divergence.
+    let new = join_with(&at, "4", &[]);
+    until("the new log is longer", || quorum(&new).high_watermark > end);
+    let refusal = stopped.try_start().unwrap_err();
+    assert!(refusal.contains("lacks metadata that was committed"), "{refusal}");
+
+    std::fs::remove_dir_all(stopped.data().join("__cluster_metadata-0")).unwrap();
+    let refusal = stopped.try_start().unwrap_err();
+    assert!(
+        refusal.contains("neither broker 2 nor any of its partitions"),
+        "{refusal}"
+    );
+    assert!(stopped.data().join("kept-0").exists());
 }

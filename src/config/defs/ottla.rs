@@ -4,6 +4,9 @@
 use crate::def::config_defs;
 
 config_defs! { OTTLA:
+    "ottla.broker.early.fencing.enable" Boolean = "true", Any, Medium ReadOnly Used,
+        "Whether the active controller moves partitions away from a broker that refuses connections, before its session \
+         expires. It only moves partitions that keep `min.insync.replicas` in-sync replicas. Set it on the controllers.";
     "ottla.console.allowed.hosts" List = "", Distinct, Low ReadOnly Used,
         "Additional host names that requests to the console can use, for example the name of a reverse proxy.";
     "ottla.console.listeners" List = "", HostPorts, Medium ReadOnly Used,
@@ -12,4 +15,8 @@ config_defs! { OTTLA:
     "ottla.console.principal" String = null, Any, Medium ReadOnly Used,
         "Principal of the web console for authorization, for example `User:console`. If clients must authenticate or ACLs are \
          enabled, the console shows only metrics unless this is set.";
+    "ottla.first.election.requires.all.voters" Boolean = "false", Any, Medium ReadOnly Used,
+        "Whether a controller with an empty metadata log needs the consent of all voters to become the leader, instead of \
+         a majority. Voters with new disks then cannot start a new cluster while a voter with data is down. The default \
+         is `true` in containers, which format empty volumes.";
 }

@@ -179,6 +179,7 @@ pub(super) fn settings(options: &Options) -> Settings {
         request_timeout_ms: ms("controller.quorum.request.timeout.ms"),
         retry_backoff_ms: ms("controller.quorum.retry.backoff.ms"),
         auto_join: options.config.bool("controller.quorum.auto.join.enable"),
+        first_election_requires_all: options.config.bool("ottla.first.election.requires.all.voters"),
         seed: options.seed,
     }
 }

@@ -1,4 +1,4 @@
-//! Fences brokers whose process has ended, without waiting for `broker.session.timeout.ms`.
+//! Detects brokers whose process has probably ended, without waiting for `broker.session.timeout.ms` (decision 13).
 //!
 //! When a process ends, the kernel closes its connections and refuses new ones. The active controller therefore checks a
 //! broker when the connection of its heartbeats ends, and all brokers after an election, because the process of the
@@ -9,15 +9,16 @@
 //! port after it was unfenced, and a firewall may reject all connections of the controllers. Each controller therefore
 //! connects to each broker once it is unfenced.
 //!
-//! The check can still be wrong, for example if the rules of a firewall change. The next heartbeat of the broker then
-//! unfences it, and this controller does not fence it for this reason again until the broker registers again or another
-//! controller has been elected.
+//! The check can still be wrong, for example if a proxy restarts, so [`ottla_metadata::Controller::suspect_broker`] only
+//! makes harmless changes. The next refused connection counts only after the broker has accepted one again.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_metadata::Image;
+use ottla_metadata::controller::Failover;
 use ottla_metadata::image::Broker;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
@@ -36,12 +37,27 @@ const REACH_DELAY_MIN: Duration = Duration::from_millis(10);
 /// When the delay reaches this value, the attempts end until the broker is unfenced again.
 const REACH_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// Broker epochs of the registered brokers that have accepted a connection of this controller, by broker id.
-pub(super) type ReachedBrokers = Mutex<BTreeMap<i32, i64>>;
+/// Connections between this controller and the registered brokers, by broker id.
+#[derive(Default)]
+pub(super) struct BrokerConnections {
+    /// Broker epochs of the brokers that have accepted a connection of this controller.
+    pub reached: Mutex<BTreeMap<i32, i64>>,
+    /// Connection of the latest heartbeat.
+    heartbeats: Mutex<BTreeMap<i32, Weak<Sender>>>,
+}
+
+impl BrokerConnections {
+    /// Returns whether a refused connection would be a sign that the process of the broker has ended.
+    fn may_have_ended(&self, broker_id: i32, broker_epoch: i64) -> bool {
+        let latest = self.heartbeats.lock().get(&broker_id).cloned();
+        let sends_heartbeats = latest.is_some_and(|latest| latest.strong_count() > 0);
+        !sends_heartbeats && self.reached.lock().get(&broker_id) == Some(&broker_epoch)
+    }
+}
 
 /// State of a connection on which a broker sends heartbeats. The broker is checked when the connection ends.
 #[derive(Default)]
-pub struct HeartbeatConnection(Option<Sender>);
+pub struct HeartbeatConnection(Option<Arc<Sender>>);
 
 struct Sender {
     controller: ControllerHandle,
@@ -53,35 +69,29 @@ struct Sender {
 impl HeartbeatConnection {
     /// Records a heartbeat that the controller has accepted.
     pub fn record(&mut self, controller: &ControllerHandle, broker_id: i32, broker_epoch: i64) {
-        let is_known = self
-            .0
-            .as_ref()
-            .is_some_and(|known| known.broker_epoch == broker_epoch);
-        if !is_known && let Ok(runtime) = Handle::try_current() {
-            self.0 = Some(Sender {
+        let Ok(runtime) = Handle::try_current() else {
+            return;
+        };
+        let known = self.0.take().filter(|known| known.broker_epoch == broker_epoch);
+        let sender = known.unwrap_or_else(|| {
+            Arc::new(Sender {
                 controller: controller.clone(),
                 runtime,
                 broker_id,
                 broker_epoch,
-            });
-        }
+            })
+        });
+        let heartbeats = &controller.broker_connections.heartbeats;
+        heartbeats.lock().insert(broker_id, Arc::downgrade(&sender));
+        self.0 = Some(sender);
     }
 }
 
-impl Drop for HeartbeatConnection {
+impl Drop for Sender {
     fn drop(&mut self) {
-        if let Some(sender) = self.0.take() {
-            let runtime = sender.runtime.clone();
-            runtime.spawn(async move {
-                let Sender {
-                    controller,
-                    broker_id,
-                    broker_epoch,
-                    ..
-                } = sender;
-                controller.fence_if_ended(broker_id, broker_epoch).await;
-            });
-        }
+        let (controller, id, epoch) = (self.controller.clone(), self.broker_id, self.broker_epoch);
+        self.runtime
+            .spawn(async move { controller.fail_over_if_ended(id, epoch).await });
     }
 }
 
@@ -93,10 +103,9 @@ pub(super) async fn reach_new_brokers(controller: ControllerHandle, own_id: i32)
         let image = published.borrow_and_update().clone();
         // A broker that was fenced may not have been reached.
         known.retain(|id, _| image.brokers.get(id).is_some_and(|broker| !broker.fenced));
-        controller
-            .reached_brokers
-            .lock()
-            .retain(|id, _| image.brokers.contains_key(id));
+        let BrokerConnections { reached, heartbeats } = &*controller.broker_connections;
+        reached.lock().retain(|id, _| image.brokers.contains_key(id));
+        heartbeats.lock().retain(|id, _| image.brokers.contains_key(id));
         for broker in image.brokers.values().filter(|b| !b.fenced && b.id != own_id) {
             if known.insert(broker.id, broker.epoch) != Some(broker.epoch) {
                 let (controller, id, epoch) = (controller.clone(), broker.id, broker.epoch);
@@ -130,7 +139,7 @@ pub(super) async fn check_after_elections(controller: ControllerHandle, own_id: 
         let image = controller.published.borrow().clone();
         for broker in image.brokers.values().filter(|b| !b.fenced && b.id != own_id) {
             let (controller, id, epoch) = (controller.clone(), broker.id, broker.epoch);
-            tokio::spawn(async move { controller.fence_if_ended(id, epoch).await });
+            tokio::spawn(async move { controller.fail_over_if_ended(id, epoch).await });
         }
     }
 }
@@ -146,7 +155,10 @@ impl ControllerHandle {
             };
             let connection = connect(broker, self.inter_broker_listener.as_deref()).await;
             if matches!(connection, Connection::Accepted(_)) {
-                self.reached_brokers.lock().insert(broker_id, broker_epoch);
+                self.broker_connections
+                    .reached
+                    .lock()
+                    .insert(broker_id, broker_epoch);
                 return;
             }
             sleep(delay).await;
@@ -154,8 +166,8 @@ impl ControllerHandle {
         }
     }
 
-    /// Fences the broker if its process has ended.
-    pub(super) async fn fence_if_ended(&self, broker_id: i32, broker_epoch: i64) {
+    /// Moves partitions away from the broker if it refuses connections.
+    pub(super) async fn fail_over_if_ended(&self, broker_id: i32, broker_epoch: i64) {
         let (mut accepted, mut has_closed) = (None, false);
         let mut delays_ms = DELAYS_MS.into_iter().peekable();
         while let Some(delay_ms) = delays_ms.peek() {
@@ -165,7 +177,7 @@ impl ControllerHandle {
             } else {
                 delays_ms.next();
             }
-            if self.reached_brokers.lock().get(&broker_id) != Some(&broker_epoch) {
+            if !self.broker_connections.may_have_ended(broker_id, broker_epoch) {
                 return;
             }
             let image = self.published.borrow().clone();
@@ -179,20 +191,26 @@ impl ControllerHandle {
                     continue;
                 }
                 Connection::Failed => continue,
-                Connection::Refused => {}
+                Connection::Refused => return self.suspect(broker_id, broker_epoch).await,
             }
-            let fenced = self.try_commit(move |controller, image, _now_ms| {
-                controller.fence_ended(image, broker_id, broker_epoch)
-            });
-            match fenced.await {
-                Ok(true) => warn!(broker_id, "fenced broker: its process has ended"),
-                Ok(false) => {}
-                Err(problem) => {
-                    debug!(broker_id, %problem, "failed to fence a broker whose process has ended")
-                }
-            }
-            return;
         }
+    }
+
+    async fn suspect(&self, broker_id: i32, broker_epoch: i64) {
+        let failover = self.try_commit(move |controller, image, _now_ms| {
+            controller.suspect_broker(image, broker_id, broker_epoch)
+        });
+        match failover.await {
+            Ok(Failover::NotNeeded) => return,
+            Ok(Failover::Complete) => warn!(broker_id, "fenced broker: it refuses connections"),
+            Ok(Failover::Partial) => warn!(
+                broker_id,
+                "broker refuses connections; partitions that need it keep it until its session expires"
+            ),
+            Err(problem) => return debug!(broker_id, %problem, "failed to move the partitions of a broker"),
+        }
+        self.broker_connections.reached.lock().remove(&broker_id);
+        self.reach(broker_id, broker_epoch).await;
     }
 }
 

@@ -19,6 +19,7 @@ use super::events::Event;
 use super::quorum_member::QuorumMember;
 use super::{OpenError, election};
 use crate::metadata_log::fetching::{MetadataFetcher, SnapshotFetchError};
+use crate::metadata_log::history::LeaderCheck;
 use crate::metadata_log::snapshot_file::SnapshotId;
 use crate::metadata_log::store::{MetadataLogError, QuorumChange, quorum_changes};
 
@@ -28,6 +29,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum time to find a leader that accepts the registration.
 const REGISTRATION_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Interval of the warning that the first election waits for other voters.
+const FIRST_ELECTION_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Result of a request. Fetch results contain the `generation` in which the request was sent; results of earlier
 /// generations are ignored.
@@ -43,6 +47,7 @@ pub(super) struct Following {
     /// Incremented whenever the leader changes.
     generation: u64,
     is_pending: bool,
+    leader_check: LeaderCheck,
     not_before: Option<Instant>,
     /// Index of the controller that receives the next request to find the leader.
     next: usize,
@@ -53,12 +58,15 @@ pub(super) struct Following {
     complaint: String,
     is_registering: bool,
     register_after: Option<Instant>,
+    /// When to log that the first election is still waiting for other voters.
+    report_wait_at: Option<Instant>,
 }
 
 impl Following {
     /// Starts a new generation, so that the results of requests sent under the previous leader are ignored.
     pub fn restart(&mut self) {
         self.generation += 1;
+        self.leader_check = LeaderCheck::Due;
         self.is_pending = false;
         // Without this reset, the deadline would expire if this node becomes leader, because a leader sends no fetches,
         // and would wake this thread again and again.
@@ -87,6 +95,7 @@ impl Following {
 
     fn fetch_from_next(&mut self) {
         self.is_silent = true;
+        self.leader_check = LeaderCheck::Due;
         self.next = self.next.wrapping_add(1);
         self.pause(PAUSE);
     }
@@ -96,6 +105,7 @@ impl QuorumMember {
     /// Sends the next Fetch request to the leader, unless one is in flight.
     pub(super) fn follow(&mut self) {
         self.register();
+        self.report_first_election();
         let is_early = |not_before: Instant| Instant::now() < not_before;
         if self.active.is_some()
             || self.following.is_pending
@@ -111,7 +121,8 @@ impl QuorumMember {
             return;
         };
         let fetcher = self.fetcher();
-        let request = fetcher.next_request(&self.metadata, self.quorum.leader().0);
+        let epoch = self.quorum.leader().0;
+        let request = fetcher.next_request(&self.metadata, epoch, &mut self.following.leader_check);
         let (generation, events) = (self.following.generation, self.events.clone());
         self.following.is_pending = true;
         self.options.runtime.spawn(async move {
@@ -120,6 +131,21 @@ impl QuorumMember {
             // If the controller has stopped, the result is not needed.
             let _ = events.send(Event::Followed(followed)).await;
         });
+    }
+
+    fn report_first_election(&mut self) {
+        if !self.quorum.needs_all_voters() {
+            return;
+        }
+        let next = Instant::now() + FIRST_ELECTION_REPORT_INTERVAL;
+        if *self.following.report_wait_at.get_or_insert(next) <= Instant::now() {
+            self.following.report_wait_at = Some(next);
+            warn!(
+                voters = ?self.quorum.voters().iter().map(|voter| voter.id).collect::<Vec<_>>(),
+                "metadata log is empty; waiting until all voters are running, because one of them may have the data of \
+                 this cluster (ottla.first.election.requires.all.voters)"
+            );
+        }
     }
 
     fn fetch_target(&mut self) -> Option<Address> {
@@ -240,12 +266,15 @@ impl QuorumMember {
 
     fn append_fetched(&mut self, sender: &Address, partition: FetchedPartition) -> Result<(), OpenError> {
         self.following.is_silent = false;
+        if !self.following.leader_check.admits(&self.metadata, &partition)? {
+            return Ok(());
+        }
         if let Some((end_offset, epoch)) = partition.snapshot {
             self.fetch_snapshot(sender, SnapshotId { end_offset, epoch });
             return Ok(());
         }
         if let Some((epoch, end_offset)) = partition.diverging_epoch {
-            self.metadata.log.truncate_diverging(epoch, end_offset)?;
+            self.metadata.truncate_diverging(epoch, end_offset)?;
             let actions = self.quorum.truncated(self.now());
             self.perform(actions)?;
             let actions = self.quorum.fetched(self.now(), None);
@@ -368,8 +397,7 @@ impl QuorumMember {
             return;
         }
         let image = self.metadata.loaded.replay.image();
-        let current = image.controllers.get(&self.registration.controller_id);
-        let is_known = current.is_some_and(|current| current.to_record() == self.registration);
+        let is_known = image.has_registration(&self.registration);
         // Check the registration again only after a delay, not on every event.
         self.following.register_after = Some(Instant::now() + REFUSED_PAUSE);
         if is_known || !image.features.metadata_version().has_controller_registration() {

@@ -47,7 +47,7 @@ pub(crate) use self::election::supported_features;
 use ottla_peers::PeerSettings;
 use ottla_peers::active_controller::Leader;
 
-use self::ended_brokers::ReachedBrokers;
+use self::ended_brokers::BrokerConnections;
 use self::events::Event;
 use self::quorum_member::QuorumMember;
 use self::voters::VoterChange;
@@ -147,7 +147,7 @@ pub struct ControllerHandle {
     /// Name of the listener for connections between brokers, if it is known. The configuration of a controller without a
     /// broker does not have to contain it.
     inter_broker_listener: Option<Arc<str>>,
-    reached_brokers: Arc<ReachedBrokers>,
+    broker_connections: Arc<BrokerConnections>,
 }
 
 impl ControllerHandle {
@@ -358,6 +358,7 @@ impl ControllerLoop {
         let config = &options.config;
         let is_known = config.is_broker || config.string("inter.broker.listener.name").is_some();
         let inter_broker_listener = is_known.then(|| config.listeners.inter_broker.as_str().into());
+        let fences_early = config.bool("ottla.broker.early.fencing.enable");
         let (runtime, own_id) = (options.runtime.clone(), options.config.node_id);
         let member = QuorumMember::open(options, event_sender.clone())?;
         let handle = ControllerHandle {
@@ -369,10 +370,13 @@ impl ControllerLoop {
             caught_up: member.caught_up(),
             published: member.published(),
             inter_broker_listener,
-            reached_brokers: Arc::default(),
+            broker_connections: Arc::default(),
         };
-        runtime.spawn(ended_brokers::reach_new_brokers(handle.clone(), own_id));
-        runtime.spawn(ended_brokers::check_after_elections(handle.clone(), own_id));
+        // A broker that has never been reached is never suspected.
+        if fences_early {
+            runtime.spawn(ended_brokers::reach_new_brokers(handle.clone(), own_id));
+            runtime.spawn(ended_brokers::check_after_elections(handle.clone(), own_id));
+        }
         let this = Self {
             member,
             commands,

@@ -1,6 +1,7 @@
 //! Tests of the controller on real files: format, start, stop, restart, and reading the log with other tools.
 
 mod controlled_shutdown;
+mod ended_brokers;
 mod formatted_by_kafka;
 mod full_disk;
 mod iterations;
@@ -357,41 +358,6 @@ async fn a_clock_that_is_set_during_a_command_fences_no_broker() {
     set_clock.await.unwrap();
     node.handle.write(|_, _, _| Outcome::nothing(())).await.unwrap();
     assert!(!node.image().brokers.get(&2).unwrap().fenced);
-    node.stop().await;
-}
-
-/// A broker is registered and unfenced before it opens its port.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_has_ended_only_if_it_accepted_connections_before() {
-    let dir = tempfile::tempdir().unwrap();
-    formatted(dir.path(), true);
-    // The session of the other broker, which sends only one heartbeat, must not expire.
-    let node = Node::start(dir.path(), &[("broker.session.timeout.ms", "3600000")]).await;
-    let port = tokio::net::TcpSocket::new_v4().unwrap();
-    port.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let mut other = identity(2, Uuid::from_u128(7000), -1);
-    other.endpoints[0].host = "127.0.0.1".into();
-    other.endpoints[0].port = port.local_addr().unwrap().port();
-    let other = BrokerLifecycle::register(ControllerLink::Here(node.handle.clone()), other).await;
-    let other = other.unwrap();
-    unfence(&other).await;
-    let is_fenced = || node.image().brokers[&2].fenced;
-    node.handle.fence_if_ended(2, other.epoch()).await;
-    // This change is published after the fencing.
-    node.create("t", 1).await;
-    assert!(!is_fenced());
-
-    let port = port.listen(1).unwrap();
-    while node.handle.reached_brokers.lock().is_empty() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    drop(port);
-    node.handle.fence_if_ended(2, other.epoch()).await;
-    let mut published = node.handle.published();
-    published
-        .wait_for(|image| image.brokers[&2].fenced)
-        .await
-        .unwrap();
     node.stop().await;
 }
 

@@ -7,16 +7,21 @@ use std::sync::Arc;
 
 use ottla_config::BrokerConfig;
 use ottla_metadata::{Delta, Image, Replay};
-use tracing::{error, info};
+use tracing::{debug, error, info};
 
+use super::history::is_unrelated;
 use super::resources::RESERVE_INTERVAL_MS;
-use super::snapshot_file::SnapshotId;
+use super::snapshot_file::{self, SnapshotId};
 use super::snapshots::{CLEANING_INTERVAL_MS, Snapshots};
 use super::store::{Loaded, MetadataLog, MetadataLogError};
 
 pub(crate) struct CommittedMetadata {
     pub log: MetadataLog,
     pub loaded: Loaded,
+    node_id: i32,
+    /// End offset of the records that were committed before the start. They are applied only when a leader reports them
+    /// as committed again.
+    committed_at_start: i64,
     snapshots: Snapshots,
     next_cleaning_ms: i64,
     next_reserve_ms: i64,
@@ -26,6 +31,8 @@ impl CommittedMetadata {
     /// `loaded` is the state that is known to be committed.
     pub fn new(config: &BrokerConfig, log: MetadataLog, loaded: Loaded, now_ms: i64) -> Self {
         Self {
+            node_id: config.node_id,
+            committed_at_start: log.read_committed_end().unwrap_or(0),
             snapshots: Snapshots::new(config, log.dir(), &loaded, now_ms),
             next_cleaning_ms: now_ms + CLEANING_INTERVAL_MS,
             next_reserve_ms: now_ms + RESERVE_INTERVAL_MS,
@@ -41,6 +48,11 @@ impl CommittedMetadata {
     /// Returns the offset of the last committed and applied record.
     pub fn offset(&self) -> i64 {
         self.loaded.replay.image().offset
+    }
+
+    /// Returns the end offset of the records that this node knows as committed, in this run or an earlier one.
+    pub fn committed_end(&self) -> i64 {
+        self.committed_at_start.max(self.offset() + 1)
     }
 
     /// Returns whether the log has never contained any records. Only then is a controller with another cluster id
@@ -61,17 +73,58 @@ impl CommittedMetadata {
         let size_bytes = self.loaded.bytes_since_snapshot - bytes_before;
         self.snapshots
             .record_commit(size_bytes, self.loaded.last_timestamp_ms);
-        Ok((self.offset() > before).then(|| self.loaded.replay.take_delta()))
+        if self.offset() == before {
+            return Ok(None);
+        }
+        self.store_committed_end(false);
+        Ok(Some(self.loaded.replay.take_delta()))
     }
 
     /// Like [`Self::commit`], for a caller that has already applied the records.
     pub fn commit_applied(&mut self, replay: Replay, size_bytes: u64, written_ms: i64) {
         self.loaded.replay = replay;
         self.snapshots.record_commit(size_bytes, written_ms);
+        self.store_committed_end(false);
+    }
+
+    /// A failure is not fatal, and the next commit repeats the write.
+    fn store_committed_end(&self, is_durable: bool) {
+        let image = self.loaded.replay.image();
+        if image.offset < self.committed_at_start {
+            return;
+        }
+        let file = self.log.write_committed_end(image.offset + 1, image.epoch);
+        if let Err(error) = file.and_then(|file| if is_durable { file.sync_data() } else { Ok(()) }) {
+            debug!(%error, "failed to store the committed offset of the metadata log");
+        }
+    }
+
+    /// Truncates the records that the leader does not have: its `epoch` ended at `end_offset`. Fails if some of them are
+    /// committed.
+    pub fn truncate_diverging(&self, epoch: i32, end_offset: i64) -> Result<(), MetadataLogError> {
+        self.log
+            .truncate_diverging(epoch, end_offset, self.committed_end())
+    }
+
+    /// Fails if a fetched snapshot cannot be a later state of the committed metadata.
+    fn check_snapshot(&self, id: SnapshotId) -> Result<(), MetadataLogError> {
+        let committed = self.committed_end();
+        // After a restart, the committed records are not applied yet. The snapshot may be the repair for a damaged log.
+        let whole_log = self.log.read_to_end(&self.loaded);
+        let known = whole_log.as_ref().unwrap_or(&self.loaded).replay.image();
+        // The installation reports a snapshot that cannot be read.
+        let snapshot = snapshot_file::read(&self.log.snapshot_part(id));
+        if id.end_offset < committed
+            || snapshot.is_ok_and(|new| is_unrelated(known, &new.records, self.node_id))
+        {
+            return Err(MetadataLogError::OtherHistory { committed });
+        }
+        Ok(())
     }
 
     /// Replaces the state with a fetched snapshot and returns the changes.
     pub fn install(&mut self, id: SnapshotId) -> Result<Delta, MetadataLogError> {
+        self.check_snapshot(id)?;
         let before = self.image();
         self.loaded = self.log.install_snapshot(id)?;
         Ok(Delta::between(&before, self.loaded.replay.image()))
@@ -107,6 +160,7 @@ impl CommittedMetadata {
     pub fn close(&mut self) {
         self.log.set_waits_for_resources(false);
         self.snapshots.wait();
+        self.store_committed_end(true);
         match self.log.sync().and_then(|_| self.log.close()) {
             Ok(()) => info!(offset = self.offset(), "metadata log closed"),
             Err(error) => error!(%error, "failed to close metadata log"),

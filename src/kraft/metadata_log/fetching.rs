@@ -17,6 +17,7 @@ use ottla_peers::{Peer, PeerError};
 use thiserror::Error;
 
 use super::committed::CommittedMetadata;
+use super::history::LeaderCheck;
 use super::snapshot_file::SnapshotId;
 
 /// Maximum time that the leader waits for new records before it responds.
@@ -59,17 +60,27 @@ impl std::convert::From<io::Error> for SnapshotFetchError {
 }
 
 impl MetadataFetcher {
-    /// Returns the Fetch request for the records after the end of this node's log.
-    pub fn next_request(&self, metadata: &CommittedMetadata, epoch: i32) -> Fetch {
+    /// Returns the Fetch request for the records after the end of this node's log, or for the batch that `check` needs.
+    pub fn next_request(&self, metadata: &CommittedMetadata, epoch: i32, check: &mut LeaderCheck) -> Fetch {
         let log = metadata.log.log();
+        let (replica_id, offset, last_fetched_epoch, max_wait_ms) = match check.next_batch(metadata) {
+            // Without a replica id, the request does not acknowledge the records before its offset.
+            Some(batch) => (-1, batch.base_offset, batch.leader_epoch, 0),
+            None => (
+                self.config.node_id,
+                log.log_end_offset(),
+                metadata.last_epoch(),
+                WAIT_MS,
+            ),
+        };
         let from = From {
             partition: TopicIdPartition {
                 topic_id: METADATA_TOPIC_ID,
                 partition: 0,
             },
             current_leader_epoch: epoch,
-            offset: log.log_end_offset(),
-            last_fetched_epoch: metadata.last_epoch(),
+            offset,
+            last_fetched_epoch,
             log_start_offset: -1,
             // No separate limit for this partition: the limit of the whole request applies.
             max_bytes: 0,
@@ -79,9 +90,9 @@ impl MetadataFetcher {
         Fetch {
             version_max: i16::MAX,
             cluster_id: Some(self.cluster_id.clone()),
-            replica_id: self.config.node_id,
+            replica_id,
             replica_epoch: -1,
-            max_wait_ms: WAIT_MS,
+            max_wait_ms,
             min_bytes: 0,
             max_bytes: self.config.i32("controller.quorum.fetch.max.bytes"),
             partitions: vec![from],

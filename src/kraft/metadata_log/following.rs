@@ -63,18 +63,22 @@ impl MetadataLog {
         self.replay_from(from, ReadBound::HighWatermark, loaded)
     }
 
-    /// Truncates the records that the leader does not have: its `epoch` ended at `end_offset`. Committed records are
-    /// never truncated.
-    pub fn truncate_diverging(&self, epoch: i32, end_offset: i64) -> Result<(), MetadataLogError> {
+    /// Truncates the records that the leader does not have: its `epoch` ended at `end_offset`. Records before
+    /// `committed` are never truncated.
+    pub(super) fn truncate_diverging(
+        &self,
+        epoch: i32,
+        end_offset: i64,
+        committed: i64,
+    ) -> Result<(), MetadataLogError> {
         let log = self.log();
         let to = match log.end_offset_for_epoch(epoch) {
             Some((local_epoch, end)) if local_epoch == epoch => end.min(end_offset),
             Some((_, end)) => end,
             None => log.log_start_offset(),
         };
-        let committed = log.high_watermark();
         if to < committed {
-            return Err(MetadataLogError::Diverged { to, committed });
+            return Err(MetadataLogError::OtherHistory { committed });
         }
         tracing::info!(from = log.log_end_offset(), to, "truncated uncommitted metadata");
         self.retry(|| log.truncate_to(to))
@@ -136,15 +140,12 @@ mod tests {
         assert_eq!((log.last_epoch(&loaded), loaded.replay.image().offset), (2, 48));
         let again = log.append_fetched(&records, 2, 0);
         assert!(matches!(again, Err(MetadataLogError::Gap { end: 88, first: 0 })));
-        let too_far = log.truncate_diverging(1, 40);
+        let too_far = log.truncate_diverging(1, 40, 49);
         assert!(matches!(
             too_far,
-            Err(MetadataLogError::Diverged {
-                to: 40,
-                committed: 49
-            })
+            Err(MetadataLogError::OtherHistory { committed: 49 })
         ));
-        log.truncate_diverging(1, 49).unwrap();
+        log.truncate_diverging(1, 49, 49).unwrap();
         assert_eq!((log.log().log_end_offset(), log.last_epoch(&loaded)), (49, 1));
     }
 

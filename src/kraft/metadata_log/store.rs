@@ -78,8 +78,12 @@ pub enum MetadataLogError {
     Stuck { from: i64 },
     #[error("the metadata log ends at offset {end}, but the quorum leader continues at {first}")]
     Gap { end: i64, first: i64 },
-    #[error("the quorum leader's log ends at offset {to}, but this node has committed up to {committed}")]
-    Diverged { to: i64, committed: i64 },
+    #[error(
+        "the quorum leader lacks metadata that was committed before offset {committed}. Controllers that have lost their \
+         disks have probably started a new metadata log. This node has kept its metadata and its partitions: do not delete \
+         them, and see \"Several controllers have lost their disks\" in docs/clusters.md"
+    )]
+    OtherHistory { committed: i64 },
 }
 
 impl MetadataLogError {

@@ -13,6 +13,7 @@ use tracing::{debug, info, warn};
 use super::quorum::ResponseEffect;
 use super::{Follower, ObserverError};
 use crate::metadata_log::fetching::SnapshotFetchError;
+use crate::metadata_log::history::LeaderCheck;
 use crate::metadata_log::quorum_state::QuorumState;
 use crate::metadata_log::snapshot_file::SnapshotId;
 use crate::metadata_log::store::MetadataLogError;
@@ -35,7 +36,10 @@ impl Follower {
             tokio::time::sleep(PAUSE).await;
             return Ok(None);
         };
-        let request = self.fetcher.next_request(&self.metadata, self.quorum.epoch());
+        let epoch = self.quorum.epoch();
+        let request = self
+            .fetcher
+            .next_request(&self.metadata, epoch, &mut self.leader_check);
         let limit = self.fetcher.limit();
         let response = self.peer(&address).fetch(&request, limit).await;
         match response {
@@ -88,7 +92,10 @@ impl Follower {
                 None
             }
             (_, ErrorCode::None) => self.append_fetched(sender, partition).await?,
-            (ResponseEffect::News, _) if leader.0 >= 0 => None,
+            (ResponseEffect::News, _) if leader.0 >= 0 => {
+                self.leader_check = LeaderCheck::Due;
+                None
+            }
             (_, error) => {
                 self.switch_controller(&error).await;
                 None
@@ -105,12 +112,15 @@ impl Follower {
     ) -> Result<Option<Delta>, ObserverError> {
         self.complaint.clear();
         self.has_logged_refusal = false;
+        if !self.leader_check.admits(&self.metadata, &partition)? {
+            return Ok(None);
+        }
         if let Some((end_offset, epoch)) = partition.snapshot {
             let id = SnapshotId { end_offset, epoch };
             return self.fetch_snapshot(sender, id).await;
         }
         if let Some((epoch, end_offset)) = partition.diverging_epoch {
-            self.metadata.log.truncate_diverging(epoch, end_offset)?;
+            self.metadata.truncate_diverging(epoch, end_offset)?;
             return Ok(None);
         }
         let now_ms = self.clock.now_ms();
@@ -186,6 +196,7 @@ impl Follower {
             debug!(%why, "failed to fetch the metadata log from a controller")
         }
         self.quorum.switch_controller();
+        self.leader_check = LeaderCheck::Due;
         tokio::time::sleep(PAUSE).await;
     }
 

@@ -34,6 +34,7 @@ use self::quorum::Quorum;
 use super::QuorumStatus;
 use super::metadata_log::committed::CommittedMetadata;
 use super::metadata_log::fetching::MetadataFetcher;
+use super::metadata_log::history::LeaderCheck;
 use super::metadata_log::quorum_state::QuorumState;
 use super::metadata_log::store::{MetadataLog, MetadataLogError};
 use super::metadata_publisher::Publisher;
@@ -87,6 +88,7 @@ struct Follower {
     settings: PeerSettings,
     /// Connection to the controller that got the last request.
     controller: Option<Peer>,
+    leader_check: LeaderCheck,
     is_caught_up: bool,
     /// Reason for the last failure to get metadata from a controller; empty after a success.
     complaint: String,
@@ -169,6 +171,7 @@ impl Follower {
             quorum_state: None,
             settings: options.controllers,
             controller: None,
+            leader_check: LeaderCheck::Due,
             is_caught_up: false,
             complaint: String::new(),
             damaged: 0,

@@ -61,6 +61,11 @@ impl Controller {
             .ok_or(ErrorCode::UnknownTopicOrPartition)?;
         check_epochs(partition, broker_id, request)?;
         check_isr(&image, partition, request)?;
+        // The leader may have received the last fetch of a suspected broker just before its process ended.
+        let mut members = request.isr.iter().map(|member| member.broker_id);
+        if members.any(|id| self.is_suspected(id) && !partition.isr.contains(&id)) {
+            return Err(ErrorCode::IneligibleReplica);
+        }
         let rules = self.rules(&image).of(&image, topic);
         let mut change = rules.change(&image, topic, request.partition_id, partition);
         change.isr = request.isr.iter().map(|member| member.broker_id).collect();

@@ -34,11 +34,9 @@ impl Controller {
 
     /// Registers this controller, unless the log already contains the same registration.
     pub fn register_controller(&self, image: &Image, registration: RegisterControllerRecord) -> Outcome<()> {
-        let is_known = image
-            .controllers
-            .get(&registration.controller_id)
-            .is_some_and(|known| known.to_record() == registration);
-        if is_known || !image.features.metadata_version().has_controller_registration() {
+        if image.has_registration(&registration)
+            || !image.features.metadata_version().has_controller_registration()
+        {
             return Outcome::nothing(());
         }
         Outcome {

@@ -15,6 +15,8 @@ pub(super) struct Session {
     metadata_offset: i64,
     /// The controlled shutdown completes when every active broker has applied the log up to this offset.
     shutdown_offset: Option<i64>,
+    /// The broker has refused a connection since its last heartbeat.
+    pub(super) is_suspected: bool,
 }
 
 impl Session {
@@ -23,6 +25,7 @@ impl Session {
             last_contact_ms: now_ms,
             metadata_offset: -1,
             shutdown_offset: None,
+            is_suspected: false,
         }
     }
 
@@ -58,7 +61,7 @@ pub struct HeartbeatReply {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+pub(super) enum State {
     Fenced,
     Unfenced,
     ControlledShutdown,
@@ -110,6 +113,7 @@ impl Controller {
             self.sessions.remove(&broker.id);
         } else if let Some(session) = self.sessions.get_mut(&broker.id) {
             session.last_contact_ms = now_ms;
+            session.is_suspected = false;
             session.metadata_offset = request.current_metadata_offset;
         }
         let reply = HeartbeatReply {
@@ -139,41 +143,17 @@ impl Controller {
         let Some(broker) = stale else {
             return Ok(Outcome::nothing(None));
         };
-        let mut draft = Draft::new(image);
-        self.enter(&mut draft, broker, State::Fenced)?;
-        self.sessions.remove(&broker.id);
-        Ok(Outcome {
-            records: draft.records,
-            response: Some(broker.id),
-        })
+        Ok(self.fence(image, broker)?.map(|()| Some(broker.id)))
     }
 
-    /// Fences a broker whose process has ended. The response is true if this call has fenced it.
-    ///
-    /// Each registration is fenced at most once per controller epoch: a broker that sends heartbeats afterwards is running,
-    /// and only refuses connections from this controller. The broker of this process is never fenced here. Neither is the
-    /// last active broker, because no other broker could take over.
-    pub fn fence_ended(
-        &mut self,
-        image: &Image,
-        broker_id: i32,
-        broker_epoch: i64,
-    ) -> Result<Outcome<bool>, Problem> {
-        let broker = check_epoch(image, broker_id, broker_epoch)?;
-        let mut others = image.brokers.values().filter(|other| other.id != broker_id);
-        let is_exempt = Some(broker_id) == self.local_broker() || !others.any(|other| other.is_active());
-        if broker.fenced
-            || is_exempt
-            || self.fenced_as_ended.insert(broker_id, broker_epoch) == Some(broker_epoch)
-        {
-            return Ok(Outcome::nothing(false));
-        }
+    /// Fences a broker and ends its session, whatever the consequences for its partitions.
+    pub fn fence(&mut self, image: &Image, broker: &Broker) -> Result<Outcome<()>, Problem> {
         let mut draft = Draft::new(image);
         self.enter(&mut draft, broker, State::Fenced)?;
         self.sessions.remove(&broker.id);
         Ok(Outcome {
             records: draft.records,
-            response: true,
+            response: (),
         })
     }
 
@@ -232,7 +212,7 @@ impl Controller {
     }
 
     /// Adds the records for a state change of a broker and of its partitions.
-    fn enter(&self, draft: &mut Draft, broker: &Broker, state: State) -> Result<(), Problem> {
+    pub(super) fn enter(&self, draft: &mut Draft, broker: &Broker, state: State) -> Result<(), Problem> {
         let mut change = BrokerRegistrationChangeRecord {
             broker_id: broker.id,
             broker_epoch: broker.epoch,
@@ -335,7 +315,7 @@ impl Controller {
         })
     }
 
-    fn changes(
+    pub(super) fn changes(
         &self,
         image: &Image,
         concerns: impl Fn(&Partition) -> bool,
@@ -410,29 +390,5 @@ mod tests {
             assert_eq!(fence(8_999), None);
             assert_eq!(fence(9_000), fenced);
         }
-    }
-
-    #[test]
-    fn a_broker_whose_process_has_ended_is_fenced_once_per_registration() {
-        let config = config();
-        let mut controller = Controller::new(config, 1);
-        let image = cluster(&[(1, false), (2, false)]);
-        let epoch = image.brokers[&2].epoch;
-        assert!(controller.fence_ended(&image, 2, epoch + 1).is_err());
-        let own_epoch = image.brokers[&1].epoch;
-        assert_eq!(
-            controller.fence_ended(&image, 1, own_epoch),
-            Ok(Outcome::nothing(false))
-        );
-        let last = cluster(&[(1, true), (2, false)]);
-        let last_epoch = last.brokers[&2].epoch;
-        assert_eq!(
-            controller.fence_ended(&last, 2, last_epoch),
-            Ok(Outcome::nothing(false))
-        );
-        let mut fence = || controller.fence_ended(&image, 2, epoch).expect("an outcome");
-        let fenced = fence();
-        assert!(fenced.response && !fenced.records.is_empty());
-        assert_eq!(fence(), Outcome::nothing(false));
     }
 }

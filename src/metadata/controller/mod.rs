@@ -23,6 +23,7 @@ mod random;
 mod reassignments;
 mod registration;
 mod scram;
+mod suspected_brokers;
 mod tokens;
 mod topics;
 
@@ -50,6 +51,7 @@ pub use random::Random;
 pub use reassignments::{OngoingReassignment, Reassignment, ongoing as ongoing_reassignments};
 pub use registration::RegisterBroker;
 pub use scram::ScramChange;
+pub use suspected_brokers::Failover;
 pub use tokens::{CreateToken, TokenChange};
 pub use topics::{CreateTopic, CreateTopicsResult, CreatedTopic, validate_topic_name};
 
@@ -128,8 +130,6 @@ pub struct Controller {
     config: Arc<BrokerConfig>,
     random: Random,
     sessions: BTreeMap<i32, brokers::Session>,
-    /// Epochs of the brokers that [`Self::fence_ended`] has fenced, by broker id.
-    fenced_as_ended: BTreeMap<i32, i64>,
 }
 
 impl Controller {
@@ -139,7 +139,6 @@ impl Controller {
             config,
             random: Random::new(seed),
             sessions: BTreeMap::new(),
-            fenced_as_ended: BTreeMap::new(),
         }
     }
 

@@ -116,7 +116,7 @@ impl Controller {
         let is_alive = self.sessions.get(&broker.id).is_some_and(|session| {
             session.is_valid(now_ms, timeout_ms) && (session.has_sent_heartbeat() || !is_own)
         });
-        if !is_alive || broker.in_controlled_shutdown {
+        if !is_alive || broker.in_controlled_shutdown || self.is_suspected(broker.id) {
             return Ok(());
         }
         Err(Problem::new(

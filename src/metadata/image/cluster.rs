@@ -191,6 +191,12 @@ impl From<&RegisterControllerRecord> for ControllerRegistration {
 }
 
 impl Image {
+    /// Returns whether this is the current registration of its controller, regardless of the order of the features.
+    pub fn has_registration(&self, record: &RegisterControllerRecord) -> bool {
+        let current = self.controllers.get(&record.controller_id);
+        current.is_some_and(|current| **current == ControllerRegistration::from(record))
+    }
+
     /// Returns the broker if it is active.
     pub fn active_broker(&self, id: i32) -> Option<&Arc<Broker>> {
         self.brokers.get(&id).filter(|broker| broker.is_active())

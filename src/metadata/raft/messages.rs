@@ -71,6 +71,8 @@ pub struct Settings {
     pub retry_backoff_ms: i64,
     /// `controller.quorum.auto.join.enable`: the node requests to become a voter.
     pub auto_join: bool,
+    /// `ottla.first.election.requires.all.voters`: see [`Quorum::needs_all_voters`](super::Quorum::needs_all_voters).
+    pub first_election_requires_all: bool,
     pub seed: u64,
 }
 

@@ -27,6 +27,7 @@
 //! - A leader counts its own log only after it is synced.
 //! - A leader that removes itself remains a candidate in elections until its removal is committed, because otherwise no
 //!   other node might win.
+//! - A node with an empty log can be configured to need the pre-votes of all voters.
 //! - After a pre-vote without any response the node pauses, and looks for a leader among all nodes that it can reach.
 //! - Followers vote for a successor as soon as the leader resigns or refuses connections, and observers as soon as it stops
 //!   responding.
@@ -157,6 +158,12 @@ impl Quorum {
     /// Returns whether this node is a voter, according to the latest voters in its log.
     pub fn is_voter(&self) -> bool {
         self.history.voter(&self.me).is_some()
+    }
+
+    /// Returns whether this node needs the consent of all voters to start a new log. Only voters with an empty log vote for
+    /// an empty one, so a majority with new disks cannot replace the log of a voter that is down.
+    pub fn needs_all_voters(&self) -> bool {
+        self.settings.first_election_requires_all && self.now.end_offset == 0 && self.is_voter()
     }
 
     pub fn voters(&self) -> &[Voter] {

@@ -194,7 +194,8 @@ impl Quorum {
         if !self.can_be_candidate() {
             return self.become_unattached();
         }
-        let poll = VoterRequests::new(self.history.keys(), &self.me);
+        let mut poll = VoterRequests::new(self.history.keys(), &self.me);
+        poll.needs_all = self.needs_all_voters();
         let election_ms = self.random_election_ms();
         self.state = State::Prospective { poll, election_ms };
         self.count_votes();
@@ -206,7 +207,10 @@ impl Quorum {
         };
         self.enter_epoch(epoch);
         self.term.voted = Some(self.me);
-        let poll = VoterRequests::new(self.history.keys(), &self.me);
+        let mut poll = VoterRequests::new(self.history.keys(), &self.me);
+        // If a voter does not support pre-votes, the election itself must show that all logs are empty.
+        let has_won_pre_vote = matches!(&self.state, State::Prospective { poll, .. } if poll.is_won());
+        poll.needs_all = self.needs_all_voters() && !has_won_pre_vote;
         let election_ms = self.random_election_ms();
         self.state = State::Candidate { poll, election_ms };
         self.count_votes();

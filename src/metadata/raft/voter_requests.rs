@@ -17,6 +17,8 @@ enum VoterProgress {
 #[derive(Clone, Debug)]
 pub(super) struct VoterRequests {
     voters: BTreeMap<ReplicaKey, VoterProgress>,
+    /// Whether a majority is not sufficient.
+    pub needs_all: bool,
 }
 
 impl VoterRequests {
@@ -31,6 +33,7 @@ impl VoterRequests {
         };
         Self {
             voters: voters.map(|voter| (voter, progress(&voter))).collect(),
+            needs_all: false,
         }
     }
 
@@ -79,11 +82,19 @@ impl VoterRequests {
     }
 
     pub fn is_won(&self) -> bool {
-        self.granted().count() > self.voters.len() / 2
+        self.granted().count() >= self.needed()
     }
 
     pub fn is_lost(&self) -> bool {
         let against = self.voters.values().filter(|s| **s == VoterProgress::No).count();
-        self.voters.len() - against <= self.voters.len() / 2
+        self.voters.len() - against < self.needed()
+    }
+
+    fn needed(&self) -> usize {
+        if self.needs_all {
+            self.voters.len()
+        } else {
+            self.voters.len() / 2 + 1
+        }
     }
 }

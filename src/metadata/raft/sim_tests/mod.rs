@@ -187,6 +187,36 @@ fn flapping_voters_do_not_disturb_the_leader() {
 }
 
 #[test]
+fn a_majority_with_new_disks_waits_for_the_voter_that_has_the_log() {
+    let has_static_voters =
+        |world: &SimulatedQuorum| world.nodes[0].first.0 == 0 && world.nodes[0].first.1.len() >= 3;
+    let worlds = (0..).map(|seed| SimulatedQuorum::new(seed, None));
+    for mut world in worlds.filter(has_static_voters).take(40) {
+        world.heal();
+        world.run(3000);
+        world.write();
+        world.run(3500);
+        let committed = world.checks.committed.len();
+        assert!(committed > 0 && checks::is_settled(&world.nodes));
+        let intact = world.pick(world.nodes[0].first.1.len());
+        (0..world.nodes.len()).for_each(|index| world.crash(index));
+        // Messages of the old processes expire.
+        world.run(4000);
+        for index in (0..world.nodes.len()).filter(|index| *index != intact) {
+            world.nodes[index].lose_disk();
+            world.nodes[index].first_election_requires_all = true;
+            world.start(index);
+        }
+        world.run(6000);
+        assert_eq!(world.leader(), None);
+        world.start(intact);
+        world.run(12_000);
+        world.checks.ends_well(&world.nodes);
+        assert!(world.checks.committed.len() > committed);
+    }
+}
+
+#[test]
 fn planted_bugs_are_found() {
     for bug in Bug::ALL {
         let fails = |seed: &u64| catch_unwind(|| play(*seed, Some(bug), false)).is_err();

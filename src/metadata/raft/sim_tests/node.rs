@@ -44,6 +44,7 @@ pub struct Node {
     /// Port of the node, which changes in some restarts.
     pub port: u16,
     auto_join: bool,
+    pub first_election_requires_all: bool,
     /// `None` while the node is down.
     pub quorum: Option<Quorum>,
     /// Incarnation of the node. Responses are delivered only to the incarnation that sent the request.
@@ -75,6 +76,7 @@ impl Node {
             directory_id: directory(id, 0),
             port: 1,
             auto_join: random.next_u64().is_multiple_of(2),
+            first_election_requires_all: false,
             quorum: None,
             life: 0,
             log: Vec::new(),
@@ -127,6 +129,7 @@ impl Node {
             request_timeout_ms: REQUEST_TIMEOUT_MS,
             retry_backoff_ms: 5,
             auto_join: self.auto_join,
+            first_election_requires_all: self.first_election_requires_all,
             seed,
         }
     }

@@ -108,6 +108,8 @@ impl SimulatedQuorum {
             _ => world.nodes.iter().take(voters).map(Node::as_voter).collect(),
         };
         for (index, node) in world.nodes.iter_mut().enumerate() {
+            // Not with voters in the log, because they may lose a disk before the first election.
+            node.first_election_requires_all = kraft_version == 0 && seed.is_multiple_of(2);
             // Controllers that join later are formatted without voters.
             if kraft_version == 0 || index < voters {
                 node.first = (kraft_version, first.clone());

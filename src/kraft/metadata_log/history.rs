@@ -1,0 +1,124 @@
+//! Protection of committed metadata against a leader with another history (decision 14).
+//!
+//! Raft guarantees that each leader has all committed records, but only while a majority of the voters keeps its disks.
+//! Voters with new disks and the old cluster id can elect a leader whose log starts again at offset 0. A node that followed
+//! it would lose its metadata, and then its partitions. The new log reuses epochs and offsets, so the divergence check of
+//! the Fetch request is not sufficient.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+
+use ottla_metadata::{Image, Record};
+use ottla_peers::fetch::FetchedPartition;
+use ottla_storage::batch::{BatchHeader, crc_is_valid};
+use ottla_storage::{ReadBound, ReadOptions};
+
+use super::committed::CommittedMetadata;
+use super::store::{MetadataLog, MetadataLogError, read_slice};
+
+/// File next to the log with the end offset of the committed records and the epoch of the last one. Apache Kafka ignores
+/// it. It is overwritten in place and contains the same line twice, so that a torn or damaged file is detected.
+const FILE_NAME: &str = "committed-offset";
+
+impl MetadataLog {
+    /// Records that the log is committed up to `end_offset`. The file is not synced: an outdated offset is still correct.
+    pub(super) fn write_committed_end(&self, end_offset: i64, epoch: i32) -> io::Result<File> {
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).truncate(false);
+        let mut file = options.open(self.dir().join(FILE_NAME))?;
+        file.write_all(format!("{end_offset:020} {epoch:010}\n").repeat(2).as_bytes())?;
+        Ok(file)
+    }
+
+    /// Returns the end offset of the records in this log that were committed in an earlier run; `None` if it is unknown.
+    pub(super) fn read_committed_end(&self) -> Option<i64> {
+        let text = fs::read_to_string(self.dir().join(FILE_NAME)).ok()?;
+        let mut lines = text.lines();
+        let line = lines.next().filter(|first| lines.next() == Some(first))?;
+        let (end_offset, epoch) = line.split_once(' ')?;
+        let (end_offset, epoch): (i64, i32) = (end_offset.parse().ok()?, epoch.parse().ok()?);
+        // After a power failure, the file may be ahead of the log.
+        let (found, end_of_epoch) = self.log().end_offset_for_epoch(epoch)?;
+        (found == epoch).then_some(end_offset.min(end_of_epoch))
+    }
+
+    /// Returns the header of the batch that contains `offset`; `None` if it is deleted or unreadable.
+    fn batch_at(&self, offset: i64) -> Option<BatchHeader> {
+        let read = self.log().read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
+        first_intact_batch(&read_slice(&read.ok()?.slice?, self.dir()).ok()?)
+    }
+}
+
+fn first_intact_batch(bytes: &[u8]) -> Option<BatchHeader> {
+    let header = BatchHeader::parse(bytes).ok()?;
+    crc_is_valid(bytes.get(..header.size_bytes())?).then_some(header)
+}
+
+/// Comparison of this node's last committed batch with the leader's copy. It precedes the replication from each new
+/// leader, and follows each failed request, because another process may respond at the same address.
+#[derive(Debug, Default)]
+pub(crate) enum LeaderCheck {
+    #[default]
+    Due,
+    /// The Fetch request for this batch is in flight.
+    InFlight(BatchHeader),
+    Passed,
+}
+
+impl LeaderCheck {
+    /// Returns the batch that the next Fetch request must read; `None` if replication can continue.
+    pub fn next_batch(&mut self, metadata: &CommittedMetadata) -> Option<&BatchHeader> {
+        if !matches!(self, Self::Passed) {
+            *self = last_committed_batch(metadata).map_or(Self::Passed, Self::InFlight);
+        }
+        match self {
+            Self::InFlight(batch) => Some(batch),
+            Self::Due | Self::Passed => None,
+        }
+    }
+
+    /// Handles a successful response of the leader. Returns whether it can be used for replication.
+    pub fn admits(
+        &mut self,
+        metadata: &CommittedMetadata,
+        response: &FetchedPartition,
+    ) -> Result<bool, MetadataLogError> {
+        let own = match self {
+            Self::Passed => return Ok(true),
+            // The leader has changed since the request.
+            Self::Due => return Ok(self.next_batch(metadata).is_none()),
+            Self::InFlight(own) => own,
+        };
+        // The checksum covers the records and their timestamps. If the leader has replaced the batch with a snapshot,
+        // the response has no records.
+        let differs = |other: BatchHeader| other.base_offset <= own.base_offset && other.crc != own.crc;
+        if response.diverging_epoch.is_some() || first_intact_batch(&response.records).is_some_and(differs) {
+            let committed = metadata.committed_end();
+            return Err(MetadataLogError::OtherHistory { committed });
+        }
+        *self = Self::Passed;
+        Ok(false)
+    }
+}
+
+fn last_committed_batch(metadata: &CommittedMetadata) -> Option<BatchHeader> {
+    let last = metadata.committed_end() - 1;
+    let is_in_log = last >= metadata.log.log().log_start_offset();
+    is_in_log.then(|| metadata.log.batch_at(last)).flatten()
+}
+
+/// Returns whether a snapshot has neither a topic of `known` nor its registration of the node `node_id`. In the same
+/// history, that requires the deletion of all topics and the removal of the node.
+pub(super) fn is_unrelated(known: &Image, snapshot: &[Record], node_id: i32) -> bool {
+    let is_registered = known.brokers.contains_key(&node_id) || known.controllers.contains_key(&node_id);
+    let is_shared = |record: &Record| match record {
+        Record::Topic(topic) => known.topics.by_id(topic.topic_id).is_some(),
+        Record::RegisterBroker(broker) => broker.broker_id == node_id,
+        Record::RegisterController(controller) => controller.controller_id == node_id,
+        _ => false,
+    };
+    is_registered && !known.topics.is_empty() && !snapshot.iter().any(is_shared)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,259 @@
+//! Failover before the session of a broker expires, because the broker refuses connections (decision 13).
+//!
+//! The process of such a broker has probably ended, but a proxy or a firewall causes the same symptom. The controller
+//! therefore only makes changes that do no harm if the broker is still running. All others wait for the session timeout.
+
+use super::brokers::{State, check_epoch};
+use super::{Controller, Draft, Election, Outcome, PartitionChange, Problem};
+use crate::image::{Image, Partition};
+
+/// Result of [`Controller::suspect_broker`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failover {
+    /// The broker is already fenced, or runs in the process of the controller.
+    NotNeeded,
+    /// The broker has left the ISRs that are large enough without it. It stays unfenced, because some partitions need
+    /// it, or because it is the last active broker.
+    Partial,
+    /// The broker has left all ISRs and is fenced.
+    Complete,
+}
+
+impl Controller {
+    /// Removes a broker that refuses connections from each ISR that keeps `min.insync.replicas` other members, and
+    /// fences it if no partition needs it afterwards. The broker is suspected until its next heartbeat.
+    pub fn suspect_broker(
+        &mut self,
+        image: &Image,
+        broker_id: i32,
+        broker_epoch: i64,
+    ) -> Result<Outcome<Failover>, Problem> {
+        let broker = check_epoch(image, broker_id, broker_epoch)?;
+        if broker.fenced || Some(broker_id) == self.local_broker() {
+            return Ok(Outcome::nothing(Failover::NotNeeded));
+        }
+        if let Some(session) = self.sessions.get_mut(&broker_id) {
+            session.is_suspected = true;
+        }
+        let can_take_over =
+            |id: i32| id != broker_id && image.active_broker(id).is_some() && !self.is_suspected(id);
+        let leave = |change: &mut PartitionChange<'_>| {
+            change.election = Election::Online;
+            let others = change.isr.iter().filter(|id| can_take_over(**id));
+            if others.count() >= change.min_isr.max(1) {
+                change.leaving = Some(broker_id);
+                change.isr.retain(|id| *id != broker_id);
+            }
+        };
+        let is_in_sync = |partition: &Partition| partition.has_leader() && partition.isr.contains(&broker_id);
+        let mut draft = Draft::new(image);
+        draft.extend(self.changes(image, is_in_sync, leave))?;
+        let has_successor = image.brokers.keys().any(|id| can_take_over(*id));
+        let response = if has_successor && !is_eligible_leader(&draft.image, broker_id) {
+            self.enter(&mut draft, broker, State::Fenced)?;
+            self.sessions.remove(&broker_id);
+            Failover::Complete
+        } else {
+            Failover::Partial
+        };
+        Ok(Outcome {
+            records: draft.records,
+            response,
+        })
+    }
+
+    /// Returns whether the broker has refused a connection since its last heartbeat.
+    pub(super) fn is_suspected(&self, broker_id: i32) -> bool {
+        let session = self.sessions.get(&broker_id);
+        session.is_some_and(|session| session.is_suspected)
+    }
+}
+
+/// Returns whether the broker is in an ISR or an ELR. A fenced member of an ELR cannot be elected, so the failure of the
+/// leader would leave the partition offline or cause an unclean election.
+fn is_eligible_leader(image: &Image, broker_id: i32) -> bool {
+    let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    partitions.any(|partition| partition.isr.contains(&broker_id) || partition.elr.contains(&broker_id))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_base::{ErrorCode, Uuid};
+
+    use super::*;
+    use crate::controller::tests::{cluster, config, elr_cluster};
+    use crate::controller::{AlterPartition, Heartbeat, IsrMember, RegisterBroker};
+    use crate::delta::Delta;
+    use crate::image::{ConfigKind, FeatureRange};
+    use crate::records::{ConfigRecord, PartitionRecord, Record, TopicRecord};
+
+    const BROKERS: [(i32, bool); 3] = [(1, false), (2, false), (3, false)];
+
+    /// Three brokers, and topics with one partition that allow unclean elections.
+    struct Cluster {
+        controller: Controller,
+        image: Image,
+    }
+
+    impl Cluster {
+        fn new(image: Image) -> Self {
+            let mut controller = Controller::new(config(), 1);
+            controller.activate(&image, 0);
+            Self { controller, image }
+        }
+
+        fn apply(&mut self, records: Vec<Record>) {
+            for record in records {
+                let offset = self.image.offset + 1;
+                self.image.apply(&record, offset, &mut Delta::default()).unwrap();
+            }
+        }
+
+        /// The first member of the ISR is the leader.
+        fn create(&mut self, name: &str, replicas: &[i32], isr: &[i32], elr: &[i32], min_isr: usize) -> Uuid {
+            let topic_id = Uuid::from_u128(1000 + self.image.topics.len() as u128);
+            let setting = |key: &str, value: String| ConfigRecord {
+                resource_type: ConfigKind::Topic as i8,
+                resource_name: name.to_owned(),
+                name: key.to_owned(),
+                value: Some(value),
+            };
+            let partition = PartitionRecord {
+                partition_id: 0,
+                topic_id,
+                replicas: replicas.to_vec(),
+                isr: isr.to_vec(),
+                leader: isr[0],
+                eligible_leader_replicas: Some(elr.to_vec()),
+                ..PartitionRecord::default()
+            };
+            let name = name.to_owned();
+            self.apply(vec![
+                TopicRecord { name, topic_id }.into(),
+                partition.into(),
+                setting("min.insync.replicas", min_isr.to_string()).into(),
+                setting("unclean.leader.election.enable", "true".to_owned()).into(),
+            ]);
+            topic_id
+        }
+
+        fn suspect(&mut self, id: i32) -> Failover {
+            let epoch = self.image.brokers[&id].epoch;
+            let outcome = self.controller.suspect_broker(&self.image, id, epoch).unwrap();
+            self.apply(outcome.records);
+            outcome.response
+        }
+
+        fn partition(&self, name: &str) -> &Partition {
+            &self.image.topics.by_name(name).unwrap().partitions[&0]
+        }
+
+        fn state(&self, name: &str) -> (i32, &[i32]) {
+            (self.partition(name).leader, &self.partition(name).isr)
+        }
+    }
+
+    #[test]
+    fn only_partitions_that_keep_their_minimum_isr_move() {
+        for image in [cluster(&BROKERS), elr_cluster(&BROKERS)] {
+            let mut cluster = Cluster::new(image);
+            cluster.create("replicated", &[1, 2, 3], &[1, 2, 3], &[], 2);
+            cluster.create("single", &[1], &[1], &[], 1);
+            cluster.create("lagging", &[1, 2], &[1], &[], 1);
+            cluster.create("led", &[1, 2], &[1, 2], &[], 2);
+            cluster.create("followed", &[2, 1], &[2, 1], &[], 2);
+            assert_eq!(cluster.suspect(1), Failover::Partial);
+            assert_eq!(cluster.state("replicated"), (2, &[2, 3][..]));
+            assert_eq!(cluster.state("single"), (1, &[1][..]));
+            assert_eq!(cluster.state("lagging"), (1, &[1][..]));
+            assert_eq!(cluster.state("led"), (1, &[1, 2][..]));
+            assert_eq!(cluster.state("followed"), (2, &[2, 1][..]));
+            assert!(!cluster.image.brokers[&1].fenced);
+            let expired = cluster.controller.fence_stale(&cluster.image, 9_000).unwrap();
+            assert_eq!(expired.response, Some(1));
+        }
+    }
+
+    #[test]
+    fn brokers_behind_one_proxy_leave_an_isr_only_down_to_its_minimum() {
+        let mut cluster = Cluster::new(elr_cluster(&BROKERS));
+        cluster.create("three", &[1, 2, 3], &[1, 2, 3], &[], 2);
+        cluster.create("two", &[1, 2], &[1, 2], &[], 1);
+        assert_eq!(cluster.suspect(1), Failover::Complete);
+        assert!(cluster.image.brokers[&1].fenced);
+        assert_eq!(cluster.suspect(1), Failover::NotNeeded);
+        assert_eq!(cluster.suspect(2), Failover::Partial);
+        assert_eq!(cluster.suspect(3), Failover::Partial);
+        assert_eq!(cluster.state("three"), (2, &[2, 3][..]));
+        assert_eq!(cluster.state("two"), (2, &[2][..]));
+    }
+
+    #[test]
+    fn members_of_an_elr_and_the_last_broker_stay_unfenced() {
+        let mut cluster = Cluster::new(elr_cluster(&BROKERS));
+        cluster.create("t", &[1, 2, 3], &[2], &[1], 2);
+        assert_eq!(cluster.suspect(1), Failover::Partial);
+        assert_eq!(cluster.partition("t").elr, [1]);
+        let mut last = Cluster::new(elr_cluster(&[(1, true), (2, false)]));
+        assert_eq!(last.suspect(2), Failover::Partial);
+    }
+
+    #[test]
+    fn a_suspected_broker_joins_an_isr_again_after_its_next_heartbeat() {
+        let mut cluster = Cluster::new(cluster(&BROKERS));
+        cluster.create("single", &[1], &[1], &[], 1);
+        let topic_id = cluster.create("t", &[1, 2], &[1, 2], &[], 1);
+        cluster.suspect(1);
+        let member = |broker_id| IsrMember {
+            broker_id,
+            broker_epoch: -1,
+        };
+        let expansion = [AlterPartition {
+            topic_id,
+            partition_id: 0,
+            leader_epoch: cluster.partition("t").leader_epoch,
+            isr: vec![member(2), member(1)],
+            leader_recovery: 0,
+            partition_epoch: cluster.partition("t").partition_epoch,
+        }];
+        let Cluster {
+            mut controller,
+            image,
+        } = cluster;
+        let expand = |controller: &Controller| {
+            let outcome = controller.alter_partition(&image, 2, image.brokers[&2].epoch, &expansion);
+            outcome.unwrap().response.remove(0).map(|partition| partition.isr)
+        };
+        assert_eq!(expand(&controller), Err(ErrorCode::IneligibleReplica));
+        let heartbeat = Heartbeat {
+            broker_id: 1,
+            broker_epoch: image.brokers[&1].epoch,
+            ..Heartbeat::default()
+        };
+        controller.heartbeat(&image, &heartbeat, 1).unwrap();
+        assert_eq!(expand(&controller), Ok(vec![2, 1]));
+    }
+
+    #[test]
+    fn a_suspected_broker_can_restart_before_its_session_expires() {
+        let mut cluster = Cluster::new(cluster(&BROKERS));
+        cluster.create("single", &[1], &[1], &[], 1);
+        let request = RegisterBroker {
+            broker_id: 1,
+            features: vec![FeatureRange {
+                name: "metadata.version".to_owned(),
+                min_supported_version: 1,
+                max_supported_version: 30,
+            }],
+            log_dirs: vec![Uuid::from_u128(5000)],
+            ..RegisterBroker::default()
+        };
+        let refused = cluster.controller.register_broker(&cluster.image, &request, 1);
+        assert_eq!(refused.unwrap_err().code, ErrorCode::DuplicateBrokerRegistration);
+        cluster.suspect(1);
+        cluster
+            .controller
+            .register_broker(&cluster.image, &request, 1)
+            .unwrap();
+    }
+}
