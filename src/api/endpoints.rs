@@ -60,25 +60,19 @@ pub fn broker(ctx: &Ctx, image: &Image, id: i32) -> Option<Endpoint> {
 
 fn has_fixed_address(ctx: &Ctx) -> bool {
     let listener = &ctx.connection.listener;
-    listener.advertised.is_some() || listener.protocol.has_tls() || ctx.node.logins.supports_gssapi(listener)
+    ctx.node.config.advertised_address(listener).is_some()
+        || listener.protocol.has_tls()
+        || ctx.node.logins.supports_gssapi(listener)
 }
 
 /// Returns the address of this controller for a client on one of its controller listeners, chosen like the endpoint of
-/// a broker.
+/// a broker. It does not depend on the metadata log, where a new controller is not registered yet.
 pub fn own_controller(ctx: &Ctx) -> (StrBytes, u16) {
     let (listener, at) = (&ctx.connection.listener, ctx.connection.local_addr);
-    let here = || (at.ip().to_canonical().to_string(), at.port());
-    let image = ctx.image();
-    let registered = || {
-        let controller = image.controllers.get(&ctx.node.config.node_id)?;
-        let mut endpoints = controller.endpoints.iter();
-        let endpoint = endpoints.find(|endpoint| endpoint.name == listener.name)?;
-        Some((endpoint.host.clone(), endpoint.port))
-    };
-    let (host, port) = if has_fixed_address(ctx) {
-        registered().unwrap_or_else(here)
-    } else {
-        here()
+    let controller = ctx.node.controller.here().ok().filter(|_| has_fixed_address(ctx));
+    let (host, port) = match controller.and_then(|controller| controller.endpoint(&listener.name)) {
+        Some(endpoint) => (endpoint.host.clone(), endpoint.port),
+        None => (at.ip().to_canonical().to_string(), at.port()),
     };
     (StrBytes::from_string(host), port)
 }

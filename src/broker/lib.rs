@@ -15,6 +15,7 @@ mod assignments_manager;
 mod broker_role;
 mod console;
 mod dir_identity;
+mod dynamic_tls;
 mod endpoints;
 mod environment;
 mod ip_quotas;
@@ -44,7 +45,7 @@ use ottla_kraft::lifecycle::{BrokerLifecycle, Identity, previous_broker_epoch};
 use ottla_kraft::metadata_publisher::membership::{Membership, subscribe_after_registration};
 use ottla_kraft::metadata_publisher::{Publisher, Subscriber};
 use ottla_kraft::observer::ObserverError;
-use ottla_metadata::image::{ConfigKind, ConfigResource};
+use ottla_metadata::image::{ConfigKind, ConfigResource, Endpoint};
 use ottla_metadata::{Delta, Image, Problem};
 use ottla_net::{ConnectionCounts, ListenError, Server};
 use ottla_replica::ReplicaManager;
@@ -59,10 +60,10 @@ use tracing::{error, info};
 
 use self::assembly::{ListenerSecurity, assemble, replicate};
 use self::broker_role::BrokerRole;
+use self::dynamic_tls::{DynamicTls, open_to_brokers};
 pub use self::environment::{Environment, ServiceWrapper};
 use self::ip_quotas::IpQuotas;
-use self::metadata::Source;
-use self::peer_settings::{PeerSettingsResult, to_brokers, to_controllers};
+use self::peer_settings::{PeerSettingsResult, to_controllers};
 use crate::assignments_manager::AssignmentsManager;
 
 /// Reason why a node does not start. The message tells the operator what to check.
@@ -158,10 +159,10 @@ impl Broker {
             move || LogDirSet::open(&config, &environment)
         })
         .await?;
-        let previous_broker_epoch = previous_broker_epoch(log_dirs.data.dirs());
-        let (source, controller) = open_metadata(&config, &bound, &log_dirs, &clock).await?;
-        let (security, brokers) =
-            open_listener_security(config.clone(), source.image(), clock.clone()).await?;
+        let previous_epoch = previous_broker_epoch(log_dirs.data.dirs());
+        let opened = open_metadata(&config, &bound, &log_dirs, &clock).await?;
+        let (source, controller, endpoints) = (opened.source, opened.controller, opened.broker_endpoints);
+        let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;
         let replicas = ReplicaManager::new(
             EffectiveConfig::of_file(config.clone()),
             log_dirs.data.clone(),
@@ -192,10 +193,10 @@ impl Broker {
             broker_id: config.node_id,
             incarnation_id: Uuid::new_v4(),
         });
-        let publisher = publisher(&node, membership, server.admission(), known);
+        let tls = [opened.controller_tls, DynamicTls::to_brokers(&config, &brokers)];
+        let publisher = publisher(&node, membership, server.admission(), tls, known);
         let metadata_thread = source.start(publisher, runtime).await?;
-        let identity = membership
-            .map(|membership| identify(&config, &bound, &log_dirs, membership, previous_broker_epoch));
+        let identity = membership.map(|own| identify(&config, endpoints, &log_dirs, own, previous_epoch));
         let lifecycle = register(controller, identity).await?;
         // Open the controller listener only when the metadata is known. Before that, no principal has any permissions,
         // and other nodes would stop because their requests are denied.
@@ -417,13 +418,13 @@ async fn open_metadata(
     bound: &[(String, SocketAddr)],
     log_dirs: &LogDirSet,
     clock: &Arc<dyn Clock>,
-) -> Result<(Source, ControllerLink), BrokerError> {
-    let (config, clock) = (config.clone(), clock.clone());
+) -> Result<metadata::Opened, BrokerError> {
+    let (config, bound, clock) = (config.clone(), bound.to_vec(), clock.clone());
     let dirs = log_dirs.metadata().clone();
-    let endpoints = endpoints::registered(&config, bound, |listener| listener.is_controller);
     let runtime = tokio::runtime::Handle::current();
     blocking(move || {
         let controllers = to_controllers(&config)?;
+        let endpoints = endpoints::registered(&config, &bound);
         metadata::open(&config, &dirs, endpoints, &controllers, &clock, &runtime)
     })
     .await
@@ -432,10 +433,11 @@ async fn open_metadata(
 /// Loads the TLS and SASL settings of the listeners from the effective configuration, because dynamic settings may
 /// override the file.
 async fn open_listener_security(
-    config: Arc<BrokerConfig>,
+    config: &Arc<BrokerConfig>,
     image: Arc<Image>,
-    clock: Arc<dyn Clock>,
+    clock: &Arc<dyn Clock>,
 ) -> Result<(ListenerSecurity, PeerSettingsResult), BrokerError> {
+    let (config, clock) = (config.clone(), clock.clone());
     blocking(move || {
         let in_force = effective(&EffectiveConfig::of_file(config.clone()), &image);
         let of_logins = in_force.of_logins().unwrap_or_else(|why| {
@@ -443,19 +445,21 @@ async fn open_listener_security(
             config
         });
         let logins = Logins::open(&of_logins)?;
-        let tls = TlsListeners::open(&in_force, clock)?;
-        Ok((ListenerSecurity { tls, logins }, to_brokers(&of_logins)?))
+        let tls = TlsListeners::open_or_from_file(&in_force, clock)?;
+        let brokers = open_to_brokers(&of_logins, &in_force)?;
+        Ok((ListenerSecurity { tls, logins }, brokers))
     })
     .await
 }
 
-/// Returns the subscribers to metadata changes, in order: replicas, then request handlers, then coordinators. A
+/// Returns the subscribers to metadata changes, in order: TLS clients, replicas, request handlers, coordinators. A
 /// controller-only node subscribes only its settings. `known` is signalled when requests can be authorized and, on a
 /// broker, the replicas have applied the leaders from the metadata.
 fn publisher(
     node: &Arc<Node>,
     membership: Option<Membership>,
     connections: ConnectionCounts,
+    [controller_tls, broker_tls]: [DynamicTls; 2],
     known: oneshot::Sender<()>,
 ) -> Publisher {
     let mut known = Some(known);
@@ -483,6 +487,8 @@ fn publisher(
     let manager = node.replicas.clone();
     let publisher = Publisher::default()
         .retrying(move || manager.partitions_to_retry())
+        .then(controller_tls)
+        .then(broker_tls)
         .then(subscribe_after_registration(membership, partitions))
         .then(subscribe_after_registration(membership, settings))
         .then(ip_quotas)
@@ -537,7 +543,7 @@ async fn register(
 /// Builds the identity that this process registers with.
 fn identify(
     config: &BrokerConfig,
-    bound: &[(String, SocketAddr)],
+    endpoints: Vec<Endpoint>,
     log_dirs: &LogDirSet,
     membership: Membership,
     previous_broker_epoch: i64,
@@ -546,7 +552,7 @@ fn identify(
     Identity {
         broker_id: membership.broker_id,
         incarnation_id: membership.incarnation_id,
-        endpoints: endpoints::registered(config, bound, |listener| !listener.is_controller),
+        endpoints,
         rack: config.rack.clone(),
         log_dirs: dirs.clone().map(|dir| dir.id()).collect(),
         dirs: dirs.cloned().collect(),

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use ottla_base::{Clock, Uuid};
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, Listener, Settings};
 use ottla_kraft::controller_client::{ControllerLink, Controllers};
 use ottla_kraft::controller_loop::{self, ControllerHandle, ControllerLoop};
 use ottla_kraft::format::BOOTSTRAP_FILE;
@@ -19,6 +20,8 @@ use tokio::runtime::Handle;
 use tracing::info;
 
 use super::BrokerError;
+use super::dynamic_tls::DynamicTls;
+use super::endpoints::Endpoints;
 use super::peer_settings::PeerSettingsResult;
 
 /// A component that has read the metadata log and continues to follow it.
@@ -78,23 +81,67 @@ impl Source {
     }
 }
 
+/// The opened metadata log of a node, and the results that the rest of the startup needs.
+pub(super) struct Opened {
+    pub source: Source,
+    pub controller: ControllerLink,
+    /// Newest metadata that this node has, for its dynamic security settings. A controller needs them to reach the quorum,
+    /// before it knows which records are committed.
+    pub newest: Arc<Image>,
+    pub controller_tls: DynamicTls,
+    pub broker_endpoints: Vec<Endpoint>,
+}
+
 /// Opens the metadata log. Blocks; a node without a controller blocks until it has fetched all committed metadata.
 pub(super) fn open(
     config: &Arc<BrokerConfig>,
     dirs: &LogDirs,
-    endpoints: Vec<Endpoint>,
+    endpoints: Endpoints,
     controllers: &PeerSettingsResult,
     clock: &Arc<dyn Clock>,
     runtime: &Handle,
-) -> Result<(Source, ControllerLink), BrokerError> {
+) -> Result<Opened, BrokerError> {
     let first = dirs.dirs().first();
     let first =
         first.ok_or_else(|| BrokerError::Unsupported("metadata.log.dir does not exist".to_owned()))?;
-    if config.is_controller {
-        open_controller(config, dirs, first, endpoints, controllers, clock, runtime)
+    let (mut source, controller) = if config.is_controller {
+        open_controller(
+            config,
+            dirs,
+            first,
+            endpoints.controller,
+            controllers,
+            clock,
+            runtime,
+        )?
     } else {
-        open_observer(config, dirs, first, controllers, clock, runtime)
+        open_observer(config, dirs, first, controllers, clock)?
+    };
+    // Reading the log beyond the snapshot delays the start, so it is skipped if its settings cannot matter.
+    let is_secured = |listener: &Listener| listener.protocol.has_tls() || listener.protocol.has_sasl();
+    let needs_tls = matches!(controllers, Ok(settings) if settings.security.has_tls());
+    let mut newest = match &source {
+        Source::Voter(voter, _) if config.listeners.all.iter().any(is_secured) => voter.stored_image(),
+        Source::Observer(observer) if needs_tls => observer.stored_image(),
+        _ => source.image(),
+    };
+    let controller_tls = DynamicTls::to_controllers(config, controllers);
+    controller_tls.update(&newest);
+    if let Source::Observer(observer) = &mut source {
+        observer.catch_up(runtime)?;
+        newest = observer.image();
     }
+    Ok(Opened {
+        source,
+        controller,
+        newest,
+        controller_tls,
+        broker_endpoints: endpoints.broker,
+    })
+}
+
+fn socket_timeout(config: &BrokerConfig) -> Duration {
+    Duration::from_millis(u64::try_from(config.i32("controller.socket.timeout.ms")).unwrap_or(0))
 }
 
 fn open_controller(
@@ -124,7 +171,13 @@ fn open_controller(
     let link = match controllers {
         Ok(settings) if config.is_broker => {
             let (leader, published) = (handle.leader(), handle.published());
-            let controllers = Controllers::new(leader, published, settings.clone(), cluster_id);
+            let controllers = Controllers::new(
+                leader,
+                published,
+                settings.clone(),
+                cluster_id,
+                socket_timeout(config),
+            );
             ControllerLink::Among(handle.clone(), Arc::new(controllers))
         }
         _ => ControllerLink::Here(handle.clone()),
@@ -144,7 +197,6 @@ fn open_observer(
     first: &LogDir,
     controllers: &PeerSettingsResult,
     clock: &Arc<dyn Clock>,
-    runtime: &Handle,
 ) -> Result<(Source, ControllerLink), BrokerError> {
     let cluster_id = first.identity().cluster_id.clone();
     let settings = controllers.clone()?;
@@ -156,9 +208,9 @@ fn open_observer(
         clock: clock.clone(),
         controllers: settings.clone(),
     };
-    let (observer, handle) = Observer::open(options, runtime)?;
+    let (observer, handle) = Observer::open(options)?;
     let (leader, published) = (handle.leader.clone(), handle.published.clone());
-    let controllers = Controllers::new(leader, published, settings, cluster_id);
+    let controllers = Controllers::new(leader, published, settings, cluster_id, socket_timeout(config));
     let link = ControllerLink::Elsewhere(handle, Arc::new(controllers));
     Ok((Source::Observer(Box::new(observer)), link))
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use ottla_config::{BrokerConfig, EffectiveConfig, PeerConnectionSettings, SettingError};
 use ottla_peers::{PeerSettings, Security};
 
-/// Maximum size of a response from another node. A response always contains whole batches, even if fewer bytes were
-/// requested.
-const ANSWER_BYTES_MAX: usize = 100 << 20;
+/// Responses from other nodes have no limit besides that of the protocol, as in Kafka. The fetch settings bound their size,
+/// except that the first batch is always complete, and each topic has its own limit for that.
+const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The error explains why other nodes cannot be reached.
 pub(super) type PeerSettingsResult = Result<PeerSettings, SettingError>;

@@ -12,8 +12,8 @@ use kafka_protocol::messages::{
 };
 use ottla_base::ErrorCode;
 use ottla_config::Address;
+use ottla_peers::Peer;
 use ottla_peers::brokers::BrokerPeers;
-use ottla_peers::{Peer, PeerError};
 use ottla_wire::{PeerRequest, WireError};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -161,13 +161,7 @@ impl Client {
         let mut last = None;
         for peer in self.all_peers() {
             match peer.call(request, self.settings.request_timeout).await {
-                Err(
-                    error @ (PeerError::Connect { .. }
-                    | PeerError::Disconnected { .. }
-                    | PeerError::TimedOut { .. }),
-                ) => {
-                    last = Some(error);
-                }
+                Err(error) if error.is_unreachable() => last = Some(error),
                 answer => {
                     *self.responsive.lock() = Some(peer);
                     return Ok(answer?);

@@ -6,12 +6,14 @@
 //! no other nodes.
 
 use super::broker::BrokerConfig;
+use super::effective::EffectiveConfig;
 use super::error::SettingError;
-use super::listeners::{Listener, SecurityProtocol};
+use super::listeners::{Address, Listener, SecurityProtocol};
 use super::sasl::SaslMechanism;
 use super::sasl::kerberos::{KerberosClientSettings, client_settings};
 use super::sasl::oauth::client_tokens::{self, OauthClientSettings};
 use super::settings::Settings as _;
+use super::synonyms::listener_base;
 use super::tls::client::{self, TlsClientSettings};
 
 /// Settings for connections to the other nodes through one listener.
@@ -54,6 +56,33 @@ pub(super) fn problems(config: &BrokerConfig) -> impl Iterator<Item = SettingErr
 }
 
 impl BrokerConfig {
+    /// Returns this configuration with the dynamic TLS settings of all listeners. They also apply to connections to other
+    /// nodes (KAFKA-8336).
+    pub fn with_dynamic_tls(&self, dynamic: &EffectiveConfig) -> Self {
+        let is_tls = |key: &str| listener_base(key).is_some_and(|base| base.starts_with("ssl."));
+        let values: Vec<_> = dynamic.broker_pairs().filter(|(key, _)| is_tls(key)).collect();
+        self.with(&values)
+    }
+
+    /// Returns the address that the settings give other nodes for a listener: its entry in `advertised.listeners`. For
+    /// the first controller listener without a host, the default is this node's entry in `controller.quorum.voters`
+    /// (KAFKA-20380).
+    pub fn advertised_address(&self, listener: &Listener) -> Option<Address> {
+        let is_for_voters = self.listeners.controller_names.first() == Some(&listener.name)
+            && matches!(listener.host.as_str(), "" | "0.0.0.0" | "::");
+        let of_voter = self.static_voter_address(self.node_id).filter(|_| is_for_voters);
+        listener.advertised.clone().or(of_voter)
+    }
+
+    /// Returns the address of a node in `controller.quorum.voters`.
+    pub fn static_voter_address(&self, node_id: i32) -> Option<Address> {
+        let voter = self.voters.iter().find(|voter| voter.id == node_id)?;
+        Some(Address {
+            host: voter.host.clone(),
+            port: voter.port,
+        })
+    }
+
     /// Settings for connections to controllers.
     pub fn controller_link(&self) -> Result<PeerConnectionSettings, SettingError> {
         let names = &self.listeners.controller_names;
@@ -285,6 +314,41 @@ mod tests {
             ("listeners", "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093"),
         ];
         assert_eq!(load("SSL", &properties).err(), None);
+    }
+
+    #[test]
+    fn dynamic_stores_of_a_listener_replace_those_of_the_file() {
+        let file = load("SSL", &[("ssl.truststore.location", "/old.jks")]).expect("a good file");
+        let changed = [("listener.name.safe.ssl.truststore.location", "/new.jks")];
+        let dynamic = EffectiveConfig::new(file.clone().into(), [], changed);
+        let paths = links(&file.with_dynamic_tls(&dynamic)).map(|link| {
+            let store = link.tls.and_then(|tls| tls.truststore).expect("a trust store");
+            store.path().expect("a file").display().to_string()
+        });
+        assert_eq!(paths, ["/old.jks", "/new.jks"]);
+    }
+
+    #[test]
+    fn a_controller_listener_without_a_host_advertises_the_address_of_the_voter() {
+        let advertised = |listeners: &str, more: Properties| {
+            let own = [
+                ("process.roles", "controller"),
+                ("node.id", "1"),
+                ("listeners", listeners),
+                ("controller.listener.names", "A,B"),
+                ("listener.security.protocol.map", "A:PLAINTEXT,B:PLAINTEXT"),
+                ("controller.quorum.voters", "2@two:2,1@one:1"),
+            ];
+            let config = test_config::load(&own, more, None).expect("a good file");
+            let addresses = config.listeners.all.iter().map(|l| config.advertised_address(l));
+            let addresses = addresses.map(|address| address.map(|address| address.to_string()));
+            addresses.map(Option::unwrap_or_default).collect::<Vec<_>>()
+        };
+        assert_eq!(advertised("A://:9093,B://:9094", &[]), ["one:1", ""]);
+        assert_eq!(advertised("A://0.0.0.0:9093,B://:9094", &[]), ["one:1", ""]);
+        assert_eq!(advertised("A://host:9093,B://:9094", &[]), ["", ""]);
+        let explicit = [("advertised.listeners", "A://name:3")];
+        assert_eq!(advertised("A://:9093,B://:9094", &explicit), ["name:3", ""]);
     }
 
     #[test]

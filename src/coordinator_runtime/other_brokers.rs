@@ -59,7 +59,7 @@ impl OtherBrokers {
             port: endpoint.port,
         };
         Some(OtherBroker {
-            peer: self.peers.at(broker_id, address),
+            peer: self.peers.registered(broker_id, broker.epoch, address),
             limit: self.limit,
             id: broker_id,
             epoch: broker.epoch,
@@ -80,7 +80,9 @@ impl OtherBroker {
     ) -> Result<T, PeerError> {
         tokio::select! {
             biased;
-            response = response => response,
+            response = response => {
+                response.inspect_err(|error| self.peer.log_failure("request to another broker failed", error))
+            }
             () = self.fenced() => {
                 // Close the connection, so that later requests do not wait behind this one.
                 self.peer.disconnect();

@@ -86,6 +86,18 @@ impl TlsListeners {
         })
     }
 
+    /// Like [`Self::open`], but uses the stores of the configuration file if dynamic ones are unusable. The node must run to
+    /// accept a correction of its dynamic settings.
+    pub fn open_or_from_file(config: &EffectiveConfig, clock: Arc<dyn Clock>) -> Result<Self, SettingError> {
+        Self::open(config, clock.clone()).or_else(|why| {
+            let Ok(of_file) = Self::open(&EffectiveConfig::of_file(config.node().clone()), clock) else {
+                return Err(why);
+            };
+            error!("ignored dynamic TLS settings, using those of the configuration file: {why}");
+            Ok(of_file)
+        })
+    }
+
     pub fn is_empty(&self) -> bool {
         self.listeners.is_empty()
     }

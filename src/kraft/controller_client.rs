@@ -62,6 +62,8 @@ pub struct Controllers {
     heartbeats: ActiveController,
     requests: ActiveController,
     settings: PeerSettings,
+    /// `controller.socket.timeout.ms`
+    request_timeout: Duration,
 }
 
 impl Controllers {
@@ -70,10 +72,14 @@ impl Controllers {
         published: watch::Receiver<Arc<Image>>,
         settings: PeerSettings,
         cluster_id: String,
+        request_timeout: Duration,
     ) -> Self {
+        let connection =
+            || ActiveController::new(leader.clone(), settings.clone()).with_request_timeout(request_timeout);
         Self {
-            heartbeats: ActiveController::new(leader.clone(), settings.clone()),
-            requests: ActiveController::new(leader.clone(), settings.clone()),
+            heartbeats: connection(),
+            requests: connection(),
+            request_timeout,
             leader,
             published,
             settings,
@@ -104,6 +110,7 @@ impl Controllers {
     /// Opens a separate connection, for requests that must not wait behind others.
     pub fn another_connection(&self) -> ActiveController {
         ActiveController::new(self.leader.clone(), self.settings.clone())
+            .with_request_timeout(self.request_timeout)
     }
 
     fn image(&self) -> Arc<Image> {

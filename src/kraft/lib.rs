@@ -19,13 +19,3 @@ pub mod producer_ids;
 
 pub use controller_client::ControllerLink;
 pub use controller_loop::{ControllerHandle, ControllerLoop, QuorumStatus};
-
-/// Returns the text with which a rejected fetch of the metadata log is logged.
-fn fetch_error_text(error: ottla_base::ErrorCode) -> String {
-    match error {
-        ottla_base::ErrorCode::InconsistentClusterId => {
-            format!("{error}: cluster.id in meta.properties differs from that of the controller")
-        }
-        _ => error.to_string(),
-    }
-}

@@ -208,6 +208,9 @@ impl BrokerLifecycle {
                         interval.reset_immediately();
                     }
                 }
+                Ok(Err(problem)) if problem.code == ErrorCode::NotController => {
+                    warn!(error = problem.message, "heartbeat failed");
+                }
                 Ok(Err(problem)) => warn!(%problem, "the controller did not accept the heartbeat"),
                 Err(_) => debug!("heartbeat delayed: applying metadata changes"),
             }

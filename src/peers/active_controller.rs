@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::fetch::error;
 use super::{Peer, PeerError, PeerSettings};
 
 /// Delay before a request is retried, for example when a controller is no longer the leader and the new one is not yet
@@ -33,6 +34,7 @@ pub struct Leader {
 pub struct ActiveController {
     leader: watch::Receiver<Option<Leader>>,
     settings: PeerSettings,
+    request_timeout: Duration,
     connection: Mutex<Option<(Leader, Arc<Peer>)>>,
 }
 
@@ -41,7 +43,17 @@ impl ActiveController {
         Self {
             leader,
             settings,
+            request_timeout: Duration::MAX,
             connection: Mutex::new(None),
+        }
+    }
+
+    /// Sets the time after which a request without a response is repeated on a new connection. By default, one attempt may
+    /// take the whole time of the call.
+    pub fn with_request_timeout(self, request_timeout: Duration) -> Self {
+        Self {
+            request_timeout,
+            ..self
         }
     }
 
@@ -55,25 +67,38 @@ impl ActiveController {
     ) -> Result<C::Answer, PeerError> {
         let deadline = Instant::now() + limit;
         let mut leader = self.leader.clone();
+        let mut failure = None;
         loop {
             let peer = timeout_at(deadline, self.peer(&mut leader)).await;
             let (leader_id, peer) = peer.map_err(|_| PeerError::NoController)??;
             let left = deadline.saturating_duration_since(Instant::now());
             let response = tokio::select! {
-                response = peer.call(request, left) => response,
+                response = peer.call(request, left.min(self.request_timeout)) => response,
                 () = replaced(&mut leader, leader_id) => continue,
             };
-            match response {
-                Ok(response) if code_of(&response) != ErrorCode::NotController.code() => return Ok(response),
+            let cause = match response.map(|response| (error(code_of(&response)), response)) {
+                Ok((ErrorCode::NotController, _)) => {
+                    // The leader's host name may have led to another controller.
+                    peer.reconnect();
+                    let address = peer.address().clone();
+                    PeerError::NotActive { address }
+                }
+                Ok((code, response)) => {
+                    peer.check_errors([code]);
+                    return Ok(response);
+                }
                 Err(error @ (PeerError::UnsupportedVersion { .. } | PeerError::Wire { .. })) => {
                     return Err(error);
                 }
-                response if Instant::now() + PAUSE >= deadline => {
-                    return Err(response.err().unwrap_or(PeerError::NoController));
-                }
-                Ok(_) => {}
-                Err(error) => tracing::debug!(%error, "request to the active controller failed; retrying"),
+                // A retry that the deadline has cut short says less about the cause than the attempt before it.
+                Err(error) if Instant::now() >= deadline => failure.unwrap_or(error),
+                Err(error) => error,
+            };
+            peer.log_failure("request to the active controller failed", &cause);
+            if Instant::now() + PAUSE >= deadline {
+                return Err(cause);
             }
+            failure = Some(cause);
             sleep(PAUSE).await;
         }
     }

@@ -1,5 +1,5 @@
-//! Connections to the other brokers: one per broker, created on first use and replaced when the broker's address
-//! changes.
+//! Connections to the other brokers: one per broker, created on first use and replaced when the broker's address or
+//! registration changes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use super::{Peer, PeerSettings};
 
 pub struct BrokerPeers {
     settings: PeerSettings,
-    peers: Mutex<HashMap<i32, Arc<Peer>>>,
+    /// Broker epoch and client by broker id.
+    peers: Mutex<HashMap<i32, (i64, Arc<Peer>)>>,
 }
 
 impl BrokerPeers {
@@ -22,15 +23,22 @@ impl BrokerPeers {
         }
     }
 
+    /// Returns the client for a broker whose broker epoch is unknown.
     pub fn at(&self, broker_id: i32, address: Address) -> Arc<Peer> {
+        self.registered(broker_id, -1, address)
+    }
+
+    /// Returns the client for one registration of a broker. The connection to its previous process is not used again: if that
+    /// machine is gone, a request on it would time out.
+    pub fn registered(&self, broker_id: i32, broker_epoch: i64, address: Address) -> Arc<Peer> {
         let mut peers = self.peers.lock();
-        if let Some(peer) = peers.get(&broker_id)
-            && *peer.address() == address
+        if let Some((epoch, peer)) = peers.get(&broker_id)
+            && (*epoch, peer.address()) == (broker_epoch, &address)
         {
             return peer.clone();
         }
         let peer = Arc::new(Peer::new(address, self.settings.clone()));
-        peers.insert(broker_id, peer.clone());
+        peers.insert(broker_id, (broker_epoch, peer.clone()));
         peer
     }
 }

@@ -1,16 +1,19 @@
 //! Opens the stream to another node: a TCP connection, with TLS if the listener uses it. The SASL login follows in
 //! [`super::login`].
 
-use std::io;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use ottla_config::Address;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::PeerError;
@@ -18,14 +21,21 @@ use super::security::{Security, Stores};
 
 /// Timeout for connecting, and also for the TLS handshake.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
+/// Time after which the next address of a host name is tried while earlier attempts continue (RFC 8305).
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 pub(super) type Stream = Box<dyn Duplex>;
 
-pub(super) async fn dial(address: &Address, security: &Security) -> Result<Stream, PeerError> {
-    let connecting = TcpStream::connect((address.host.as_str(), address.port));
+/// Opens a stream. `previous` is the IP address of the last connection to `address`, and is updated.
+pub(super) async fn dial(
+    address: &Address,
+    previous: &mut Option<SocketAddr>,
+    security: &Security,
+) -> Result<Stream, PeerError> {
+    let connecting = connect_tcp(&address.host, address.port, *previous);
     let connected = with_timeout(connecting).await.and_then(|stream| {
         stream.set_nodelay(true)?;
         Ok(stream)
@@ -34,6 +44,7 @@ pub(super) async fn dial(address: &Address, security: &Security) -> Result<Strea
         address: address.clone(),
         source,
     })?;
+    *previous = stream.peer_addr().ok();
     let Some(stores) = &security.tls else {
         return Ok(Box::new(stream));
     };
@@ -45,8 +56,54 @@ pub(super) async fn dial(address: &Address, security: &Security) -> Result<Strea
     })
 }
 
+/// Resolves the host name and connects to one of its addresses (KIP-302). Names are not cached.
+pub(super) async fn connect_tcp(
+    host: &str,
+    port: u16,
+    previous: Option<SocketAddr>,
+) -> io::Result<TcpStream> {
+    let resolved = lookup_host((host, port)).await?.collect();
+    first_connected(attempt_order(resolved, previous), TcpStream::connect).await
+}
+
+/// Orders the addresses so that those after `previous` come first, because the node at `previous` may hang or be the
+/// wrong one. The address family that the resolver prefers stays first.
+fn attempt_order(mut addresses: Vec<SocketAddr>, previous: Option<SocketAddr>) -> Vec<SocketAddr> {
+    let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
+    if let Some(index) = addresses.iter().position(|address| Some(*address) == previous) {
+        addresses.rotate_left(index + 1);
+    }
+    addresses.sort_by_key(|address| address.is_ipv4() != prefers_ipv4);
+    addresses
+}
+
+/// Returns the first connection that succeeds. An address that does not respond must not use up the timeout of the request,
+/// so the attempts overlap.
+async fn first_connected<T, F: Future<Output = io::Result<T>>>(
+    addresses: Vec<SocketAddr>,
+    connect: impl Fn(SocketAddr) -> F,
+) -> io::Result<T> {
+    let mut addresses = addresses.into_iter();
+    let mut attempts = FuturesUnordered::new();
+    let mut failure = io::Error::new(ErrorKind::NotFound, "the host name has no address");
+    loop {
+        attempts.extend(addresses.next().map(&connect));
+        tokio::select! {
+            attempt = attempts.next() => match attempt {
+                Some(Ok(stream)) => return Ok(stream),
+                // A refusal is more informative than the error for an address family that this machine lacks.
+                Some(Err(_)) if failure.kind() == ErrorKind::ConnectionRefused => {}
+                Some(Err(error)) => failure = error,
+                None => return Err(failure),
+            },
+            () = sleep(NEXT_ADDRESS_DELAY), if addresses.len() > 0 => {}
+        }
+    }
+}
+
 pub(super) async fn tls_handshake(host: &str, stores: Arc<Stores>, stream: TcpStream) -> io::Result<Stream> {
-    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    let name = ServerName::try_from(host.to_owned());
+    let name = name.map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
     let config = spawn_blocking(move || stores.current()).await;
     let connector = TlsConnector::from(config.map_err(io::Error::other)?);
     Ok(Box::new(connector.connect(name, stream).await?))
@@ -54,5 +111,44 @@ pub(super) async fn tls_handshake(host: &str, stores: Arc<Stores>, stream: TcpSt
 
 async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let done = timeout(CONNECT_MAX, step).await;
-    done.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    done.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn addresses(list: &str) -> Vec<SocketAddr> {
+        list.split(' ').map(|address| address.parse().unwrap()).collect()
+    }
+
+    /// Port 1 does not respond, port 2 refuses, port 3 is unreachable, and the others accept.
+    async fn connect(address: SocketAddr) -> io::Result<u16> {
+        match address.port() {
+            1 => std::future::pending().await,
+            2 => Err(ErrorKind::ConnectionRefused.into()),
+            3 => Err(ErrorKind::NetworkUnreachable.into()),
+            port => Ok(port),
+        }
+    }
+
+    #[tokio::test]
+    async fn all_addresses_of_a_name_are_tried() {
+        let all = addresses("10.0.0.1:1 10.0.0.2:2 10.0.0.3:3 10.0.0.4:4 10.0.0.5:5");
+        assert_eq!(with_timeout(first_connected(all, connect)).await.unwrap(), 4);
+        for failing in ["10.0.0.2:2 [::1]:3", "[::1]:3 10.0.0.2:2"] {
+            let error = first_connected(addresses(failing), connect).await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
+        }
+    }
+
+    #[test]
+    fn the_next_connection_starts_with_the_next_address() {
+        let resolved = addresses("10.0.0.1:1 10.0.0.2:1 [::1]:1");
+        let order = |previous: &str| attempt_order(resolved.clone(), previous.parse().ok());
+        assert_eq!(order("10.0.0.1:1"), addresses("10.0.0.2:1 10.0.0.1:1 [::1]:1"));
+        for previous in ["none", "10.0.0.2:1", "10.0.0.9:1"] {
+            assert_eq!(order(previous), resolved);
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! A connection that sends request frames and returns each response frame to its caller.
 //!
 //! As always in Kafka, responses arrive in request order. A task owns the stream. When the task ends for any reason,
-//! all waiting callers are notified.
+//! all waiting callers are notified. The task also ends when a response is overdue, even if its caller no longer waits.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -10,6 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::connect::Stream;
 
@@ -20,6 +21,10 @@ const IN_FLIGHT_MAX: usize = 64;
 const CLAIM_BYTES: usize = 64 << 10;
 /// Size of the read buffer. Small responses are read together with their size field.
 const READ_BYTES: usize = 8 << 10;
+/// Maximum size of the first response, that to ApiVersions. A larger size indicates another protocol.
+const FIRST_RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// First two bytes of a TLS alert, which a listener with TLS sends in response to a plaintext request.
+const TLS_ALERT: [u8; 2] = [21, 3];
 
 pub(super) struct Connection {
     requests: mpsc::Sender<RequestFrame>,
@@ -32,6 +37,7 @@ struct RequestFrame {
     /// Encoded request, including the size field.
     frame: Bytes,
     reply_to: oneshot::Sender<Bytes>,
+    deadline: Instant,
     /// False for Produce requests with `acks=0`.
     has_response: bool,
 }
@@ -40,6 +46,30 @@ struct RequestFrame {
 struct Waiting {
     correlation_id: i32,
     reply_to: oneshot::Sender<Bytes>,
+    deadline: Instant,
+}
+
+/// Requests in flight, in the order of their responses.
+struct InFlight {
+    oldest: Option<Waiting>,
+    others: mpsc::Receiver<Waiting>,
+}
+
+impl InFlight {
+    /// Resolves when the deadline of the oldest request has passed.
+    async fn overdue(&mut self) {
+        if self.oldest.is_none() {
+            self.oldest = self.others.recv().await;
+        }
+        match &self.oldest {
+            Some(oldest) => sleep_until(oldest.deadline).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn take_oldest(&mut self) -> Option<Waiting> {
+        self.oldest.take().or_else(|| self.others.try_recv().ok())
+    }
 }
 
 impl Connection {
@@ -50,10 +80,11 @@ impl Connection {
         let why = ended.clone();
         let task = tokio::spawn(async move {
             let (from, to) = tokio::io::split(stream);
-            let (waiting, mut answered) = mpsc::channel(IN_FLIGHT_MAX);
-            // Dropping `answered` notifies the waiting callers. The error is set before that, so they can read it.
+            let (waiting, others) = mpsc::channel(IN_FLIGHT_MAX);
+            let mut in_flight = InFlight { oldest: None, others };
+            // Dropping `in_flight` notifies the waiting callers. The error is set before that, so they can read it.
             let reading = async {
-                if let Err(error) = read(from, &mut answered, answer_bytes_max).await {
+                if let Err(error) = read(from, &mut in_flight, answer_bytes_max).await {
                     tracing::debug!(%error, "connection to node closed");
                     let _ = why.set(error);
                 }
@@ -71,31 +102,34 @@ impl Connection {
         }
     }
 
-    /// Returns why the connection ended, prefixed with a colon. Empty unless the other node sent an invalid response.
-    pub fn close_reason(&self) -> String {
-        let error = self
-            .close_error
-            .get()
-            .filter(|error| error.kind() == io::ErrorKind::InvalidData);
-        error.map_or_else(String::new, |error| format!(": {error}"))
+    /// Returns the error with which reading has ended.
+    pub fn close_error(&self) -> Option<&io::Error> {
+        self.close_error.get()
     }
 
     /// Sends a request frame and returns the response frame, or `None` if the connection has ended.
-    pub async fn call(&self, correlation_id: i32, frame: Bytes) -> Option<Bytes> {
-        self.request(correlation_id, frame, true).await
+    pub async fn call(&self, correlation_id: i32, frame: Bytes, deadline: Instant) -> Option<Bytes> {
+        self.request(correlation_id, frame, deadline, true).await
     }
 
     /// Sends a request frame to which there is no response. Returns `None` if the connection has ended.
-    pub async fn send(&self, frame: Bytes) -> Option<()> {
-        self.request(0, frame, false).await.map(|_| ())
+    pub async fn send(&self, frame: Bytes, deadline: Instant) -> Option<()> {
+        self.request(0, frame, deadline, false).await.map(|_| ())
     }
 
-    async fn request(&self, correlation_id: i32, frame: Bytes, has_response: bool) -> Option<Bytes> {
+    async fn request(
+        &self,
+        correlation_id: i32,
+        frame: Bytes,
+        deadline: Instant,
+        has_response: bool,
+    ) -> Option<Bytes> {
         let (reply_to, answered) = oneshot::channel();
         let request = RequestFrame {
             correlation_id,
             frame,
             reply_to,
+            deadline,
             has_response,
         };
         self.requests.send(request).await.ok()?;
@@ -128,17 +162,19 @@ async fn write(
             correlation_id,
             frame,
             reply_to,
+            deadline,
             has_response,
         } = request;
         if !has_response {
-            to.write_all(&frame).await?;
-            to.flush().await?;
+            timeout_at(deadline, to.write_all(&frame)).await??;
+            timeout_at(deadline, to.flush()).await??;
             let _ = reply_to.send(Bytes::new());
             continue;
         }
         let next = Waiting {
             correlation_id,
             reply_to,
+            deadline,
         };
         if waiting.send(next).await.is_err() {
             break;
@@ -149,20 +185,23 @@ async fn write(
     Ok(())
 }
 
-async fn read(
-    from: ReadHalf<Stream>,
-    waiting: &mut mpsc::Receiver<Waiting>,
-    answer_bytes_max: usize,
-) -> io::Result<()> {
+async fn read(from: ReadHalf<Stream>, in_flight: &mut InFlight, answer_bytes_max: usize) -> io::Result<()> {
     let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
     let mut from = BufReader::with_capacity(READ_BYTES, from);
     let mut largest_bytes = 0;
     loop {
-        let frame = read_frame(&mut from, CLAIM_BYTES.max(2 * largest_bytes), answer_bytes_max).await?;
+        let bytes_max = match largest_bytes {
+            0 => answer_bytes_max.min(FIRST_RESPONSE_BYTES_MAX),
+            _ => answer_bytes_max,
+        };
+        let frame = tokio::select! {
+            biased;
+            frame = read_frame(&mut from, CLAIM_BYTES.max(2 * largest_bytes), bytes_max) => frame?,
+            () = in_flight.overdue() => return Err(io::ErrorKind::TimedOut.into()),
+        };
         largest_bytes = largest_bytes.max(frame.len());
-        let next = waiting
-            .try_recv()
-            .map_err(|_| invalid("response without a request"))?;
+        let next = in_flight.take_oldest();
+        let next = next.ok_or_else(|| invalid("response without a request"))?;
         let Some(mut id) = frame.get(..4) else {
             return Err(invalid("response without a header"));
         };
@@ -184,7 +223,11 @@ async fn read_frame(
     let announced = from.read_i32().await?;
     let size = usize::try_from(announced).unwrap_or(usize::MAX);
     if size > bytes_max {
-        let why = format!("response of {announced} bytes exceeds the limit of {bytes_max} bytes");
+        let why = if announced.to_be_bytes().starts_with(&TLS_ALERT) {
+            "the listener requires TLS".to_owned()
+        } else {
+            format!("response of {announced} bytes exceeds the limit of {bytes_max} bytes")
+        };
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     let mut frame = BytesMut::new();

@@ -1,6 +1,6 @@
 //! Errors of requests to other nodes.
 
-use std::io;
+use std::io::{self, ErrorKind};
 
 use hyper::Uri;
 use kafka_protocol::protocol::StrBytes;
@@ -35,7 +35,7 @@ pub enum PeerError {
     #[error("{address} closed the connection{why}")]
     Disconnected {
         address: Address,
-        /// Reason for the error, prefixed with a colon; empty if it is unknown.
+        /// Text that follows the message, such as the reason after a colon. May be empty.
         why: String,
     },
     #[error("request to {address} timed out")]
@@ -46,6 +46,8 @@ pub enum PeerError {
     UnsupportedVersion { address: Address, key: i16 },
     #[error("no active controller is available")]
     NoController,
+    #[error("{address} is not the active controller")]
+    NotActive { address: Address },
     #[error("{address}: {source}")]
     Wire { address: Address, source: WireError },
 }
@@ -53,7 +55,7 @@ pub enum PeerError {
 impl PeerError {
     /// Returns whether no process listens on the address.
     pub fn is_connection_refused(&self) -> bool {
-        matches!(self, Self::Connect { source, .. } if source.kind() == io::ErrorKind::ConnectionRefused)
+        matches!(self, Self::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused)
     }
 
     /// Returns whether the node closed the connection or refused a new one, as it does when its process has ended.
@@ -61,9 +63,28 @@ impl PeerError {
         matches!(self, Self::Disconnected { .. }) || self.is_connection_refused()
     }
 
-    /// Returns whether the TLS handshake or the login failed. An immediate retry is not useful then.
+    /// Returns whether one side rejected the TLS handshake, or the login was rejected. An immediate retry is not useful
+    /// then. A connection that ends or times out during either step is not a refusal.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Tls { .. } | Self::Login { .. })
+        match self {
+            // rustls reports alerts and certificate errors as invalid data.
+            Self::Tls { source, .. } => {
+                matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::InvalidInput)
+            }
+            Self::Login { source, .. } => {
+                !matches!(&**source, LoginError::Io(error) if error.kind() == ErrorKind::TimedOut)
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns whether the node could not be reached or did not respond. Another node may respond.
+    pub fn is_unreachable(&self) -> bool {
+        match self {
+            Self::Connect { .. } | Self::Disconnected { .. } | Self::TimedOut { .. } => true,
+            Self::Tls { .. } => !self.is_refusal(),
+            _ => false,
+        }
     }
 }
 

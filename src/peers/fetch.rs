@@ -78,11 +78,31 @@ pub struct FetchedPartition {
 }
 
 impl Peer {
-    /// Sends the request. `limit` must be longer than `max_wait_ms`.
+    /// Sends a request for the metadata log. `limit` must be longer than `max_wait_ms`.
     pub async fn fetch(&self, fetch: &Fetch, limit: Duration) -> Result<Fetched, PeerError> {
         let request = request(fetch, &fetch.partitions);
         let response = self.call_up_to(fetch.version_max, &request, limit).await?;
-        Ok(fetched(response))
+        let fetched = fetched(response);
+        let is_from_leader = |error| matches!(error, ErrorCode::None | ErrorCode::FencedLeaderEpoch);
+        if !fetched
+            .partitions
+            .iter()
+            .all(|partition| is_from_leader(partition.error))
+        {
+            // The host name may lead to several controllers, or have led to the wrong one. A voter has no time to wait for
+            // further errors, because its fetch timeout is short.
+            self.reconnect();
+        }
+        self.reconnect_if_misrouted(fetched.errors());
+        Ok(fetched)
+    }
+}
+
+impl Fetched {
+    /// Returns the error of the whole response, if there is one, and the error codes of the partitions.
+    pub(super) fn errors(&self) -> impl Iterator<Item = ErrorCode> + Clone {
+        let of_partitions = self.partitions.iter().map(|partition| partition.error);
+        self.error.into_result().err().into_iter().chain(of_partitions)
     }
 }
 

@@ -70,7 +70,9 @@ impl FollowedPeer {
         limit: Duration,
     ) -> Result<Fetched, PeerError> {
         let response = self.peer.call_up_to(fetch.version_max, &request, limit).await?;
-        Ok(session.handle_response(fetch, response))
+        let fetched = session.handle_response(fetch, response);
+        self.peer.check_errors(fetched.errors());
+        Ok(fetched)
     }
 }
 

@@ -22,10 +22,9 @@ use hyper_util::rt::TokioIo;
 use ottla_config::SettingError;
 use ottla_config::sasl::oauth::WebLocation;
 use thiserror::Error;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::connect::{Stream, tls_handshake};
+use super::connect::{Stream, connect_tcp, tls_handshake};
 use super::security::Stores;
 
 /// Maximum size of a response. The keys of large providers take several kilobytes, schemas up to a megabyte.
@@ -135,7 +134,7 @@ impl HttpClient {
         let port = self.url.port_u16();
         let port = port.unwrap_or(if self.tls.is_some() { 443 } else { 80 });
         let (host, _) = self.host();
-        let stream = TcpStream::connect((host, port)).await?;
+        let stream = connect_tcp(host, port, None).await?;
         match &self.tls {
             Some(stores) => tls_handshake(host, stores.clone(), stream).await,
             None => Ok(Box::new(stream)),

@@ -17,10 +17,10 @@ use ottla_security::kerberos::keytab::Keytab;
 use ottla_security::tls::random;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::LoginError;
+use super::connect::connect_tcp;
 
 /// Maximum size of a KDC response. A ticket can take several kilobytes if it contains the user's groups from a
 /// directory service.
@@ -109,7 +109,7 @@ pub(super) fn no_random_numbers() -> io::Error {
 
 /// Sends a request to a KDC and returns the response. Both are preceded by their length (RFC 4120, section 7.2.2).
 async fn exchange(center: &Address, message: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect((center.host.as_str(), center.port)).await?;
+    let mut stream = connect_tcp(&center.host, center.port, None).await?;
     let bytes = u32::try_from(message.len()).map_err(io::Error::other)?;
     stream
         .write_all(&[&bytes.to_be_bytes(), message].concat())

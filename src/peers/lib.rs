@@ -8,10 +8,13 @@
 //! A [`Peer`] is one connection to one node. Kafka's brokers answer the requests of a connection one after the other, so a long
 //! poll delays the requests behind it: use a separate [`Peer`] for fetches.
 //!
+//! A connection is replaced when a response is overdue, and when the responses show that it leads to the wrong node. Each new
+//! connection resolves the host name again and uses the current key stores.
+//!
 //! Reading order: [`peer`], `connection` (frames), `connect` (TCP and TLS), `login` (SASL), [`security`],
 //! [`http_client`], `oauth_token` and `kerberos_tickets` (credentials of this node), [`active_controller`],
 //! `controller_calls`, [`brokers`], [`quorum`] (votes), [`fetch`] with [`fetch_session`], [`list_offsets`],
-//! [`fetch_snapshot`], [`transactions`], [`share_group_state`], `produce`.
+//! [`fetch_snapshot`], [`transactions`], [`share_group_state`], `produce`, [`failure_log`].
 
 pub mod active_controller;
 pub mod brokers;
@@ -19,6 +22,7 @@ mod connect;
 mod connection;
 mod controller_calls;
 mod error;
+pub mod failure_log;
 pub mod fetch;
 pub mod fetch_session;
 pub mod fetch_snapshot;

@@ -50,6 +50,7 @@ impl Peer {
             .with_topics(vec![topic]);
         let response = self.call(&request, limit).await?;
         let partition_response = response.topics.first().and_then(|topic| topic.partitions.first());
+        self.check_errors(partition_response.map(|partition| error(partition.error_code)));
         Ok(match partition_response {
             Some(partition_response) if partition_response.error_code == 0 => {
                 Ok((partition_response.offset, partition_response.leader_epoch))

@@ -109,11 +109,22 @@ pub(super) async fn log_in(
         own,
         deadline: Instant::now() + LOGIN_WAIT_MAX,
     };
-    login.run().await.map_err(|error| PeerError::Login {
-        address: peer.address().clone(),
-        listener: security.listener.clone(),
-        mechanism: own.mechanism.name(),
-        source: Box::new(error),
+    let mechanism = own.mechanism.name();
+    login.run().await.map_err(|error| match error {
+        // The node has not rejected the credentials.
+        LoginError::Request(error) if error.is_unreachable() => match *error {
+            PeerError::Disconnected { address, why } => PeerError::Disconnected {
+                address,
+                why: format!(" during {mechanism} authentication{why}"),
+            },
+            error => error,
+        },
+        error => PeerError::Login {
+            address: peer.address().clone(),
+            listener: security.listener.clone(),
+            mechanism,
+            source: Box::new(error),
+        },
     })
 }
 

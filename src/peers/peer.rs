@@ -1,6 +1,9 @@
 //! Client for another node. It reconnects when the connection has ended, and keeps the API versions that the node
 //! supports.
 
+use std::fmt::Display;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
@@ -21,6 +24,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::PeerError;
 use super::connect::dial;
 use super::connection::Connection;
+use super::failure_log::{FailureLog, explain};
 use super::login::log_in;
 use super::security::Security;
 
@@ -32,6 +36,25 @@ const VERSIONS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Version of ApiVersions. All KRaft nodes support it, and later versions only add information about features.
 const VERSIONS_VERSION: i16 = 3;
 const SIZE_BYTES: usize = 4;
+/// How long a connection may return only [`MISROUTED`] errors before it is replaced. The right node also returns them until
+/// it has applied a leader change.
+pub(super) const MISROUTED_MAX: Duration = Duration::from_secs(1);
+/// Errors that a node returns for requests that are meant for another node or another cluster.
+const MISROUTED: [ErrorCode; 13] = [
+    ErrorCode::NotLeaderOrFollower,
+    ErrorCode::NotCoordinator,
+    ErrorCode::NotController,
+    ErrorCode::CoordinatorNotAvailable,
+    ErrorCode::BrokerNotAvailable,
+    ErrorCode::UnknownTopicOrPartition,
+    ErrorCode::UnknownTopicId,
+    ErrorCode::UnknownLeaderEpoch,
+    ErrorCode::InvalidVoterKey,
+    ErrorCode::InconsistentClusterId,
+    ErrorCode::InvalidRequest,
+    ErrorCode::ClusterAuthorizationFailed,
+    ErrorCode::TopicAuthorizationFailed,
+];
 
 /// Settings that all connections from this node to others share.
 #[derive(Clone)]
@@ -51,6 +74,9 @@ pub struct Peer {
     correlation_id: AtomicI32,
     /// API versions from the latest ApiVersions response.
     api_versions: ArcSwapOption<NodeApiVersions>,
+    /// Time since which all responses have had [`MISROUTED`] errors.
+    misrouted_since: parking_lot::Mutex<Option<Instant>>,
+    failures: FailureLog,
 }
 
 /// Connection state. The first caller that finds no connection opens one, and the other callers wait for it.
@@ -58,6 +84,8 @@ struct ConnectionSlot {
     connected: Option<Arc<Connected>>,
     pause: Duration,
     retry_at: Instant,
+    /// IP address and port of the last TCP connection.
+    previous: Option<SocketAddr>,
 }
 
 pub(super) struct Connected {
@@ -111,9 +139,12 @@ impl Peer {
                 connected: None,
                 pause: PAUSE_MIN,
                 retry_at: Instant::now(),
+                previous: None,
             }),
             correlation_id: AtomicI32::new(0),
             api_versions: ArcSwapOption::empty(),
+            misrouted_since: parking_lot::Mutex::new(None),
+            failures: FailureLog::default(),
         }
     }
 
@@ -127,7 +158,8 @@ impl Peer {
     }
 
     /// Sends a request in the newest version that both nodes support. `limit` includes the time for connecting. When it
-    /// expires, the connection is closed, because later responses would be delayed too.
+    /// expires, the connection is closed, because later responses would be delayed too. This also happens if the future has
+    /// been dropped.
     pub async fn call<C: PeerRequest>(&self, request: &C, limit: Duration) -> Result<C::Answer, PeerError> {
         self.call_up_to(C::VERSION_MAX, request, limit).await
     }
@@ -152,30 +184,77 @@ impl Peer {
         limit: Duration,
     ) -> Result<(), PeerError> {
         let request = UntypedRequest::new(version_max, request);
+        let deadline = Instant::now() + limit;
         let sending = async {
             let connected = self.connected().await?;
             let version = self.choose_version(&connected.versions, request)?;
             let frame = self.frame(version, 0, request).map_err(|e| self.wire_error(e))?;
-            let sent = connected.connection.send(frame.freeze()).await;
+            let sent = connected.connection.send(frame.freeze(), deadline).await;
             sent.ok_or_else(|| self.disconnected(&connected.connection))
         };
-        let sent = tokio::time::timeout(limit, sending).await;
+        let sent = timeout_at(deadline, sending).await;
         sent.map_err(|_| self.timed_out())?
     }
 
     /// Closes the connection. Calls that wait for a response fail, and the next call connects again. Returns whether
     /// there was a connection.
     pub fn disconnect(&self) -> bool {
-        // If the lock is held, a connection is still being opened and there is none to close.
-        let Ok(mut slot) = self.connection.try_lock() else {
-            return false;
-        };
-        let Some(connected) = slot.connected.take() else {
-            return false;
-        };
-        connected.connection.close();
+        let connected = self.take_connection();
+        if let Some(connected) = &connected {
+            connected.connection.close();
+        }
+        connected.is_some()
+    }
+
+    /// Makes the next request open a new connection. Requests in flight still receive their responses.
+    pub(super) fn reconnect(&self) {
+        self.take_connection();
+    }
+
+    fn take_connection(&self) -> Option<Arc<Connected>> {
+        // If the lock is held, a connection is still being opened and there is none to take.
+        let mut slot = self.connection.try_lock().ok()?;
+        let connected = slot.connected.take()?;
         slot.retry_at = Instant::now();
-        true
+        Some(connected)
+    }
+
+    /// Replaces the connection if it seems to lead to the wrong node, for example because of a stale DNS record. `errors` are
+    /// the error codes of a response, including those that indicate success.
+    pub fn reconnect_if_misrouted(&self, errors: impl IntoIterator<Item = ErrorCode>) {
+        let mut errors = errors.into_iter().peekable();
+        let is_misrouted = errors.peek().is_some() && errors.all(|error| MISROUTED.contains(&error));
+        let mut since = self.misrouted_since.lock();
+        if !is_misrouted {
+            *since = None;
+        } else if since.get_or_insert_with(Instant::now).elapsed() >= MISROUTED_MAX {
+            self.reconnect();
+        }
+    }
+
+    /// Like [`Self::reconnect_if_misrouted`], for the requests of a node. Also logs errors that require a change of the
+    /// configuration.
+    pub(super) fn check_errors(&self, errors: impl IntoIterator<Item = ErrorCode> + Clone) {
+        let rejection = errors.clone().into_iter().find(|error| {
+            matches!(
+                error,
+                ErrorCode::ClusterAuthorizationFailed
+                    | ErrorCode::TopicAuthorizationFailed
+                    | ErrorCode::BrokerNotAvailable
+                    | ErrorCode::InconsistentClusterId
+                    | ErrorCode::InvalidVoterKey
+            )
+        });
+        match rejection {
+            Some(error) => self.log_failure("another node rejected a request", &explain(error)),
+            None => self.failures.clear(),
+        }
+        self.reconnect_if_misrouted(errors);
+    }
+
+    /// Logs a failed request, as a warning if its cause differs from that of the previous request.
+    pub fn log_failure(&self, message: &str, error: &dyn Display) {
+        self.failures.report(message, &self.address, error);
     }
 
     /// Opens a connection for the next request if there is none. Returns whether there is a connection.
@@ -210,7 +289,10 @@ impl Peer {
         let deadline = Instant::now() + limit;
         let connected = timeout_at(deadline, self.connected())
             .await
-            .map_err(|_| self.timed_out())??;
+            .map_err(|_| PeerError::Connect {
+                address: self.address.clone(),
+                source: ErrorKind::TimedOut.into(),
+            })??;
         self.call_untyped_on(&connected, request, deadline).await
     }
 
@@ -238,7 +320,8 @@ impl Peer {
         let correlation_id = self.correlation_id.fetch_add(1, Ordering::Relaxed);
         let frame = self.frame(version, correlation_id, request);
         let frame = frame.map_err(|source| self.wire_error(source))?;
-        match timeout_at(deadline, connection.call(correlation_id, frame.freeze())).await {
+        let response = connection.call(correlation_id, frame.freeze(), deadline);
+        match timeout_at(deadline, response).await {
             Ok(Some(mut response)) => {
                 ResponseHeader::read(request.key, version, &mut response)
                     .map_err(|source| self.wire_error(source))?;
@@ -286,8 +369,9 @@ impl Peer {
             return Ok(connected.clone());
         }
         sleep_until(slot.retry_at).await;
-        let connected = self.connect().await;
+        let connected = self.connect(&mut slot.previous).await;
         if connected.is_ok() {
+            *self.misrouted_since.lock() = None;
             slot.pause = PAUSE_MIN;
         }
         slot.retry_at = Instant::now() + slot.pause;
@@ -301,14 +385,17 @@ impl Peer {
 
     /// Connects and authenticates. The future is boxed so that TLS and SASL are compiled once, not in each crate that
     /// sends requests.
-    fn connect(&self) -> BoxFuture<'_, Result<Connected, PeerError>> {
-        Box::pin(async {
+    fn connect<'a>(
+        &'a self,
+        previous: &'a mut Option<SocketAddr>,
+    ) -> BoxFuture<'a, Result<Connected, PeerError>> {
+        Box::pin(async move {
             let security = &self.settings.security;
-            let stream = dial(&self.address, security).await?;
+            let stream = dial(&self.address, previous, security).await?;
             let connection = Connection::open(stream, self.settings.answer_bytes_max);
-            let versions = Arc::new(NodeApiVersions::new(
-                self.request_api_versions(&connection).await?,
-            ));
+            let versions = self.request_api_versions(&connection).await;
+            let versions = versions.map_err(|error| self.tls_alert(&connection).unwrap_or(error))?;
+            let versions = Arc::new(NodeApiVersions::new(versions));
             self.api_versions.store(Some(versions.clone()));
             let mut connected = Connected {
                 connection,
@@ -367,10 +454,25 @@ impl Peer {
     }
 
     fn disconnected(&self, connection: &Connection) -> PeerError {
-        PeerError::Disconnected {
+        let why = match connection.close_error() {
+            Some(error) if error.kind() == ErrorKind::TimedOut => return self.timed_out(),
+            Some(error) if error.kind() == ErrorKind::InvalidData => format!(": {error}"),
+            _ => String::new(),
+        };
+        let address = self.address.clone();
+        PeerError::Disconnected { address, why }
+    }
+
+    /// Returns the TLS alert that has ended a new connection. With TLS 1.3, the rejection of a client certificate arrives
+    /// after the client has completed the handshake.
+    fn tls_alert(&self, connection: &Connection) -> Option<PeerError> {
+        let error = connection.close_error()?.get_ref()?;
+        let alert = error.downcast_ref::<rustls::Error>()?.clone();
+        Some(PeerError::Tls {
             address: self.address.clone(),
-            why: connection.close_reason(),
-        }
+            listener: self.settings.security.listener.clone(),
+            source: io::Error::new(ErrorKind::InvalidData, alert),
+        })
     }
 
     fn timed_out(&self) -> PeerError {

@@ -35,10 +35,9 @@ impl Peer {
             .with_topic_data(vec![topic]);
         let response = self.call_up_to(VERSION_MAX, &request, limit).await?;
         let topic = response.responses.first();
-        Ok(match topic.and_then(|topic| topic.partition_responses.first()) {
-            Some(result) if result.error_code == 0 => Ok(()),
-            Some(result) => Err(error(result.error_code)),
-            None => Err(ErrorCode::UnknownServerError),
-        })
+        let result = topic.and_then(|topic| topic.partition_responses.first());
+        let code = result.map_or(ErrorCode::UnknownServerError, |result| error(result.error_code));
+        self.check_errors([code]);
+        Ok(code.into_result())
     }
 }

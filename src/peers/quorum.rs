@@ -41,36 +41,45 @@ pub struct Caller {
 impl Peer {
     /// Sends a quorum request to this peer. An invalid response is treated like a lost one.
     pub async fn call_voter(&self, me: &Caller, call: &Call, limit: Duration) -> Response {
+        // The top-level error code, and the result for the metadata partition.
         let result = match &call.request {
-            Request::Vote { .. } => self.call(&vote_request(me, call), limit).await.map(voted),
+            Request::Vote { .. } => {
+                let response = self.call(&vote_request(me, call), limit).await;
+                response.map(|response| (response.error_code, voted(response)))
+            }
             Request::BeginQuorumEpoch { epoch } => {
-                let request = begin_request(me, call, *epoch);
-                self.call(&request, limit).await.map(begun)
+                let response = self.call(&begin_request(me, call, *epoch), limit).await;
+                response.map(|response| (response.error_code, begun(response)))
             }
             Request::EndQuorumEpoch { epoch, preferred } => {
-                let request = end_request(me, *epoch, preferred);
-                self.call(&request, limit).await.map(ended)
+                let response = self.call(&end_request(me, *epoch, preferred), limit).await;
+                response.map(|response| (response.error_code, ended(response)))
             }
             Request::UpdateRaftVoter { epoch, voter } => {
-                let request = update_request(me, *epoch, voter);
-                self.call(&request, limit).await.map(updated)
+                let response = self.call(&update_request(me, *epoch, voter), limit).await;
+                response.map(|response| (response.error_code, updated(response)))
             }
             // The response does not contain the leader. The metadata log shows whether the change was made.
             Request::AddRaftVoter { voter } => {
-                let request = add_request(me, voter, limit);
-                self.call(&request, limit).await.map(|_| None)
+                let response = self.call(&add_request(me, voter, limit), limit).await;
+                response.map(|response| (response.error_code, None))
             }
             Request::RemoveRaftVoter { voter } => {
                 let request = RemoveRaftVoterRequest::default()
                     .with_cluster_id(Some(text(&me.cluster_id)))
                     .with_voter_id(voter.id)
                     .with_voter_directory_id(voter.directory_id);
-                self.call(&request, limit).await.map(|_| None)
+                let response = self.call(&request, limit).await;
+                response.map(|response| (response.error_code, None))
             }
         };
         match result {
-            Ok(Some(partition)) => Response::Partition(partition),
-            Ok(None) => Response::Failed,
+            Ok((code, partition)) => {
+                self.check_errors([partition
+                    .as_ref()
+                    .map_or(error(code), |partition| partition.error)]);
+                partition.map_or(Response::Failed, Response::Partition)
+            }
             Err(PeerError::UnsupportedVersion { .. }) => Response::Unsupported,
             // The newest common version cannot encode the request, for example a pre-vote.
             Err(PeerError::Wire {
@@ -78,7 +87,7 @@ impl Peer {
                 ..
             }) => Response::Unsupported,
             Err(error) => {
-                tracing::debug!(%error, "no response from voter");
+                self.log_failure("request to a voter failed", &error);
                 Response::Failed
             }
         }

@@ -1,14 +1,15 @@
 //! Security settings for connections to other nodes through one listener: TLS client settings and credentials.
 //!
 //! Key stores and trust stores are read at startup. They are read again when a connection is opened after their files
-//! have changed, so expiring certificates can be replaced without a restart. If a store cannot be read, the previous
-//! one remains in use.
+//! or settings have changed, so expiring certificates can be replaced without a restart. If a store cannot be read, the
+//! previous one remains in use.
 
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use arc_swap::ArcSwapOption;
 use ottla_config::{PeerConnectionSettings, SettingError, TlsClientSettings};
 use ottla_security::tls::client;
 use parking_lot::Mutex;
@@ -36,6 +37,18 @@ impl Security {
         })
     }
 
+    /// Returns whether connections use TLS.
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Replaces the TLS settings for new connections. Does not block: the next connection reads the stores.
+    pub fn update_tls(&self, settings: TlsClientSettings) {
+        if let Some(stores) = &self.tls {
+            stores.settings.store(Some(Arc::new(settings)));
+        }
+    }
+
     /// Settings for a listener without TLS and authentication.
     pub fn none(listener: &str) -> Self {
         Self {
@@ -48,11 +61,12 @@ impl Security {
 
 pub(super) struct Stores {
     /// If `None`, the public certificate authorities that browsers trust are used.
-    settings: Option<TlsClientSettings>,
+    settings: ArcSwapOption<TlsClientSettings>,
     opened: Mutex<Opened>,
 }
 
 struct Opened {
+    settings: Option<Arc<TlsClientSettings>>,
     files: Files,
     config: Arc<ClientConfig>,
 }
@@ -62,25 +76,35 @@ type Files = [Option<(SystemTime, u64)>; 2];
 
 impl Stores {
     pub fn open(settings: Option<TlsClientSettings>) -> Result<Self, SettingError> {
+        let settings = settings.map(Arc::new);
         let opened = Opened {
+            settings: settings.clone(),
             // Read the modification times before the contents, so that a concurrent change is detected the next time.
-            files: files(settings.as_ref()),
-            config: Arc::new(read(settings.as_ref())?),
+            files: files(settings.as_deref()),
+            config: Arc::new(read(settings.as_deref())?),
         };
         Ok(Self {
-            settings,
+            settings: ArcSwapOption::new(settings),
             opened: Mutex::new(opened),
         })
     }
 
-    /// Returns the TLS configuration for new connections. Reloads the stores if their files have changed. Blocks on
-    /// file I/O.
+    /// Returns the TLS configuration for new connections. Reloads the stores if their files or settings have changed.
+    /// Blocks on file I/O.
     pub fn current(&self) -> Arc<ClientConfig> {
-        let files = files(self.settings.as_ref());
+        let settings = self.settings.load_full();
+        let files = files(settings.as_deref());
         let mut opened = self.opened.lock();
-        if opened.files != files {
-            match read(self.settings.as_ref()) {
-                Ok(config) => (opened.files, opened.config) = (files, Arc::new(config)),
+        if opened.files != files || opened.settings != settings {
+            match read(settings.as_deref()) {
+                Ok(config) => {
+                    let config = Arc::new(config);
+                    *opened = Opened {
+                        settings,
+                        files,
+                        config,
+                    };
+                }
                 // The next connection tries again, because the cause may be a lack of file descriptors.
                 Err(error) => {
                     tracing::error!(

@@ -23,5 +23,8 @@ pub async fn ask<C: StateCall>(
         ErrorCode::None => (partition, Ok(result)),
         error => (partition, Err(error)),
     });
-    Ok(results.collect())
+    let results: HashMap<_, _> = results.collect();
+    let codes = results.values().map(|result| result.as_ref().err().copied());
+    peer.check_errors(codes.map(|code| code.unwrap_or(ErrorCode::None)));
+    Ok(results)
 }

@@ -1,5 +1,7 @@
 //! Tests of the client with a fake server, and of the format of its requests.
 
+mod failures;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +29,7 @@ use super::{Peer, PeerError, PeerSettings, Security};
 const LIMIT: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1000;
 
-/// A fake node that supports ApiVersions 3 and BrokerHeartbeat up to version 1.
+/// A fake node that supports ApiVersions 3, Fetch up to version 13, and BrokerHeartbeat and SaslHandshake up to version 1.
 struct FakeNode {
     listener: TcpListener,
 }
@@ -47,8 +49,9 @@ impl FakeNode {
         let (mut stream, _) = self.listener.accept().await.unwrap();
         let (header, _) = request(&mut stream).await;
         assert_eq!((header.api_key, header.api_version), (18, 3));
-        let heartbeat = ApiVersion::default().with_api_key(63).with_max_version(1);
-        let versions = ApiVersionsResponse::default().with_api_keys(vec![heartbeat]);
+        let api = |(key, version)| ApiVersion::default().with_api_key(key).with_max_version(version);
+        let versions =
+            ApiVersionsResponse::default().with_api_keys([(1, 13), (17, 1), (63, 1)].map(api).into());
         answer(&mut stream, &header, &versions).await;
         stream
     }

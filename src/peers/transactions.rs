@@ -71,11 +71,9 @@ impl Peer {
             let partitions = topic.partitions.into_iter();
             partitions.map(move |p| ((name.clone(), p.partition_index), error(p.error_code)))
         });
-        Ok(codes_in_order(
-            partitions,
-            &codes.collect(),
-            ErrorCode::UnknownServerError,
-        ))
+        let codes = codes_in_order(partitions, &codes.collect(), ErrorCode::UnknownServerError);
+        self.check_errors(codes.iter().copied());
+        Ok(codes)
     }
 
     /// Returns one error code per partition, in the same order.
@@ -111,7 +109,9 @@ impl Peer {
             ErrorCode::None => ErrorCode::UnknownServerError,
             code => code,
         };
-        Ok(codes_in_order(partitions, &codes.collect(), of_all))
+        let codes = codes_in_order(partitions, &codes.collect(), of_all);
+        self.check_errors(codes.iter().copied());
+        Ok(codes)
     }
 }
 

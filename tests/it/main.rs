@@ -21,6 +21,7 @@ mod groups;
 mod hostile;
 mod links;
 mod node;
+mod node_connections;
 mod oauth;
 mod quorum;
 mod quotas;

@@ -91,22 +91,13 @@ fn controllers(ctx: &Ctx, request: &DescribeClusterRequest) -> DescribeClusterRe
             .endpoints
             .iter()
             .find(|endpoint| endpoint.name == ctx.connection.listener.name)?;
-        let is_self =
-            controller.id == ctx.node.config.node_id && ctx.connection.listener.advertised.is_none();
-        let (host, port) = if is_self {
-            (
-                ctx.connection.local_addr.ip().to_canonical().to_string(),
-                ctx.connection.local_addr.port(),
-            )
+        let (host, port) = if controller.id == ctx.node.config.node_id {
+            endpoints::own_controller(ctx)
         } else {
-            (endpoint.host.clone(), endpoint.port)
+            (StrBytes::from_string(endpoint.host.clone()), endpoint.port)
         };
         let controller = DescribeClusterBroker::default().with_broker_id(BrokerId(controller.id));
-        Some(
-            controller
-                .with_host(StrBytes::from_string(host))
-                .with_port(i32::from(port)),
-        )
+        Some(controller.with_host(host).with_port(i32::from(port)))
     });
     DescribeClusterResponse::default()
         .with_cluster_id(StrBytes::from_string(ctx.node.cluster_id.clone()))

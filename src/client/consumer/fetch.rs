@@ -1,12 +1,14 @@
 //! Fetch requests of consumers, and the records in their responses.
 
 use std::collections::{HashSet, VecDeque};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
-use ottla_base::{TopicPartition, Uuid};
+use ottla_base::{ErrorCode, TopicPartition, Uuid};
+use ottla_peers::{Peer, PeerError};
 use ottla_storage::batch::control::{EndTxn, end_txn_of};
 use ottla_storage::batch::{AnyBatch, BatchError, Record, Records, records_shared};
 use ottla_wire::{PeerRequest, WireError};
@@ -45,8 +47,17 @@ impl Fetch {
         topics.push(topic.with_topic_id(topic_id).with_partitions(vec![partition]));
     }
 
+    /// Sends the request to the leader of its partitions.
+    pub async fn send(&self, leader: &Peer, limit: Duration) -> Result<FetchResponse, PeerError> {
+        let response = leader.call_up_to(self.version_max(), self, limit).await?;
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let errors = partitions.filter_map(|partition| ErrorCode::from_code(partition.error_code));
+        leader.reconnect_if_misrouted(errors);
+        Ok(response)
+    }
+
     /// Latest version that can be used: brokers without topic ids need the names.
-    pub fn version_max(&self) -> i16 {
+    fn version_max(&self) -> i16 {
         if self.0.topics.iter().any(|topic| topic.topic_id.is_nil()) {
             TOPIC_IDS_SINCE - 1
         } else {

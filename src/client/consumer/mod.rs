@@ -456,7 +456,7 @@ impl Consumer {
             let limit = self.client.settings().request_timeout + wait;
             self.busy_leaders.insert(leader);
             self.fetches.spawn(async move {
-                let result = peer.call_up_to(fetch.version_max(), &fetch, limit).await;
+                let result = fetch.send(&peer, limit).await;
                 Fetched {
                     request,
                     leader,

@@ -256,7 +256,9 @@ impl<T: Send + 'static> Delivery<T> {
             peer.send(version_max, &request, limit).await?;
             return Ok(-1);
         }
-        offset(&peer.call_up_to(version_max, &request, limit).await?)
+        let result = offset(&peer.call_up_to(version_max, &request, limit).await?);
+        peer.reconnect_if_misrouted(result.as_ref().err().and_then(ClientError::code));
+        result
     }
 
     /// Creates batches with the same records, which are sent again.

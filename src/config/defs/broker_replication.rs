@@ -7,8 +7,8 @@ use crate::def::config_defs;
 config_defs! { REPLICATION:
     "auto.leader.rebalance.enable" Boolean = "true", Any, High ReadOnly Used,
         "Periodically move leadership back to the preferred replicas.";
-    "controller.socket.timeout.ms" Int = "30000", Any, Medium ReadOnly Accepted,
-        "Socket timeout of the channel to the controller.";
+    "controller.socket.timeout.ms" Int = "30000", Any, Medium ReadOnly Used,
+        "Time after which a broker repeats a request to the active controller on a new connection.";
     "default.replication.factor" Int = "1", Any, Medium ReadOnly Used,
         "Replication factor of a topic that is created without one.";
     "delete.records.purgatory.purge.interval.requests" Int = "1", Any, Medium ReadOnly NotApplicable,

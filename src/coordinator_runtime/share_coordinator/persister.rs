@@ -17,7 +17,6 @@ use ottla_coordinator::share_state::command::{Reply, StateChange, StateOperation
 use ottla_kraft::ControllerLink;
 use ottla_replica::share::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates};
 use tokio::time::timeout;
-use tracing::info;
 
 use super::request_batcher::{Answers, BatchedPartitions, RequestBatcher};
 use super::{ShareCoordinator, remote_coordinator};
@@ -167,7 +166,6 @@ async fn send(
                 coordinator.limit,
             ))
             .await
-            .inspect_err(|error| info!(%error, "request to share coordinator failed"))
             .ok(),
         None => None,
     };

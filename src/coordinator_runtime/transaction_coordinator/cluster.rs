@@ -64,7 +64,7 @@ impl ClusterMarkers {
                 match broker.unless_fenced(written).await {
                     Ok(responses) => codes = responses,
                     Err(error) => {
-                        tracing::info!(leader, %error, "failed to send transaction markers to broker; retrying")
+                        tracing::debug!(leader, %error, "failed to send transaction markers to broker; retrying")
                     }
                 }
             }
@@ -135,7 +135,7 @@ impl TransactionVerifier for ClusterVerifier {
                 .peer
                 .add_partitions_to_txn(&open, &request.partitions, broker.limit);
             broker.unless_fenced(added).await.unwrap_or_else(|error| {
-                tracing::info!(coordinator, %error, "transaction verification failed");
+                tracing::debug!(coordinator, %error, "transaction verification failed");
                 unavailable
             })
         })

@@ -12,13 +12,14 @@ use ottla_metadata::Problem;
 use ottla_metadata::raft::{FetchFrom, PartitionResponse, QuorumHistory};
 use ottla_peers::PeerError;
 use ottla_peers::active_controller::ActiveController;
+use ottla_peers::failure_log::{FailureLog, explain};
 use ottla_peers::fetch::{Fetched, FetchedPartition};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use super::events::Event;
 use super::quorum_member::QuorumMember;
 use super::{OpenError, election};
-use crate::metadata_log::fetching::{MetadataFetcher, SnapshotFetchError};
+use crate::metadata_log::fetching::{FETCH_FAILED, MetadataFetcher, SnapshotFetchError};
 use crate::metadata_log::snapshot_file::SnapshotId;
 use crate::metadata_log::store::{MetadataLogError, QuorumChange, quorum_changes};
 
@@ -49,8 +50,9 @@ pub(super) struct Following {
     /// Whether the leader did not respond. Only set on a node that is not a voter: it cannot start an election, so it
     /// looks for a new leader.
     is_silent: bool,
-    /// Reason for the last failure to get metadata from a controller; empty after a success.
-    complaint: String,
+    /// Address to which the last request was sent.
+    target: Option<Address>,
+    failures: FailureLog,
     is_registering: bool,
     register_after: Option<Instant>,
 }
@@ -75,12 +77,10 @@ impl Following {
         self.not_before = Some(Instant::now() + pause);
     }
 
-    /// Switches to the next controller. Logs a warning, but does not repeat it until metadata has arrived again.
+    /// Logs why the last request failed, and switches to the next controller.
     fn switch_controller(&mut self, why: &dyn Display) {
-        if std::mem::replace(&mut self.complaint, why.to_string()).is_empty() {
-            warn!(%why, "failed to fetch the metadata log from a controller")
-        } else {
-            debug!(%why, "failed to fetch the metadata log from a controller")
+        if let Some(address) = &self.target {
+            self.failures.report(FETCH_FAILED, address, why);
         }
         self.fetch_from_next();
     }
@@ -110,6 +110,7 @@ impl QuorumMember {
         let Some(peer) = self.connections.log(&self.options, &address) else {
             return;
         };
+        self.following.target = Some(address.clone());
         let fetcher = self.fetcher();
         let request = fetcher.next_request(&self.metadata, self.quorum.leader().0);
         let (generation, events) = (self.following.generation, self.events.clone());
@@ -203,8 +204,7 @@ impl QuorumMember {
             return Err(OpenError::OtherCluster(self.options.cluster_id.clone()));
         }
         let Some(partition) = fetched.partitions.into_iter().next() else {
-            self.following
-                .switch_controller(&crate::fetch_error_text(fetched.error));
+            self.following.switch_controller(&explain(fetched.error));
             return Ok(());
         };
         let Some((leader_id, epoch)) = partition.leader else {
@@ -254,7 +254,7 @@ impl QuorumMember {
         if !self.append(&partition.records)? {
             return Ok(());
         }
-        self.following.complaint.clear();
+        self.following.failures.clear();
         let high_watermark = Some(partition.high_watermark).filter(|offset| *offset >= 0);
         let actions = self.quorum.fetched(self.now(), high_watermark);
         self.perform(actions)?;

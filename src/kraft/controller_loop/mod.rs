@@ -140,6 +140,7 @@ pub struct ControllerHandle {
     commands: mpsc::Sender<Command>,
     events: mpsc::Sender<Event>,
     log: MetadataLog,
+    endpoints: Arc<[Endpoint]>,
     known_leader: watch::Receiver<KnownLeader>,
     leader: watch::Receiver<Option<Leader>>,
     caught_up: watch::Receiver<Option<Arc<Image>>>,
@@ -198,6 +199,11 @@ impl ControllerHandle {
     /// Returns whether this node is the only voter, and therefore the leader.
     pub fn is_only_voter(&self) -> bool {
         self.known_leader.borrow().is_only_voter
+    }
+
+    /// Returns the advertised endpoint of a controller listener of this node.
+    pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
+        self.endpoints.iter().find(|endpoint| endpoint.name == listener)
     }
 
     pub fn known_leader(&self) -> KnownLeader {
@@ -364,6 +370,7 @@ impl ControllerLoop {
             commands: command_sender,
             events: event_sender,
             log: member.metadata.log.clone(),
+            endpoints: member.options.endpoints.as_slice().into(),
             known_leader: member.known_leader(),
             leader: member.leader(),
             caught_up: member.caught_up(),
@@ -384,6 +391,11 @@ impl ControllerLoop {
     /// Returns the cluster metadata known at startup. It may be incomplete if there are other voters.
     pub fn image(&self) -> Arc<Image> {
         self.member.image()
+    }
+
+    /// Returns the cluster metadata at the end of the local log, including records that are not known to be committed. Blocks.
+    pub fn stored_image(&self) -> Arc<Image> {
+        self.member.metadata.stored_image()
     }
 
     /// Publishes all current metadata, then processes commands on a separate thread until the controller is stopped.

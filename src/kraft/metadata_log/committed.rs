@@ -38,6 +38,15 @@ impl CommittedMetadata {
         Arc::new(self.loaded.replay.image().clone())
     }
 
+    /// Returns the metadata at the end of the log, including records that are not known to be committed. Blocks.
+    pub fn stored_image(&self) -> Arc<Image> {
+        match self.log.read_to_end(&self.loaded) {
+            Ok(loaded) => Arc::new(loaded.replay.image().clone()),
+            // The error is reported when these records are committed.
+            Err(_) => self.image(),
+        }
+    }
+
     /// Returns the offset of the last committed and applied record.
     pub fn offset(&self) -> i64 {
         self.loaded.replay.image().offset

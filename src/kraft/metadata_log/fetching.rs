@@ -21,6 +21,8 @@ use super::snapshot_file::SnapshotId;
 
 /// Maximum time that the leader waits for new records before it responds.
 const WAIT_MS: i32 = 500;
+/// Log message for a failed request.
+pub(crate) const FETCH_FAILED: &str = "failed to fetch the metadata log from a controller";
 
 /// The node that sends the requests.
 #[derive(Clone)]

@@ -6,13 +6,14 @@ use std::time::Duration;
 use ottla_base::ErrorCode;
 use ottla_config::Address;
 use ottla_metadata::Delta;
+use ottla_peers::Peer;
+use ottla_peers::failure_log::explain;
 use ottla_peers::fetch::{Fetched, FetchedPartition};
-use ottla_peers::{Peer, PeerError};
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::quorum::ResponseEffect;
 use super::{Follower, ObserverError};
-use crate::metadata_log::fetching::SnapshotFetchError;
+use crate::metadata_log::fetching::{FETCH_FAILED, SnapshotFetchError};
 use crate::metadata_log::quorum_state::QuorumState;
 use crate::metadata_log::snapshot_file::SnapshotId;
 use crate::metadata_log::store::MetadataLogError;
@@ -41,23 +42,14 @@ impl Follower {
         match response {
             Ok(fetched) => self.handle_fetched(&address, fetched).await,
             Err(error) => {
+                self.switch_controller(&address, &error).await;
                 if error.is_refusal() {
-                    self.log_rejection(&error).await;
+                    // Other controllers will probably reject this node too.
+                    tokio::time::sleep(REFUSED_PAUSE).await;
                 }
-                self.switch_controller(&error).await;
                 Ok(None)
             }
         }
-    }
-
-    /// Logs an authentication failure, even if the log already says that no controller responds. Then waits, because
-    /// other controllers will probably reject this node too.
-    async fn log_rejection(&mut self, error: &PeerError) {
-        if !std::mem::replace(&mut self.has_logged_refusal, true) {
-            warn!(%error, "controller rejected authentication; retrying");
-        }
-        self.complaint = error.to_string();
-        tokio::time::sleep(REFUSED_PAUSE).await;
     }
 
     pub(super) async fn handle_fetched(
@@ -69,8 +61,7 @@ impl Follower {
             return Err(ObserverError::OtherCluster(self.fetcher.cluster_id.clone()));
         }
         let Some(partition) = fetched.partitions.into_iter().next() else {
-            self.switch_controller(&crate::fetch_error_text(fetched.error))
-                .await;
+            self.switch_controller(sender, &explain(fetched.error)).await;
             return Ok(None);
         };
         let leader = partition.leader.unwrap_or((NOBODY, self.quorum.epoch()));
@@ -80,17 +71,18 @@ impl Follower {
             .update_leader(leader, at.map(|(_, address)| address), sender);
         if effect == ResponseEffect::News {
             info!(leader = leader.0, epoch = leader.1, "quorum leader changed");
-            self.leader.send_replace(self.quorum.leader().cloned());
         }
+        self.publish_leader();
         let delta = match (effect, partition.error) {
             (ResponseEffect::Older, _) => {
-                self.switch_controller(&"it knows an older epoch").await;
+                self.switch_controller(sender, &"the controller has an older epoch")
+                    .await;
                 None
             }
             (_, ErrorCode::None) => self.append_fetched(sender, partition).await?,
             (ResponseEffect::News, _) if leader.0 >= 0 => None,
             (_, error) => {
-                self.switch_controller(&error).await;
+                self.switch_controller(sender, &error).await;
                 None
             }
         };
@@ -103,8 +95,9 @@ impl Follower {
         sender: &Address,
         partition: FetchedPartition,
     ) -> Result<Option<Delta>, ObserverError> {
-        self.complaint.clear();
-        self.has_logged_refusal = false;
+        self.quorum.keep_controller(sender);
+        self.last_error.clear();
+        self.failures.clear();
         if let Some((end_offset, epoch)) = partition.snapshot {
             let id = SnapshotId { end_offset, epoch };
             return self.fetch_snapshot(sender, id).await;
@@ -148,12 +141,12 @@ impl Follower {
             },
             Err(SnapshotFetchError::Io(source)) => Err(MetadataLogError::Io { path, source }.into()),
             Err(error @ SnapshotFetchError::Transient(_)) => {
-                self.switch_controller(&error).await;
+                self.switch_controller(sender, &error).await;
                 tokio::time::sleep(REFUSED_PAUSE).await;
                 Ok(None)
             }
             Err(error) => {
-                self.switch_controller(&error).await;
+                self.switch_controller(sender, &error).await;
                 Ok(None)
             }
         }
@@ -178,13 +171,24 @@ impl Follower {
         self.controller.insert(line)
     }
 
-    /// Switches to the next controller. Logs a warning, but does not repeat it until metadata has arrived again.
-    async fn switch_controller(&mut self, why: &dyn Display) {
-        if std::mem::replace(&mut self.complaint, why.to_string()).is_empty() {
-            warn!(%why, "failed to fetch the metadata log from a controller")
-        } else {
-            debug!(%why, "failed to fetch the metadata log from a controller")
+    /// Passes the leader to the clients for the active controller. As in Kafka, they reach a static voter at its address in
+    /// `controller.quorum.voters`.
+    fn publish_leader(&self) {
+        let mut leader = self.quorum.leader().cloned();
+        if let Some(leader) = &mut leader
+            && self.metadata.loaded.replay.image().features.kraft_version == 0
+            && let Some(address) = self.fetcher.config.static_voter_address(leader.id)
+        {
+            leader.address = address;
         }
+        self.leader
+            .send_if_modified(|current| std::mem::replace(current, leader) != *current);
+    }
+
+    /// Logs why the request to `address` failed, and switches to the next controller.
+    async fn switch_controller(&mut self, address: &Address, why: &dyn Display) {
+        self.failures.report(FETCH_FAILED, address, why);
+        self.last_error = why.to_string();
         self.quorum.switch_controller();
         tokio::time::sleep(PAUSE).await;
     }

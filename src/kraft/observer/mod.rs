@@ -23,6 +23,7 @@ use ottla_base::{Clock, Uuid};
 use ottla_config::{Address, BrokerConfig, Settings as _};
 use ottla_metadata::{Delta, Image};
 use ottla_peers::active_controller::Leader;
+use ottla_peers::failure_log::FailureLog;
 use ottla_peers::{Peer, PeerSettings};
 use ottla_storage::Log;
 use thiserror::Error;
@@ -70,7 +71,7 @@ pub enum ObserverError {
     },
 }
 
-/// An observer that has caught up with the cluster metadata and waits for the subscribers to be ready.
+/// An observer that has read its log and waits for the subscribers to be ready.
 pub struct Observer {
     follower: Follower,
     stops: mpsc::Receiver<oneshot::Sender<()>>,
@@ -89,11 +90,10 @@ struct Follower {
     controller: Option<Peer>,
     is_caught_up: bool,
     /// Reason for the last failure to get metadata from a controller; empty after a success.
-    complaint: String,
+    last_error: String,
+    failures: FailureLog,
     /// Number of consecutive damaged responses.
     damaged: u32,
-    /// Whether the authentication failure has been logged.
-    has_logged_refusal: bool,
     leader: watch::Sender<Option<Leader>>,
     published: watch::Sender<Arc<Image>>,
 }
@@ -110,34 +110,38 @@ pub struct ObserverHandle {
 }
 
 impl Observer {
-    /// Reads the local log, finds the leader, and fetches until this node has everything that was committed by then.
-    /// Blocks.
-    pub fn open(options: Options, runtime: &Handle) -> Result<(Self, ObserverHandle), ObserverError> {
+    /// Reads the local log. Blocks. [`Self::catch_up`] must follow.
+    pub fn open(options: Options) -> Result<(Self, ObserverHandle), ObserverError> {
         let (stop, stops) = mpsc::channel(1);
-        let mut follower = Follower::open(options)?;
+        let follower = Follower::open(options)?;
         let handle = ObserverHandle {
             leader: follower.leader.subscribe(),
             published: follower.published.subscribe(),
             log: follower.metadata.log.clone(),
             stop,
         };
+        Ok((Self { follower, stops }, handle))
+    }
+
+    /// Returns the cluster metadata at the end of the local log, including records that are not known to be committed. Blocks.
+    pub fn stored_image(&self) -> Arc<Image> {
+        self.follower.metadata.stored_image()
+    }
+
+    /// Finds the leader, and fetches until this node has everything that was committed by then. Blocks.
+    pub fn catch_up(&mut self, runtime: &Handle) -> Result<(), ObserverError> {
+        let follower = &mut self.follower;
         let limit_ms = follower
             .fetcher
             .config
             .i32("initial.broker.registration.timeout.ms");
         let limit = Duration::from_millis(u64::try_from(limit_ms).unwrap_or(0));
         let caught_up = runtime.block_on(async { tokio::time::timeout(limit, follower.catch_up()).await });
-        match caught_up {
-            Ok(result) => result?,
-            Err(_) => {
-                return Err(ObserverError::NoLeader {
-                    limit,
-                    controllers: names(&bootstrap(&follower.fetcher.config)),
-                    why: follower.complaint,
-                });
-            }
-        }
-        Ok((Self { follower, stops }, handle))
+        caught_up.map_err(|_| ObserverError::NoLeader {
+            limit,
+            controllers: names(&bootstrap(&follower.fetcher.config)),
+            why: follower.last_error.clone(),
+        })?
     }
 
     /// Returns the cluster metadata at startup.
@@ -170,9 +174,9 @@ impl Follower {
             settings: options.controllers,
             controller: None,
             is_caught_up: false,
-            complaint: String::new(),
+            last_error: String::new(),
+            failures: FailureLog::default(),
             damaged: 0,
-            has_logged_refusal: false,
             leader: watch::Sender::new(None),
             published: watch::Sender::new(Arc::new(Image::empty())),
             fetcher: MetadataFetcher {

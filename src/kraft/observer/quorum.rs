@@ -12,9 +12,9 @@ pub(super) struct Quorum {
     /// Addresses to try if there is no leader or the leader does not respond.
     bootstrap: Vec<Address>,
     next: usize,
-    /// Whether the leader did not respond. The next request then goes to another controller, which may know a new
-    /// leader.
-    is_silent: bool,
+    /// Address for the next request. If `None`, the leader is unknown or did not respond, and the request goes to a bootstrap
+    /// address, where a controller may know a new leader.
+    target: Option<Address>,
 }
 
 /// Effect of a controller's response on the known leader and epoch.
@@ -33,7 +33,7 @@ impl Quorum {
             leader: None,
             bootstrap,
             next: 0,
-            is_silent: false,
+            target: None,
         }
     }
 
@@ -46,15 +46,19 @@ impl Quorum {
     }
 
     pub fn fetch_target(&self) -> Option<&Address> {
-        match &self.leader {
-            Some(leader) if !self.is_silent => Some(&leader.address),
-            _ => self.bootstrap.get(self.next % self.bootstrap.len().max(1)),
-        }
+        let bootstrap = self.bootstrap.get(self.next % self.bootstrap.len().max(1));
+        self.target.as_ref().or(bootstrap)
+    }
+
+    /// Keeps fetching from an address at which the leader has responded. The address that the leader announces may be
+    /// unreachable from this node.
+    pub fn keep_controller(&mut self, sender: &Address) {
+        self.target = Some(sender.clone());
     }
 
     /// Switches to the next controller, because the current one did not provide metadata.
     pub fn switch_controller(&mut self) {
-        self.is_silent = true;
+        self.target = None;
         self.next = self.next.wrapping_add(1);
     }
 
@@ -74,9 +78,15 @@ impl Quorum {
             let address = at.unwrap_or_else(|| sender.clone());
             self.epoch = epoch;
             self.leader = (id >= 0).then_some(Leader { id, epoch, address });
+        } else if self.target.is_none()
+            && let Some(leader) = self.leader.as_mut().filter(|leader| leader.id == id)
+            && let Some(address) = at
+        {
+            // The leader did not respond. The first controller that named it may have had an outdated address.
+            leader.address = address;
         }
-        // Reset even if the response names the leader that did not respond, so that this leader is tried again.
-        self.is_silent = false;
+        // Also if the response names the leader that did not respond, so that this leader is tried again.
+        self.target = self.leader.as_ref().map(|leader| leader.address.clone());
         if is_new {
             ResponseEffect::News
         } else {
@@ -129,6 +139,16 @@ mod tests {
             ResponseEffect::News
         );
         assert_eq!(quorum.fetch_target(), Some(&at(2)));
+    }
+
+    #[test]
+    fn a_new_address_of_the_same_leader_is_used() {
+        let mut quorum = Quorum::new(0, vec![at(1)]);
+        quorum.update_leader((1, 1), Some(at(8)), &at(1));
+        quorum.switch_controller();
+        quorum.update_leader((1, 1), Some(at(9)), &at(1));
+        assert_eq!(quorum.leader().map(|leader| &leader.address), Some(&at(9)));
+        assert_eq!(quorum.fetch_target(), Some(&at(9)));
     }
 
     #[test]

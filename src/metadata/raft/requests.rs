@@ -153,6 +153,12 @@ impl Quorum {
     fn handle_announcement(&mut self, claim: &LeaderAnnouncement) -> Result<(), ErrorCode> {
         self.check_voter_request(claim.epoch, claim.leader_id)?;
         let is_possible = self.learn(claim.epoch, Some(claim.leader_id), claim.address.as_ref());
+        // After a restart, the address of the leader comes from the voters in the log, which may be outdated.
+        let (id, announced) = (claim.leader_id, claim.address.as_ref());
+        let address = self.address_to_follow(id, announced);
+        if self.follows(Some(id)) && address != self.address_of(id) {
+            self.meet_leader(Leader { id, address });
+        }
         self.check_is_meant(claim.voter)?;
         if is_possible {
             Ok(())
@@ -193,12 +199,7 @@ impl Quorum {
             return true;
         };
         let current = self.term.leader.as_ref().map(|leader| leader.id);
-        let address = if id == self.me.id {
-            // This node was the leader, but has a new disk or has lost its state. It cannot follow itself.
-            None
-        } else {
-            address.cloned().or_else(|| self.address_of(id))
-        };
+        let address = self.address_to_follow(id, address);
         let is_lost = self
             .term
             .leader
@@ -210,6 +211,20 @@ impl Quorum {
             _ => self.meet_leader(Leader { id, address }),
         }
         true
+    }
+
+    /// Returns the address at which to fetch from a leader. The addresses of static voters are those in
+    /// `controller.quorum.voters`, regardless of what the leader announces.
+    fn address_to_follow(&self, leader_id: i32, announced: Option<&Address>) -> Option<Address> {
+        if leader_id == self.me.id {
+            // This node was the leader, but has a new disk or has lost its state. It cannot follow itself.
+            return None;
+        }
+        let configured = self.address_of_voter(leader_id);
+        configured
+            .filter(|_| self.kraft_version() == 0)
+            .or_else(|| announced.cloned())
+            .or_else(|| self.address_of(leader_id))
     }
 
     pub(super) fn follows(&self, leader_id: Option<i32>) -> bool {

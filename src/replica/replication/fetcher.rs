@@ -3,6 +3,7 @@
 //! The data of each partition is processed independently. A partition whose disk hangs, or whose records must be synced
 //! first, is left out of the next request and does not delay the others for long.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,13 +11,15 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use ottla_base::{ErrorCode, Uuid};
+use ottla_config::Address;
 use ottla_metadata::image::Endpoint;
 use ottla_peers::PeerError;
+use ottla_peers::failure_log::FailureLog;
 use ottla_peers::fetch::{Fetch, Fetched, FetchedPartition, From};
 use ottla_peers::list_offsets::OffsetSpec;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::schedule::{BUSY_WAIT_MAX, FetchSchedule, NextFetch, RequestedPartition, SessionChanges, Step};
 use super::{Connect, FetchSettings, Leader, OffsetQuery};
@@ -31,6 +34,11 @@ const CANCEL_DELAY: Duration = Duration::from_millis(5);
 /// Minimum time between two cancelled requests. The next request must contain all partitions, because the fetch session
 /// ends.
 const CANCEL_INTERVAL_MIN: Duration = Duration::from_millis(500);
+/// Interval at which a fetcher that waits for a response checks whether the leader has registered again.
+const REGISTRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Broker epoch of the leader, and its endpoint for other brokers.
+type Registration = (i64, Endpoint);
 
 pub(super) struct Fetcher {
     leader_id: i32,
@@ -45,8 +53,9 @@ pub(super) struct Fetcher {
     /// False after a request was cancelled, until the next one is answered. Otherwise, a follower of a slow leader could
     /// receive nothing while many partitions are added.
     may_cancel: AtomicBool,
-    /// Client for the leader, with the registered endpoint that it connects to.
-    leader_client: Mutex<Option<(Endpoint, Arc<dyn Leader>)>>,
+    /// Client for the leader, with the registration that it connects to.
+    leader_client: Mutex<Option<(Registration, Arc<dyn Leader>)>>,
+    failures: FailureLog,
 }
 
 impl Fetcher {
@@ -67,6 +76,7 @@ impl Fetcher {
             cancelled_at: Mutex::new(None),
             may_cancel: AtomicBool::new(true),
             leader_client: Mutex::new(None),
+            failures: FailureLog::default(),
         })
     }
 
@@ -135,31 +145,35 @@ impl Fetcher {
 
     /// Sends a fetch request. If it fails, returns when to repeat it.
     async fn fetch(&self, changes: SessionChanges) -> Result<(Arc<dyn Leader>, Fetched), NextFetch> {
-        let leader = self.leader()?;
+        let (registration, leader) = self.leader()?;
         let request = self.request(&changes);
         let in_flight = leader.fetch(request, changes.removed, self.settings.answer_wait_max);
-        let Some(response) = self.response_or_cancel(&*leader, in_flight).await else {
-            return Err(NextFetch::Now);
+        let response = tokio::select! {
+            biased;
+            response = self.response_or_cancel(&*leader, in_flight) => response,
+            () = self.registration_changed(&registration) => None,
         };
+        let response = response.ok_or(NextFetch::Now)?;
         let now_ms = self.cluster.now_ms();
         self.cluster
             .disconnected_leaders
             .record(self.leader_id, &response, now_ms);
-        match response {
-            Ok(fetched) if fetched.error == ErrorCode::None => Ok((leader, fetched)),
-            Ok(fetched) => {
-                tracing::warn!(
-                    leader = self.leader_id,
-                    error = fetched.error.name(),
-                    "leader rejected replica fetch"
-                );
-                Err(self.later())
+        let error = match response {
+            Ok(fetched) if fetched.error == ErrorCode::None => {
+                self.failures.clear();
+                return Ok((leader, fetched));
             }
-            Err(error) => {
-                tracing::warn!(leader = self.leader_id, %error, "no response from leader");
-                Err(self.later())
-            }
-        }
+            Ok(fetched) => fetched.error.to_string(),
+            Err(error) => error.to_string(),
+        };
+        let (_, Endpoint { host, port, .. }) = registration;
+        self.log_failure(&Address { host, port }, &error);
+        Err(self.later())
+    }
+
+    fn log_failure(&self, address: &dyn Display, error: &dyn Display) {
+        let message = format!("replica fetch from broker {} failed", self.leader_id);
+        self.failures.report(&message, address, error);
     }
 
     /// Waits for the response. Returns `None` if the request was cancelled because of new partitions.
@@ -198,23 +212,42 @@ impl Fetcher {
         sleep_until(earliest.map_or(due, |earliest| earliest.max(due))).await;
     }
 
-    /// Returns the client for the leader. Fails if its endpoint is unknown or has changed, because the session ends with the
-    /// previous client.
-    fn leader(&self) -> Result<Arc<dyn Leader>, NextFetch> {
-        let image = self.cluster.now().image;
-        let broker = image.brokers.get(&self.leader_id);
+    /// Returns the client for the leader. Fails if its endpoint is unknown or its registration has changed, because the session
+    /// ends with the previous client.
+    fn leader(&self) -> Result<(Registration, Arc<dyn Leader>), NextFetch> {
         let mut client = self.leader_client.lock();
-        let Some(endpoint) = broker.and_then(|broker| broker.endpoint(&self.settings.listener)) else {
-            tracing::debug!(leader = self.leader_id, "leader is not registered");
+        let Some(current) = self.registration() else {
+            let error = format!(
+                "the broker is not registered with listener {}",
+                self.settings.listener
+            );
+            self.log_failure(&"unknown", &error);
             *client = None;
             return Err(self.later());
         };
-        let (connected, leader) = client.get_or_insert_with(|| (endpoint.clone(), (self.connect)(endpoint)));
-        if connected != endpoint {
+        let (connected, leader) = client.get_or_insert_with(|| (current.clone(), (self.connect)(&current.1)));
+        if *connected != current {
             *client = None;
             return Err(NextFetch::Now);
         }
-        Ok(leader.clone())
+        Ok((current, leader.clone()))
+    }
+
+    fn registration(&self) -> Option<Registration> {
+        let image = self.cluster.now().image;
+        let broker = image.brokers.get(&self.leader_id)?;
+        Some((broker.epoch, broker.endpoint(&self.settings.listener)?.clone()))
+    }
+
+    /// Resolves when the leader has registered again. If its previous machine is gone, the request in flight would only end
+    /// with a timeout.
+    async fn registration_changed(&self, connected: &Registration) {
+        loop {
+            sleep(REGISTRATION_CHECK_INTERVAL).await;
+            if self.registration().as_ref() != Some(connected) {
+                return;
+            }
+        }
     }
 
     fn request(&self, changes: &SessionChanges) -> Fetch {

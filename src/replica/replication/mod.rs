@@ -13,6 +13,8 @@
 mod fetcher;
 pub(super) mod fetchers;
 mod isr_changes;
+#[cfg(test)]
+mod registration_tests;
 mod schedule;
 #[cfg(test)]
 mod tests;

@@ -331,6 +331,11 @@ impl Member {
 
     /// Checks an error code of the coordinator. The next request searches for the coordinator again if it has moved.
     fn check(&self, code: i16) -> Result<(), ClientError> {
+        let coordinator = *self.coordinator.lock();
+        if let Some(node) = coordinator.and_then(|id| self.client.cluster().nodes.get(&id).cloned()) {
+            let peer = self.peers.at(node.id, node.address);
+            peer.reconnect_if_misrouted(ErrorCode::from_code(code));
+        }
         let has_moved = [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable];
         if has_moved.iter().any(|moved| moved.code() == code) {
             *self.coordinator.lock() = None;

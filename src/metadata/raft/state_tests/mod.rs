@@ -1,5 +1,6 @@
 //! Tests of each state, with the behaviour of Apache Kafka as the reference: responses, actions and timeouts.
 
+mod addresses;
 mod leading;
 mod nonsense;
 mod voting;
