@@ -245,7 +245,7 @@ fn directories(replicas: &[(TopicIdPartition, Uuid)]) -> Vec<DirectoryData> {
     directories.collect()
 }
 
-fn creatable(topic: &CreateTopic) -> CreatableTopic {
+pub(super) fn creatable(topic: &CreateTopic) -> CreatableTopic {
     let assignments = topic.assignments.iter().map(|(partition, replicas)| {
         CreatableReplicaAssignment::default()
             .with_partition_index(*partition)
@@ -264,7 +264,7 @@ fn creatable(topic: &CreateTopic) -> CreatableTopic {
         .with_configs(configs.collect())
 }
 
-fn created(result: CreatableTopicResult) -> (String, Result<CreatedTopic, Problem>) {
+pub(super) fn created(result: CreatableTopicResult) -> (String, Result<CreatedTopic, Problem>) {
     let outcome = match error(result.error_code) {
         ErrorCode::None => Ok(CreatedTopic {
             id: result.topic_id,

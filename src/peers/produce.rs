@@ -1,13 +1,15 @@
-//! Produce (0) for records that a broker writes itself: those of dead-letter queues.
+//! Produce (0) and CreateTopics (19) for the topics that a broker writes itself: dead-letter queues.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{ProduceRequest, TopicName};
+use kafka_protocol::messages::{CreateTopicsRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, TopicPartition};
+use ottla_metadata::controller::{CreateTopic, CreateTopicsResult};
 
+use super::controller_calls::{creatable, created};
 use super::fetch::error;
 use super::{Peer, PeerError};
 
@@ -16,6 +18,19 @@ const VERSION_MAX: i16 = 12;
 const ACKS_ALL: i16 = -1;
 
 impl Peer {
+    /// Creates topics through a broker, with the permissions of this connection.
+    pub async fn create_topics(
+        &self,
+        topics: &[CreateTopic],
+        limit: Duration,
+    ) -> Result<CreateTopicsResult, PeerError> {
+        let request = CreateTopicsRequest::default()
+            .with_timeout_ms(i32::try_from(limit.as_millis()).unwrap_or(i32::MAX))
+            .with_topics(topics.iter().map(creatable).collect());
+        let response = self.call(&request, limit).await?;
+        Ok(response.topics.into_iter().map(created).collect())
+    }
+
     /// Appends a batch to a partition that the peer leads. Returns when all in-sync replicas have it.
     pub async fn produce(
         &self,

@@ -23,18 +23,18 @@ const SECURITY_DISABLED: i16 = 54;
 
 // Codes for resource types, pattern types, permissions and operations in the Kafka protocol.
 const ANY: i8 = 1;
-const TOPIC: i8 = 2;
-const CLUSTER: i8 = 4;
-const LITERAL: i8 = 3;
+pub const TOPIC: i8 = 2;
+pub const CLUSTER: i8 = 4;
+pub const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
-const DENY: i8 = 2;
+pub const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 const READ: i8 = 3;
-const WRITE: i8 = 4;
-const CREATE: i8 = 5;
+pub const WRITE: i8 = 4;
+pub const CREATE: i8 = 5;
 const DESCRIBE: i8 = 8;
 
-const AUTHORIZER: (&str, &str) = (
+pub const AUTHORIZER: (&str, &str) = (
     "authorizer.class.name",
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 );
@@ -43,7 +43,7 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn acl(resource: i8, name: &str, pattern: i8, operation: i8, permission: i8) -> AclCreation {
+pub fn acl(resource: i8, name: &str, pattern: i8, operation: i8, permission: i8) -> AclCreation {
     AclCreation::default()
         .with_resource_type(resource)
         .with_resource_name(text(name))
@@ -65,7 +65,7 @@ fn filter(name: Option<&str>) -> DeleteAclsFilter {
         .with_permission_type(ANY)
 }
 
-fn create(client: &mut Client, acls: Vec<AclCreation>) -> Vec<i16> {
+pub fn create(client: &mut Client, acls: Vec<AclCreation>) -> Vec<i16> {
     let created = client.call(3, &CreateAclsRequest::default().with_creations(acls));
     created.results.iter().map(|result| result.error_code).collect()
 }

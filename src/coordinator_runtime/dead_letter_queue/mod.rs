@@ -4,8 +4,9 @@
 //! `topic` checks the group's queue, `batch` builds the records, and `originals` reads their keys and values from the
 //! source partition. Every attempt repeats all three, so a write that waits for a retry holds no records in memory.
 //!
-//! The permissions of the group's members do not matter. A leader on another broker receives a Produce request with the
-//! principal of this broker. Appends on this broker are not authorized, like those of the coordinators.
+//! The permissions of the group's members do not matter. With an authorizer, the writer sends Produce and CreateTopics
+//! requests to the inter-broker listener, also to that of this broker, so the ACLs of the broker's principal apply as in
+//! Kafka. Without one, this broker needs no connection to itself, which the advertised address of a container may not allow.
 
 mod batch;
 mod originals;
@@ -22,6 +23,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ottla_base::log_limit::LogLimit;
 use ottla_base::{Clock, ErrorCode};
+use ottla_config::AuthorizerSettings;
 use ottla_kraft::ControllerLink;
 use ottla_metadata::Image;
 use ottla_metadata::controller::unlimited;
@@ -40,6 +42,7 @@ use self::batch::{Batch, BatchSpec};
 use self::originals::Originals;
 use self::topic::{Queue, QueueError};
 use crate::OtherBrokers;
+use crate::other_brokers::OtherBroker;
 
 /// Attempts for each batch, as in Kafka.
 const ATTEMPTS_MAX: u32 = 5;
@@ -51,6 +54,7 @@ const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
 pub struct DeadLetterWriter {
     node_id: i32,
+    has_authorizer: bool,
     replicas: Arc<ReplicaManager>,
     /// `None` if no connections to other brokers are configured; such a node is the only broker.
     others: Option<OtherBrokers>,
@@ -96,6 +100,8 @@ enum WriteError {
     ReadCancelled,
     #[error("this broker no longer leads the source partition")]
     SourceMoved,
+    #[error("this broker has no credentials for the inter-broker listener")]
+    NoCredentials,
 }
 
 impl WriteError {
@@ -118,7 +124,7 @@ impl WriteError {
             ),
             Self::Peer(error) => !error.is_refusal(),
             Self::ReadCancelled => true,
-            Self::Invalid(_) | Self::SourceMoved => false,
+            Self::Invalid(_) | Self::SourceMoved | Self::NoCredentials => false,
         }
     }
 }
@@ -148,6 +154,7 @@ impl DeadLetterWriter {
     ) -> Self {
         Self {
             node_id,
+            has_authorizer: AuthorizerSettings::of(replicas.config().node()).is_some(),
             replicas,
             others,
             controller,
@@ -177,7 +184,7 @@ impl DeadLetterWriter {
         // After a leader change, the source log may have been truncated while it was read.
         check_source(letters)?;
         self.count(&letters.group_id, |counts| counts.produce_requests += 1);
-        if queue.leader == self.node_id {
+        if queue.leader == self.node_id && !self.has_authorizer {
             self.append(&queue, batch.bytes).await?;
         } else {
             self.produce(&queue, batch.bytes).await?;
@@ -198,10 +205,15 @@ impl DeadLetterWriter {
             Err(QueueError::NotCreated(name)) => name,
             found => return Ok(found?),
         };
-        let created = self
-            .controller
-            .create_topics(vec![topic::create(name)], unlimited);
-        for (topic, result) in created.await.map_err(WriteError::Create)? {
+        let topics = vec![topic::create(name)];
+        let created = if self.has_authorizer {
+            let own = self.broker(self.node_id)?;
+            own.peer.create_topics(&topics, own.limit).await?
+        } else {
+            let created = self.controller.create_topics(topics, unlimited);
+            created.await.map_err(WriteError::Create)?
+        };
+        for (topic, result) in created {
             match result {
                 Ok(_) => info!(topic, group_id = letters.group_id, "created dead-letter queue"),
                 Err(problem) if problem.code == ErrorCode::TopicAlreadyExists => {}
@@ -251,11 +263,15 @@ impl DeadLetterWriter {
     }
 
     async fn produce(&self, queue: &Queue, batch: Bytes) -> Result<(), WriteError> {
-        let others = self.others.as_ref();
-        let leader = others.and_then(|others| others.get(&self.image(), queue.leader));
-        let leader = leader.ok_or(WriteError::Produce(ErrorCode::LeaderNotAvailable))?;
+        let leader = self.broker(queue.leader)?;
         let request = leader.peer.produce(&queue.partition, batch, leader.limit);
         leader.unless_fenced(request).await?.map_err(WriteError::Produce)
+    }
+
+    fn broker(&self, id: i32) -> Result<OtherBroker, WriteError> {
+        let others = self.others.as_ref().ok_or(WriteError::NoCredentials)?;
+        let broker = others.get(&self.image(), id);
+        broker.ok_or(WriteError::Produce(ErrorCode::LeaderNotAvailable))
     }
 
     fn give_up(&self, letters: &DeadLetters, error: &WriteError) {

@@ -7,6 +7,7 @@ use kafka_protocol::records::{Record, RecordBatchDecoder};
 
 use super::share::{GROUP_RESOURCE, configure, fetch, join, read};
 use super::{find_coordinator, text};
+use crate::acls::{self, AUTHORIZER, CREATE, DENY, LITERAL, TOPIC, WRITE, acl};
 use crate::client::Client;
 use crate::cluster::{controller_with, create, free_address, join_with, state, until};
 use crate::console::metrics;
@@ -150,6 +151,37 @@ fn a_missing_queue_is_created_only_if_that_is_enabled() {
     ] {
         let name = format!("kafka_server_sharegroupmetrics_deadletterqueue{name}");
         assert_eq!(metric(&node, &name), Some(value), "{name}");
+    }
+}
+
+#[test]
+fn the_acls_of_the_broker_apply_to_a_queue_on_the_same_broker() {
+    const ALLOW_ALL: (i8, i8) = (2, 3);
+    let settings = [
+        AUTHORIZER,
+        ("allow.everyone.if.no.acl.found", "true"),
+        ("errors.deadletterqueue.auto.create.topics.enable", "true"),
+    ];
+    for denied in [None, Some(CREATE), Some(WRITE)] {
+        let node = Node::start_with(&[SETTINGS, &settings].concat());
+        let mut member = Member::start(&node);
+        let rules = denied
+            .map(|operation| (operation, DENY))
+            .into_iter()
+            .chain([ALLOW_ALL]);
+        let rules = rules.flat_map(|(operation, permission)| {
+            [(TOPIC, QUEUE), (acls::CLUSTER, "kafka-cluster")]
+                .map(|(resource, name)| acl(resource, name, LITERAL, operation, permission))
+        });
+        let codes = acls::create(&mut member.client, rules.collect());
+        assert!(codes.iter().all(|code| *code == 0), "{codes:?}");
+        member.reject(0, 0);
+        until("the record is archived", || member.archiving(&node).is_empty());
+        let dropped = metric(&node, "ottla_deadletterqueue_dropped_records_total");
+        assert_eq!(dropped, Some(f64::from(denied.is_some())), "{denied:?}");
+        if denied.is_none() {
+            assert_eq!(dead_letters(&node, 1), ["a t 0 0 g 1 Offset rejected by client."]);
+        }
     }
 }
 
