@@ -174,7 +174,7 @@ impl BrokerConfig {
         if !problems.is_empty() {
             return Err(StartError { problems });
         }
-        config.notices.warnings.extend(start.notices);
+        config.notices.add_security(start.notices);
         let java = startup_warnings::of_java(&config, source.environment);
         config.notices.warnings.extend(java);
         Ok(config)
@@ -190,7 +190,7 @@ impl BrokerConfig {
             return Err(StartError { problems });
         }
         let start = config.check_start();
-        config.notices.warnings.extend(start.notices);
+        config.notices.add_security(start.notices);
         let problems = config.problems(start.problems);
         Ok((config, StartError { problems }))
     }
@@ -237,6 +237,11 @@ impl BrokerConfig {
     /// Startup warnings for settings that have no effect, one line each.
     pub fn notices(&self) -> &[String] {
         &self.notices.warnings
+    }
+
+    /// The [`Self::notices`] about authentication and encryption.
+    pub fn security_warnings(&self) -> &[String] {
+        &self.notices.security
     }
 
     /// Returns a line that lists the settings of components that only Apache Kafka has.

@@ -5,6 +5,7 @@
 
 use super::authorizer;
 use super::broker::BrokerConfig;
+use super::classes;
 use super::error::SettingError;
 use super::group_rules;
 use super::settings::Settings;
@@ -188,36 +189,21 @@ fn authorizer(config: &BrokerConfig) -> Option<SettingError> {
         return None;
     }
     if class != STANDARD {
-        return Some(SettingError::new(authorizer::CLASS, not_done(&class)));
+        return Some(classes::unsupported(authorizer::CLASS, &class, STANDARD));
     }
     let user = authorizer::super_users(config).find(|user| !user.contains(':'))?;
     let why = format!("expected type:name, as in User:admin, but got {user}");
     Some(SettingError::new(authorizer::SUPER_USERS, why))
 }
 
-fn not_done(class: &str) -> String {
-    format!("Ottla does not support the class {class}; remove the setting")
-}
-
 /// Rejects settings that would be dangerous to accept and ignore.
 pub(super) fn refusals(config: &BrokerConfig) -> Vec<SettingError> {
-    let mut problems = Vec::new();
-    let default_principals = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
-    for (key, harmless) in [
-        ("principal.builder.class", default_principals),
-        ("create.topic.policy.class.name", ""),
-        ("alter.config.policy.class.name", ""),
-        ("client.quota.callback.class", ""),
-    ] {
-        let class = config.string(key).unwrap_or_default();
-        if !class.is_empty() && class != harmless {
-            problems.push(SettingError::new(key, not_done(&class)));
-        }
-    }
+    let mut problems = classes::problems(config);
     problems.extend(authorizer(config));
     problems.extend(group_rules::assignor_problems(config));
     if config.bool("remote.log.storage.system.enable") {
-        let why = "Ottla does not support tiered storage; records that exist only in remote storage would be missing";
+        let why = "Ottla does not support tiered storage; records that exist only in remote storage would be missing. Keep \
+                   this node on Apache Kafka while it has replicas of topics with remote.storage.enable=true";
         problems.push(SettingError::new("remote.log.storage.system.enable", why));
     }
     problems

@@ -12,6 +12,7 @@ use super::jaas::{self, JaasError, LoginModule, Options, Sections};
 use super::listeners::Listener;
 use super::providers::Environment;
 use super::sasl::SaslMechanism;
+use super::tls::StoreLocation;
 
 const VARIABLE: &str = "KAFKA_OPTS";
 pub(super) const LOGIN_FILE: &str = "java.security.auth.login.config";
@@ -56,6 +57,16 @@ impl JavaOptions {
 
     pub fn property(&self, name: &str) -> Option<&str> {
         self.properties.get(name).map(String::as_str)
+    }
+
+    /// Returns the trust store of the JVM, which applies where the settings name none.
+    pub fn truststore(&self) -> Option<StoreLocation> {
+        Some(StoreLocation::Java {
+            path: self.property("javax.net.ssl.trustStore")?.into(),
+            password: self
+                .property("javax.net.ssl.trustStorePassword")
+                .map(str::to_owned),
+        })
     }
 }
 

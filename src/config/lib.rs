@@ -14,6 +14,7 @@ pub mod alter;
 mod authorizer;
 pub mod broker;
 mod check;
+mod classes;
 mod client;
 mod client_keys;
 pub mod compound_values;

@@ -68,7 +68,7 @@ impl BrokerConfig {
             advertised: None,
             is_controller: true,
         };
-        self.link(listener, "sasl.mechanism.controller.protocol")
+        self.client_link(listener, "sasl.mechanism.controller.protocol")
     }
 
     /// Settings for connections to other brokers.
@@ -77,24 +77,10 @@ impl BrokerConfig {
         let listener = self.listeners.by_name(name).ok_or_else(|| {
             SettingError::new("inter.broker.listener.name", format!("unknown listener {name}"))
         })?;
-        self.link(listener.clone(), "sasl.mechanism.inter.broker.protocol")
+        self.client_link(listener.clone(), "sasl.mechanism.inter.broker.protocol")
     }
 
-    fn link(&self, listener: Listener, mechanism_key: &str) -> Result<PeerConnectionSettings, SettingError> {
-        let settings = self.client_link(listener, mechanism_key)?;
-        match &settings.tls {
-            Some(tls) if tls.truststore.is_none() => {
-                let why = format!(
-                    "connections to other nodes (listener {}) require a trust store (Ottla has no built-in certificates, unlike Java)",
-                    settings.listener.name
-                );
-                Err(SettingError::new("ssl.truststore.location", why))
-            }
-            _ => Ok(settings),
-        }
-    }
-
-    /// Like [`Self::link`], for a client, which does not need a trust store.
+    /// Settings for connections to a listener, with the SASL mechanism in `mechanism_key`.
     pub(super) fn client_link(
         &self,
         listener: Listener,
@@ -102,7 +88,10 @@ impl BrokerConfig {
     ) -> Result<PeerConnectionSettings, SettingError> {
         let lookup = |key: &str| self.raw_value(key);
         let tls = listener.protocol.has_tls();
-        let tls = tls.then(|| client::settings(&lookup, &listener)).transpose()?;
+        let mut tls = tls.then(|| client::settings(&lookup, &listener)).transpose()?;
+        if let Some(tls) = tls.as_mut().filter(|tls| tls.truststore.is_none()) {
+            tls.truststore = self.java.truststore();
+        }
         let login = listener.protocol.has_sasl();
         let login = login.then(|| self.login(&listener, mechanism_key)).transpose()?;
         Ok(PeerConnectionSettings { listener, tls, login })
@@ -244,11 +233,6 @@ mod tests {
         let cases: &[(&str, Properties, &str)] = &[
             (
                 "SSL",
-                &[],
-                "ssl.truststore.location: connections to other nodes (listener CONTROLLER) require a trust store",
-            ),
-            (
-                "SSL",
                 &[trust, ("ssl.endpoint.identification.algorithm", "LDAPS")],
                 "unsupported algorithm LDAPS",
             ),
@@ -284,7 +268,18 @@ mod tests {
             ("process.roles", "broker,controller"),
             ("listeners", "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093"),
         ];
-        assert_eq!(load("SSL", &properties).err(), None);
+        assert_eq!(
+            load(
+                "SASL_SSL",
+                &[
+                    &properties[..],
+                    &[("sasl.mechanism.controller.protocol", "SCRAM-SHA-512")]
+                ]
+                .concat()
+            )
+            .err(),
+            None
+        );
     }
 
     #[test]

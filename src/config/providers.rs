@@ -50,7 +50,9 @@ impl<'a> Providers<'a> {
             .map(|text| split_list(text))
             .unwrap_or_default();
         let mut by_name = BTreeMap::new();
-        for name in names {
+        // As in Kafka, a name without a class is no provider, and references to it remain unchanged.
+        let has_class = |name: &String| settings.contains_key(&format!("config.providers.{name}.class"));
+        for name in names.into_iter().filter(has_class) {
             let provider = Provider::new(&name, settings)?;
             by_name.insert(name, provider);
         }

@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use self::kerberos::KerberosSettings;
 use self::oauth::TokenRules;
 use super::broker::BrokerConfig;
+use super::classes;
 use super::defs::{self, Scope};
 use super::error::SettingError;
 use super::jaas::Options;
@@ -113,8 +114,17 @@ fn is_local(host: &str) -> bool {
 /// Key for a Java class that authenticates clients.
 const HANDLER: &str = "sasl.server.callback.handler.class";
 
-fn not_done(class: &str) -> String {
-    format!("Ottla does not support the class {class}; remove the setting")
+/// Returns whether the class is the handler that Kafka uses for a mechanism with passwords or tickets if none is set.
+fn is_default_handler(mechanism: SaslMechanism, class: &str) -> bool {
+    let name = class.strip_prefix("org.apache.kafka.common.security.");
+    name == Some(match mechanism {
+        SaslMechanism::Plain => "plain.internals.PlainServerCallbackHandler",
+        SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => {
+            "scram.internals.ScramServerCallbackHandler"
+        }
+        SaslMechanism::Gssapi => "authenticator.SaslServerCallbackHandler",
+        SaslMechanism::OAuthBearer => return false,
+    })
 }
 
 struct Reader<'a> {
@@ -210,13 +220,14 @@ impl Reader<'_> {
     /// Returns the options of the mechanism's login module. The module is optional for SCRAM, because servers use none
     /// of its options.
     fn login_module(&self, mechanism: SaslMechanism, findings: &mut Findings) -> Option<Options> {
-        let mut refuse = |key: String, why: String| findings.problems.push(SettingError::new(key, why));
         let handler = self.key(Some(mechanism), HANDLER);
-        if let (Some(class), false) = (
-            self.config.raw_value(&handler),
-            mechanism == SaslMechanism::OAuthBearer,
-        ) {
-            refuse(handler, not_done(class));
+        if let Some(class) = self.config.raw_value(&handler).map(str::trim)
+            && mechanism != SaslMechanism::OAuthBearer
+            && !is_default_handler(mechanism, class)
+        {
+            let replacement = "SCRAM credentials or the users of sasl.jaas.config";
+            let problem = classes::unsupported(handler, class, replacement);
+            findings.problems.push(problem);
         }
         match self.config.login_module(self.listener, mechanism) {
             Ok(None) if mechanism == SaslMechanism::Plain => {
@@ -224,7 +235,8 @@ impl Reader<'_> {
                     "listener {} enables PLAIN: define its users here, or in a JAAS file named by -Djava.security.auth.login.config in KAFKA_OPTS",
                     self.listener.name
                 );
-                refuse(self.key(Some(mechanism), "sasl.jaas.config"), why);
+                let key = self.key(Some(mechanism), "sasl.jaas.config");
+                findings.problems.push(SettingError::new(key, why));
                 None
             }
             Ok(options) => options,

@@ -18,6 +18,15 @@ pub(super) struct StartupWarnings {
     pub warnings: Vec<String>,
     /// Settings that are irrelevant in Ottla, in one line.
     pub remark: Option<String>,
+    /// The `warnings` about authentication and encryption.
+    pub security: Vec<String>,
+}
+
+impl StartupWarnings {
+    pub fn add_security(&mut self, warnings: Vec<String>) {
+        self.warnings.extend_from_slice(&warnings);
+        self.security.extend(warnings);
+    }
 }
 
 pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings {
@@ -57,7 +66,11 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
             not_applicable.join(", ")
         )
     });
-    StartupWarnings { warnings, remark }
+    StartupWarnings {
+        warnings,
+        remark,
+        security: Vec::new(),
+    }
 }
 
 /// Warns if `broker.id` is set (KIP-1232). `originals` must not yet contain the value that is copied from `node.id`.

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use super::broker::BrokerConfig;
+use super::classes;
 use super::defs::{self, Scope};
 use super::effective::EffectiveConfig;
 use super::error::SettingError;
@@ -68,6 +69,7 @@ pub struct TlsSettings {
     pub keystore: StoreLocation,
     /// `ssl.key.password`
     pub key_password: Option<String>,
+    /// If `None`, the certificate authorities of the operating system are trusted.
     pub truststore: Option<StoreLocation>,
     pub client_auth: ClientAuth,
     pub versions: Vec<TlsVersion>,
@@ -98,6 +100,7 @@ const OLD_VERSIONS: &[&str] = &["SSLv2Hello", "SSLv3", "TLSv1", "TLSv1.1"];
 const PROTOCOLS: &[&str] = &[
     "TLS", "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3", "SSL", "SSLv2", "SSLv3",
 ];
+const DEFAULT_ENGINE: &str = "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory";
 const VERSIONS: &str = "ssl.enabled.protocols";
 const SUITES: &str = "ssl.cipher.suites";
 const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -111,8 +114,11 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
             listener,
         };
         match reader.settings() {
-            Ok(_) => {
+            Ok(settings) => {
+                let has_truststore = settings.truststore.or_else(|| config.java.truststore()).is_some();
+                let is_open = settings.client_auth != ClientAuth::None && !has_truststore;
                 let notices = reader.notices().into_iter();
+                let notices = notices.chain(is_open.then(|| public_clients(listener)));
                 findings
                     .notices
                     .extend(notices.map(|notice| reader.with_effective_key(notice)));
@@ -123,11 +129,21 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
     findings
 }
 
+fn public_clients(listener: &Listener) -> SettingError {
+    let why = format!(
+        "not set, so listener {} accepts client certificates of every certificate authority of the operating system",
+        listener.name
+    );
+    SettingError::new(TRUSTSTORE.location, why)
+}
+
 impl EffectiveConfig {
     /// Returns the effective TLS settings of a listener.
     pub fn tls(&self, listener: &Listener) -> Result<TlsSettings, SettingError> {
         let lookup = &|key: &str| self.text(key);
-        Reader { lookup, listener }.settings()
+        let mut settings = Reader { lookup, listener }.settings()?;
+        settings.truststore = settings.truststore.or_else(|| self.node().java.truststore());
+        Ok(settings)
     }
 
     /// Adds the source of the value to an error in the TLS settings of a listener, and the listener prefix to its key if
@@ -148,11 +164,6 @@ impl Reader<'_> {
     fn settings(&self) -> Result<TlsSettings, SettingError> {
         self.check_engine()?;
         let (client_auth, truststore) = (self.client_auth(), self.truststore()?);
-        if client_auth != ClientAuth::None && truststore.is_none() {
-            let why =
-                "client certificates require a trust store (Ottla has no built-in certificates, unlike Java)";
-            return Err(SettingError::new("ssl.truststore.location", why));
-        }
         let keystore = self.keystore()?.ok_or_else(|| {
             let why = format!("listener {} requires a key store", self.listener.name);
             SettingError::new(KEYSTORE.location, why)
@@ -172,9 +183,9 @@ impl Reader<'_> {
 
     /// Validates the settings that refer to Java's TLS implementation.
     fn check_engine(&self) -> Result<(), SettingError> {
-        if let Some(class) = self.text("ssl.engine.factory.class") {
-            let why = format!("Ottla does not support the class {class}; remove the setting");
-            return Err(SettingError::new("ssl.engine.factory.class", why));
+        const KEY: &str = "ssl.engine.factory.class";
+        if let Some(class) = self.text(KEY).filter(|class| class != DEFAULT_ENGINE) {
+            return Err(classes::unsupported(KEY, &class, "key stores and trust stores"));
         }
         let protocol = self.text("ssl.protocol").unwrap_or_default();
         if !PROTOCOLS.contains(&protocol.as_str()) {
@@ -433,162 +444,4 @@ fn is_suite(name: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::super::broker::Source;
-    use super::*;
-
-    const STORE: [(&str, &str); 2] = [
-        ("ssl.keystore.location", "/k.p12"),
-        ("ssl.keystore.password", "secret"),
-    ];
-
-    fn load(protocol: &str, properties: &[(&str, &str)]) -> Result<EffectiveConfig, String> {
-        let map = format!("PLAINTEXT:PLAINTEXT,SAFE:{protocol},CONTROLLER:PLAINTEXT");
-        let own = [
-            ("listeners", "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093"),
-            ("listener.security.protocol.map", &map),
-            ("sasl.enabled.mechanisms", "SCRAM-SHA-256"),
-        ];
-        let overrides: Vec<_> = own
-            .iter()
-            .chain(properties)
-            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
-            .collect();
-        let source = Source {
-            file: None,
-            overrides: &overrides,
-            environment: &|_| None,
-        };
-        match BrokerConfig::load(&source) {
-            Ok(config) => Ok(EffectiveConfig::of_file(Arc::new(config))),
-            Err(error) => Err(error.to_string()),
-        }
-    }
-
-    fn settings(protocol: &str, properties: &[(&str, &str)]) -> TlsSettings {
-        let effective = load(protocol, &[&STORE, properties].concat()).expect("a good file");
-        let listener = effective.node().listeners.by_name("SAFE").expect("the listener");
-        match effective.tls(listener) {
-            Ok(settings) => settings,
-            Err(error) => panic!("{error}"),
-        }
-    }
-
-    #[test]
-    fn a_listener_has_its_own_settings_before_the_general_ones() {
-        let own = [
-            ("listener.name.safe.ssl.keystore.location", "/safe.jks"),
-            ("listener.name.safe.ssl.enabled.protocols", "TLSv1.3"),
-            (
-                "ssl.cipher.suites",
-                "TLS_AES_128_GCM_SHA256,TLS_RSA_WITH_AES_128_CBC_SHA",
-            ),
-        ];
-        let settings = settings("SSL", &own);
-        assert_eq!(settings.keystore.path(), Some(Path::new("/safe.jks")));
-        assert_eq!(settings.versions, [TlsVersion::Tls13]);
-        assert_eq!(settings.cipher_suites, ["TLS_AES_128_GCM_SHA256"]);
-        assert!(settings.client_auth == ClientAuth::None && settings.truststore.is_none());
-        assert_eq!(settings.principal_rules, "DEFAULT");
-    }
-
-    #[test]
-    fn sasl_listeners_require_certificates_only_with_an_own_setting() {
-        let trust = ("ssl.truststore.location", "/t.jks");
-        let general = ("ssl.client.auth", "required");
-        let own = ("listener.name.safe.ssl.client.auth", "requested");
-        assert!(settings("SSL", &[trust, general]).client_auth == ClientAuth::Required);
-        assert!(settings("SASL_SSL", &[trust, general]).client_auth == ClientAuth::None);
-        assert!(settings("SASL_SSL", &[trust, general, own]).client_auth == ClientAuth::Requested);
-    }
-
-    #[test]
-    fn pem_stores_can_be_inline() {
-        let properties = [
-            ("ssl.keystore.type", "PEM"),
-            ("ssl.keystore.key", "k"),
-            ("ssl.keystore.certificate.chain", "c"),
-        ];
-        let effective = load("SSL", &properties).expect("a good file");
-        let listener = effective.node().listeners.by_name("SAFE").expect("the listener");
-        let keystore = effective.tls(listener).map(|settings| settings.keystore);
-        let text = StoreLocation::Text {
-            certificates: "c".to_owned(),
-            key: "k".to_owned(),
-        };
-        assert!(keystore.is_ok_and(|location| location == text));
-    }
-
-    #[test]
-    fn errors_name_the_invalid_key() {
-        let cases: &[(&[(&str, &str)], &str)] = &[
-            (&[], "ssl.keystore.location: listener SAFE requires a key store"),
-            (&STORE[..1], "ssl.keystore.password: "),
-            (
-                &STORE[1..],
-                "ssl.keystore.password: the password is set, but not ssl.keystore.location",
-            ),
-            (
-                &[STORE[0], STORE[1], ("ssl.keystore.type", "PEM")],
-                "ssl.keystore.password: PEM stores have no password",
-            ),
-            (
-                &[STORE[0], STORE[1], ("ssl.keystore.type", "JCEKS")],
-                "unsupported store type JCEKS",
-            ),
-            (
-                &[STORE[0], STORE[1], ("ssl.keystore.key", "k")],
-                "certificate.chain",
-            ),
-            (
-                &[STORE[0], STORE[1], ("ssl.enabled.protocols", "TLSv1.1")],
-                "unsupported TLS version TLSv1.1",
-            ),
-            (
-                &[STORE[0], STORE[1], ("ssl.enabled.protocols", "TLSv2")],
-                "unknown TLS version TLSv2",
-            ),
-            (
-                &[
-                    STORE[0],
-                    STORE[1],
-                    ("ssl.cipher.suites", "TLS_RSA_WITH_AES_128_CBC_SHA"),
-                ],
-                "no supported cipher suite",
-            ),
-            (
-                &[STORE[0], STORE[1], ("ssl.client.auth", "required")],
-                "ssl.truststore.location",
-            ),
-            (
-                &[STORE[0], STORE[1], ("ssl.engine.factory.class", "my.Engine")],
-                "my.Engine",
-            ),
-            (&[STORE[0], STORE[1], ("ssl.protocol", "QUIC")], "ssl.protocol"),
-        ];
-        for (properties, part) in cases {
-            let refusal = load("SSL", properties).err().unwrap_or_default();
-            assert!(
-                refusal.contains(part) && !refusal.contains("secret"),
-                "{properties:?}: {refusal}"
-            );
-        }
-    }
-
-    #[test]
-    fn unsupported_tls_settings_are_reported() {
-        let properties = [
-            ("ssl.enabled.protocols", "TLSv1.2,TLSv1.1"),
-            ("ssl.client.auth", "required"),
-        ];
-        let effective = load("SASL_SSL", &[&STORE[..], &properties].concat()).expect("a good file");
-        let notices = effective.node().notices().join("\n");
-        assert!(
-            notices.contains("does not offer TLSv1.1")
-                && notices.contains("only if ssl.client.auth is set for this listener"),
-            "{notices}"
-        );
-    }
-}
+mod tests;

@@ -97,6 +97,18 @@ impl TlsListeners {
         found.next().map(|tls| tls.identity.clone())
     }
 
+    /// Returns why another node with the same stores could not connect to this listener. Its certificate must be valid for
+    /// `host`, if one is given.
+    pub fn check_connection(&self, listener: &str, host: Option<&str>) -> Result<(), TrustError> {
+        let Some(identity) = self.identity(listener).map(|identity| identity.load_full()) else {
+            return Ok(());
+        };
+        identity.check_mutual_trust(&identity, now(&*self.clock))?;
+        host.map_or(Ok(()), |host| {
+            identity.check_host(host).map_err(TrustError::Server)
+        })
+    }
+
     /// Checks whether these settings could be applied, without applying them.
     pub fn check(&self, config: &EffectiveConfig) -> Result<(), ReloadError> {
         let now = now(&*self.clock);
@@ -170,6 +182,9 @@ impl TlsListener {
                 }
                 _ => info!(%listener, %alias, %subject, days, "certificate loaded"),
             }
+        }
+        for warning in identity.warnings() {
+            warn!(%listener, "{warning}");
         }
         if let Err(why) = identity.check_mutual_trust(&identity, now)
             && self.is_inter_broker

@@ -47,7 +47,7 @@ impl Security {
 }
 
 pub(super) struct Stores {
-    /// If `None`, the public certificate authorities that browsers trust are used.
+    /// If `None`, the certificate authorities of the operating system are trusted.
     settings: Option<TlsClientSettings>,
     opened: Mutex<Opened>,
 }

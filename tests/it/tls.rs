@@ -230,3 +230,26 @@ fn is_believed(node: &Node, authority: &Authority) -> bool {
     let mut socket = std::net::TcpStream::connect(node.address_of("SSL")).unwrap();
     session.complete_io(&mut socket).is_ok()
 }
+
+#[test]
+fn without_a_trust_store_the_authorities_of_the_system_are_trusted() {
+    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
+    let (keystore, roots) = (folder.path().join("key.pem"), folder.path().join("roots.pem"));
+    std::fs::write(&keystore, authority.sign("broker").pem).unwrap();
+    let node = authority.node(&keystore, &[("ssl.client.auth", "none")]);
+    let brokers = format!("localhost:{}", node.address_of("SSL").port());
+    for (installed, is_trusted) in [(authority.pem(), true), (Authority::new().pem(), false)] {
+        std::fs::write(&roots, installed).unwrap();
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+        command.args([
+            "topic",
+            "list",
+            "--brokers",
+            &brokers,
+            "-X",
+            "security.protocol=SSL",
+        ]);
+        let output = command.env("SSL_CERT_FILE", &roots).output().unwrap();
+        assert_eq!(output.status.success(), is_trusted, "{output:?}");
+    }
+}

@@ -2,15 +2,16 @@
 //! to other nodes are configured in [`client_tokens`].
 //!
 //! As in Kafka, the listener's callback handler determines the validation. Without a handler, tokens are unsigned,
-//! which needs no further configuration and is meant for development. If a `sasl.oauthbearer.*` key is set, the
-//! operator expects signed tokens. A missing handler is then a startup error, because unsigned tokens would let any
-//! client in.
+//! which needs no further configuration and is meant for development. If the URL of the keys is set, or an `oauth.*`
+//! option of Strimzi's validator, the operator expects signed tokens. A missing handler is then a startup error, because
+//! unsigned tokens would let any client in.
 
 pub mod client_tokens;
 
 use std::path::PathBuf;
 
-use super::{Findings, HANDLER, Reader, SaslMechanism, not_done};
+use super::{Findings, HANDLER, Reader, SaslMechanism};
+use crate::classes;
 use crate::error::SettingError;
 use crate::jaas::Options;
 use crate::tls::client::{self, TlsClientSettings};
@@ -73,10 +74,15 @@ pub enum KeyLocation {
 #[derive(Clone, PartialEq, Eq)]
 pub struct WebLocation {
     pub url: String,
-    /// If `None`, the public certificate authorities that browsers trust are used.
+    /// If `None`, the certificate authorities of the operating system are trusted.
     pub tls: Option<Box<TlsClientSettings>>,
     pub connect_ms_max: Option<u64>,
     pub read_ms_max: Option<u64>,
+}
+
+/// Names the settings with which a listener verifies tokens.
+fn signed_tokens() -> String {
+    format!("{PACKAGE}.{SIGNED_HANDLER} with {KEYS_URL}")
 }
 
 impl Reader<'_> {
@@ -90,7 +96,11 @@ impl Reader<'_> {
             None => self.unsigned(options),
             Some(class) if class == format!("{PACKAGE}.{UNSIGNED_HANDLER}") => self.unsigned(options),
             Some(class) if class == format!("{PACKAGE}.{SIGNED_HANDLER}") => self.signed(options),
-            Some(class) => Err(SettingError::new(self.key(OAUTH, HANDLER), not_done(class))),
+            Some(class) => Err(classes::unsupported(
+                self.key(OAUTH, HANDLER),
+                class,
+                &signed_tokens(),
+            )),
         };
         match rules {
             Ok(rules) => {
@@ -157,6 +167,16 @@ impl Reader<'_> {
             );
             SettingError::new(key(), why)
         })?;
+        if let Some((name, _)) = options.with_prefix("oauth.").next() {
+            let why = format!(
+                "Ottla does not support the option oauth.{name}, so listener {} would accept unsigned tokens from any client. \
+                 To verify tokens, set {} to {}",
+                self.listener.name,
+                self.key(OAUTH, HANDLER),
+                signed_tokens()
+            );
+            return Err(SettingError::new(key(), why));
+        }
         let option = |name: &str| options.get(&format!("unsecuredValidator{name}"));
         let skew = option("AllowableClockSkewMs").map_or(Ok(0), str::parse::<i32>);
         let clock_skew_ms = skew.ok().filter(|skew| *skew >= 0).ok_or_else(|| {
@@ -220,7 +240,11 @@ impl Reader<'_> {
         if known.iter().any(|known| class == format!("{PACKAGE}.{known}")) {
             Ok(())
         } else {
-            Err(SettingError::new(self.value(OAUTH, key).0, not_done(&class)))
+            Err(classes::unsupported(
+                self.value(OAUTH, key).0,
+                &class,
+                &known.join(" or "),
+            ))
         }
     }
 

@@ -12,7 +12,7 @@ pub struct TlsClientSettings {
     pub keystore: Option<StoreLocation>,
     /// `ssl.key.password`
     pub key_password: Option<String>,
-    /// If `None`, the certificate authorities that browsers trust, like Java's `cacerts`. Only clients can do without.
+    /// If `None`, the certificate authorities of the operating system are trusted, like Java's `cacerts`.
     pub truststore: Option<StoreLocation>,
     pub versions: Vec<TlsVersion>,
     /// Java's names of the enabled cipher suites. If empty, all of them are enabled.

@@ -5,6 +5,9 @@ use std::fmt::Write;
 
 use thiserror::Error;
 
+pub const BOOLEAN: u8 = 0x01;
+pub const BIT_STRING: u8 = 0x03;
+pub const OCTET_STRING: u8 = 0x04;
 pub const SEQUENCE: u8 = 0x30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -68,16 +71,24 @@ fn split_first(der: &[u8]) -> Option<(Element<'_>, &[u8])> {
     ))
 }
 
-/// Encodes an element, or returns `None` if its content has more than 255 bytes.
+/// Encodes an element, or returns `None` if its content has 64 KiB or more.
 pub fn encode(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let content = parts.concat();
-    let len = u8::try_from(content.len()).ok()?;
-    let mut out = match len {
-        ..0x80 => vec![tag, len],
-        _ => vec![tag, 0x81, len],
+    let mut out = match u16::try_from(content.len()).ok()?.to_be_bytes() {
+        [0, low @ ..0x80] => vec![tag, low],
+        [0, low] => vec![tag, 0x81, low],
+        [high, low] => vec![tag, 0x82, high, low],
     };
     out.extend(content);
     Some(out)
+}
+
+/// Returns the bytes of a bit string, without the number of unused bits.
+pub fn bits(element: Element<'_>) -> Result<&[u8], InvalidDer> {
+    match (element.tag, element.content) {
+        (BIT_STRING, [_unused, bytes @ ..]) => Ok(bytes),
+        _ => Err(InvalidDer),
+    }
 }
 
 /// Formats the content of an object identifier, for example as `2.5.4.3`.

@@ -2,19 +2,22 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use der::DateTime;
 use rustls::pki_types::ServerName;
 
-use super::asn1::{Element, InvalidDer, elements, fields, object_identifier};
+use super::asn1::{BOOLEAN, Element, InvalidDer, elements, encode, fields, object_identifier};
 
 const COMMON_NAME: &str = "2.5.4.3";
-const ALTERNATIVE_NAMES: &str = "2.5.29.17";
+const EMAIL_ADDRESS: &str = "1.2.840.113549.1.9.1";
+pub(super) const ALTERNATIVE_NAMES: &str = "2.5.29.17";
 
 const UTC_TIME: u8 = 0x17;
+/// The encoded field with version 3. Certificates of version 1 omit the field.
+pub(super) const VERSION_3: &[u8] = &[VERSION, 3, 0x02, 1, 2];
 const VERSION: u8 = 0xa0;
-const EXTENSIONS: u8 = 0xa3;
+pub(super) const EXTENSIONS: u8 = 0xa3;
 /// Tags of alternative names.
 const EMAIL: u8 = 0x81;
 const DNS_NAME: u8 = 0x82;
@@ -47,63 +50,127 @@ impl Certificate {
 
 /// The fields of a certificate before they are decoded.
 pub struct EncodedCertificate<'a> {
+    pub der: &'a [u8],
+    pub is_version_3: bool,
+    pub serial: Element<'a>,
+    /// Algorithm of the signature, from the signed part.
+    pub algorithm: Element<'a>,
     pub issuer: Element<'a>,
+    pub validity: Element<'a>,
     pub subject: Element<'a>,
     /// Algorithm and bit string.
     pub public_key: Element<'a>,
-    validity: Element<'a>,
     extensions: Option<Element<'a>>,
+}
+
+/// An extension of a certificate.
+pub struct Extension<'a> {
+    /// Object identifier, such as `2.5.29.17`.
+    pub id: String,
+    pub is_critical: bool,
+    /// The encoded value.
+    pub value: &'a [u8],
+    /// The complete extension.
+    pub encoded: &'a [u8],
 }
 
 impl<'a> EncodedCertificate<'a> {
     pub fn read(der: &'a [u8]) -> Result<Self, InvalidDer> {
         let [certificate] = fields(der)?;
         let [signed] = fields(certificate.content)?;
-        let mut parts = elements(signed.content)?;
-        // Certificates of version 1 omit the version.
-        parts.retain(|part| part.tag != VERSION);
+        let parts = elements(signed.content)?;
+        let (version, parts) = match &parts[..] {
+            [version, rest @ ..] if version.tag == VERSION => (Some(version.encoded), rest),
+            all => (None, all),
+        };
         let [
-            _serial,
-            _algorithm,
+            serial,
+            algorithm,
             issuer,
             validity,
             subject,
             public_key,
             ref optional @ ..,
-        ] = parts[..]
+        ] = *parts
         else {
             return Err(InvalidDer);
         };
         Ok(Self {
+            der,
+            is_version_3: version == Some(VERSION_3),
+            serial,
+            algorithm,
             issuer,
+            validity,
             subject,
             public_key,
-            validity,
             extensions: optional.iter().find(|part| part.tag == EXTENSIONS).copied(),
         })
     }
 
-    fn alternative_names(&self) -> Result<Vec<Element<'a>>, InvalidDer> {
-        let Some(extensions) = self.extensions else {
-            return Ok(Vec::new());
+    /// Returns the extensions. Only version 3 may have any, and each at most once.
+    pub fn extensions(&self) -> Result<Vec<Extension<'a>>, InvalidDer> {
+        let [list] = match self.extensions {
+            None => return Ok(Vec::new()),
+            Some(extensions) if self.is_version_3 => fields(extensions.content)?,
+            Some(_) => return Err(InvalidDer),
         };
-        let [extensions] = fields(extensions.content)?;
-        let mut names = None;
-        for extension in elements(extensions.content)? {
-            // Identifier, optional criticality, value.
-            let parts = elements(extension.content)?;
-            let [kind, .., value] = parts[..] else {
-                return Err(InvalidDer);
+        let mut ids = BTreeSet::new();
+        let extension = |extension: Element<'a>| {
+            let (id, is_critical, value) = match elements(extension.content)?[..] {
+                [id, value] => (id, false, value),
+                [id, flag, value] if flag.tag == BOOLEAN => (id, flag.content != [0], value),
+                _ => return Err(InvalidDer),
             };
-            if object_identifier(kind.content)? == ALTERNATIVE_NAMES {
-                let [list] = fields(value.content)?;
-                if names.replace(elements(list.content)?).is_some() {
-                    return Err(InvalidDer);
-                }
-            }
-        }
-        Ok(names.unwrap_or_default())
+            let extension = Extension {
+                id: object_identifier(id.content)?,
+                is_critical,
+                value: value.content,
+                encoded: extension.encoded,
+            };
+            ids.insert(extension.id.clone())
+                .then_some(extension)
+                .ok_or(InvalidDer)
+        };
+        elements(list.content)?.into_iter().map(extension).collect()
     }
+
+    pub fn alternative_names(&self) -> Result<Vec<Element<'a>>, InvalidDer> {
+        let mut extensions = self.extensions()?.into_iter();
+        match extensions.find(|extension| extension.id == ALTERNATIVE_NAMES) {
+            Some(names) => fields(names.value).and_then(|[list]| elements(list.content)),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Returns the encoded names to which name constraints apply. As in Java, the common name and the email address of
+    /// the subject replace missing alternative names.
+    pub fn constrained_names(&self) -> Result<Vec<u8>, InvalidDer> {
+        let names = self.alternative_names()?;
+        let attributes = attributes(self.subject)?.concat();
+        let last = |id: &str| text(attributes.iter().rfind(|(kind, _)| kind == id)?.1);
+        let of_common_name = last(COMMON_NAME).and_then(|name| match name.parse() {
+            Ok(IpAddr::V4(address)) => Some((IP_ADDRESS, address.octets().to_vec())),
+            Ok(IpAddr::V6(address)) => Some((IP_ADDRESS, address.octets().to_vec())),
+            Err(_) => is_host_name(&name).then(|| (DNS_NAME, name.into_bytes())),
+        });
+        let of_common_name = of_common_name.filter(|(tag, _)| names.iter().all(|name| name.tag != *tag));
+        let email = last(EMAIL_ADDRESS).filter(|_| names.is_empty());
+        let mut encoded: Vec<u8> = names.iter().flat_map(|name| name.encoded).copied().collect();
+        for (tag, name) in of_common_name
+            .into_iter()
+            .chain(email.map(|email| (EMAIL, email.into_bytes())))
+        {
+            encoded.extend(encode(tag, &[&name]).ok_or(InvalidDer)?);
+        }
+        Ok(encoded)
+    }
+}
+
+fn is_host_name(name: &str) -> bool {
+    let is_label =
+        |label: &str| !label.is_empty() && label.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'-');
+    name.strip_prefix("*.").unwrap_or(name).split('.').all(is_label)
 }
 
 fn alternative_name(name: Element<'_>) -> String {

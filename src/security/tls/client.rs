@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_config::{SettingError, TlsClientSettings};
 use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, RootCertStore, SignatureScheme};
+use rustls::{ClientConfig, SignatureScheme};
 
 use super::cryptography;
 use super::loaded_stores::{ReadFile, certified, keystore, provider, trust, versions};
@@ -19,11 +19,7 @@ pub fn load(settings: &TlsClientSettings, read: ReadFile<'_>) -> Result<ClientCo
         Some(location) => certified(&keystore(location, key_password, read)?)?,
         None => Vec::new(),
     };
-    let trust = match &settings.truststore {
-        Some(location) => trust(location, read, &provider, false)?,
-        None => Trust::of_public_authorities(&provider)
-            .map_err(|error| SettingError::new("ssl.truststore.location", error))?,
-    };
+    let trust = trust(settings.truststore.as_ref(), read, false)?;
     let servers = ServerTrust {
         trust,
         checks_names: settings.checks_names,
@@ -46,12 +42,17 @@ pub fn load(settings: &TlsClientSettings, read: ReadFile<'_>) -> Result<ClientCo
     })
 }
 
-/// For HTTPS servers on the internet: trusts the certificate authorities of browsers, like Java's `cacerts`.
+/// For HTTPS servers without TLS settings: trusts the certificate authorities of the operating system.
 pub fn for_web() -> Result<ClientConfig, rustls::Error> {
-    let roots: RootCertStore = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
+    let servers = ServerTrust {
+        trust: Trust::of_system(false),
+        checks_names: true,
+    };
     let builder = ClientConfig::builder_with_provider(Arc::new(cryptography()));
-    let builder = builder.with_safe_default_protocol_versions()?;
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+    let builder = builder.with_safe_default_protocol_versions()?.dangerous();
+    Ok(builder
+        .with_custom_certificate_verifier(Arc::new(servers))
+        .with_no_client_auth())
 }
 
 /// Presents the first certificate whose key supports a signature algorithm of the server.

@@ -9,7 +9,7 @@ use ottla_config::tls::{ClientAuth, TlsSettings};
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer;
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use thiserror::Error;
@@ -17,7 +17,8 @@ use thiserror::Error;
 use super::certificate::{Certificate, subject};
 use super::loaded_stores::{ReadFile, certified, keystore, provider, trust, versions};
 use super::principals::Rules;
-use super::trust::Trust;
+use super::profile::Side;
+use super::trust::{Trust, check_name};
 
 /// Reason why a key store cannot replace the previous one at runtime.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -59,7 +60,9 @@ pub struct Identity {
     certificates: Vec<(String, Certificate)>,
     /// Certificate chain of the first key.
     chain: Vec<CertificateDer<'static>>,
-    trust: Option<Trust>,
+    /// `None` if the listener has no trust store and requests no client certificates.
+    trust: Option<Arc<Trust>>,
+    requests_certificates: bool,
 }
 
 impl Identity {
@@ -78,8 +81,9 @@ impl Identity {
         };
         let chain = first.cert.clone();
         let needs_certificate = settings.client_auth == ClientAuth::Required;
-        let trust = |location| trust(location, read, &provider, needs_certificate);
-        let trust = settings.truststore.as_ref().map(trust).transpose()?;
+        let has_trust = settings.truststore.is_some() || settings.client_auth != ClientAuth::None;
+        let trust = has_trust.then(|| trust(settings.truststore.as_ref(), read, needs_certificate));
+        let trust = trust.transpose()?.map(Arc::new);
         let certificates = keystore
             .certificates()
             .filter_map(|(alias, der)| Some((alias.to_owned(), Certificate::read(der)?)))
@@ -91,6 +95,7 @@ impl Identity {
             certificates,
             chain,
             trust,
+            requests_certificates: settings.client_auth != ClientAuth::None,
         })
     }
 
@@ -110,17 +115,40 @@ impl Identity {
         self.rules.name(&subject).ok_or(UnmappedName(subject))
     }
 
-    /// Checks whether a broker with this identity and one with `other` can connect to each other. If an identity has no
-    /// trust store, Java would use its built-in certificates, which are not available here, so the check is skipped.
+    /// Returns the user name of a node that connects with the certificate of this listener; `None` if the listener
+    /// requests no certificates.
+    pub fn own_user(&self) -> Option<Result<String, UnmappedName>> {
+        let certificate = self.chain.first().filter(|_| self.requests_certificates)?;
+        Some(self.user(certificate))
+    }
+
+    /// Checks that the certificate is valid for a host name or address.
+    pub fn check_host(&self, host: &str) -> Result<(), rustls::Error> {
+        match (self.chain.first(), ServerName::try_from(host)) {
+            (Some(certificate), Ok(host)) => check_name(certificate, &host),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns a warning for each certificate of the trust store whose key is too weak or not supported.
+    pub fn warnings(&self) -> Vec<String> {
+        let unusable = self.trust.iter().flat_map(|trust| trust.unusable_keys());
+        unusable
+            .map(|refusal| format!("an entry of the trust store is ignored: {refusal}"))
+            .collect()
+    }
+
+    /// Checks whether a broker with this identity and one with `other` can connect to each other. The check
+    /// is skipped for an identity without a trust store.
     pub fn check_mutual_trust(&self, other: &Self, now: UnixTime) -> Result<(), TrustError> {
         for (client, server) in [(self, other), (other, self)] {
             let Some(trust) = &client.trust else { continue };
             trust
-                .trusts_server(&server.chain, now)
+                .check_chain(&server.chain, Side::Server, now)
                 .map_err(TrustError::Server)?;
             if let Some(trust) = server.trust.as_ref().filter(|trust| trust.needs_certificate()) {
                 trust
-                    .trusts_client(&client.chain, now)
+                    .check_chain(&client.chain, Side::Client, now)
                     .map_err(TrustError::Client)?;
             }
         }
@@ -166,7 +194,7 @@ impl Identity {
 fn server(
     settings: &TlsSettings,
     provider: Arc<CryptoProvider>,
-    client_trust: Option<Trust>,
+    client_trust: Option<Arc<Trust>>,
     keys: Vec<Arc<CertifiedKey>>,
 ) -> Result<ServerConfig, SettingError> {
     let builder = ServerConfig::builder_with_provider(provider)
@@ -178,7 +206,7 @@ fn server(
             )
         })?;
     let builder = match client_trust {
-        Some(trust) => builder.with_client_cert_verifier(Arc::new(trust)),
+        Some(trust) => builder.with_client_cert_verifier(trust),
         None => builder.with_no_client_auth(),
     };
     let mut config = builder.with_cert_resolver(Arc::new(Keys(keys)));

@@ -11,6 +11,9 @@ use rustls::crypto::ring::sign::any_supported_type;
 use rustls::sign::CertifiedKey;
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
+use super::certificate::EncodedCertificate;
+use super::legacy_rsa::ShortKey;
+use super::profile::{self, Refusal};
 use super::store::{KeyEntry, Store, StoreError};
 use super::trust::Trust;
 use super::{cryptography, ec};
@@ -51,19 +54,22 @@ pub(super) fn certified(store: &Store) -> Result<Vec<Arc<CertifiedKey>>, Setting
 
 fn certified_one(entry: &KeyEntry) -> Result<Arc<CertifiedKey>, SettingError> {
     let fail = |why: &str| SettingError::new("ssl.keystore.location", format!("key {}: {why}", entry.alias));
-    let with_public_key = || ec::completed(&entry.key, entry.chain.first()?);
+    let der = entry.chain.first().ok_or_else(|| fail("it has no certificate"))?;
+    let certificate = EncodedCertificate::read(der).map_err(|_| fail("its certificate is damaged"))?;
+    profile::check_key(&certificate)
+        .map_err(|reason| fail(&Refusal::of(&certificate, reason).to_string()))?;
     let key = any_supported_type(&entry.key)
         .ok()
-        .or_else(|| any_supported_type(&with_public_key()?).ok())
-        .ok_or_else(|| fail("Ottla knows RSA from 2048 bits on, EC on P-256 and P-384, and Ed25519"))?;
-    let certified = CertifiedKey::new(entry.chain.clone(), key);
-    match certified.keys_match() {
-        Err(rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch)) => {
-            Err(fail("the certificate belongs to another key"))
-        }
-        Err(rustls::Error::NoCertificatesPresented) => Err(fail("it has no certificate")),
-        Ok(()) | Err(_) => Ok(Arc::new(certified)),
+        .or_else(|| any_supported_type(&ec::completed(&entry.key, der)?).ok())
+        .or_else(|| Some(Arc::new(ShortKey::read(&entry.key)?)))
+        .ok_or_else(|| fail("unsupported key; supported are RSA with 1024 to 4096 bits, EC on P-256 and P-384, and Ed25519"))?;
+    if key
+        .public_key()
+        .is_some_and(|key| *key != *certificate.public_key.encoded)
+    {
+        return Err(fail("the certificate belongs to another key"));
     }
+    Ok(Arc::new(CertifiedKey::new(entry.chain.clone(), key)))
 }
 
 pub(super) fn keystore(
@@ -95,14 +101,17 @@ pub(super) fn keystore(
     })
 }
 
-/// Reads the trust store. With `needs_certificate`, clients must present a certificate.
+/// Reads the trust store, or the certificates of the operating system if there is none. With `needs_certificate`, clients
+/// must present a certificate.
 pub(super) fn trust(
-    location: &StoreLocation,
+    location: Option<&StoreLocation>,
     read: ReadFile<'_>,
-    provider: &Arc<CryptoProvider>,
     needs_certificate: bool,
 ) -> Result<Trust, SettingError> {
     const LOCATION: &str = "ssl.truststore.location";
+    let Some(location) = location else {
+        return Ok(Trust::of_system(needs_certificate));
+    };
     let (store, key) = match location {
         StoreLocation::Java { path, password } => {
             let bytes = file(LOCATION, path, read)?;
@@ -121,12 +130,8 @@ pub(super) fn trust(
         ),
     };
     let store = store.map_err(|error| SettingError::new(key, error))?;
-    Trust::new(&store, provider, needs_certificate).map_err(|error| {
-        SettingError::new(
-            key,
-            format!("no certificate of the store can be trusted: {error}"),
-        )
-    })
+    Trust::new(&store, needs_certificate)
+        .ok_or_else(|| SettingError::new(key, "the store holds no valid certificate"))
 }
 
 fn file(key: &'static str, path: &Path, read: ReadFile<'_>) -> Result<Vec<u8>, SettingError> {

@@ -2,7 +2,8 @@
 //! from certificates ([`certificate`], [`principals`]), the [`identity`] of a listener, and the [`client`] side of
 //! connections to other nodes.
 //!
-//! The protocol is implemented by rustls with the cryptography of ring.
+//! The protocol is implemented by rustls with the cryptography of ring. Certificates are accepted by the rules of Java
+//! (decision 16): `profile` checks each one, and webpki validates the path of their copies from `normalize`.
 
 mod asn1;
 pub mod certificate;
@@ -11,10 +12,13 @@ mod ec;
 mod encryption;
 pub mod identity;
 mod jks;
+mod legacy_rsa;
 mod loaded_stores;
+mod normalize;
 mod pem;
 mod pkcs12;
 pub mod principals;
+mod profile;
 pub mod store;
 mod trust;
 
@@ -39,3 +43,5 @@ pub fn random<const N: usize>() -> Option<[u8; N]> {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod trust_tests;

@@ -1,66 +1,92 @@
 //! Trusted certificates: those signed by a certificate in the trust store and, as in Java, the certificates in the
 //! trust store themselves.
 
-use std::sync::Arc;
-
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+};
 
-use super::certificate::common_name_matches;
+use super::asn1::{Element, InvalidDer, SEQUENCE};
+use super::certificate::{EncodedCertificate, common_name_matches};
+use super::normalize::{self, Algorithm, canonical_name};
+use super::profile::{self, Reason, Refusal, Side};
 use super::store::Store;
+use super::{cryptography, legacy_rsa};
 
-#[derive(Clone, Debug)]
+/// Schemes for the signature of a handshake with an RSA key. TLS 1.3 allows only the first three.
+const RSA_SCHEMES: [SignatureScheme; 6] = [
+    SignatureScheme::RSA_PSS_SHA256,
+    SignatureScheme::RSA_PSS_SHA384,
+    SignatureScheme::RSA_PSS_SHA512,
+    SignatureScheme::RSA_PKCS1_SHA256,
+    SignatureScheme::RSA_PKCS1_SHA384,
+    SignatureScheme::RSA_PKCS1_SHA512,
+];
+
+#[derive(Debug)]
 pub struct Trust {
-    roots: Arc<RootCertStore>,
+    /// Trusted certificates that may sign others, with canonical names.
+    roots: RootCertStore,
+    /// The other trusted certificates, by canonical name.
+    unusable_roots: Vec<(Vec<u8>, Refusal)>,
     /// Certificates in the trust store. They are accepted without further checks, even if expired.
-    own: Arc<[CertificateDer<'static>]>,
-    by_signature: Arc<dyn ClientCertVerifier>,
-    provider: Arc<CryptoProvider>,
+    own: Vec<CertificateDer<'static>>,
+    /// The subjects of `own`, from which clients select their certificate.
+    subjects: Vec<DistinguishedName>,
+    path_algorithms: Vec<Algorithm>,
+    handshake_algorithms: WebPkiSupportedAlgorithms,
     needs_certificate: bool,
 }
 
 impl Trust {
-    pub fn new(
-        store: &Store,
-        provider: &Arc<CryptoProvider>,
-        needs_certificate: bool,
-    ) -> Result<Self, VerifierBuilderError> {
-        let own: Arc<[_]> = store
-            .certificates()
-            .map(|(_, certificate)| certificate.clone())
+    /// Trusts the certificates of a store. Returns `None` if it has none.
+    pub fn new(store: &Store, needs_certificate: bool) -> Option<Self> {
+        let own: Vec<_> = store.certificates().map(|(_, der)| der.clone()).collect();
+        let subjects = own.iter().filter_map(|der| EncodedCertificate::read(der).ok());
+        let subjects: Vec<_> = subjects
+            .map(|certificate| certificate.subject.encoded.to_vec().into())
             .collect();
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(own.iter().cloned());
-        Self::with_roots(roots, own, provider, needs_certificate)
+        let trust = Self::with_roots(&own, Algorithm::all(true), needs_certificate);
+        (!subjects.is_empty()).then_some(Self {
+            own,
+            subjects,
+            ..trust
+        })
     }
 
-    /// Trusts the certificate authorities of browsers.
-    pub fn of_public_authorities(provider: &Arc<CryptoProvider>) -> Result<Self, VerifierBuilderError> {
-        let roots = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
-        Self::with_roots(roots, Arc::default(), provider, false)
+    /// Trusts the certificate authorities of the operating system, or those of Mozilla if it has none, as in an empty
+    /// container. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the default locations. Like Java with its `cacerts`, it accepts
+    /// no SHA-1. Blocks on file I/O.
+    pub fn of_system(needs_certificate: bool) -> Self {
+        let installed = rustls_native_certs::load_native_certs().certs;
+        let mut trust = Self::with_roots(&installed, Algorithm::all(false), needs_certificate);
+        if installed.is_empty() {
+            let roots = webpki_roots::TLS_SERVER_ROOTS.iter();
+            trust.roots.extend(roots.filter_map(with_canonical_name));
+        }
+        trust
     }
 
     fn with_roots(
-        roots: RootCertStore,
-        own: Arc<[CertificateDer<'static>]>,
-        provider: &Arc<CryptoProvider>,
+        trusted: &[CertificateDer<'_>],
+        path_algorithms: Vec<Algorithm>,
         needs_certificate: bool,
-    ) -> Result<Self, VerifierBuilderError> {
-        let roots = Arc::new(roots);
-        let by_signature =
-            WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
-        Ok(Self {
-            roots,
-            own,
-            by_signature,
-            provider: provider.clone(),
+    ) -> Self {
+        let (roots, unusable_roots) = usable(trusted, profile::anchor);
+        Self {
+            roots: RootCertStore { roots },
+            unusable_roots,
+            own: Vec::new(),
+            subjects: Vec::new(),
+            path_algorithms,
+            handshake_algorithms: cryptography().signature_verification_algorithms,
             needs_certificate,
-        })
+        }
     }
 
     /// Returns whether clients must present a certificate.
@@ -68,34 +94,131 @@ impl Trust {
         self.needs_certificate
     }
 
-    /// Returns whether a client with this trust store accepts a server with this certificate chain.
-    pub fn trusts_server(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
-        let Some((end_entity, others)) = chain.split_first() else {
-            return Err(Error::NoCertificatesPresented);
-        };
-        self.verify_server(end_entity, others, now)
+    /// Returns the certificates of the trust store whose keys are too weak or not supported.
+    pub fn unusable_keys(&self) -> impl Iterator<Item = &Refusal> {
+        let refusals = self.unusable_roots.iter().map(|(_, refusal)| refusal);
+        let is_key =
+            |refusal: &&Refusal| matches!(refusal.reason, Reason::ShortKey(_) | Reason::UnsupportedKey);
+        refusals.filter(is_key).filter(|_| !self.own.is_empty())
     }
 
-    fn verify_server(
+    /// Checks a certificate chain that starts with the certificate of a client or server.
+    pub fn check_chain(&self, chain: &[CertificateDer<'_>], side: Side, now: UnixTime) -> Result<(), Error> {
+        let (end_entity, others) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+        self.verify(end_entity, others, side, now)
+    }
+
+    fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
+        side: Side,
         now: UnixTime,
     ) -> Result<(), Error> {
+        let certificate = EncodedCertificate::read(end_entity).map_err(bad_encoding)?;
+        let refuse = |reason| Error::from(Refusal::of(&certificate, reason));
         if self.own.contains(end_entity) {
-            return Ok(());
+            return profile::check_key(&certificate).map_err(refuse);
         }
-        let certificate = ParsedCertificate::try_from(end_entity)?;
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, others, now, algorithms)
+        let copy = profile::end_entity(&certificate, side, &self.path_algorithms).map_err(refuse)?;
+        let (intermediates, unusable) = usable(others, |other| {
+            profile::intermediate(other, &self.path_algorithms)
+        });
+        let algorithms = self.path_algorithms.iter();
+        let algorithms: Vec<_> = algorithms
+            .map(|algorithm| algorithm as &dyn SignatureVerificationAlgorithm)
+            .collect();
+        // The copies have no extended key usage, so the function for servers applies to clients as well.
+        let parsed = ParsedCertificate::try_from(&copy)?;
+        let verified =
+            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, &intermediates, now, &algorithms);
+        if verified != Err(CertificateError::UnknownIssuer.into()) {
+            return verified;
+        }
+        // If an issuer is known but unusable, the error names the reason.
+        let chain = [end_entity].into_iter().chain(others);
+        let issuers = chain.filter_map(|der| canonical_name(EncodedCertificate::read(der).ok()?.issuer).ok());
+        let issuers: Vec<_> = issuers.collect();
+        let mut unusable = self.unusable_roots.iter().chain(&unusable);
+        match unusable.find(|(subject, _)| issuers.contains(subject)) {
+            Some((_, refusal)) => Err(refusal.clone().into()),
+            None => verified,
+        }
     }
 
-    /// Returns whether a server with this trust store accepts a client with this certificate chain.
-    pub fn trusts_client(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
-        let Some((end_entity, others)) = chain.split_first() else {
-            return Err(Error::NoCertificatesPresented);
-        };
-        self.verify_client_cert(end_entity, others, now).map(|_| ())
+    fn verify_handshake(
+        &self,
+        is_tls13: bool,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let certificate = EncodedCertificate::read(certificate).map_err(bad_encoding)?;
+        let is_short =
+            |key: &&[u8]| legacy_rsa::key_bits(key).is_some_and(|bits| bits < legacy_rsa::RING_BITS_MIN);
+        if let Some(key) = profile::rsa_key(&certificate).filter(is_short) {
+            let mut schemes = RSA_SCHEMES.iter().take(if is_tls13 { 3 } else { 6 });
+            let is_valid = schemes.any(|scheme| *scheme == signed.scheme)
+                && legacy_rsa::is_valid(signed.scheme, key, message, signed.signature());
+            return is_valid
+                .then(HandshakeSignatureValid::assertion)
+                .ok_or(CertificateError::BadSignature.into());
+        }
+        let copy = normalize::copy(&certificate, &[], &[]).map_err(bad_encoding)?;
+        if is_tls13 {
+            verify_tls13_signature(message, &copy, signed, &self.handshake_algorithms)
+        } else {
+            verify_tls12_signature(message, &copy, signed, &self.handshake_algorithms)
+        }
+    }
+}
+
+/// Converts the certificates that pass `check`. Returns the others with their canonical names.
+fn usable<T>(
+    certificates: &[CertificateDer<'_>],
+    check: impl Fn(&EncodedCertificate<'_>) -> Result<T, Reason>,
+) -> (Vec<T>, Vec<(Vec<u8>, Refusal)>) {
+    let (mut usable, mut unusable) = (Vec::new(), Vec::new());
+    for certificate in certificates
+        .iter()
+        .filter_map(|der| EncodedCertificate::read(der).ok())
+    {
+        match check(&certificate) {
+            Ok(converted) => usable.push(converted),
+            Err(reason) => {
+                let name = canonical_name(certificate.subject).unwrap_or_default();
+                unusable.push((name, Refusal::of(&certificate, reason)));
+            }
+        }
+    }
+    (usable, unusable)
+}
+
+fn with_canonical_name(root: &TrustAnchor<'static>) -> Option<TrustAnchor<'static>> {
+    let name = Element {
+        tag: SEQUENCE,
+        content: &root.subject,
+        encoded: &[],
+    };
+    Some(TrustAnchor {
+        subject: canonical_name(name).ok()?.into(),
+        ..root.clone()
+    })
+}
+
+fn bad_encoding(_: InvalidDer) -> Error {
+    CertificateError::BadEncoding.into()
+}
+
+/// Checks that the certificate of a server is valid for its host name or address.
+pub fn check_name(der: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(), Error> {
+    let certificate = EncodedCertificate::read(der).map_err(bad_encoding)?;
+    let names = certificate.alternative_names().map_err(bad_encoding)?;
+    let names: Vec<&[u8]> = names.iter().map(|name| name.encoded).collect();
+    let copy = normalize::copy(&certificate, &names.concat(), &[]).map_err(bad_encoding)?;
+    match verify_server_name(&ParsedCertificate::try_from(&copy)?, host) {
+        Err(_) if common_name_matches(der, host) => Ok(()),
+        checked => checked,
     }
 }
 
@@ -105,7 +228,7 @@ impl ClientCertVerifier for Trust {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.by_signature.root_hint_subjects()
+        &self.subjects
     }
 
     fn verify_client_cert(
@@ -114,12 +237,8 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.own.contains(end_entity) {
-            Ok(ClientCertVerified::assertion())
-        } else {
-            self.by_signature
-                .verify_client_cert(end_entity, intermediates, now)
-        }
+        self.verify(end_entity, intermediates, Side::Client, now)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -128,8 +247,7 @@ impl ClientCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.by_signature
-            .verify_tls12_signature(message, certificate, signature)
+        self.verify_handshake(false, message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -138,12 +256,11 @@ impl ClientCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.by_signature
-            .verify_tls13_signature(message, certificate, signature)
+        self.verify_handshake(true, message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.by_signature.supported_verify_schemes()
+        self.handshake_algorithms.supported_schemes()
     }
 }
 
@@ -164,13 +281,9 @@ impl ServerCertVerifier for ServerTrust {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.trust.verify_server(end_entity, intermediates, now)?;
+        self.trust.verify(end_entity, intermediates, Side::Server, now)?;
         if self.checks_names {
-            let certificate = ParsedCertificate::try_from(end_entity)?;
-            match verify_server_name(&certificate, server_name) {
-                Err(_) if common_name_matches(end_entity, server_name) => {}
-                checked => checked?,
-            }
+            check_name(end_entity, server_name)?;
         }
         Ok(ServerCertVerified::assertion())
     }

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 
 use super::{KeyLocation, OAUTH, PACKAGE, WebLocation};
 use crate::broker::BrokerConfig;
+use crate::classes;
 use crate::error::SettingError;
 use crate::jaas::Options;
 use crate::listeners::Listener;
-use crate::sasl::{Reader, SaslMechanism, not_done};
+use crate::sasl::{Reader, SaslMechanism};
 
 const HANDLER: &str = "sasl.login.callback.handler.class";
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
@@ -77,7 +78,14 @@ impl Reader<'_> {
                     extensions: extensions(&key, &options, "extension_")?,
                 })
             }
-            Some(class) => Err(SettingError::new(self.key(OAUTH, HANDLER), not_done(class))),
+            Some(class) => {
+                let replacement = format!("{PACKAGE}.OAuthBearerLoginCallbackHandler");
+                Err(classes::unsupported(
+                    self.key(OAUTH, HANDLER),
+                    class,
+                    &replacement,
+                ))
+            }
         }
     }
 

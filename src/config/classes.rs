@@ -1,0 +1,109 @@
+//! Errors for settings that name a Java class which Ottla does not implement.
+//!
+//! The errors never suggest removing the setting. The default that would apply instead accepts what the class rejects.
+
+use super::broker::BrokerConfig;
+use super::error::SettingError;
+use super::settings::Settings as _;
+use super::synonyms::listener_base;
+
+const PRINCIPAL_BUILDER: &str = "principal.builder.class";
+const DEFAULT_PRINCIPAL_BUILDER: &str =
+    "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
+
+/// Returns the error for a class. `replacement` names the feature of Ottla that is closest to it.
+pub(super) fn unsupported(key: impl Into<String>, class: &str, replacement: &str) -> SettingError {
+    let why = format!(
+        "Ottla does not support the class {class}, and its rules would not apply without this setting. Keep this node on \
+         Apache Kafka until the cluster uses {replacement} instead"
+    );
+    SettingError::new(key, why)
+}
+
+/// Rejects policies, quota callbacks and principal builders, the latter also with the prefix of a listener.
+pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
+    let plugins = [
+        ("create.topic.policy.class.name", "ACLs"),
+        ("alter.config.policy.class.name", "ACLs"),
+        ("client.quota.callback.class", "the quotas of kafka-configs.sh"),
+    ];
+    let plugins = plugins.into_iter().filter_map(|(key, replacement)| {
+        let class = config.string(key).filter(|class| !class.is_empty())?;
+        Some(unsupported(key, &class, replacement))
+    });
+    let builders = config.raw_values().filter_map(|(key, class)| {
+        let is_builder = listener_base(key).unwrap_or(key) == PRINCIPAL_BUILDER;
+        let is_custom = !["", DEFAULT_PRINCIPAL_BUILDER].contains(&class.trim());
+        let replacement = "ssl.principal.mapping.rules or sasl.kerberos.principal.to.local.rules";
+        (is_builder && is_custom).then(|| unsupported(key, class.trim(), replacement))
+    });
+    plugins.chain(builders).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::test_config;
+
+    const LISTENERS: &[(&str, &str)] = &[
+        ("listeners", "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093"),
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,SAFE:SASL_SSL,CONTROLLER:PLAINTEXT",
+        ),
+        ("ssl.keystore.location", "/k.p12"),
+        ("ssl.keystore.password", "secret"),
+        ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512,OAUTHBEARER"),
+        (
+            "listener.name.safe.plain.sasl.jaas.config",
+            "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=b;",
+        ),
+        (
+            OAUTH_MODULE,
+            "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
+        ),
+    ];
+    const OAUTH_MODULE: &str = "listener.name.safe.oauthbearer.sasl.jaas.config";
+    const PLAIN_HANDLER: &str = "listener.name.safe.plain.sasl.server.callback.handler.class";
+    const SCRAM_HANDLER: &str = "listener.name.safe.scram-sha-512.sasl.server.callback.handler.class";
+
+    #[test]
+    fn custom_classes_are_refused_without_the_advice_to_remove_them() {
+        for key in [
+            "authorizer.class.name",
+            "principal.builder.class",
+            "listener.name.safe.principal.builder.class",
+            "create.topic.policy.class.name",
+            "ssl.engine.factory.class",
+            "listener.name.safe.oauthbearer.sasl.server.callback.handler.class",
+            PLAIN_HANDLER,
+            SCRAM_HANDLER,
+        ] {
+            let refusal = test_config::load(LISTENERS, &[(key, "my.Class")], None).expect_err(key);
+            assert!(refusal.contains(key) && refusal.contains("my.Class"), "{refusal}");
+            assert!(!refusal.contains("remove"), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn default_classes_may_be_named() {
+        let class = |name: &str| format!("org.apache.kafka.common.security.{name}");
+        for (key, value) in [
+            ("ssl.engine.factory.class", class("ssl.DefaultSslEngineFactory")),
+            (PLAIN_HANDLER, class("plain.internals.PlainServerCallbackHandler")),
+            (SCRAM_HANDLER, class("scram.internals.ScramServerCallbackHandler")),
+            ("config.providers", "without-class".to_owned()),
+        ] {
+            assert_eq!(test_config::load(LISTENERS, &[(key, &value)], None).err(), None);
+        }
+    }
+
+    #[test]
+    fn options_of_another_token_validator_do_not_lead_to_unsigned_tokens() {
+        let module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
+                      oauth.jwks.endpoint.uri=\"https://login.example.org/keys\";";
+        let refusal = test_config::load(LISTENERS, &[(OAUTH_MODULE, module)], None).expect_err("a refusal");
+        assert!(refusal.contains("oauth.jwks.endpoint.uri"), "{refusal}");
+        let unsigned = test_config::load(LISTENERS, &[], None).expect("a configuration");
+        assert!(unsigned.security_warnings().concat().contains("accepts unsigned"));
+    }
+}

@@ -1,0 +1,165 @@
+//! RSA signatures that Java accepts and rustls does not: those with keys of less than 2,048 bits, and those with SHA-1.
+
+use std::io;
+use std::sync::Arc;
+
+use ring::signature::{RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY as RSA_SHA1, UnparsedPublicKey};
+use rsa::rand_core::{TryCryptoRng, TryRng};
+use rsa::{BoxedUint, Pkcs1v15Sign, PrivateKey, Pss, PublicKey};
+use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer, alg_id};
+use rustls::sign::{Signer, SigningKey, public_key_to_spki};
+use rustls::{Error, SignatureAlgorithm, SignatureScheme};
+use sha2::{Digest as _, Sha256, Sha384, Sha512};
+
+use super::asn1::{Element, SEQUENCE, encode, fields};
+use super::{cryptography, random};
+
+/// Smallest key that Java accepts.
+pub const BITS_MIN: usize = 1024;
+/// Smallest key that ring accepts.
+pub const RING_BITS_MIN: usize = 2048;
+
+/// Returns the size of an encoded RSAPublicKey; `None` for other keys.
+pub fn key_bits(public_key: &[u8]) -> Option<usize> {
+    let [key] = fields(public_key).ok()?;
+    let [modulus, _exponent] = fields(key.content).ok().filter(|_| key.tag == SEQUENCE)?;
+    let zeros = modulus.content.iter().position(|byte| *byte != 0)?;
+    let first = modulus.content.get(zeros)?;
+    Some((modulus.content.len() - zeros) * 8 - first.leading_zeros() as usize)
+}
+
+/// Returns whether `signature` is a valid signature of `message` by an encoded RSAPublicKey.
+pub fn is_valid(scheme: SignatureScheme, public_key: &[u8], message: &[u8], signature: &[u8]) -> bool {
+    if scheme == SignatureScheme::RSA_PKCS1_SHA1 {
+        return UnparsedPublicKey::new(&RSA_SHA1, public_key)
+            .verify(message, signature)
+            .is_ok();
+    }
+    let parts = fields(public_key).and_then(|[key]| fields(key.content));
+    let key = parts
+        .ok()
+        .and_then(|[n, e]| PublicKey::new(number(n), number(e)).ok());
+    let Some(key) = key else { return false };
+    let verified = match scheme {
+        SignatureScheme::RSA_PKCS1_SHA256 => {
+            key.verify(Pkcs1v15Sign::new::<Sha256>(), &Sha256::digest(message), signature)
+        }
+        SignatureScheme::RSA_PKCS1_SHA384 => {
+            key.verify(Pkcs1v15Sign::new::<Sha384>(), &Sha384::digest(message), signature)
+        }
+        SignatureScheme::RSA_PKCS1_SHA512 => {
+            key.verify(Pkcs1v15Sign::new::<Sha512>(), &Sha512::digest(message), signature)
+        }
+        SignatureScheme::RSA_PSS_SHA256 => {
+            key.verify(Pss::<Sha256>::new(), &Sha256::digest(message), signature)
+        }
+        SignatureScheme::RSA_PSS_SHA384 => {
+            key.verify(Pss::<Sha384>::new(), &Sha384::digest(message), signature)
+        }
+        SignatureScheme::RSA_PSS_SHA512 => {
+            key.verify(Pss::<Sha512>::new(), &Sha512::digest(message), signature)
+        }
+        _ => return false,
+    };
+    verified.is_ok()
+}
+
+fn number(integer: Element<'_>) -> BoxedUint {
+    let zeros = integer.content.iter().take_while(|byte| **byte == 0).count();
+    let digits = integer.content.get(zeros..).filter(|digits| !digits.is_empty());
+    BoxedUint::from_be_slice_vartime(digits.unwrap_or(&[0]))
+}
+
+/// A private key of less than 2,048 bits.
+#[derive(Clone)]
+pub struct ShortKey {
+    key: Arc<PrivateKey>,
+    public_key: SubjectPublicKeyInfoDer<'static>,
+}
+
+/// Omits the key.
+impl std::fmt::Debug for ShortKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ShortKey").finish_non_exhaustive()
+    }
+}
+
+impl ShortKey {
+    /// Returns `None` unless the key is an RSA key with 1,024 to 2,047 bits.
+    pub fn read(key: &PrivateKeyDer<'_>) -> Option<Self> {
+        let [mut encoded] = fields(key.secret_der()).ok()?;
+        if let PrivateKeyDer::Pkcs8(_) = key {
+            let [_version, _algorithm, octets] = fields(encoded.content).ok()?;
+            [encoded] = fields(octets.content).ok()?;
+        }
+        let [_version, n, e, d, p, q] = fields(encoded.content).ok()?;
+        let public_key = encode(SEQUENCE, &[n.encoded, e.encoded])?;
+        key_bits(&public_key).filter(|bits| (BITS_MIN..RING_BITS_MIN).contains(bits))?;
+        let key = PrivateKey::from_components(number(n), number(e), number(d), vec![number(p), number(q)]);
+        Some(Self {
+            key: Arc::new(key.ok()?),
+            public_key: public_key_to_spki(&alg_id::RSA_ENCRYPTION, public_key),
+        })
+    }
+}
+
+impl SigningKey for ShortKey {
+    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
+        let schemes = [SignatureScheme::RSA_PSS_SHA256, SignatureScheme::RSA_PKCS1_SHA256];
+        let scheme = schemes.into_iter().find(|scheme| offered.contains(scheme))?;
+        Some(Box::new(ShortKeySigner(self.clone(), scheme)))
+    }
+
+    fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
+        Some(self.public_key.clone())
+    }
+
+    fn algorithm(&self) -> SignatureAlgorithm {
+        SignatureAlgorithm::RSA
+    }
+}
+
+#[derive(Debug)]
+struct ShortKeySigner(ShortKey, SignatureScheme);
+
+impl Signer for ShortKeySigner {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
+        let (key, hash) = (&self.0.key, Sha256::digest(message));
+        let signature = if self.1 == SignatureScheme::RSA_PSS_SHA256 {
+            key.sign_with_rng(&mut SystemRandom, Pss::<Sha256>::new(), &hash)
+        } else {
+            key.sign_with_rng(&mut SystemRandom, Pkcs1v15Sign::new::<Sha256>(), &hash)
+        };
+        signature.map_err(|error| Error::General(format!("failed to sign with the RSA key: {error}")))
+    }
+
+    fn scheme(&self) -> SignatureScheme {
+        self.1
+    }
+}
+
+/// Random numbers of the operating system, for the salt and for blinding.
+struct SystemRandom;
+
+impl TryRng for SystemRandom {
+    type Error = io::Error;
+
+    fn try_next_u32(&mut self) -> io::Result<u32> {
+        random().map(u32::from_ne_bytes).ok_or_else(no_random_numbers)
+    }
+
+    fn try_next_u64(&mut self) -> io::Result<u64> {
+        random().map(u64::from_ne_bytes).ok_or_else(no_random_numbers)
+    }
+
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> io::Result<()> {
+        let filled = cryptography().secure_random.fill(bytes);
+        filled.map_err(|_| no_random_numbers())
+    }
+}
+
+impl TryCryptoRng for SystemRandom {}
+
+fn no_random_numbers() -> io::Error {
+    io::Error::other("the operating system returned no random numbers")
+}

@@ -1,0 +1,260 @@
+//! Java's rules for a single certificate, by its role in a chain: key, signature algorithm and extensions.
+
+use std::fmt;
+use std::sync::Arc;
+
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm as _, TrustAnchor, alg_id};
+use rustls::{CertificateError, OtherError};
+
+use super::asn1::{BOOLEAN, Element, InvalidDer, bits, elements, fields, object_identifier};
+use super::certificate::{ALTERNATIVE_NAMES, EncodedCertificate, Extension, distinguished_name};
+use super::legacy_rsa;
+use super::normalize::{self, Algorithm, canonical_name};
+
+const KEY_USAGE: &str = "2.5.29.15";
+const BASIC_CONSTRAINTS: &str = "2.5.29.19";
+const NAME_CONSTRAINTS: &str = "2.5.29.30";
+const POLICIES: &str = "2.5.29.32";
+const POLICY_MAPPINGS: &str = "2.5.29.33";
+const POLICY_CONSTRAINTS: &str = "2.5.29.36";
+const EXTENDED_KEY_USAGE: &str = "2.5.29.37";
+const INHIBIT_ANY_POLICY: &str = "2.5.29.54";
+const NETSCAPE_TYPE: &str = "2.16.840.1.113730.1.1";
+/// Extensions that may be critical. Policies have no effect unless a certificate requires an explicit one.
+const KNOWN_EXTENSIONS: [&str; 9] = [
+    KEY_USAGE,
+    ALTERNATIVE_NAMES,
+    BASIC_CONSTRAINTS,
+    NAME_CONSTRAINTS,
+    POLICIES,
+    POLICY_MAPPINGS,
+    POLICY_CONSTRAINTS,
+    EXTENDED_KEY_USAGE,
+    INHIBIT_ANY_POLICY,
+];
+
+const ANY_EXTENDED_KEY_USAGE: &str = "2.5.29.37.0";
+/// Bits of the key usage.
+const DIGITAL_SIGNATURE: u8 = 0x80;
+const SIGNS_CERTIFICATES: u8 = 0x04;
+/// Tag in the policy constraints.
+const REQUIRE_EXPLICIT_POLICY: u8 = 0x80;
+
+/// The side of a connection that presents a certificate.
+#[derive(Clone, Copy, Debug)]
+pub enum Side {
+    Client,
+    Server,
+}
+
+/// A certificate that cannot be used.
+#[derive(Clone, thiserror::Error)]
+#[error("the certificate of {subject:?} {reason}")]
+pub struct Refusal {
+    subject: String,
+    pub reason: Reason,
+}
+
+/// rustls prints the errors of a verifier with `Debug`.
+impl fmt::Debug for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl Refusal {
+    pub fn of(certificate: &EncodedCertificate<'_>, reason: Reason) -> Self {
+        let subject = distinguished_name(certificate.subject).unwrap_or_default();
+        Self { subject, reason }
+    }
+}
+
+impl From<Refusal> for rustls::Error {
+    fn from(refusal: Refusal) -> Self {
+        CertificateError::Other(OtherError(Arc::new(refusal))).into()
+    }
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Reason {
+    #[error("is not valid DER")]
+    Encoding(#[from] InvalidDer),
+    #[error("has an RSA key of {0} bits; at least 1024 are required")]
+    ShortKey(usize),
+    #[error("has an unsupported key; supported are RSA, EC on P-256 and P-384, and Ed25519")]
+    UnsupportedKey,
+    #[error("is signed with {0}, which is not accepted; have it signed with SHA-256")]
+    Signature(String),
+    #[error("has the unknown critical extension {0}")]
+    CriticalExtension(String),
+    #[error("requires an explicit policy or has critical policy qualifiers, which are not supported")]
+    Policy,
+    #[error("is not that of a certificate authority, but has signed another certificate")]
+    NotAuthority,
+    #[error("has a key usage that does not allow digital signatures")]
+    KeyUsage,
+    #[error("has an extended key usage or a type that does not allow {0} authentication")]
+    Purpose(&'static str),
+}
+
+/// Checks the certificate of a client or server, and returns its copy for webpki. As in Java, it may be that of a
+/// certificate authority.
+pub fn end_entity(
+    certificate: &EncodedCertificate<'_>,
+    side: Side,
+    algorithms: &[Algorithm],
+) -> Result<CertificateDer<'static>, Reason> {
+    let extensions = checked_extensions(certificate, algorithms)?;
+    if !allows(&extensions, KEY_USAGE, DIGITAL_SIGNATURE)? {
+        return Err(Reason::KeyUsage);
+    }
+    let (name, purpose, netscape_type) = match side {
+        Side::Client => ("client", "1.3.6.1.5.5.7.3.2", 0x80),
+        Side::Server => ("server", "1.3.6.1.5.5.7.3.1", 0x40),
+    };
+    let is_purpose = |id: &Element<'_>| {
+        object_identifier(id.content).is_ok_and(|id| id == purpose || id == ANY_EXTENDED_KEY_USAGE)
+    };
+    let has_purpose = list(&extensions, EXTENDED_KEY_USAGE)?.is_none_or(|ids| ids.iter().any(is_purpose));
+    if !has_purpose || !allows(&extensions, NETSCAPE_TYPE, netscape_type)? {
+        return Err(Reason::Purpose(name));
+    }
+    Ok(normalize::copy(
+        certificate,
+        &certificate.constrained_names()?,
+        &[],
+    )?)
+}
+
+/// Checks the certificate of an intermediate authority, and returns its copy for webpki. As in Java, its extended key
+/// usage does not matter.
+pub fn intermediate(
+    certificate: &EncodedCertificate<'_>,
+    algorithms: &[Algorithm],
+) -> Result<CertificateDer<'static>, Reason> {
+    let extensions = checked_extensions(certificate, algorithms)?;
+    check_authority(&extensions)?;
+    let constraints = [BASIC_CONSTRAINTS, NAME_CONSTRAINTS].map(|id| find(&extensions, id));
+    let constraints: Vec<&[u8]> = constraints
+        .iter()
+        .flatten()
+        .map(|extension| extension.encoded)
+        .collect();
+    Ok(normalize::copy(
+        certificate,
+        &certificate.constrained_names()?,
+        &constraints.concat(),
+    )?)
+}
+
+/// Checks whether a trusted certificate may sign others. As in Java, one of version 1 may, and its validity period,
+/// signature and constraints do not matter.
+pub fn anchor(certificate: &EncodedCertificate<'_>) -> Result<TrustAnchor<'static>, Reason> {
+    check_key(certificate)?;
+    if certificate.is_version_3 {
+        check_authority(&certificate.extensions()?)?;
+    }
+    Ok(TrustAnchor {
+        subject: canonical_name(certificate.subject)?.into(),
+        subject_public_key_info: certificate.public_key.content.to_vec().into(),
+        name_constraints: None,
+    })
+}
+
+/// Returns the encoded RSAPublicKey of a certificate; `None` if it has another type of key.
+pub fn rsa_key<'a>(certificate: &EncodedCertificate<'a>) -> Option<&'a [u8]> {
+    let [algorithm, key] = fields(certificate.public_key.content).ok()?;
+    bits(key)
+        .ok()
+        .filter(|_| algorithm.content == &*alg_id::RSA_ENCRYPTION)
+}
+
+pub fn check_key(certificate: &EncodedCertificate<'_>) -> Result<(), Reason> {
+    let [algorithm, _key] = fields(certificate.public_key.content)?;
+    let others = [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ED25519];
+    match rsa_key(certificate).and_then(legacy_rsa::key_bits) {
+        Some(bits @ ..legacy_rsa::BITS_MIN) => Err(Reason::ShortKey(bits)),
+        Some(_) => Ok(()),
+        None if others.iter().any(|id| **id == *algorithm.content) => Ok(()),
+        None => Err(Reason::UnsupportedKey),
+    }
+}
+
+/// Checks the rules for all certificates below the trusted one, and returns the extensions.
+fn checked_extensions<'a>(
+    certificate: &EncodedCertificate<'a>,
+    algorithms: &[Algorithm],
+) -> Result<Vec<Extension<'a>>, Reason> {
+    check_key(certificate)?;
+    let is_used = |algorithm: &Algorithm| *algorithm.signature_alg_id() == *certificate.algorithm.content;
+    if !algorithms.iter().any(is_used) {
+        return Err(Reason::Signature(algorithm_name(certificate.algorithm)?));
+    }
+    let extensions = certificate.extensions()?;
+    let is_unknown = |extension: &&Extension<'_>| {
+        extension.is_critical && !KNOWN_EXTENSIONS.contains(&extension.id.as_str())
+    };
+    if let Some(unknown) = extensions.iter().find(is_unknown) {
+        return Err(Reason::CriticalExtension(unknown.id.clone()));
+    }
+    let constraints = list(&extensions, POLICY_CONSTRAINTS)?.unwrap_or_default();
+    let is_critical = find(&extensions, POLICIES).is_some_and(|policies| policies.is_critical);
+    let policies = if is_critical {
+        list(&extensions, POLICIES)?
+    } else {
+        None
+    };
+    let has_qualifiers = |policy: &Element<'_>| fields::<2>(policy.content).is_ok();
+    if constraints
+        .iter()
+        .any(|constraint| constraint.tag == REQUIRE_EXPLICIT_POLICY)
+        || policies.iter().flatten().any(has_qualifiers)
+    {
+        return Err(Reason::Policy);
+    }
+    Ok(extensions)
+}
+
+fn check_authority(extensions: &[Extension<'_>]) -> Result<(), Reason> {
+    let constraints = list(extensions, BASIC_CONSTRAINTS)?.unwrap_or_default();
+    let is_authority = constraints
+        .first()
+        .is_some_and(|flag| flag.tag == BOOLEAN && flag.content != [0]);
+    if is_authority && allows(extensions, KEY_USAGE, SIGNS_CERTIFICATES)? {
+        Ok(())
+    } else {
+        Err(Reason::NotAuthority)
+    }
+}
+
+fn algorithm_name(algorithm: Element<'_>) -> Result<String, InvalidDer> {
+    let [id] = fields(algorithm.content)?;
+    let id = object_identifier(id.content)?;
+    let name = match id.as_str() {
+        "1.2.840.113549.1.1.4" => "MD5",
+        "1.2.840.113549.1.1.5" => "SHA-1 for a certificate authority of the operating system",
+        "1.2.840.10045.4.1" => "ECDSA and SHA-1",
+        "1.2.840.10045.4.3.4" => "ECDSA and SHA-512",
+        _ => return Ok(format!("the algorithm {id}")),
+    };
+    Ok(name.to_owned())
+}
+
+fn find<'a, 'der>(extensions: &'a [Extension<'der>], id: &str) -> Option<&'a Extension<'der>> {
+    extensions.iter().find(|extension| extension.id == id)
+}
+
+/// Returns the elements of an extension whose value is a sequence.
+fn list<'a>(extensions: &[Extension<'a>], id: &str) -> Result<Option<Vec<Element<'a>>>, InvalidDer> {
+    let list = |extension: &Extension<'a>| fields(extension.value).and_then(|[list]| elements(list.content));
+    find(extensions, id).map(list).transpose()
+}
+
+/// Returns whether an extension whose value is a bit string is missing, or has this bit in its first byte.
+fn allows(extensions: &[Extension<'_>], id: &str, bit: u8) -> Result<bool, InvalidDer> {
+    let Some(extension) = find(extensions, id) else {
+        return Ok(true);
+    };
+    let [value] = fields(extension.value)?;
+    Ok(bits(value)?.first().is_some_and(|byte| byte & bit != 0))
+}
