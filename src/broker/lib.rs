@@ -17,11 +17,13 @@ mod console;
 mod dir_identity;
 mod endpoints;
 mod environment;
+mod inter_node_access;
 mod ip_quotas;
 mod machine;
 mod metadata;
 mod net_limits;
 mod peer_settings;
+mod preflight;
 mod test_controls;
 
 use std::io;
@@ -63,6 +65,7 @@ pub use self::environment::{Environment, ServiceWrapper};
 use self::ip_quotas::IpQuotas;
 use self::metadata::Source;
 use self::peer_settings::{PeerSettingsResult, to_brokers, to_controllers};
+pub use self::preflight::Preflight;
 use crate::assignments_manager::AssignmentsManager;
 
 /// Reason why a node does not start. The message tells the operator what to check.
@@ -301,7 +304,7 @@ impl Broker {
 
 impl LogDirSet {
     fn open(config: &BrokerConfig, environment: &Environment) -> Result<Self, BrokerError> {
-        dir_identity::check(config)?;
+        preflight::check_before_writing(config)?;
         let disk = |path: &PathBuf| environment.disk(path);
         let own_dir = &config.metadata_log_dir;
         // The metadata log is in the first directory of its set.

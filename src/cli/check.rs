@@ -1,64 +1,69 @@
 //! `ottla check`: shows whether a node would start with its configuration and directories, and whether a running one can be
 //! reached and stopped, without changing anything.
+//!
+//! It takes the arguments of a start and runs the same steps: loading the configuration, binding the ports, the decision to
+//! format, and [`Preflight`].
 
 use std::net::{TcpStream, ToSocketAddrs};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{Address, BrokerConfig, ContainerSettings, Listener};
-use ottla_storage::dirs::{MetaProperties, Owner, lock_holder, was_closed_cleanly};
+use nix::unistd::{AccessFlags, access};
+use ottla_broker::{Listening, Preflight};
+use ottla_config::{Address, BrokerConfig, Listener};
+use ottla_storage::dirs::{MetaProperties, lock_holder, was_closed_cleanly};
+use tokio::runtime::Runtime;
 
 use super::config;
+use super::directories::{ConfigSource, plan_format};
+use super::serve::Serve;
+use super::system_error::explain;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(2);
-
-#[derive(clap::Args)]
-pub(super) struct Check {
-    /// Configuration file of the node. Default: Ottla's built-in configuration.
-    #[arg(value_name = "server.properties")]
-    properties: Option<PathBuf>,
-    /// Override a setting from the file. Can be repeated.
-    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = config::parse_override)]
-    overrides: Vec<(String, String)>,
-}
 
 /// Collected findings. Only problems make the command fail.
 #[derive(Default)]
 struct Findings {
     lines: Vec<String>,
     problems: usize,
+    warnings: usize,
 }
 
-pub(super) fn run(arguments: &Check) -> ExitCode {
+pub(super) fn run(arguments: &Serve) -> ExitCode {
     let findings = Findings::of(arguments);
     println!("{}", findings.lines.join("\n"));
-    if findings.problems == 0 {
-        println!("no problems found");
-        ExitCode::SUCCESS
-    } else {
-        println!(
-            "{} of these prevent a start or make the node unreachable",
-            findings.problems
-        );
-        ExitCode::FAILURE
+    match (findings.problems, findings.warnings) {
+        (0, 0) => println!("no problems found"),
+        (0, _) => println!("the node can start, but check the warnings about its security"),
+        (problems, _) => {
+            println!("{problems} of these prevent a start or make the node unreachable");
+            return ExitCode::FAILURE;
+        }
     }
+    ExitCode::SUCCESS
+}
+
+/// Returns a runtime for the steps of a start that run without one of a node.
+pub(super) fn runtime() -> std::io::Result<Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
 impl Findings {
-    fn of(arguments: &Check) -> Self {
+    fn of(arguments: &Serve) -> Self {
         let mut findings = Self::default();
-        let config = config::load_with(
-            arguments.properties.as_deref(),
-            &arguments.overrides,
-            &ContainerSettings::default(),
-        );
-        match &config {
-            Ok(config) => findings.add_node(config),
-            Err(error) => error
+        let container = arguments.container();
+        match (arguments.load(&container), runtime()) {
+            (Ok(config), Ok(runtime)) => {
+                let source = arguments.source(&config, &container);
+                findings.add_node(&Arc::new(config), source, &runtime);
+            }
+            (Err(error), _) => error
                 .problems
                 .iter()
                 .for_each(|problem| findings.problem(problem)),
+            (_, Err(error)) => findings.problem(format!("failed to start threads: {error}")),
         }
         findings
     }
@@ -67,8 +72,13 @@ impl Findings {
         self.lines.push(format!("ok       {}", text.as_ref()));
     }
 
-    fn warning(&mut self, text: impl AsRef<str>) {
+    fn note(&mut self, text: impl AsRef<str>) {
         self.lines.push(format!("note     {}", text.as_ref()));
+    }
+
+    fn warning(&mut self, text: impl AsRef<str>) {
+        self.warnings += 1;
+        self.lines.push(format!("warning  {}", text.as_ref()));
     }
 
     fn problem(&mut self, text: impl AsRef<str>) {
@@ -76,7 +86,7 @@ impl Findings {
         self.lines.push(format!("problem  {}", text.as_ref()));
     }
 
-    fn add_node(&mut self, config: &BrokerConfig) {
+    fn add_node(&mut self, config: &Arc<BrokerConfig>, source: ConfigSource<'_>, runtime: &Runtime) {
         let roles = match (config.is_broker, config.is_controller) {
             (true, true) => "broker and controller",
             (true, false) => "broker",
@@ -86,45 +96,78 @@ impl Findings {
             "the configuration is valid: node {}, {roles}",
             config.node_id
         ));
-        let notices = config.notices().iter().map(String::as_str);
-        notices
-            .chain(config.ignored_settings_note())
-            .for_each(|notice| self.warning(notice));
+        for notice in config.notices() {
+            if config.security_warnings().contains(notice) {
+                self.warning(notice);
+            } else {
+                self.note(notice);
+            }
+        }
+        config
+            .ignored_settings_note()
+            .into_iter()
+            .for_each(|note| self.note(note));
+        let preflight = runtime.block_on(Preflight::run(config));
         let directories = config::directories(config);
-        for directory in &directories {
-            self.add_directory(directory, config.node_id);
+        match plan_format(config, source) {
+            Ok(Some(_)) => self.note("the log directories are not formatted; the first start formats them"),
+            Ok(None) if preflight.refusals.is_empty() => {
+                directories.iter().for_each(|dir| self.add_directory(dir))
+            }
+            Ok(None) => {}
+            Err(error) => self.problem(error.to_string()),
         }
-        let holder = directories.iter().find_map(|directory| lock_holder(directory));
-        match &holder {
-            Some(process) => self.good(format!("the node is running: {process}")),
-            None => self.good("the node is not running"),
+        directories.iter().for_each(|dir| self.add_access(dir));
+        for refusal in preflight.refusals {
+            self.problem(explain(refusal).to_string());
         }
-        for listener in &config.listeners.all {
-            self.add_listener(listener, holder.is_some());
+        preflight
+            .problems
+            .iter()
+            .for_each(|problem| self.problem(problem));
+        preflight
+            .warnings
+            .iter()
+            .for_each(|warning| self.warning(warning));
+        if let Some(process) = directories.iter().find_map(|directory| lock_holder(directory)) {
+            self.good(format!("the node is running: {process}"));
+            return config
+                .listeners
+                .all
+                .iter()
+                .for_each(|listener| self.add_listener(listener));
+        }
+        self.good("the node is not running");
+        match runtime.block_on(Listening::bind(config)) {
+            Ok(_) => self.good("the ports of all listeners are free"),
+            Err(error) => self.problem(explain(error).to_string()),
         }
     }
 
-    fn add_directory(&mut self, directory: &Path, node_id: i32) {
+    /// A start writes to the directory, or creates it in the nearest one that exists.
+    fn add_access(&mut self, directory: &Path) {
+        let existing = directory
+            .ancestors()
+            .find(|path| path.exists())
+            .unwrap_or(Path::new("."));
+        if existing.is_dir()
+            && let Err(errno) = access(
+                existing,
+                AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK,
+            )
+        {
+            let why = explain(std::io::Error::from(errno));
+            self.problem(format!("cannot write to {}: {why}", existing.display()));
+        }
+    }
+
+    fn add_directory(&mut self, directory: &Path) {
         let shown = directory.display();
-        let owner = match Owner::read(directory) {
-            Ok(Some(owner)) => owner,
-            Ok(None) => {
-                return self.warning(format!(
-                    "{shown} is not formatted; a new node formats it if that is safe"
-                ));
-            }
+        let identity = match MetaProperties::read(directory) {
+            Ok(Some(meta)) => meta.identity,
+            Ok(None) => return self.problem(format!("{shown} is not formatted")),
             Err(error) => return self.problem(error.to_string()),
         };
-        if owner.node_id != node_id {
-            return self.problem(format!(
-                "{shown} belongs to node {}, not to node {node_id}",
-                owner.node_id
-            ));
-        }
-        let cluster = MetaProperties::read(directory).ok().flatten();
-        let cluster = cluster.map_or_else(String::new, |meta| {
-            format!(" of cluster {}", meta.identity.cluster_id)
-        });
         let state = if lock_holder(directory).is_some() {
             "in use"
         } else if was_closed_cleanly(directory) {
@@ -134,27 +177,22 @@ impl Findings {
         } else {
             "not closed cleanly, the next start checks the newest segments"
         };
-        self.good(format!("{shown}: node {node_id}{cluster}, {state}"));
+        self.good(format!(
+            "{shown}: node {} of cluster {}, {state}",
+            identity.node_id, identity.cluster_id
+        ));
     }
 
-    /// The port of a node that does not run must be free. A running node must be reachable through the address that
-    /// clients receive.
-    fn add_listener(&mut self, listener: &Listener, is_running: bool) {
+    /// A running node must be reachable through the address that clients receive.
+    fn add_listener(&mut self, listener: &Listener) {
         let own = Address {
             host: config::local_host(&listener.host).to_owned(),
             port: listener.port,
         };
         let name = &listener.name;
-        if let Err(error) = (own.host.as_str(), own.port).to_socket_addrs() {
-            return self.problem(format!("{name}: {} cannot be resolved: {error}", own.host));
-        }
-        match (is_running, accepts(&own)) {
-            (false, Ok(())) => {
-                return self.problem(format!("{name}: port {} is in use by another program", own.port));
-            }
-            (false, Err(_)) => return self.good(format!("{name}: port {} is free", own.port)),
-            (true, Err(error)) => return self.problem(format!("{name}: {own} does not respond: {error}")),
-            (true, Ok(())) => self.good(format!("{name}: {own} accepts connections")),
+        match accepts(&own) {
+            Err(error) => return self.problem(format!("{name}: {own} does not respond: {error}")),
+            Ok(()) => self.good(format!("{name}: {own} accepts connections")),
         }
         if let Some(advertised) = listener
             .advertised
@@ -199,27 +237,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn overrides_are_checked() {
-        let findings = Findings::of(&Check {
-            properties: None,
-            overrides: vec![("num.partitions".to_owned(), "many".to_owned())],
-        });
-        assert_eq!(findings.problems, 1, "{:?}", findings.lines);
-    }
-
-    #[test]
-    fn directories_of_other_nodes_are_problems() {
-        let root = tempfile::tempdir().expect("a directory");
-        let text = "version=1\nnode.id=7\ncluster.id=abc\n";
-        std::fs::write(root.path().join("meta.properties"), text).expect("written");
-        let mut findings = Findings::default();
-        findings.add_directory(root.path(), 7);
-        assert_eq!(findings.problems, 0);
-        findings.add_directory(root.path(), 8);
-        assert_eq!(findings.problems, 1);
-    }
-
-    #[test]
     fn only_directories_with_segments_need_recovery() {
         let root = tempfile::tempdir().expect("a directory");
         let partition = root.path().join("__cluster_metadata-0");
@@ -232,7 +249,7 @@ mod tests {
         ] {
             std::fs::write(partition.join(file), "").expect("written");
             let mut findings = Findings::default();
-            findings.add_directory(root.path(), 7);
+            findings.add_directory(root.path());
             assert!(findings.lines.concat().contains(state), "{:?}", findings.lines);
         }
     }

@@ -22,12 +22,12 @@ pub(super) enum ConfigSource<'a> {
     Variables(Option<&'a str>),
 }
 
-/// Formats the log directories of a new node.
+/// Returns the cluster id with which a start formats the log directories; `None` if they are formatted. Writes nothing.
 ///
 /// Without any configuration, the directories are always formatted. Otherwise, all of them must be empty, and the node
 /// must either form a cluster of its own or know its cluster id. If the directories contain other files, the operator
 /// must decide.
-pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<()> {
+pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<Option<String>> {
     let directories = config::directories(config);
     if let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir()) {
         return Err(not_a_directory(config, file).into());
@@ -38,7 +38,9 @@ pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_
         let missing = directories
             .iter()
             .find(|dir| !is_formatted(dir) && can_be_used(dir));
-        return missing.map_or(Ok(()), |dir| Err(half_formatted(config, formatted, dir, source)));
+        return missing.map_or(Ok(None), |dir| {
+            Err(half_formatted(config, formatted, dir, source))
+        });
     }
     let cluster_id = match cluster_of(config, source)? {
         Some(id) => id.to_owned(),
@@ -48,6 +50,18 @@ pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_
     if is_configured && !directories.iter().all(|dir| is_empty(dir)) {
         return Err(not_empty(&directories, source));
     }
+    Ok(Some(cluster_id))
+}
+
+/// Formats the log directories of a new node, as [`plan_format`] decides.
+pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<()> {
+    let Some(cluster_id) = plan_format(config, source)? else {
+        return Ok(());
+    };
+    let (directories, is_configured) = (
+        config::directories(config),
+        !matches!(source, ConfigSource::Nothing),
+    );
     let existing: Vec<PathBuf> = directories.iter().filter(|dir| dir.exists()).cloned().collect();
     let formatted = format::format_new(config, cluster_id).map_err(explain)?;
     for (directory, _) in &formatted.directories {

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::{Result, ensure};
+use ottla_broker::Preflight;
 use ottla_config::properties;
 
-use super::config;
+use super::{check, config};
 
 #[derive(clap::Args)]
 pub(super) struct Info {
@@ -17,13 +19,20 @@ pub(super) struct Info {
 }
 
 pub(super) fn run(arguments: &Info) -> ExitCode {
-    let (config, start) = match config::load_for_tool(arguments.config.as_deref()) {
+    let (config, mut start) = match config::load_for_tool(arguments.config.as_deref()) {
         Ok(loaded) => loaded,
         Err(error) => {
             eprintln!("{error}");
             return ExitCode::FAILURE;
         }
     };
+    let config = Arc::new(config);
+    if start.problems.is_empty()
+        && let Ok(runtime) = check::runtime()
+    {
+        let refusals = runtime.block_on(Preflight::run(&config)).refusals;
+        start.problems.extend(refusals.iter().map(ToString::to_string));
+    }
     // Print the problems that would prevent a start, but do not fail: the service may have environment variables, such
     // as KAFKA_OPTS, that this shell lacks.
     for problem in &start.problems {

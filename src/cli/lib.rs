@@ -177,7 +177,7 @@ enum Command {
     /// Print the contents of log segments, indexes and snapshots, like kafka-dump-log.sh.
     DumpLog(dump_log::DumpLog),
     /// Check whether a node would start, and whether a running one can be reached.
-    Check(check::Check),
+    Check(serve::Serve),
     /// Check whether the broker on this machine, or another one, responds to clients.
     Ready(ready::Ready),
     /// Run a temporary cluster with fault injection for a test suite, until standard input closes.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use ottla_broker::{Broker, Environment, Listening};
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, StartError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
 
@@ -66,6 +66,28 @@ impl Serve {
         let is_container = self.container || is_image && self.file().is_none();
         is_container.then(Container::of_process).unwrap_or_default()
     }
+
+    /// Loads the configuration of the node.
+    pub(super) fn load(&self, container: &Container) -> Result<BrokerConfig, StartError> {
+        let file = self.file().or(container.file.as_deref());
+        config::load_with(file, self.overrides(), &container.settings)
+    }
+
+    /// Returns where the configuration came from, which decides whether new directories are formatted.
+    pub(super) fn source<'a>(&'a self, config: &BrokerConfig, container: &'a Container) -> ConfigSource<'a> {
+        let names_directories = ["process.roles", "log.dirs", "log.dir"]
+            .iter()
+            .any(|key| config.is_set(key));
+        match self.file() {
+            // A file without `process.roles`, `log.dirs` and `log.dir` does not describe a cluster. The node then uses its
+            // default directory and cluster id.
+            Some(file) if names_directories => ConfigSource::File(file),
+            None if container.is_configured() && names_directories || container.cluster_id.is_some() => {
+                ConfigSource::Variables(container.cluster_id.as_deref())
+            }
+            _ => ConfigSource::Nothing,
+        }
+    }
 }
 
 pub(super) fn run(arguments: &Serve) -> ExitCode {
@@ -87,26 +109,14 @@ pub(super) fn run(arguments: &Serve) -> ExitCode {
 
 fn try_run(arguments: &Serve) -> Result<()> {
     let container = arguments.container();
-    let file = arguments.file().or(container.file.as_deref());
-    let config = config::load_with(file, arguments.overrides(), &container.settings)?;
+    let config = arguments.load(&container)?;
     for notice in config.notices() {
         warn!("{notice}");
     }
     if let Some(remark) = config.ignored_settings_note() {
         info!("{remark}");
     }
-    let names_directories = ["process.roles", "log.dirs", "log.dir"]
-        .iter()
-        .any(|key| config.is_set(key));
-    let source = match arguments.file() {
-        // A file without `process.roles`, `log.dirs` and `log.dir` does not describe a cluster. The node then uses its
-        // default directory and cluster id.
-        Some(file) if names_directories => ConfigSource::File(file),
-        None if container.is_configured() && names_directories || container.cluster_id.is_some() => {
-            ConfigSource::Variables(container.cluster_id.as_deref())
-        }
-        _ => ConfigSource::Nothing,
-    };
+    let source = arguments.source(&config, &container);
     let runtime = ottla_broker::threads().map_err(|error| anyhow!("failed to start threads: {error}"))?;
     let ended = runtime.block_on(serve(Arc::new(config), source));
     // The runtime is not dropped, because threads may still use it after an interrupted startup. It ends with the

@@ -13,6 +13,10 @@ pub enum ReplicaError {
     NotLeader,
     #[error("the log directory of the partition is offline")]
     Offline,
+    #[error(
+        "the topic has remote.storage.enable=true, and Ottla does not support tiered storage; move the replica to a broker of Apache Kafka"
+    )]
+    Tiered,
     #[error("{in_sync} replicas are in sync, but min.insync.replicas is {required}")]
     NotEnoughReplicas { in_sync: usize, required: usize },
     #[error("the leader epoch of the request is older than the current one")]
@@ -50,9 +54,10 @@ impl ReplicaError {
         )
     }
 
-    /// Returns whether disk space, file descriptors or memory were exhausted while a log was opened or truncated.
+    /// Returns whether disk space, file descriptors or memory were exhausted while a log was opened or truncated, or the
+    /// topic has a setting that may be changed again.
     pub(crate) fn is_transient(&self) -> bool {
-        matches!(self, Self::Storage(error) if error.is_transient())
+        matches!(self, Self::Tiered) || matches!(self, Self::Storage(error) if error.is_transient())
     }
 
     /// Returns Kafka's error code for this error.
@@ -60,7 +65,7 @@ impl ReplicaError {
         match self {
             Self::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
             Self::NotLeader => ErrorCode::NotLeaderOrFollower,
-            Self::Offline | Self::Storage(_) => ErrorCode::KafkaStorageError,
+            Self::Offline | Self::Tiered | Self::Storage(_) => ErrorCode::KafkaStorageError,
             Self::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
             Self::FencedLeaderEpoch => ErrorCode::FencedLeaderEpoch,
             Self::UnknownLeaderEpoch | Self::UnknownReplica => ErrorCode::UnknownLeaderEpoch,

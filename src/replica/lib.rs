@@ -26,7 +26,9 @@ pub mod purgatory;
 pub mod replication;
 pub mod scheduler;
 pub mod share;
+pub mod startup;
 mod throttle;
+pub mod tiered;
 mod topic_metrics;
 pub mod verification;
 

@@ -13,7 +13,7 @@ use ottla_config::Settings;
 use ottla_config::effective::EffectiveConfig;
 use ottla_metadata::image::{self, ConfigKind, Topic};
 use ottla_metadata::{Delta, Image};
-use ottla_storage::dirs::{LoadOptions, Loaded};
+use ottla_storage::dirs::Loaded;
 use ottla_storage::{Log, LogConfig, LogDirs, StorageError};
 use parking_lot::{Mutex, RwLock};
 
@@ -21,10 +21,10 @@ use super::cluster_view::{Cluster, IsrCounts};
 use super::dir_io::DirIo;
 use super::error::ReplicaError;
 use super::log_config::{effective, log_config};
-use super::parallel_io;
 use super::partition::{DiskThreads, Partition};
 use super::replication::fetchers::Fetchers;
 use super::topic_metrics::TrafficCounts;
+use super::{parallel_io, startup, tiered};
 
 pub struct ReplicaManager {
     pub(super) cluster: Arc<Cluster>,
@@ -140,24 +140,9 @@ impl ReplicaManager {
     /// Blocks.
     pub fn load(&self, image: &Image) -> Result<Loaded, StorageError> {
         let config = effective(&self.config.load(), image);
-        let options = LoadOptions {
-            threads_per_dir: usize::try_from(config.i32("num.recovery.threads.per.data.dir")).unwrap_or(1),
-            now_ms: self.clock.now_ms(),
-            config_of: &|partition| Arc::new(log_config(&config, image, &partition.topic)),
-            is_stray: &|partition, topic_id| {
-                let topic = topic_id.and_then(|id| image.topics.by_id(id));
-                let state = topic.and_then(|topic| topic.partitions.get(&partition.partition));
-                !state.is_some_and(|state| state.replicas.contains(&self.node_id()))
-            },
-            irreplaceable_topic_id: &|partition| {
-                let topic = image.topics.by_name(&partition.topic)?;
-                let state = topic.partitions.get(&partition.partition)?;
-                let has_other_leader = state.leader >= 0 && state.leader != self.node_id();
-                (state.replicas.contains(&self.node_id()) && !has_other_leader).then_some(topic.id)
-            },
-            file_delete_delay_ms: config.i64("log.segment.delete.delay.ms"),
-        };
-        let loaded = self.dirs.load_all(&options)?;
+        let loaded = startup::with_load_options(&config, image, self.clock.now_ms(), |options| {
+            self.dirs.load_all(options)
+        })?;
         self.set_config(config);
         Ok(loaded)
     }
@@ -246,6 +231,7 @@ impl ReplicaManager {
             self.remove(topic, *index);
         });
         self.apply_configs(image, delta);
+        tiered::log_hosted_topics(image, delta, self.node_id());
         parallel_io::for_each(&self.changes_of(image, delta), |change| {
             self.apply_partition(change, image)
         });
@@ -308,7 +294,8 @@ impl ReplicaManager {
         let is_retry = self.retries.lock().remove(&id);
         let hosted = match self.hosted(&id) {
             Some(partition) => Ok(partition),
-            None => self.open(id, &topic.name, state, config),
+            None => tiered::check_new_replica(image, &topic.name, state, self.node_id())
+                .and_then(|()| self.open(id, &topic.name, state, config)),
         };
         if let Ok(partition) = &hosted {
             self.update_throttled(partition, image);

@@ -7,6 +7,7 @@ mod acls;
 mod answers;
 mod api_versions;
 mod bombs;
+mod check;
 mod client;
 mod cluster;
 mod command_line;

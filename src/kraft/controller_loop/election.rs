@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use ottla_base::Uuid;
 use ottla_base::ids::uuid_to_string;
-use ottla_config::{Address, Settings as _};
+use ottla_config::{Address, BrokerConfig, SettingError, Settings as _};
 use ottla_metadata::Image;
 use ottla_metadata::features::{KRAFT_VERSION, SUPPORTED};
-use ottla_metadata::image::{FeatureRange, Voter};
+use ottla_metadata::image::{Endpoint, FeatureRange, Voter};
 use ottla_metadata::raft::{EpochStart, PersistedState, QuorumHistory, ReplicaKey, Settings};
 use ottla_metadata::records::{AbortTransactionRecord, Record, RegisterControllerRecord};
+use ottla_peers::PeerSettings;
 use ottla_storage::batch::control::{ControlRecord, LeaderChange};
 
 use super::active::Active;
@@ -115,9 +116,39 @@ fn static_voters(options: &Options) -> Vec<Voter> {
 
 /// Rejects a configuration with which this controller could never find or elect a leader.
 pub(super) fn check_voters(options: &Options, voters: &[Voter]) -> Result<(), OpenError> {
+    let voters: Vec<ReplicaKey> = voters.iter().map(ReplicaKey::of).collect();
+    check_membership(own_key(options), &voters, &others(options), &options.controllers)
+}
+
+/// Makes the check of the voters that precedes the start of a controller, with metadata that was read without opening the log.
+pub fn check_stored_voters(
+    config: &BrokerConfig,
+    directory_id: Uuid,
+    image: &Image,
+    endpoints: &[Endpoint],
+    controllers: &Result<PeerSettings, SettingError>,
+) -> Result<(), OpenError> {
+    let key = |id, directory_id| ReplicaKey { id, directory_id };
+    let voters: Vec<ReplicaKey> = match image.features.kraft_version {
+        0 => config
+            .voters
+            .iter()
+            .map(|voter| key(voter.id, Uuid::nil()))
+            .collect(),
+        _ => image.voters.iter().map(ReplicaKey::of).collect(),
+    };
+    let own = key(config.node_id, directory_id);
+    check_membership(own, &voters, &others_of(config, endpoints), controllers)
+}
+
+fn check_membership(
+    own: ReplicaKey,
+    voters: &[ReplicaKey],
+    others: &[Address],
+    controllers: &Result<PeerSettings, SettingError>,
+) -> Result<(), OpenError> {
     let refuse = |why: String| Err(OpenError::Quorum(why));
-    let own = own_key(options);
-    let is_voter = voters.iter().any(|voter| ReplicaKey::of(voter).means(&own));
+    let is_voter = voters.iter().any(|voter| voter.means(&own));
     match voters {
         [_] if is_voter => Ok(()),
         [voter] if voter.id == own.id => refuse(format!(
@@ -125,11 +156,11 @@ pub(super) fn check_voters(options: &Options, voters: &[Voter]) -> Result<(), Op
             uuid_to_string(voter.directory_id),
             uuid_to_string(own.directory_id)
         )),
-        [] if others(options).is_empty() => refuse(
+        [] if others.is_empty() => refuse(
             "no voters: set controller.quorum.voters, or format the log directory with --standalone"
                 .to_owned(),
         ),
-        _ => match &options.controllers {
+        _ => match controllers {
             Ok(_) if is_voter => Ok(()),
             Ok(_) => {
                 tracing::warn!(
@@ -144,14 +175,18 @@ pub(super) fn check_voters(options: &Options, voters: &[Voter]) -> Result<(), Op
 
 /// Returns the addresses at which to look for other controllers.
 pub(super) fn others(options: &Options) -> Vec<Address> {
-    let mut others = bootstrap(&options.config);
+    others_of(&options.config, &options.endpoints)
+}
+
+fn others_of(config: &BrokerConfig, endpoints: &[Endpoint]) -> Vec<Address> {
+    let mut others = bootstrap(config);
     let is_own = |address: &Address| {
-        let own = options.endpoints.iter();
-        let voters = options.config.voters.iter();
+        let own = endpoints.iter();
+        let voters = config.voters.iter();
         own.map(|own| (&own.host, own.port))
             .chain(
                 voters
-                    .filter(|v| v.id == options.config.node_id)
+                    .filter(|v| v.id == config.node_id)
                     .map(|v| (&v.host, v.port)),
             )
             .any(|(host, port)| *host == address.host && port == address.port)

@@ -29,6 +29,8 @@ mod tests;
 mod voter_connections;
 mod voters;
 
+pub use self::election::check_stored_voters;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;

@@ -101,7 +101,7 @@ impl MetadataLog {
     }
 
     /// Refuses bootstrap records with levels that this build does not support, before anything is written to the log.
-    pub(super) fn check_levels(&self, records: &[Record]) -> Result<(), MetadataLogError> {
+    pub(super) fn check_levels(dir: &Path, records: &[Record]) -> Result<(), MetadataLogError> {
         let levels = records.iter().filter_map(|record| match record {
             Record::FeatureLevel(record) => Some(record),
             _ => None,
@@ -113,7 +113,7 @@ impl MetadataLog {
         match levels.into_iter().find(|record| !is_supported(record)) {
             None => Ok(()),
             Some(record) => Err(MetadataLogError::FormattedForNewerRelease {
-                dir: self.dir().parent().unwrap_or(self.dir()).to_owned(),
+                dir: dir.parent().unwrap_or(dir).to_owned(),
                 feature: record.name.clone(),
                 level: record.feature_level,
             }),

@@ -7,6 +7,7 @@ pub(super) mod committed;
 pub(super) mod fetching;
 pub mod followers;
 mod following;
+pub mod inspection;
 pub mod leading;
 pub mod quorum_state;
 mod resources;

@@ -326,7 +326,7 @@ impl MetadataLog {
         let snapshot = snapshot_file::read(&path)?;
         let offset = id.end_offset - 1;
         if self.log.log_end_offset() == 0 && id.end_offset == 0 {
-            self.check_levels(&snapshot.records)?;
+            Self::check_levels(&self.dir, &snapshot.records)?;
         }
         // The snapshot with end offset 0 only contains bootstrap records, which are normally also in the log. See
         // `bootstrap` for the exception.
@@ -462,7 +462,12 @@ pub fn list_snapshots(dir: &Path) -> Result<Vec<(SnapshotId, PathBuf)>, Metadata
     Ok(found)
 }
 
-fn apply_entry(loaded: &mut Loaded, entry: &Entry, offset: i64, epoch: i32) -> Result<(), MetadataLogError> {
+pub(super) fn apply_entry(
+    loaded: &mut Loaded,
+    entry: &Entry,
+    offset: i64,
+    epoch: i32,
+) -> Result<(), MetadataLogError> {
     match entry {
         Entry::Record(record) => apply(&mut loaded.replay, record, offset, epoch),
         Entry::Control(record) => {
@@ -473,13 +478,18 @@ fn apply_entry(loaded: &mut Loaded, entry: &Entry, offset: i64, epoch: i32) -> R
     }
 }
 
-fn apply(replay: &mut Replay, record: &Record, offset: i64, epoch: i32) -> Result<(), MetadataLogError> {
+pub(super) fn apply(
+    replay: &mut Replay,
+    record: &Record,
+    offset: i64,
+    epoch: i32,
+) -> Result<(), MetadataLogError> {
     replay
         .apply(record, offset, epoch)
         .map_err(|source| MetadataLogError::Apply { offset, source })
 }
 
-fn image_voter(voter: &Voter) -> ImageVoter {
+pub(super) fn image_voter(voter: &Voter) -> ImageVoter {
     let endpoints = voter.endpoints.iter();
     ImageVoter {
         id: voter.id,

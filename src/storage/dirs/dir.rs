@@ -59,7 +59,7 @@ impl LogDir {
         Self::new(meta, disk, false)
     }
 
-    fn new(meta: MetaProperties, disk: Arc<Disk>, is_needed: bool) -> Self {
+    pub(super) fn new(meta: MetaProperties, disk: Arc<Disk>, is_needed: bool) -> Self {
         Self {
             id: meta.directory_id,
             identity: meta.identity,

@@ -168,16 +168,11 @@ impl LogDirs {
         options: &LoadOptions<'_>,
         loaded: &Mutex<Loaded>,
     ) -> Result<()> {
-        let topic_id = match partition_metadata::read(&path) {
-            Ok(topic_id) => topic_id,
-            Err(StorageError::Corrupt { .. }) => None,
-            Err(error) => return Err(error),
-        };
-        let Some(topic_id) = topic_id.filter(|id| !(options.is_stray)(&partition, Some(*id))) else {
-            if let Some(expected) = (options.irreplaceable_topic_id)(&partition) {
-                check_topic_id(&path, topic_id, expected, known.of(&partition).recovery_point)?;
+        let topic_id = match identify(&path, &partition, known.of(&partition).recovery_point, options)? {
+            Identified::Replica(topic_id) => topic_id,
+            Identified::Stray(topic_id) => {
+                return self.rename_stray(dir, &partition, &path, topic_id, loaded);
             }
-            return self.rename_stray(dir, &partition, &path, topic_id, loaded);
         };
         let identity = LogIdentity {
             topic_partition: partition.clone(),
@@ -195,11 +190,7 @@ impl LogDirs {
         )?;
         match self.register_log(&log) {
             None => Ok(()),
-            Some(other) => Err(StorageError::Directory(format!(
-                "{partition} lies in two log directories: {} and {}",
-                other.path().display(),
-                path.display()
-            ))),
+            Some(other) => Err(in_two_directories(&partition, &other.path(), &path)),
         }
     }
 
@@ -259,6 +250,41 @@ impl Known {
     }
 }
 
+/// A partition directory by its relation to the cluster metadata, with the topic id in its `partition.metadata`.
+pub(super) enum Identified {
+    Replica(Uuid),
+    Stray(Option<Uuid>),
+}
+
+/// Compares a partition directory with the cluster metadata. Writes nothing.
+pub(super) fn identify(
+    path: &Path,
+    partition: &TopicPartition,
+    recovery_point: i64,
+    options: &LoadOptions<'_>,
+) -> Result<Identified> {
+    let topic_id = match partition_metadata::read(path) {
+        Ok(topic_id) => topic_id,
+        Err(StorageError::Corrupt { .. }) => None,
+        Err(error) => return Err(error),
+    };
+    if let Some(topic_id) = topic_id.filter(|id| !(options.is_stray)(partition, Some(*id))) {
+        return Ok(Identified::Replica(topic_id));
+    }
+    if let Some(expected) = (options.irreplaceable_topic_id)(partition) {
+        check_topic_id(path, topic_id, expected, recovery_point)?;
+    }
+    Ok(Identified::Stray(topic_id))
+}
+
+pub(super) fn in_two_directories(partition: &TopicPartition, first: &Path, second: &Path) -> StorageError {
+    StorageError::Directory(format!(
+        "{partition} lies in two log directories: {} and {}",
+        first.display(),
+        second.display()
+    ))
+}
+
 /// Fails if a directory only appears to be stray because its `partition.metadata` is damaged. Otherwise, an empty log
 /// would replace it and reuse its offsets.
 fn check_topic_id(path: &Path, found: Option<Uuid>, expected: Uuid, recovery_point: i64) -> Result<()> {
@@ -288,7 +314,7 @@ fn check_topic_id(path: &Path, found: Option<Uuid>, expected: Uuid, recovery_poi
 
 /// Reads a checkpoint file. A damaged one is ignored, which is always safe: recovery reads more segments, and records
 /// removed by DeleteRecords may reappear.
-fn read_checkpoint(dir: &Path, name: &str) -> Result<Offsets> {
+pub(super) fn read_checkpoint(dir: &Path, name: &str) -> Result<Offsets> {
     match checkpoints::read_offsets(&dir.join(name)) {
         Err(error @ StorageError::Corrupt { .. }) => {
             tracing::warn!(%error, "ignored invalid checkpoint file");

@@ -15,6 +15,7 @@ mod closing;
 mod creation;
 mod dir;
 mod future;
+mod inspection;
 mod load_all;
 mod lock;
 mod meta_properties;
@@ -36,6 +37,7 @@ use crate::names::{PartitionDirName, file_name, suffixed_dir_name};
 
 pub use clean_shutdown::{CleanShutdown, was_closed_cleanly};
 pub use dir::LogDir;
+pub use inspection::Inspection;
 pub use load_all::{LoadOptions, Loaded};
 pub use lock::lock_holder;
 pub use meta_properties::{ClusterIdentity, MetaProperties, Owner, new_directory_id};
@@ -172,9 +174,13 @@ impl LogDirs {
     /// Fails if the metadata log is in another directory than `expected`, for example after the order of `log.dirs` has
     /// changed. Otherwise an empty metadata log would be created, and all partitions would be treated as stray.
     pub fn check_metadata_location(&self, expected: &Path) -> Result<()> {
+        Self::check_location(&self.dirs, expected)
+    }
+
+    fn check_location(dirs: &[Arc<LogDir>], expected: &Path) -> Result<()> {
         let name = TopicPartition::new(ottla_base::ids::METADATA_TOPIC, 0).to_string();
         let is_elsewhere = |dir: &&Arc<LogDir>| dir.path() != expected && dir.path().join(&name).exists();
-        match self.dirs.iter().find(is_elsewhere) {
+        match dirs.iter().find(is_elsewhere) {
             None => Ok(()),
             Some(dir) => Err(StorageError::Directory(format!(
                 "{name} lies in {}, but metadata.log.dir (or the first of log.dirs) is {}",

@@ -1,0 +1,207 @@
+//! Checks whether the nodes of a secured cluster accept each other: mechanism, password, certificate and permission.
+//!
+//! The files of the other nodes are not known, so the node is checked against its own listeners.
+
+use ottla_api::authorizer::{Operation, Resource};
+use ottla_config::{
+    ANONYMOUS, AuthorizerSettings, BrokerConfig, Listener, LoginSettings, PeerConnectionSettings, Proof,
+    SaslMechanism, SettingError,
+};
+use ottla_credentials::TlsListeners;
+use ottla_kraft::metadata_log::inspection::StoredMetadata;
+use ottla_metadata::image::{Acl, ScramMechanism};
+
+use super::Preflight;
+
+/// Kafka's codes in an ACL.
+const ALLOW: i8 = 3;
+const ALL_OPERATIONS: i8 = 2;
+
+/// Adds the problems and warnings to `preflight`. `stored` is `None` if the node is not formatted.
+pub(super) fn check(
+    config: &BrokerConfig,
+    stored: Option<&StoredMetadata>,
+    tls: &TlsListeners,
+    preflight: &mut Preflight,
+) {
+    for listener in &config.listeners.all {
+        let warnings = tls
+            .identity(&listener.name)
+            .map(|identity| identity.load().warnings());
+        let named = |warning| format!("listener {}: {warning}", listener.name);
+        preflight
+            .warnings
+            .extend(warnings.into_iter().flatten().map(named));
+    }
+    let image = stored.map(|stored| &stored.image);
+    let voters = image.map_or(0, |image| image.voters.len());
+    let has_other_voters = voters
+        .max(config.voters.len())
+        .max(config.bootstrap_controllers.len())
+        > 1;
+    let has_other_brokers =
+        has_other_voters || !config.is_controller || image.is_some_and(|image| image.brokers.len() > 1);
+    // A new broker has none of the ACLs and credentials of the cluster yet.
+    let stored = stored.filter(|stored| config.is_controller || !stored.is_new);
+    let mut links = Vec::new();
+    links.extend((config.is_controller && has_other_voters).then(|| config.controller_link()));
+    links.extend((config.is_broker && has_other_brokers).then(|| config.broker_link()));
+    for link in links {
+        let problems = match &link {
+            Ok(link) => Link {
+                config,
+                stored,
+                tls,
+                link,
+            }
+            .problems(),
+            Err(error) => vec![error.clone()],
+        };
+        let problems = problems
+            .into_iter()
+            .map(|problem| config.locate(problem).to_string());
+        preflight.problems.extend(problems);
+    }
+}
+
+/// The connection of this node to a listener that it has itself.
+struct Link<'a> {
+    config: &'a BrokerConfig,
+    stored: Option<&'a StoredMetadata>,
+    tls: &'a TlsListeners,
+    link: &'a PeerConnectionSettings,
+}
+
+impl Link<'_> {
+    fn problems(&self) -> Vec<SettingError> {
+        let Some(listener) = self.config.listeners.by_name(&self.link.listener.name) else {
+            return Vec::new();
+        };
+        let login = self.link.login.as_ref();
+        let checks = [
+            self.check_certificate(listener),
+            login.map_or(Ok(()), |login| self.check_login(listener, login)),
+            self.check_permission(listener),
+        ];
+        checks.into_iter().filter_map(Result::err).collect()
+    }
+
+    fn check_certificate(&self, listener: &Listener) -> Result<(), SettingError> {
+        let host = listener
+            .advertised
+            .as_ref()
+            .map_or(&listener.host, |address| &address.host);
+        let checks_names = self.link.tls.as_ref().is_some_and(|tls| tls.checks_names);
+        let host = Some(host.as_str()).filter(|host| checks_names && !["", "0.0.0.0", "::"].contains(host));
+        let checked = self.tls.check_connection(&listener.name, host);
+        checked.map_err(|error| {
+            SettingError::new(
+                "ssl.keystore.location",
+                format!("listener {}: {error}", listener.name),
+            )
+        })
+    }
+
+    fn check_login(&self, listener: &Listener, login: &LoginSettings) -> Result<(), SettingError> {
+        let (name, mechanism) = (&listener.name, login.mechanism.name());
+        let prefix = format!("listener.name.{}", name.to_lowercase());
+        let offered = self.config.sasl(listener);
+        if !offered
+            .mechanisms
+            .iter()
+            .any(|offer| offer.mechanism == login.mechanism)
+        {
+            let why = format!(
+                "the nodes log in to listener {name} with {mechanism}, which it does not enable; add {mechanism} here"
+            );
+            return Err(SettingError::new(
+                format!("{prefix}.sasl.enabled.mechanisms"),
+                why,
+            ));
+        }
+        let Proof::Password { user, password } = &login.proof else {
+            return Ok(());
+        };
+        let why = match login.mechanism {
+            SaslMechanism::Plain if offered.plain_users.contains(&(user.clone(), password.clone())) => {
+                return Ok(());
+            }
+            SaslMechanism::Plain => format!(
+                "the nodes log in to listener {name} as {user}, but it has no such user with this password; add user_{user}=\"...\" here"
+            ),
+            _ if listener.is_controller => format!(
+                "the controllers cannot log in to each other with {mechanism}, because its credentials are known only after a \
+                 leader is elected; use PLAIN or certificates"
+            ),
+            _ if self.may_have_credential(login.mechanism, user) => return Ok(()),
+            _ => format!(
+                "the brokers log in to listener {name} as {user}, which has no {mechanism} credential. Format the controllers \
+                 of a new cluster with --add-scram '{mechanism}=[name={user},password=...]', or run ottla user create"
+            ),
+        };
+        let key = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
+        Err(SettingError::new(key, why))
+    }
+
+    fn may_have_credential(&self, mechanism: SaslMechanism, user: &str) -> bool {
+        let mechanism = match mechanism {
+            SaslMechanism::ScramSha512 => ScramMechanism::Sha512,
+            _ => ScramMechanism::Sha256,
+        };
+        self.stored
+            .is_none_or(|stored| stored.image.scram.get(mechanism, user).is_some())
+    }
+
+    fn check_permission(&self, listener: &Listener) -> Result<(), SettingError> {
+        let (Some(principal), Some(authorizer)) =
+            (self.principal(listener)?, AuthorizerSettings::of(self.config))
+        else {
+            return Ok(());
+        };
+        // ACLs do not help the controllers, which must elect a leader before they know any.
+        if authorizer.super_users.contains(&principal)
+            || !listener.is_controller && self.acls_may_allow(&authorizer, &principal)
+        {
+            return Ok(());
+        }
+        let why = format!(
+            "the nodes connect to listener {} as {principal}, which lacks the permission ClusterAction; add {principal} here",
+            listener.name
+        );
+        Err(SettingError::new("super.users", why))
+    }
+
+    /// Returns the principal of this node; `None` if it depends on a token or a ticket.
+    fn principal(&self, listener: &Listener) -> Result<Option<String>, SettingError> {
+        let user = match self.link.login.as_ref().map(|login| &login.proof) {
+            Some(Proof::Password { user, .. }) => Some(user.clone()),
+            Some(_) => return Ok(None),
+            None => {
+                let user = self
+                    .tls
+                    .identity(&listener.name)
+                    .and_then(|identity| identity.load().own_user());
+                user.transpose()
+                    .map_err(|error| SettingError::new("ssl.principal.mapping.rules", error))?
+            }
+        };
+        Ok(Some(
+            user.map_or(ANONYMOUS.to_owned(), |user| format!("User:{user}")),
+        ))
+    }
+
+    /// Returns whether the ACLs allow ClusterAction from some host, or are not known.
+    fn acls_may_allow(&self, authorizer: &AuthorizerSettings, principal: &str) -> bool {
+        let Some(stored) = self.stored else { return true };
+        let acls = stored.image.acls.values().map(|acl| &**acl);
+        let acls: Vec<&Acl> = acls
+            .filter(|acl| acl.resource_type == Resource::Cluster as i8)
+            .collect();
+        let allows = |acl: &&Acl| {
+            acl.permission_type == ALLOW
+                && [principal, "User:*"].contains(&acl.principal.as_str())
+                && [Operation::ClusterAction as i8, ALL_OPERATIONS].contains(&acl.operation)
+        };
+        acls.iter().any(allows) || acls.is_empty() && authorizer.allows_without_acls
+    }
+}

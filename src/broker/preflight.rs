@@ -1,0 +1,109 @@
+//! The steps of a start that write nothing and contact no other node, for the start itself and for `ottla check`.
+//!
+//! A rule that refuses a start belongs into a function that both call: [`check_directories`], `to_controllers`,
+//! `open_listener_security`, the check of the voters, or `with_load_options`. The start passes the current metadata to
+//! them, and [`Preflight::run`] the metadata on disk. What remains for the start alone are failed writes, damage inside the
+//! segments of partitions, and the responses of other nodes.
+
+use std::sync::Arc;
+
+use ottla_base::SystemClock;
+use ottla_config::{BrokerConfig, EffectiveConfig};
+use ottla_kraft::controller_loop::{OpenError, check_stored_voters};
+use ottla_kraft::metadata_log::inspection::StoredMetadata;
+use ottla_metadata::Image;
+use ottla_replica::log_config::effective;
+use ottla_replica::{startup, tiered};
+use ottla_storage::dirs::{Inspection, MetaProperties};
+
+use super::peer_settings::to_controllers;
+use super::{BrokerError, blocking, dir_identity, endpoints, inter_node_access, open_listener_security};
+
+/// Result of a start that changes nothing.
+#[derive(Debug, Default)]
+pub struct Preflight {
+    /// Errors with which a start would end.
+    pub refusals: Vec<BrokerError>,
+    /// Reasons why the node would start, but could not work with other nodes that are configured like it.
+    pub problems: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// The first step of a start. Blocks.
+pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerError> {
+    check_directories(config)?;
+    // If the metadata log cannot be read, its recovery decides. The replicas are checked again before they are loaded.
+    if config.is_broker
+        && let Ok(stored) = StoredMetadata::read(&config.metadata_log_dir)
+    {
+        tiered::check_directories(config, &stored.image)?;
+    }
+    Ok(())
+}
+
+fn check_directories(config: &BrokerConfig) -> Result<Inspection, BrokerError> {
+    dir_identity::check(config)?;
+    Ok(Inspection::open(&config.log_dirs, &config.metadata_log_dir)?)
+}
+
+impl Preflight {
+    /// Checks the directories, key stores and credentials of a node, which may be running. Directories that are not
+    /// formatted are skipped.
+    pub async fn run(config: &Arc<BrokerConfig>) -> Self {
+        let on_disk = config.clone();
+        let checked = blocking(move || {
+            let mut preflight = Self::default();
+            let stored = preflight.check_disk(&on_disk);
+            Ok((preflight, stored))
+        });
+        let (mut preflight, stored) = match checked.await {
+            Ok(checked) => checked,
+            Err(error) => {
+                return Self {
+                    refusals: vec![error],
+                    ..Self::default()
+                };
+            }
+        };
+        let image = Arc::new(
+            stored
+                .as_ref()
+                .map_or_else(Image::empty, |stored| stored.image.clone()),
+        );
+        let opened = open_listener_security(config.clone(), image, Arc::new(SystemClock)).await;
+        if let Some((security, _)) = preflight.passed(opened) {
+            inter_node_access::check(config, stored.as_ref(), &security.tls, &mut preflight);
+        }
+        preflight
+    }
+
+    /// Returns the metadata on disk, if the node is formatted and it can be read. Blocks.
+    fn check_disk(&mut self, config: &Arc<BrokerConfig>) -> Option<StoredMetadata> {
+        let controllers = self.passed(to_controllers(config));
+        let dirs = self.passed(check_directories(config))?;
+        let meta = self.passed(MetaProperties::read(&config.metadata_log_dir))??;
+        let stored = self.passed(StoredMetadata::read(&config.metadata_log_dir).map_err(OpenError::from))?;
+        let image = &stored.image;
+        if let Some(controllers) = controllers.filter(|_| config.is_controller) {
+            let endpoints = endpoints::registered(config, &[], |listener| listener.is_controller);
+            self.passed(check_stored_voters(
+                config,
+                meta.directory_id,
+                image,
+                &endpoints,
+                &controllers,
+            ));
+        }
+        if config.is_broker {
+            let config = effective(&EffectiveConfig::of_file(config.clone()), image);
+            self.passed(startup::with_load_options(&config, image, 0, |options| {
+                dirs.check_partitions(options)
+            }));
+        }
+        Some(stored)
+    }
+
+    fn passed<T>(&mut self, result: Result<T, impl Into<BrokerError>>) -> Option<T> {
+        result.map_err(|error| self.refusals.push(error.into())).ok()
+    }
+}

@@ -1,0 +1,124 @@
+//! Protects the topics that use tiered storage (KIP-405) on the brokers of Apache Kafka.
+//!
+//! Ottla keeps only the leader epochs of local records. A leader of Apache Kafka deletes the remote segments of all epochs
+//! that its replica lacks. So Ottla must never open a replica whose first records exist only in remote storage.
+//!
+//! A replica that is open here when its topic becomes tiered, or that starts with an empty partition, has all records and
+//! all epochs. It stays online. The next start cannot distinguish it from a replica of Apache Kafka, and is refused.
+
+use ottla_base::TopicPartition;
+use ottla_config::BrokerConfig;
+use ottla_metadata::image::{ConfigKind, ConfigResource, Partition};
+use ottla_metadata::{Delta, Image};
+use ottla_storage::StorageError;
+
+use super::ReplicaError;
+
+const KEY: &str = "remote.storage.enable";
+
+fn is_tiered(image: &Image, topic: &str) -> bool {
+    let value = image.configs.value(&ConfigResource::topic(topic), KEY);
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Returns the partitions of a topic that are assigned to the broker.
+fn replicas(image: &Image, topic: &str, node_id: i32) -> impl Iterator<Item = i32> {
+    let partitions = image
+        .topics
+        .by_name(topic)
+        .into_iter()
+        .flat_map(|topic| topic.partitions.iter());
+    partitions.filter_map(move |(index, state)| state.replicas.contains(&node_id).then_some(*index))
+}
+
+/// Fails if a log directory of the broker has a replica of a tiered topic. Writes nothing.
+pub fn check_directories(config: &BrokerConfig, image: &Image) -> Result<(), StorageError> {
+    let has_directory = |topic: &&str| {
+        let mut names = replicas(image, topic, config.node_id)
+            .map(|index| TopicPartition::new(*topic, index).to_string());
+        names.any(|name| config.log_dirs.iter().any(|dir| dir.join(&name).exists()))
+    };
+    let topics = image.configs.of_kind(ConfigKind::Topic).map(|(topic, _)| topic);
+    let topics: Vec<&str> = topics
+        .filter(|topic| is_tiered(image, topic))
+        .filter(has_directory)
+        .collect();
+    if topics.is_empty() {
+        return Ok(());
+    }
+    Err(StorageError::Directory(format!(
+        "this node has replicas of topics with {KEY}=true: {}. Ottla does not support tiered storage, and Apache Kafka would \
+         delete their remote segments after a switch back. Run Apache Kafka on this node until these replicas are moved to \
+         other brokers",
+        topics.join(", ")
+    )))
+}
+
+/// Fails for a replica of a tiered topic that would have to copy existing records. A replica that is in the ISR in the
+/// first leader epoch belongs to a new partition.
+pub(super) fn check_new_replica(
+    image: &Image,
+    topic: &str,
+    state: &Partition,
+    node_id: i32,
+) -> Result<(), ReplicaError> {
+    let is_new = state.leader_epoch == 0 && state.isr.contains(&node_id);
+    if !is_new && is_tiered(image, topic) {
+        Err(ReplicaError::Tiered)
+    } else {
+        Ok(())
+    }
+}
+
+/// Logs an error for each tiered topic with replicas on this broker whose configuration has changed.
+pub(super) fn log_hosted_topics(image: &Image, delta: &Delta, node_id: i32) {
+    for resource in delta
+        .configs
+        .iter()
+        .filter(|resource| resource.kind == ConfigKind::Topic)
+    {
+        let topic = resource.name.as_str();
+        if is_tiered(image, topic) && replicas(image, topic, node_id).next().is_some() {
+            tracing::error!(
+                topic,
+                "topic has {KEY}=true, and Ottla does not support tiered storage; move its replicas to brokers of Apache Kafka \
+                 before this broker is restarted"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::records::PartitionChangeRecord;
+
+    use crate::test_node::{NODE_ID, TOPIC_ID, TestNode, partition};
+
+    use super::*;
+
+    #[test]
+    fn a_reassigned_replica_stays_offline_until_tiering_is_disabled() {
+        const OTHER: i32 = NODE_ID + 1;
+        let mut node = TestNode::new(1);
+        node.create_topic("t", TOPIC_ID, vec![partition(&[OTHER], &[OTHER])]);
+        node.set_config("t", KEY, "true");
+        node.change(PartitionChangeRecord {
+            replicas: Some(vec![OTHER, NODE_ID]),
+            ..PartitionChangeRecord::default()
+        });
+        assert!(node.manager.log_dirs().logs().is_empty());
+
+        node.set_config("t", KEY, "false");
+        node.manager
+            .apply(&node.image, &node.manager.partitions_to_retry());
+        assert!(node.manager.by_name("t", 0).is_some());
+    }
+
+    #[test]
+    fn an_open_replica_stays_online() {
+        let (mut node, _) = TestNode::with_leader();
+        node.set_config("t", KEY, "true");
+        node.lead_by(NODE_ID);
+        assert!(node.manager.by_name("t", 0).is_some());
+    }
+}

@@ -1,0 +1,75 @@
+//! The checks of [`LogDirs::open`] and [`LogDirs::load_all`] without a lock and without any write, so that they can run
+//! while another process uses the directories.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_base::{TopicPartition, ids};
+
+use super::load_all::{Identified, identify, in_two_directories, read_checkpoint};
+use super::{LoadOptions, LogDir, LogDirs, MetaProperties, check_identities, partition_dirs};
+use crate::checkpoints;
+use crate::disk::Disk;
+use crate::error::Result;
+use crate::names::PartitionDirName;
+
+/// The formatted log directories of a node. As at startup, one that cannot be read is skipped, unless it has the
+/// metadata log.
+pub struct Inspection {
+    dirs: Vec<Arc<LogDir>>,
+}
+
+impl Inspection {
+    /// Checks that the directories belong together, and that the metadata log is in `metadata_dir`.
+    pub fn open(log_dirs: &[PathBuf], metadata_dir: &Path) -> Result<Self> {
+        let open = |path: &Path| {
+            let (disk, is_needed) = (Arc::new(Disk::new(path)), path == metadata_dir);
+            match MetaProperties::read(path) {
+                Err(crate::StorageError::Io { .. }) if !is_needed => Ok(None),
+                meta => meta.map(|meta| meta.map(|meta| Arc::new(LogDir::new(meta, disk, is_needed)))),
+            }
+        };
+        let dirs = log_dirs.iter().filter_map(|path| open(path).transpose());
+        let dirs = dirs.collect::<Result<Vec<_>>>()?;
+        if !dirs.is_empty() {
+            let of_metadata = open(metadata_dir)?;
+            check_identities(&dirs, of_metadata.as_ref().map(|dir| dir.identity()))?;
+        }
+        LogDirs::check_location(&dirs, metadata_dir)?;
+        Ok(Self { dirs })
+    }
+
+    /// Checks the names and topic ids of the partition directories. It does not read their segments.
+    pub fn check_partitions(&self, options: &LoadOptions<'_>) -> Result<()> {
+        let mut replicas = HashMap::new();
+        for dir in &self.dirs {
+            match check_dir(dir, options, &mut replicas) {
+                Err(error) if dir.may_fail_by(&error) => {}
+                checked => checked?,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_dir(
+    dir: &LogDir,
+    options: &LoadOptions<'_>,
+    replicas: &mut HashMap<TopicPartition, PathBuf>,
+) -> Result<()> {
+    let recovery_points = read_checkpoint(dir.path(), checkpoints::RECOVERY_POINT)?;
+    for (path, name) in partition_dirs(dir)? {
+        let PartitionDirName::Current(partition) = name else {
+            continue;
+        };
+        let recovery_point = recovery_points.get(&partition).copied().unwrap_or(0);
+        if &*partition.topic != ids::METADATA_TOPIC
+            && let Identified::Replica(_) = identify(&path, &partition, recovery_point, options)?
+            && let Some(other) = replicas.insert(partition.clone(), path.clone())
+        {
+            return Err(in_two_directories(&partition, &other, &path));
+        }
+    }
+    Ok(())
+}

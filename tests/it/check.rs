@@ -1,0 +1,404 @@
+//! Tests of `ottla check`: it reports every refusal of a start, and what keeps a secured cluster from forming.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use tempfile::TempDir;
+
+use crate::cluster::until;
+
+const FILE: &str = "server.properties";
+const NODE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\nlog.dirs=a,b\n\
+                    listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0\ncontroller.quorum.bootstrap.servers=127.0.0.1:1";
+const THREE_VOTERS: &str = "controller.quorum.voters=1@127.0.0.1:1,2@127.0.0.1:2,3@127.0.0.1:3";
+const METADATA_LOG: &str = "a/__cluster_metadata-0";
+const MODULES: &str = "org.apache.kafka.common.security";
+
+/// The working directory of a node, with its configuration file and log directories.
+struct Folder(TempDir);
+
+impl Folder {
+    fn new(settings: &str) -> Self {
+        let folder = Self(tempfile::tempdir().unwrap());
+        folder.write(FILE, format!("{NODE}\n{settings}\n"));
+        folder
+    }
+
+    fn formatted() -> Self {
+        let folder = Self::new("");
+        folder.format(&["--standalone"]);
+        folder
+    }
+
+    /// Returns a node that has run with the topic "t", in the log directory `a`.
+    fn used() -> Self {
+        let folder = Self::new("log.dirs=a");
+        let data = folder.path("a").display().to_string();
+        let mut node = crate::node::Node::start_with(&[("log.dirs", &data)]);
+        let mut client = node.client();
+        let topic = crate::records::create_topic(&mut client, "t");
+        let batch = crate::records::batch(&["a"]);
+        client.call(13, &crate::records::produce_request(&topic, 13, -1, batch));
+        node.close();
+        folder
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        fs::write(self.path(name), content).unwrap();
+    }
+
+    fn set(&self, settings: &str) {
+        let before = fs::read_to_string(self.path(FILE)).unwrap();
+        self.write(FILE, format!("{before}{settings}\n"));
+    }
+
+    fn replace(&self, name: &str, from: &str, to: &str) {
+        self.write(
+            name,
+            fs::read_to_string(self.path(name)).unwrap().replace(from, to),
+        );
+    }
+
+    fn format(&self, options: &[&str]) {
+        let (passed, output) =
+            self.run(&[&["format", "-c", FILE, "-t", "it-cluster-0000000000w"], options].concat());
+        assert!(passed, "{output}");
+    }
+
+    /// Returns whether the program succeeded, and its output.
+    fn run(&self, arguments: &[&str]) -> (bool, String) {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        command
+            .current_dir(self.0.path())
+            .args(arguments)
+            .env("OTTLA_LOG", "off");
+        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut child = Process(Some(child.unwrap()));
+        until("the program ends", || {
+            child.0.as_mut().unwrap().try_wait().unwrap().is_some()
+        });
+        let output = child.0.take().unwrap().wait_with_output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.success(), text)
+    }
+
+    /// Asserts that a start fails for this reason, and that `check` reports the same error without changing a file.
+    fn assert_refused(&self, reason: &str) {
+        let before = files(self.0.path());
+        let (passed, report) = self.run(&["check", FILE]);
+        assert!(
+            files(self.0.path()) == before,
+            "{reason}: check has changed a file"
+        );
+        let (started, error) = self.run(&[FILE]);
+        assert!(!started && error.contains(reason), "{reason}: {error}");
+        assert!(
+            !passed && report.contains(&format!("problem  {}", error.trim())),
+            "{error}\n{report}"
+        );
+    }
+}
+
+/// A process that is killed if the test fails while it runs.
+struct Process(Option<std::process::Child>);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if let Some(child) = &mut self.0 {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut found = BTreeMap::new();
+    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+        found.insert(path.clone(), fs::read(&path).unwrap_or_default());
+        if path.is_dir() {
+            found.extend(files(&path));
+        }
+    }
+    found
+}
+
+fn golden(name: &str) -> String {
+    format!("{}/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"))
+}
+
+/// Returns the settings of a listener with TLS or SASL.
+fn listener(protocol: &str) -> String {
+    format!(
+        "listeners=PLAINTEXT://127.0.0.1:0,SAFE://127.0.0.1:0,CONTROLLER://127.0.0.1:0\n\
+         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SAFE:{protocol},CONTROLLER:PLAINTEXT\n\
+         ssl.keystore.location={}\nssl.keystore.password=secret",
+        golden("tls/kafka.p12")
+    )
+}
+
+fn oauth(options: &str) -> String {
+    format!(
+        "{}\nsasl.enabled.mechanisms=OAUTHBEARER\n\
+         listener.name.safe.oauthbearer.sasl.jaas.config={MODULES}.oauthbearer.OAuthBearerLoginModule required {options};",
+        listener("SASL_PLAINTEXT")
+    )
+}
+
+#[test]
+fn refused_settings_are_reported() {
+    let (tls, taken) = (listener("SSL"), TcpListener::bind("127.0.0.1:0").unwrap());
+    let kerberos = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
+                    keyTab=\"missing.keytab\" principal=\"kafka/localhost@EXAMPLE.ORG\";";
+    for (settings, reason) in [
+        ("num.partitions=many".to_owned(), "Invalid value many"),
+        ("authorizer.class.name=my.Authorizer".to_owned(), "my.Authorizer"),
+        (
+            format!(
+                "listeners=PLAINTEXT://{},CONTROLLER://127.0.0.1:0",
+                taken.local_addr().unwrap()
+            ),
+            "listens on this port",
+        ),
+        (
+            "listeners=PLAINTEXT://192.0.2.1:9092,CONTROLLER://127.0.0.1:0".to_owned(),
+            "192.0.2.1",
+        ),
+        (format!("{tls}\nssl.keystore.password=wrong"), "wrong password"),
+        (
+            format!("{tls}\nssl.truststore.location=missing.jks"),
+            "missing.jks",
+        ),
+        (
+            format!("{tls}\nssl.principal.mapping.rules=RULE:(/$1/"),
+            "ssl.principal.mapping.rules",
+        ),
+        (
+            oauth("oauth.valid.issuer.uri=\"https://example.org\""),
+            "oauth.valid.issuer.uri",
+        ),
+        (
+            format!(
+                "{}\nsasl.kerberos.service.name=kafka\nlistener.name.safe.gssapi.sasl.jaas.config={kerberos}",
+                listener("SASL_PLAINTEXT")
+            ),
+            "missing.keytab",
+        ),
+        ("node.id=2".to_owned(), "belongs to node 1"),
+        ("log.dirs=b,a".to_owned(), "__cluster_metadata-0 lies in a"),
+        ("log.dirs=a,b,c".to_owned(), "is a disk not mounted"),
+        (format!("log.dirs={FILE}"), "is a file"),
+    ] {
+        let folder = Folder::formatted();
+        folder.set(&settings);
+        folder.assert_refused(reason);
+    }
+}
+
+#[test]
+fn directories_that_a_start_does_not_format_are_reported() {
+    let broker = "process.roles=broker\nlisteners=PLAINTEXT://127.0.0.1:0";
+    for settings in [broker, THREE_VOTERS] {
+        Folder::new(settings).assert_refused("ottla format");
+    }
+    let folder = Folder::new("");
+    folder.write("a/notes.txt", "");
+    folder.assert_refused("not empty");
+}
+
+#[test]
+fn refused_directories_are_reported() {
+    type Change = fn(&Folder);
+    let cases: [(Change, &str); 7] = [
+        (
+            |folder| folder.write("b/meta.properties", "version=7"),
+            "neither 0 nor 1",
+        ),
+        (
+            |folder| folder.replace("b/meta.properties", "it-cluster", "another"),
+            "of cluster another",
+        ),
+        (
+            |folder| {
+                folder.write(
+                    "b/meta.properties",
+                    fs::read(folder.path("a/meta.properties")).unwrap(),
+                )
+            },
+            "same directory.id",
+        ),
+        (
+            |folder| folder.write("b/photographs/a.png", ""),
+            "topic-partition",
+        ),
+        (
+            |folder| folder.write(&format!("{METADATA_LOG}/quorum-state"), "{"),
+            "quorum-state",
+        ),
+        (
+            |folder| {
+                folder.write(
+                    &format!("{METADATA_LOG}/00000000000000000000-0000000000.checkpoint"),
+                    "damaged",
+                )
+            },
+            "0000000000.checkpoint",
+        ),
+        (
+            |folder| {
+                folder.replace(
+                    "a/meta.properties",
+                    "directory.id=",
+                    "directory.id=AAAAAAAAAAEAAAAAAAAAAQ\n#",
+                )
+            },
+            "directory.id of this node",
+        ),
+    ];
+    for (change, reason) in cases {
+        let folder = Folder::formatted();
+        change(&folder);
+        folder.assert_refused(reason);
+    }
+}
+
+#[test]
+fn controllers_that_cannot_log_in_to_each_other_are_reported() {
+    let folder = Folder::new(&format!(
+        "{THREE_VOTERS}\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n\
+         sasl.enabled.mechanisms=SCRAM-SHA-512\nsasl.mechanism.controller.protocol=PLAIN"
+    ));
+    folder.format(&[]);
+    folder.assert_refused("cannot connect to the other controllers");
+}
+
+#[test]
+fn refused_logs_are_reported() {
+    let folder = Folder::used();
+    let (passed, report) = folder.run(&["check", FILE]);
+    assert!(passed && report.contains("no problems found"), "{report}");
+    let topic_id = fs::read(folder.path("a/t-0/partition.metadata")).unwrap();
+    folder.write(
+        "a/t-0/partition.metadata",
+        "version: 0\ntopic_id: is damaged but complete",
+    );
+    folder.assert_refused("partition.metadata");
+
+    folder.write("a/t-0/partition.metadata", &topic_id);
+    folder.set("log.dirs=a,b");
+    folder.format(&["--ignore-formatted", "--no-initial-controllers"]);
+    folder.write("b/t-0/partition.metadata", &topic_id);
+    let (passed, report) = folder.run(&["check", FILE]);
+    assert!(
+        !passed && report.contains("t-0 lies in two log directories"),
+        "{report}"
+    );
+    assert!(folder.run(&[FILE]).1.contains("t-0 lies in two log directories"));
+}
+
+#[test]
+fn damage_in_the_metadata_log_is_reported_unless_it_is_a_torn_tail() {
+    let (folder, segment) = (Folder::used(), format!("{METADATA_LOG}/00000000000000000000.log"));
+    let mut bytes = fs::read(folder.path(&segment)).unwrap();
+    folder.write(&segment, &bytes[..bytes.len() - 1]);
+    let (passed, report) = folder.run(&["check", FILE]);
+    assert!(passed, "{report}");
+    // The first record of the first batch.
+    bytes[ottla_storage::batch::HEADER_BYTES] ^= 1;
+    folder.write(&segment, bytes);
+    let (passed, report) = folder.run(&["check", FILE]);
+    assert!(!passed && report.contains(".log is damaged"), "{report}");
+}
+
+#[test]
+fn replicas_of_tiered_topics_are_refused_before_anything_is_written() {
+    let folder = Folder::new("log.dirs=tiered/data");
+    let archive = golden("tiered.tar.gz");
+    let unpacked = Command::new("tar")
+        .current_dir(folder.0.path())
+        .args(["-xzf", &archive])
+        .status();
+    assert!(unpacked.unwrap().success());
+    let before = files(folder.0.path());
+    folder.assert_refused("remote.storage.enable=true: t.");
+    assert!(
+        folder
+            .run(&["info", "-c", FILE])
+            .1
+            .contains("remote.storage.enable=true: t.")
+    );
+    assert!(files(folder.0.path()) == before);
+}
+
+#[test]
+fn unsigned_tokens_are_a_warning() {
+    let (passed, report) = Folder::new(&oauth("")).run(&["check", FILE]);
+    let warning = report.lines().find(|line| line.contains("accepts unsigned"));
+    assert!(
+        warning.is_some_and(|line| line.starts_with("warning")),
+        "{report}"
+    );
+    assert!(passed && !report.contains("no problems found"), "{report}");
+}
+
+#[test]
+fn settings_that_keep_a_secured_cluster_from_forming_are_reported() {
+    let complete = format!(
+        "{THREE_VOTERS}\nlisteners=SAFE://localhost:0,CONTROLLER://localhost:0\ninter.broker.listener.name=SAFE\n\
+         listener.security.protocol.map=SAFE:SASL_SSL,CONTROLLER:SASL_SSL\n\
+         ssl.keystore.location={}\nssl.keystore.password=secret\nssl.truststore.type=PEM\nssl.truststore.location={}\n\
+         sasl.enabled.mechanisms=SCRAM-SHA-512\nsasl.mechanism.inter.broker.protocol=SCRAM-SHA-512\n\
+         sasl.mechanism.controller.protocol=PLAIN\nlistener.name.controller.sasl.enabled.mechanisms=PLAIN\n\
+         listener.name.safe.scram-sha-512.sasl.jaas.config={MODULES}.scram.ScramLoginModule required username=broker password=hush;\n\
+         listener.name.controller.plain.sasl.jaas.config={MODULES}.plain.PlainLoginModule required username=broker password=hush user_broker=hush;\n\
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:broker",
+        golden("tls/kafka.p12"),
+        golden("tls/ca.pem")
+    );
+    let folder = Folder::new(&complete);
+    folder.format(&["--add-scram", "SCRAM-SHA-512=[name=broker,password=hush]"]);
+    let (passed, report) = folder.run(&["check", FILE]);
+    assert!(passed && report.contains("no problems found"), "{report}");
+    for (from, to, expected) in [
+        (
+            "mechanisms=PLAIN",
+            "mechanisms=SCRAM-SHA-512",
+            "controller.sasl.enabled.mechanisms: ",
+        ),
+        ("user_broker=hush", "user_broker=other", "add user_broker="),
+        (
+            "User:broker",
+            "User:admin",
+            "super.users: the nodes connect to listener CONTROLLER as User:broker",
+        ),
+        (
+            "broker password=hush;",
+            "other password=hush;",
+            "--add-scram 'SCRAM-SHA-512=[name=other,",
+        ),
+        (
+            "tls/ca.pem",
+            "tls/chains/v3.pem",
+            "do not trust this server certificate",
+        ),
+        (
+            "inter.broker.listener.name",
+            "advertised.listeners=SAFE://example.org:1\ninter.broker.listener.name",
+            "not valid for name",
+        ),
+    ] {
+        folder.write(FILE, format!("{NODE}\n{}\n", complete.replace(from, to)));
+        let (passed, report) = folder.run(&["check", FILE]);
+        assert!(
+            !passed && report.contains(expected) && !report.contains("hush"),
+            "{report}"
+        );
+    }
+}
