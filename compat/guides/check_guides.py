@@ -80,5 +80,5 @@ def run_page(ctx, page):
 def commands(ctx):
     toolchains.kcat()
     done = {page.name: run_page(ctx, page) for page in PAGES}
-    for page in ("README.md", "quick-start.md"):
+    for page in ("README.md", "quick-start.md", "secured-cluster.md"):
         expect_in("hello", done[page].out, done[page])
