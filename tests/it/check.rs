@@ -210,7 +210,7 @@ fn directories_that_a_start_does_not_format_are_reported() {
     }
     let folder = Folder::new("");
     folder.write("a/notes.txt", "");
-    folder.assert_refused("not empty");
+    folder.assert_refused("No `meta.properties` found");
 }
 
 #[test]
@@ -339,7 +339,9 @@ fn replicas_of_tiered_topics_are_refused_before_anything_is_written() {
 
 #[test]
 fn unsigned_tokens_are_a_warning() {
-    let (passed, report) = Folder::new(&oauth("")).run(&["check", FILE]);
+    let folder = Folder::formatted();
+    folder.set(&oauth(""));
+    let (passed, report) = folder.run(&["check", FILE]);
     let warning = report.lines().find(|line| line.contains("accepts unsigned"));
     assert!(
         warning.is_some_and(|line| line.starts_with("warning")),

@@ -127,7 +127,7 @@ config_defs! { SECURITY:
         "URL of the token endpoint of the OAuth provider.";
     "sasl.server.callback.handler.class" Class = null, Any, Medium ReadOnly Used,
         "Callback handler that validates OAuth tokens of clients. Ottla implements Kafka's own handlers and refuses other \
-         classes, and any class for other mechanisms.";
+         classes, also for other mechanisms.";
     "sasl.server.max.receive.size" Int = "524288", Any, Medium ReadOnly Used,
         "Maximum size of a SASL message before the client is authenticated.";
     "security.providers" String = null, Any, Low ReadOnly NotApplicable,
@@ -146,7 +146,7 @@ config_defs! { SECURITY:
     "ssl.endpoint.identification.algorithm" String = "https", Any, Low PerBroker Used,
         "Host name verification for connections to other nodes: `https`, or empty to disable it.";
     "ssl.engine.factory.class" Class = null, Any, Low PerBroker Accepted,
-        "Java class that creates TLS engines. Ottla refuses to start with one if a listener uses TLS.";
+        "Java class that creates TLS engines. If a listener uses TLS, Ottla refuses any class except the default one of Kafka.";
     "ssl.key.password" Password = null, Any, Medium PerBroker Used,
         "Password of the private key.";
     "ssl.keymanager.algorithm" String = "SunX509", Any, Medium PerBroker NotApplicable,
@@ -174,7 +174,7 @@ config_defs! { SECURITY:
     "ssl.truststore.certificates" Password = null, Any, Medium PerBroker Used,
         "Trusted certificates in PEM, as text.";
     "ssl.truststore.location" String = null, Any, Medium PerBroker Used,
-        "File of the trusted certificates.";
+        "File of the trusted certificates. Default: the certificate authorities of the operating system.";
     "ssl.truststore.password" Password = null, Any, Medium PerBroker Used,
         "Password of the trust store file.";
     "ssl.truststore.type" String = "JKS", Any, Medium PerBroker Used,

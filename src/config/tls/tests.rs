@@ -158,6 +158,7 @@ fn unsupported_tls_settings_are_reported() {
 fn without_a_trust_store_that_of_the_jvm_or_of_the_system_applies() {
     let own = [
         ("listeners", "SSL://:9092,CONTROLLER://:9093"),
+        ("listener.security.protocol.map", "SSL:SSL,CONTROLLER:PLAINTEXT"),
         ("security.inter.broker.protocol", "SSL"),
         ("ssl.client.auth", "required"),
     ];
