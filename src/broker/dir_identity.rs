@@ -44,13 +44,20 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Loads the partitions, unless the cluster metadata contains neither this broker nor any of them. The metadata has then
-/// been lost, and all partitions would be renamed as strays (decision 14). Blocks.
+/// Loads the partitions, if [`check_known_to_cluster`] passes. Blocks.
 pub(super) fn load_partitions(
     replicas: &ReplicaManager,
     config: &BrokerConfig,
     image: &Image,
 ) -> Result<(), BrokerError> {
+    check_known_to_cluster(config, image)?;
+    replicas.load(image)?;
+    Ok(())
+}
+
+/// Fails if the cluster metadata contains neither this broker nor any of its partitions. The metadata has then been lost,
+/// and all partitions would be renamed as strays (decision 14). Blocks.
+pub(super) fn check_known_to_cluster(config: &BrokerConfig, image: &Image) -> Result<(), BrokerError> {
     if !image.brokers.contains_key(&config.node_id) {
         // Unreadable directories and files are reported when they are loaded.
         let dirs = config.log_dirs.iter().filter_map(|dir| dir.read_dir().ok());
@@ -74,7 +81,6 @@ pub(super) fn load_partitions(
             ))));
         }
     }
-    replicas.load(image)?;
     Ok(())
 }
 

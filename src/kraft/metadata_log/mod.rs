@@ -8,6 +8,7 @@ pub(super) mod fetching;
 pub mod followers;
 mod following;
 pub(super) mod history;
+pub mod inspection;
 pub mod leading;
 pub mod quorum_state;
 mod resources;
