@@ -67,9 +67,11 @@ impl Leader {
     /// A leader without a known endpoint is left out, because the client could not connect to it.
     fn new(ctx: &Ctx, id: Option<i32>, epoch: i32, address: Option<Address>) -> Self {
         let is_here = id == Some(ctx.node.config.node_id);
-        let at = match address {
-            _ if is_here => Some(endpoints::own_controller(ctx)),
-            address => address.map(|at| (StrBytes::from_string(at.host), at.port)),
+        let at = if is_here {
+            Some(endpoints::own_controller(ctx))
+        } else {
+            let address = id.and_then(|id| address_for_listener(ctx, id, address));
+            address.map(|at| (StrBytes::from_string(at.host), at.port))
         };
         let id = id.filter(|_| at.is_some());
         Self {
@@ -78,6 +80,25 @@ impl Leader {
             at: at.filter(|_| id.is_some()),
         }
     }
+}
+
+/// Returns the address of another controller for the listener of the request. `followed` is the address at which this node
+/// reaches it, on the first controller listener.
+fn address_for_listener(ctx: &Ctx, id: i32, followed: Option<Address>) -> Option<Address> {
+    let listener = &ctx.connection.listener.name;
+    if ctx.node.config.listeners.controller_names.first() == Some(listener) {
+        return followed;
+    }
+    let image = ctx.image();
+    let voter = image.voters.iter().find(|voter| voter.id == id);
+    voter.and_then(|voter| voter.address(listener)).or_else(|| {
+        let mut endpoints = image.controllers.get(&id)?.endpoints.iter();
+        let endpoint = endpoints.find(|endpoint| endpoint.name == *listener)?;
+        Some(Address {
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+        })
+    })
 }
 
 /// Returns the log if this node is the leader in `epoch`.

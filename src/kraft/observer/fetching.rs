@@ -198,10 +198,25 @@ impl Follower {
     /// Logs why the request to `address` failed, and switches to the next controller.
     async fn switch_controller(&mut self, address: &Address, why: &dyn Display) {
         self.failures.report(FETCH_FAILED, address, why);
+        self.update_voters();
         self.last_error = why.to_string();
         self.quorum.switch_controller();
         self.leader_check = LeaderCheck::Due;
         tokio::time::sleep(PAUSE).await;
+    }
+
+    fn update_voters(&mut self) {
+        // After a restart, the latest voters may be in records that are not known to be committed. They are read only once.
+        let image = if self.is_caught_up {
+            self.metadata.image()
+        } else if self.last_error.is_empty() {
+            self.metadata.stored_image()
+        } else {
+            return;
+        };
+        if let Some(listener) = self.fetcher.config.listeners.controller_names.first() {
+            self.quorum.set_voters(&image.voters, listener);
+        }
     }
 
     /// Stores the leader and the epoch, so that this node does not return to an older leader after a restart, and so

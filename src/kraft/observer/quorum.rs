@@ -4,6 +4,7 @@
 //! response, if there is one.
 
 use ottla_config::Address;
+use ottla_metadata::image::Voter;
 use ottla_peers::active_controller::Leader;
 
 pub(super) struct Quorum {
@@ -11,6 +12,9 @@ pub(super) struct Quorum {
     leader: Option<Leader>,
     /// Addresses to try if there is no leader or the leader does not respond.
     bootstrap: Vec<Address>,
+    /// Addresses of the voters in the metadata log. They are tried after `bootstrap`, whose controllers may all have been
+    /// replaced (KIP-853).
+    voters: Vec<Address>,
     next: usize,
     /// Address for the next request. If `None`, the leader is unknown or did not respond, and the request goes to a bootstrap
     /// address, where a controller may know a new leader.
@@ -32,6 +36,7 @@ impl Quorum {
             epoch,
             leader: None,
             bootstrap,
+            voters: Vec::new(),
             next: 0,
             target: None,
         }
@@ -46,8 +51,15 @@ impl Quorum {
     }
 
     pub fn fetch_target(&self) -> Option<&Address> {
-        let bootstrap = self.bootstrap.get(self.next % self.bootstrap.len().max(1));
-        self.target.as_ref().or(bootstrap)
+        let index = self.next % (self.bootstrap.len() + self.voters.len()).max(1);
+        let mut known = self.bootstrap.iter().chain(&self.voters);
+        self.target.as_ref().or_else(|| known.nth(index))
+    }
+
+    /// Sets the voters, with the name of the listener on which this node reaches them.
+    pub fn set_voters(&mut self, voters: &[Voter], listener: &str) {
+        let addresses = voters.iter().filter_map(|voter| voter.address(listener));
+        self.voters = addresses.filter(|address| !self.bootstrap.contains(address)).collect();
     }
 
     /// Keeps fetching from an address at which the leader has responded. The address that the leader announces may be
@@ -149,6 +161,22 @@ mod tests {
         quorum.update_leader((1, 1), Some(at(9)), &at(1));
         assert_eq!(quorum.leader().map(|leader| &leader.address), Some(&at(9)));
         assert_eq!(quorum.fetch_target(), Some(&at(9)));
+    }
+
+    #[test]
+    fn voters_are_tried_if_the_bootstrap_addresses_do_not_respond() {
+        let voter = |port: u16| Voter {
+            id: port.into(),
+            directory_id: ottla_base::Uuid::nil(),
+            endpoints: vec![("OTHER".into(), "c".into(), 9), ("CONTROLLER".into(), "c".into(), port)],
+            kraft_versions: (0, 1),
+        };
+        let mut quorum = Quorum::new(0, vec![at(1)]);
+        quorum.set_voters(&[voter(1), voter(2)], "CONTROLLER");
+        for port in [1, 2, 1] {
+            assert_eq!(quorum.fetch_target(), Some(&at(port)));
+            quorum.switch_controller();
+        }
     }
 
     #[test]

@@ -71,6 +71,17 @@ pub struct Voter {
     pub kraft_versions: (i16, i16),
 }
 
+impl Voter {
+    /// Returns the address of the listener with this name.
+    pub fn address(&self, listener: &str) -> Option<ottla_config::Address> {
+        let (_, host, port) = self.endpoints.iter().find(|(name, ..)| name == listener)?;
+        Some(ottla_config::Address {
+            host: host.clone(),
+            port: *port,
+        })
+    }
+}
+
 impl Broker {
     /// Returns whether the broker can lead partitions and be in an ISR.
     pub fn is_active(&self) -> bool {

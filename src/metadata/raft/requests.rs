@@ -265,11 +265,6 @@ impl Quorum {
 
     /// Returns the voter's address for other controllers.
     pub fn listener_of(&self, voter: &crate::image::Voter) -> Option<Address> {
-        let listener = &self.settings.listener;
-        let (_, host, port) = voter.endpoints.iter().find(|(name, ..)| name == listener)?;
-        Some(Address {
-            host: host.clone(),
-            port: *port,
-        })
+        voter.address(&self.settings.listener)
     }
 }
