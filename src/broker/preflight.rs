@@ -48,7 +48,9 @@ fn check_directories(config: &BrokerConfig) -> Result<Inspection, BrokerError> {
 
 fn is_only_voter(config: &BrokerConfig, image: &Image) -> bool {
     let stored = image.voters.iter().map(|voter| voter.id);
-    let mut voters = stored.chain(config.voters.iter().map(|voter| voter.id)).peekable();
+    let mut voters = stored
+        .chain(config.voters.iter().map(|voter| voter.id))
+        .peekable();
     voters.peek().is_some() && voters.all(|id| id == config.node_id)
 }
 

@@ -59,7 +59,9 @@ impl Quorum {
     /// Sets the voters, with the name of the listener on which this node reaches them.
     pub fn set_voters(&mut self, voters: &[Voter], listener: &str) {
         let addresses = voters.iter().filter_map(|voter| voter.address(listener));
-        self.voters = addresses.filter(|address| !self.bootstrap.contains(address)).collect();
+        self.voters = addresses
+            .filter(|address| !self.bootstrap.contains(address))
+            .collect();
     }
 
     /// Keeps fetching from an address at which the leader has responded. The address that the leader announces may be
@@ -168,7 +170,10 @@ mod tests {
         let voter = |port: u16| Voter {
             id: port.into(),
             directory_id: ottla_base::Uuid::nil(),
-            endpoints: vec![("OTHER".into(), "c".into(), 9), ("CONTROLLER".into(), "c".into(), port)],
+            endpoints: vec![
+                ("OTHER".into(), "c".into(), 9),
+                ("CONTROLLER".into(), "c".into(), port),
+            ],
             kraft_versions: (0, 1),
         };
         let mut quorum = Quorum::new(0, vec![at(1)]);

@@ -143,7 +143,13 @@ impl LogDirs {
             .filter(|dir| !dir.disk().is_offline())
             // Use a cordoned directory if there is no other: the controller may have assigned the partition before it
             // knew that all directories are cordoned.
-            .min_by_key(|dir| (dir.is_cordoned(), Some(dir.id()) != preferred, dir.log_count.load(Ordering::Relaxed)))
+            .min_by_key(|dir| {
+                (
+                    dir.is_cordoned(),
+                    Some(dir.id()) != preferred,
+                    dir.log_count.load(Ordering::Relaxed),
+                )
+            })
             .cloned()
             .ok_or_else(|| StorageError::Directory("no log directory is online".to_owned()))
     }

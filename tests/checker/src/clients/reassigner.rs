@@ -52,9 +52,15 @@ async fn choose(shared: &Shared, link: &mut Link) -> Option<(TopicName, i32, Vec
     let topic = answer
         .topics
         .get(shared.below(answer.topics.len() as u64) as usize)?;
-    let partition = topic.partitions.get(shared.below(topic.partitions.len() as u64) as usize)?;
+    let partition = topic
+        .partitions
+        .get(shared.below(topic.partitions.len() as u64) as usize)?;
     // Topics with fewer replicas do not belong to the checker.
-    (partition.replica_nodes.len() >= least).then_some((topic.name.clone()?, partition.partition_index, replicas))
+    (partition.replica_nodes.len() >= least).then_some((
+        topic.name.clone()?,
+        partition.partition_index,
+        replicas,
+    ))
 }
 
 async fn move_replicas(link: &mut Link, topic: &TopicName, partition: i32, replicas: Vec<BrokerId>) {
