@@ -6,6 +6,7 @@ use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_config::StartError;
+use ottla_pattern::MatchError;
 use ottla_peers::PeerError;
 use ottla_storage::batch::BatchError;
 use ottla_wire::PeerRequest;
@@ -37,6 +38,9 @@ pub enum ClientError {
     /// A thread could not be started.
     #[error(transparent)]
     Io(#[from] std::io::Error),
+    /// It is unknown whether a topic matches the pattern of a subscription.
+    #[error(transparent)]
+    Pattern(#[from] MatchError),
     /// Fetched records that cannot be decoded.
     #[error("invalid records in {partition} at offset {offset}: {source}")]
     Records {
@@ -161,6 +165,7 @@ impl ClientError {
             | Self::Address(_)
             | Self::TimedOut { .. }
             | Self::Io(_)
+            | Self::Pattern(_)
             | Self::Records { .. } => false,
         }
     }

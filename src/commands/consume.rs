@@ -341,7 +341,7 @@ impl Consume {
     fn subscription(&self) -> Result<Subscription, CommandError> {
         if self.regex {
             let pattern = Subscription::pattern(&self.topics.join("|"));
-            return pattern.map_err(|error| usage(&error.to_string()));
+            return pattern.map_err(|error| usage(&format!("invalid regular expression: {error}")));
         }
         Ok(Subscription::Topics {
             names: self.topics.clone(),

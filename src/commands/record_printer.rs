@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Args, Command, ValueEnum};
-use regex::bytes::Regex;
+use ottla_pattern::{JavaPattern, Limits, PatternError};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::io::Interest;
@@ -27,14 +27,14 @@ const BYTES_PER_LINE: usize = 16;
 #[command(next_help_heading = "Filters and output")]
 pub struct RecordOptions {
     /// Only print records whose key, value or a header matches this regular expression.
-    #[arg(long, value_name = "REGEX")]
-    grep: Option<Regex>,
+    #[arg(long, value_name = "REGEX", value_parser = search_pattern)]
+    grep: Option<JavaPattern>,
     /// Only print records whose key matches.
-    #[arg(long, value_name = "REGEX")]
-    key: Option<Regex>,
+    #[arg(long, value_name = "REGEX", value_parser = search_pattern)]
+    key: Option<JavaPattern>,
     /// Only print records whose value matches.
-    #[arg(long, value_name = "REGEX")]
-    value: Option<Regex>,
+    #[arg(long, value_name = "REGEX", value_parser = search_pattern)]
+    value: Option<JavaPattern>,
     /// Only print records that have this header, optionally with a value that matches. Can be repeated.
     #[arg(long, value_name = "NAME[=REGEX]", value_parser = header_filter)]
     header: Vec<HeaderFilter>,
@@ -91,13 +91,22 @@ impl TypedValueParser for OutputParser {
 #[derive(Clone, Debug)]
 struct HeaderFilter {
     name: String,
-    value: Option<Regex>,
+    value: Option<JavaPattern>,
+}
+
+fn search_pattern(text: &str) -> Result<JavaPattern, PatternError> {
+    JavaPattern::anywhere(text, Limits::RECORDS)
+}
+
+/// Returns false only if the bytes certainly do not match, so that an aborted match hides no record.
+fn may_match(pattern: &JavaPattern, bytes: &[u8]) -> bool {
+    pattern.is_match(&String::from_utf8_lossy(bytes)) != Ok(false)
 }
 
 fn header_filter(text: &str) -> Result<HeaderFilter, String> {
     let (name, value) = match text.split_once('=') {
         Some((name, pattern)) => {
-            let pattern = Regex::new(pattern).map_err(|error| error.to_string())?;
+            let pattern = search_pattern(pattern).map_err(|error| error.to_string())?;
             (name, Some(pattern))
         }
         None => (text, None),
@@ -111,8 +120,8 @@ fn header_filter(text: &str) -> Result<HeaderFilter, String> {
 impl RecordOptions {
     fn matches(&self, consumed: &DecodedRecord) -> bool {
         let record = &consumed.record;
-        let is_match = |pattern: &Regex, bytes: &Option<bytes::Bytes>| {
-            bytes.as_ref().is_some_and(|bytes| pattern.is_match(bytes))
+        let is_match = |pattern: &JavaPattern, bytes: &Option<bytes::Bytes>| {
+            bytes.as_ref().is_some_and(|bytes| may_match(pattern, bytes))
         };
         // Data that cannot be decoded could match.
         let is_key_match =
@@ -138,7 +147,7 @@ impl RecordOptions {
                     || record
                         .headers
                         .iter()
-                        .any(|(name, value)| pattern.is_match(&name) || is_match(pattern, &value))
+                        .any(|(name, value)| may_match(pattern, &name) || is_match(pattern, &value))
             })
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use regex_lite::Regex;
+use ottla_pattern::{JavaPattern, Limits};
 
 use super::error::SettingError;
 use super::properties;
@@ -23,7 +23,7 @@ pub(super) struct Providers<'a> {
 }
 
 enum Provider {
-    Environment { allowed: Option<Regex> },
+    Environment { allowed: Option<JavaPattern> },
     File { allowed: Option<Vec<PathBuf>> },
     Directory { allowed: Option<Vec<PathBuf>> },
 }
@@ -84,7 +84,9 @@ impl<'a> Providers<'a> {
         match provider {
             Provider::Environment { .. } if !path.is_empty() => Err(ReferenceError::Path(path.to_owned())),
             Provider::Environment { allowed } => {
-                let may_read = allowed.as_ref().is_none_or(|pattern| pattern.is_match(key));
+                let may_read = allowed
+                    .as_ref()
+                    .is_none_or(|pattern| pattern.is_match(key) == Ok(true));
                 Ok(may_read.then(|| (self.environment)(key)).flatten())
             }
             Provider::File { allowed } => match permitted(path, allowed.as_deref()) {
@@ -113,7 +115,7 @@ impl Provider {
                 let key = key("param.allowlist.pattern");
                 let pattern = settings
                     .get(&key)
-                    .map(|text| Regex::new(&format!("^(?:{text})$")));
+                    .map(|text| JavaPattern::whole(text, Limits::NAMES));
                 let allowed = pattern.transpose();
                 Ok(Self::Environment {
                     allowed: allowed

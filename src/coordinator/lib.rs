@@ -25,7 +25,6 @@ pub mod consumer_protocol;
 mod machine;
 pub mod modern_group;
 mod offsets;
-pub mod pattern;
 pub mod records;
 mod shard;
 mod share;

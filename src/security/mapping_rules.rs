@@ -1,7 +1,7 @@
 //! Mapping rules with Java's regular expressions, for `ssl.principal.mapping.rules` and
 //! `sasl.kerberos.principal.to.local.rules`.
 
-use regex_lite::{Captures, Regex};
+use ottla_pattern::{JavaPattern, Limits, MatchError, PatternError};
 use thiserror::Error;
 
 /// An invalid rule.
@@ -16,8 +16,8 @@ pub struct RuleError {
 pub enum RuleProblem {
     #[error("expected {0}")]
     Syntax(&'static str),
-    #[error("unsupported pattern: {0}")]
-    Pattern(#[from] regex_lite::Error),
+    #[error("invalid pattern: {0}")]
+    Pattern(#[from] PatternError),
 }
 
 impl RuleProblem {
@@ -32,7 +32,7 @@ impl RuleProblem {
 /// A pattern and its replacement.
 #[derive(Clone, Debug)]
 pub struct Replacement {
-    pattern: Regex,
+    pattern: JavaPattern,
     parts: Vec<Part>,
 }
 
@@ -40,6 +40,15 @@ pub struct Replacement {
 enum Part {
     Text(char),
     Group(usize),
+}
+
+/// Treatment of a reference to a group that the pattern does not have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MissingGroup {
+    /// The reference is literal text if the pattern has any group, as in `ssl.principal.mapping.rules`.
+    Literal,
+    /// The replacement is invalid.
+    Invalid,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,62 +77,55 @@ impl Case {
 }
 
 /// Compiles a pattern that must match the whole text.
-pub fn compile_full_match(pattern: &str) -> Result<Regex, RuleProblem> {
-    Ok(Regex::new(&format!(r"\A(?:{pattern})\z"))?)
+pub fn compile_full_match(pattern: &str) -> Result<JavaPattern, RuleProblem> {
+    Ok(JavaPattern::whole(pattern, Limits::NAMES)?)
 }
 
 impl Replacement {
-    pub fn new(pattern: &str, replacement: &str) -> Result<Self, RuleProblem> {
-        let pattern = Regex::new(pattern)?;
-        let groups = pattern.captures_len().saturating_sub(1);
-        let parts = parts(replacement, groups)?;
+    pub fn new(pattern: &str, replacement: &str, missing: MissingGroup) -> Result<Self, RuleProblem> {
+        let pattern = JavaPattern::anywhere(pattern, Limits::NAMES)?;
+        let parts = parts(replacement, &pattern, missing)?;
         Ok(Self { pattern, parts })
     }
 
     /// Behaves like Java's `replaceAll`, which also matches the empty string after a match, so `.*` is replaced twice.
     /// With a limit of one it behaves like `replaceFirst`.
-    pub fn replace(&self, name: &str, replacements_max: usize) -> String {
+    pub fn replace(&self, name: &str, replacements_max: usize) -> Result<String, MatchError> {
         let mut out = String::with_capacity(name.len());
-        let (mut copied, mut from) = (0, 0);
-        for _ in 0..replacements_max {
-            let captures = name
-                .get(from..)
-                .and_then(|_| self.pattern.captures_at(name, from));
-            let Some(captures) = captures else { break };
-            let Some(matched) = captures.get(0) else { break };
-            out.push_str(name.get(copied..matched.start()).unwrap_or_default());
-            self.put(&captures, &mut out);
-            copied = matched.end();
-            let next = name.get(copied..).and_then(|rest| rest.chars().next());
-            from = if matched.is_empty() {
-                copied + next.map_or(1, char::len_utf8)
-            } else {
-                copied
-            };
+        let mut copied = 0;
+        for found in self.pattern.find_all(name, replacements_max)? {
+            out.push_str(name.get(copied..found.range.start).unwrap_or_default());
+            for part in &self.parts {
+                match part {
+                    Part::Text(c) => out.push(*c),
+                    Part::Group(number) => {
+                        let range = found.groups.get(*number).cloned().flatten();
+                        out.extend(range.and_then(|range| name.get(range)));
+                    }
+                }
+            }
+            copied = found.range.end;
         }
         out.push_str(name.get(copied..).unwrap_or_default());
-        out
-    }
-
-    fn put(&self, captures: &Captures<'_>, out: &mut String) {
-        for part in &self.parts {
-            match part {
-                Part::Text(c) => out.push(*c),
-                Part::Group(index) => out.push_str(captures.get(*index).map_or("", |group| group.as_str())),
-            }
-        }
+        Ok(out)
     }
 }
 
-/// Parses a replacement. `$1` refers to a group; further digits belong to the group number as long as a group with that
-/// number exists. A reference to a missing group is literal text.
-fn parts(replacement: &str, groups: usize) -> Result<Vec<Part>, RuleProblem> {
+/// Parses a replacement. `${name}` and `$1` refer to a group; further digits belong to the group number as long as a group
+/// with that number exists.
+fn parts(replacement: &str, pattern: &JavaPattern, missing: MissingGroup) -> Result<Vec<Part>, RuleProblem> {
+    let groups = pattern.group_count();
     let mut parts = Vec::new();
     let mut chars = replacement.chars().peekable();
     while let Some(c) = chars.next() {
         let digit = |c: Option<&char>| c.and_then(|c| c.to_digit(10)).map(|digit| digit as usize);
-        match c {
-            '\\' => parts.extend(chars.next().map(Part::Text)),
+        parts.push(match c {
+            '\\' => Part::Text(chars.next().ok_or(RuleProblem::Syntax("a character after \\"))?),
+            '$' if chars.next_if_eq(&'{').is_some() => {
+                let name: String = std::iter::from_fn(|| chars.next_if(|c| *c != '}')).collect();
+                let group = chars.next().and_then(|_| pattern.group_number(&name));
+                Part::Group(group.ok_or(RuleProblem::Syntax("the name of a group in ${...}"))?)
+            }
             '$' => match digit(chars.peek()) {
                 Some(first) if first <= groups => {
                     chars.next();
@@ -135,13 +137,13 @@ fn parts(replacement: &str, groups: usize) -> Result<Vec<Part>, RuleProblem> {
                         chars.next();
                         group = next;
                     }
-                    parts.push(Part::Group(group));
+                    Part::Group(group)
                 }
-                Some(_) if groups > 0 => parts.push(Part::Text('$')),
+                Some(_) if groups > 0 && missing == MissingGroup::Literal => Part::Text('$'),
                 _ => return Err(RuleProblem::Syntax("the number of a group after $")),
             },
-            c => parts.push(Part::Text(c)),
-        }
+            c => Part::Text(c),
+        });
     }
     Ok(parts)
 }

@@ -41,9 +41,14 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         let client = connect(&options).await?;
         let topics = client.all_topics().await?;
         let topics = TopicFilter::select(topics, None, options.has("exclude-internal-topics"))?;
-        let partitions = topics.iter().flat_map(Topic::topic_partitions);
-        let selected = partitions.filter(|partition| rules.iter().any(|rule| rule.includes(partition)));
-        let specs: BTreeMap<_, _> = selected.map(|partition| (partition, spec)).collect();
+        let mut specs = BTreeMap::new();
+        for partition in topics.iter().flat_map(Topic::topic_partitions) {
+            for rule in &rules {
+                if rule.includes(&partition)? {
+                    specs.insert(partition.clone(), spec);
+                }
+            }
+        }
         if specs.is_empty() {
             bail!("Could not match any topic-partitions with the specified filters");
         }
@@ -134,13 +139,13 @@ impl Rule {
         })
     }
 
-    fn includes(&self, partition: &TopicPartition) -> bool {
+    fn includes(&self, partition: &TopicPartition) -> Result<bool, Stop> {
         let id = partition.partition;
-        self.topics.matches(&partition.topic)
+        Ok(self.topics.matches(&partition.topic)?
             && match &self.partitions {
                 Partitions::In(range) => range.contains(&id),
                 Partitions::OneOf(ids) => ids.is_empty() || ids.contains(&id),
-            }
+            })
     }
 }
 
@@ -152,7 +157,10 @@ mod tests {
     fn rules_select_partitions() {
         let included = |rule: &str| {
             let rule = Rule::parse(rule).ok()?;
-            let ids = (0..5).filter(|id| rule.includes(&TopicPartition::new("orders", *id)));
+            let ids = (0..5).filter(|id| {
+                rule.includes(&TopicPartition::new("orders", *id))
+                    .expect("a result")
+            });
             Some(ids.collect::<Vec<_>>())
         };
         assert_eq!(included("orders:1"), Some(vec![1]));

@@ -1,26 +1,29 @@
 //! Selection of topics by a regular expression.
 
 use ottla_client::Topic;
-use regex::Regex;
+use ottla_pattern::{JavaPattern, Limits, PatternError};
 
 use super::Stop;
 
 /// Pattern that must match the whole name of a topic. It can also be a list, separated by commas.
-pub struct TopicFilter(Regex);
+pub struct TopicFilter(JavaPattern);
+
+pub fn invalid_regex(pattern: &str, error: &PatternError) -> Stop {
+    Stop::failed(format!("{pattern} is an invalid regex: {error}."))
+}
 
 impl TopicFilter {
     pub fn new(pattern: &str) -> Result<Self, Stop> {
         let pattern = pattern.trim().replace(',', "|").replace(' ', "");
         // Quotes can remain from properties files.
         let pattern = pattern.trim_matches(['"', '\'']);
-        let regex = Regex::new(&format!(r"\A(?:{pattern})\z"));
-        regex
+        JavaPattern::whole(pattern, Limits::NAMES)
             .map(Self)
-            .map_err(|_| Stop::failed(format!("{pattern} is an invalid regex.")))
+            .map_err(|error| invalid_regex(pattern, &error))
     }
 
-    pub fn matches(&self, name: &str) -> bool {
-        self.0.is_match(name)
+    pub fn matches(&self, name: &str) -> Result<bool, Stop> {
+        self.0.is_match(name).map_err(Stop::failed)
     }
 
     /// Returns the topics whose names match. Without a pattern, all topics.
@@ -30,11 +33,16 @@ impl TopicFilter {
         exclude_internal: bool,
     ) -> Result<Vec<Topic>, Stop> {
         let filter = pattern.map(Self::new).transpose()?;
-        let matches = |topic: &Topic| {
-            let is_selected = filter.as_ref().is_none_or(|filter| filter.matches(&topic.name));
-            is_selected && !(exclude_internal && topic.is_internal)
-        };
-        Ok(topics.into_iter().filter(matches).collect())
+        let mut selected = Vec::new();
+        for topic in topics {
+            let is_match = filter
+                .as_ref()
+                .map_or(Ok(true), |filter| filter.matches(&topic.name))?;
+            if is_match && !(exclude_internal && topic.is_internal) {
+                selected.push(topic);
+            }
+        }
+        Ok(selected)
     }
 }
 
@@ -44,9 +52,16 @@ mod tests {
 
     #[test]
     fn patterns_match_whole_names() {
-        let matches = |pattern, name| TopicFilter::new(pattern).expect("a filter").matches(name);
+        let matches = |pattern, name| {
+            TopicFilter::new(pattern)
+                .expect("a filter")
+                .matches(name)
+                .expect("a result")
+        };
         assert!(matches("orders", "orders") && !matches("orders", "old-orders"));
         assert!(matches("a, b.*", "bc") && matches("\"a\"", "a"));
+        assert!(matches(r"[\w-.]+", "a-b.c"));
+        assert!(matches("(?!__).*", "orders") && !matches("(?!__).*", "__consumer_offsets"));
         assert!(TopicFilter::new("(").is_err());
     }
 }

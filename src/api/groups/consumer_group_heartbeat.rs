@@ -13,8 +13,8 @@ use ottla_base::ids::uuid_to_string;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
 use ottla_coordinator::consumer::Assignor;
-use ottla_coordinator::pattern::PROGRAM_BYTES_MAX;
 use ottla_coordinator::{Command, Reply as Answer};
+use ottla_pattern::RE2_PROGRAM_BYTES_MAX;
 
 use super::common::{
     client_host, error_of, is_consumer_protocol_enabled, owned, owned_option, visible_topics,
@@ -154,7 +154,7 @@ fn explanation(error: ErrorCode, group_id: &str, member_id: &str) -> Option<Stri
         ErrorCode::InvalidRegularExpression => {
             format!(
                 "The regular expression is invalid, or takes more than {} KiB when compiled.",
-                PROGRAM_BYTES_MAX >> 10
+                RE2_PROGRAM_BYTES_MAX >> 10
             )
         }
         _ => return None,

@@ -3,15 +3,16 @@
 
 use std::collections::HashMap;
 
-use ottla_config::alter::client_metrics::{Regex, pattern_of};
+use ottla_config::alter::client_metrics::pattern_of;
+use ottla_pattern::JavaPattern;
 use parking_lot::Mutex;
 
-/// Maximum number of cached patterns. A compiled pattern has at most 64 KiB.
+/// Maximum number of cached patterns. The size of each is limited, too.
 const PATTERNS_MAX: usize = 256;
 
 /// Patterns by their text; `None` for invalid ones.
 #[derive(Default)]
-pub struct PatternCache(Mutex<HashMap<String, Option<Regex>>>);
+pub struct PatternCache(Mutex<HashMap<String, Option<JavaPattern>>>);
 
 impl PatternCache {
     /// Removes all patterns. Called when subscriptions have changed.
@@ -19,7 +20,8 @@ impl PatternCache {
         self.0.lock().clear();
     }
 
-    /// Returns whether the pattern matches the whole value. Invalid patterns match nothing.
+    /// Returns whether the pattern matches the whole value. Invalid patterns match nothing, and neither do patterns that
+    /// exceed the backtracking limit.
     pub fn is_match(&self, pattern: &str, value: &str) -> bool {
         let cached = self.0.lock().get(pattern).cloned();
         let compiled = cached.unwrap_or_else(|| {
@@ -30,6 +32,6 @@ impl PatternCache {
             }
             compiled
         });
-        compiled.is_some_and(|compiled| compiled.is_match(value))
+        compiled.is_some_and(|compiled| compiled.is_match(value) == Ok(true))
     }
 }

@@ -11,9 +11,9 @@ use kafka_protocol::messages::{
     ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
 };
 use ottla_base::ErrorCode;
-use ottla_coordinator::pattern::Pattern;
 use ottla_coordinator::transaction::command::{ListTransactions, ListedTransaction};
 use ottla_coordinator::transaction::{Command, Reply as Answer};
+use ottla_pattern::Re2Pattern;
 use tracing::info;
 
 use super::common::error_of;
@@ -37,7 +37,7 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> Reply<ListTransact
     let pattern = request.transactional_id_pattern.as_deref();
     let pattern = pattern.filter(|pattern| !pattern.is_empty());
     // Validate the pattern even if there is nothing to list.
-    let Ok(pattern) = pattern.map(Pattern::for_text).transpose() else {
+    let Ok(pattern) = pattern.map(Re2Pattern::for_text).transpose() else {
         return Reply::Now(failed(ErrorCode::InvalidRegularExpression));
     };
     let filters = Arc::new(filters);
@@ -87,7 +87,7 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> Reply<ListTransact
 /// Returns the transactions whose whole id matches, or `None` if `has_time` returns false. `has_time` is called before
 /// each match.
 fn matching(
-    pattern: &Pattern,
+    pattern: &Re2Pattern,
     listed: Vec<TransactionState>,
     mut has_time: impl FnMut() -> bool,
 ) -> Option<Vec<TransactionState>> {
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn the_pattern_must_match_the_whole_id_in_time() {
-        let pattern = Pattern::for_text("a.c").unwrap();
+        let pattern = Re2Pattern::for_text("a.c").unwrap();
         let all = || listed(&["abc", "abcd", "aéc"]);
         assert_eq!(matching(&pattern, all(), || true), Some(listed(&["abc", "aéc"])));
         let mut ids_left = 2;

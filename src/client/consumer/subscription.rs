@@ -1,7 +1,7 @@
 //! Topics that a consumer subscribes to, by name or by a regular expression.
 
 use ottla_base::ErrorCode;
-use regex::Regex;
+use ottla_pattern::{JavaPattern, Limits, PatternError};
 
 use crate::{Client, ClientError, Topic};
 
@@ -13,13 +13,13 @@ pub enum Subscription {
         create: bool,
     },
     /// Topics whose whole name matches, without internal topics.
-    Pattern(Regex),
+    Pattern(JavaPattern),
 }
 
 impl Subscription {
-    /// Compiles a pattern that has to match the whole name.
-    pub fn pattern(pattern: &str) -> Result<Self, regex::Error> {
-        Ok(Self::Pattern(Regex::new(&format!("^(?:{pattern})$"))?))
+    /// Compiles a Java regular expression that has to match the whole name.
+    pub fn pattern(pattern: &str) -> Result<Self, PatternError> {
+        JavaPattern::whole(pattern, Limits::NAMES).map(Self::Pattern)
     }
 
     /// Returns the topics that exist, in order of their names.
@@ -27,8 +27,12 @@ impl Subscription {
         let (names, create) = match self {
             Self::Topics { names, create } => (names, *create),
             Self::Pattern(pattern) => {
-                let mut topics = client.all_topics().await?;
-                topics.retain(|topic| !topic.is_internal && pattern.is_match(&topic.name));
+                let mut topics = Vec::new();
+                for topic in client.all_topics().await? {
+                    if !topic.is_internal && pattern.is_match(&topic.name)? {
+                        topics.push(topic);
+                    }
+                }
                 return Ok(topics);
             }
         };

@@ -198,13 +198,13 @@ async fn list(
     with_internal: bool,
     pattern: Option<&str>,
 ) -> Result<(), CommandError> {
-    let pattern = pattern.map(selection::pattern).transpose()?;
-    let topics = client.all_topics().await?.into_iter().filter(|topic| {
-        let is_match = pattern
-            .as_ref()
-            .is_none_or(|pattern| pattern.is_match(&topic.name));
-        is_match && (with_internal || !topic.is_internal)
-    });
+    let topics = match pattern {
+        Some(pattern) => selection::matching(client, pattern).await?,
+        None => client.all_topics().await?,
+    };
+    let topics = topics
+        .into_iter()
+        .filter(|topic| with_internal || !topic.is_internal);
     let topics = topics.map(|topic| Listed {
         partitions: topic.partitions.len(),
         replication_factor: topic.replication_factor(),

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use ottla_base::ErrorCode;
-use ottla_client::{Client, Topic};
-use regex::Regex;
+use ottla_client::{Client, ClientError, Topic};
+use ottla_pattern::{JavaPattern, Limits};
 
 use crate::CommandError;
 use crate::error::{fail_if_any, missing, permission};
@@ -37,9 +37,8 @@ impl Selection {
         if !self.regex {
             return describe(client, &self.names, true).await;
         }
-        let pattern = pattern(&self.names.join("|"))?;
-        let mut topics = client.all_topics().await?;
-        topics.retain(|topic| !topic.is_internal && pattern.is_match(&topic.name));
+        let mut topics = matching(client, &self.names.join("|")).await?;
+        topics.retain(|topic| !topic.is_internal);
         Ok(topics)
     }
 
@@ -52,10 +51,17 @@ impl Selection {
     }
 }
 
-/// Compiles a pattern that has to match the whole name.
-pub fn pattern(pattern: &str) -> Result<Regex, CommandError> {
-    let pattern = Regex::new(&format!("^(?:{pattern})$"));
-    pattern.map_err(|error| CommandError::Usage(error.to_string()))
+/// Returns the topics whose whole name matches a Java regular expression.
+pub async fn matching(client: &Client, pattern: &str) -> Result<Vec<Topic>, CommandError> {
+    let invalid = |error| CommandError::Usage(format!("invalid regular expression {pattern}: {error}"));
+    let pattern = JavaPattern::whole(pattern, Limits::NAMES).map_err(invalid)?;
+    let mut topics = Vec::new();
+    for topic in client.all_topics().await? {
+        if pattern.is_match(&topic.name).map_err(ClientError::from)? {
+            topics.push(topic);
+        }
+    }
+    Ok(topics)
 }
 
 /// Returns the topics, or an error that names those that do not exist or have an invalid name.

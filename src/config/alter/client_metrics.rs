@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-pub use regex_lite::Regex;
-use regex_lite::RegexBuilder;
+use ottla_pattern::{JavaPattern, Limits};
 
 use crate::defs::{self, Scope};
 use crate::error::ConfigError;
@@ -51,29 +50,22 @@ const PROPERTIES: &[&str] = &[
     "client_source_port",
 ];
 
-/// Maximum size of a compiled pattern. Limits the work that a telemetry request can cause, because it may have to
-/// compile the patterns of all subscriptions.
-const PATTERN_BYTES_MAX: usize = 64 << 10;
+/// Limits the work that a telemetry request can cause, because it may have to compile the patterns of all subscriptions.
+const PATTERN_LIMITS: Limits = Limits {
+    program_bytes: 128 << 10,
+    backtracks: 10_000,
+};
 
 /// Compiles the pattern of a `match` entry; it has to match the whole value. `None` if it is invalid or too large.
-pub fn pattern_of(text: &str) -> Option<Regex> {
-    compile(&format!("^(?:{})$", text.trim()))
-}
-
-fn compile(pattern: &str) -> Option<Regex> {
-    let mut builder = RegexBuilder::new(pattern);
-    builder.size_limit(PATTERN_BYTES_MAX).build().ok()
+pub fn pattern_of(text: &str) -> Option<JavaPattern> {
+    JavaPattern::whole(text.trim(), PATTERN_LIMITS).ok()
 }
 
 fn check_pattern(text: &str) -> Result<(), ConfigError> {
     let mut parts = text.split('=');
     let fits = match (parts.next(), parts.next(), parts.next()) {
         (Some(property), Some(pattern), None) if !pattern.is_empty() => {
-            PROPERTIES.contains(&property.trim()) && {
-                // Also compile the pattern by itself: `a)(b` is invalid, but becomes valid inside the parentheses that
-                // `pattern_of` adds.
-                compile(pattern.trim()).is_some() && pattern_of(pattern).is_some()
-            }
+            PROPERTIES.contains(&property.trim()) && pattern_of(pattern).is_some()
         }
         _ => false,
     };
@@ -100,6 +92,7 @@ mod tests {
     fn subscriptions() {
         check(&[("metrics", "org.apache.kafka.,*"), ("interval.ms", "100")]).expect("good");
         check(&[("match", "client_id=app-.*,client_software_name=apache-kafka-java")]).expect("good");
+        check(&[("match", r"client_id=(?!test)[\w-.]+")]).expect("Java syntax");
         let refusal = check(&[("interval.ms", "99")]).expect_err("a refusal");
         assert_eq!(refusal.code, ErrorCode::InvalidRequest);
         let refusal = check(&[("match", "client=1")]).expect_err("a refusal");

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use ottla_base::{ErrorCode, Uuid};
+use ottla_pattern::Re2Pattern;
 
 use super::assignor::{Assignor, MemberSpec, Members};
 use super::group::ConsumerGroup;
@@ -17,7 +18,6 @@ use crate::config::ConsumerGroupConfig;
 use crate::modern_group::assignment::Partitions;
 use crate::modern_group::metadata_hash;
 use crate::modern_group::topics::Topics;
-use crate::pattern::Pattern;
 use crate::records::Record;
 
 pub(super) struct MemberUpdate<'a> {
@@ -133,7 +133,7 @@ impl MemberUpdate<'_> {
         let Some(regex) = new.regex() else { return Ok(true) };
         let is_resolved = self.group.details.regexes.contains_key(regex);
         if !is_resolved && self.group.count_regex(regex) == 0 {
-            Pattern::for_topics(regex).map_err(|_| ErrorCode::InvalidRegularExpression)?;
+            Re2Pattern::for_topics(regex).map_err(|_| ErrorCode::InvalidRegularExpression)?;
         }
         Ok(is_resolved)
     }

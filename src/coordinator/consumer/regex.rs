@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use ottla_pattern::Re2Pattern;
+
 use crate::command::VisibleTopics;
 use crate::modern_group::topics::Topics;
-use crate::pattern::Pattern;
 use crate::records::{ConsumerGroupRegularExpressionValue, Record, RegularExpressionKey};
 
 /// Topics that match an expression, as stored in its record.
@@ -149,7 +150,7 @@ impl RegexResolution {
         let is_there = |name: &&Arc<str>| topics.by_name(name).is_some();
         let mut names: BTreeSet<Arc<str>> = known.iter().filter(is_there).cloned().collect();
         if topics.last_topic_added_version() > since {
-            let Ok(pattern) = Pattern::for_topics(regex) else {
+            let Ok(pattern) = Re2Pattern::for_topics(regex) else {
                 return Matches::Failed(MatchError::Invalid);
             };
             for name in topics.names_since(since) {

@@ -56,13 +56,15 @@ pub enum Refusal {
     Layer(Principal),
     #[error("no rule of sasl.kerberos.principal.to.local.rules matches {0}")]
     NoName(Principal),
+    #[error("cannot apply sasl.kerberos.principal.to.local.rules to {0}: {1}")]
+    RuleAborted(Principal, ottla_pattern::MatchError),
 }
 
 impl Refusal {
     /// Returns whether the connection is closed without an error response. Kafka maps names after the authentication,
     /// so a client whose name matches no rule gets no error response. All other failures have the same response.
     pub fn is_silent(&self) -> bool {
-        matches!(self, Self::NoName(_))
+        matches!(self, Self::NoName(_) | Self::RuleAborted(..))
     }
 }
 

@@ -7,10 +7,10 @@
 //! After the substitution, `g` replaces all occurrences, and `/L` and `/U` change the case. The first matching rule
 //! applies. A result with `/` or `@` is rejected.
 
-use regex_lite::Regex;
+use ottla_pattern::{JavaPattern, MatchError};
 
 use super::{Principal, Refusal};
-use crate::mapping_rules::{Case, Replacement, RuleError, RuleProblem, compile_full_match};
+use crate::mapping_rules::{Case, MissingGroup, Replacement, RuleError, RuleProblem, compile_full_match};
 
 pub struct Rules {
     rules: Vec<Rule>,
@@ -26,7 +26,7 @@ struct Form {
     /// Number of name components that a principal must have for the rule to apply.
     parts: usize,
     format: Vec<Piece>,
-    filter: Option<Regex>,
+    filter: Option<JavaPattern>,
     replacement: Option<(Replacement, usize)>,
     case: Option<Case>,
 }
@@ -59,14 +59,19 @@ impl Rules {
         if !matches!(principal.parts.len(), 1 | 2) || !names.clone().all(is_simple) {
             return Err(nobody());
         }
-        let short = self.rules.iter().find_map(|rule| match rule {
-            Rule::Default => principal
-                .parts
-                .first()
-                .filter(|_| principal.realm == self.default_realm)
-                .map(|first| (first.clone(), None)),
-            Rule::Form(form) => Some((form.apply(principal)?, form.case)),
+        let mut results = self.rules.iter().map(|rule| match rule {
+            Rule::Default => {
+                let first = principal
+                    .parts
+                    .first()
+                    .filter(|_| principal.realm == self.default_realm);
+                Ok(first.map(|first| (first.clone(), None)))
+            }
+            Rule::Form(form) => Ok(form.apply(principal)?.map(|name| (name, form.case))),
         });
+        // An aborted match ends the search, because a later rule could grant other permissions.
+        let short = results.find_map(Result::transpose).transpose();
+        let short = short.map_err(|error| Refusal::RuleAborted(principal.clone(), error))?;
         let short = short.filter(|(name, _)| is_simple(name));
         short.map(|(name, case)| Case::of(case, name)).ok_or_else(nobody)
     }
@@ -91,7 +96,7 @@ impl Form {
             Some(rest) => {
                 let (pattern, rest) = rest.split_once('/').ok_or_else(shape)?;
                 let (replacement, rest) = rest.split_once('/').ok_or_else(shape)?;
-                let substitution = Replacement::new(pattern, replacement)?;
+                let substitution = Replacement::new(pattern, replacement, MissingGroup::Invalid)?;
                 let all = rest.strip_prefix('g');
                 let matches_max = if all.is_some() { usize::MAX } else { 1 };
                 (Some((substitution, matches_max)), all.unwrap_or(rest))
@@ -111,7 +116,19 @@ impl Form {
         })
     }
 
-    fn apply(&self, principal: &Principal) -> Option<String> {
+    /// Returns the short name, or `None` if the rule does not apply.
+    fn apply(&self, principal: &Principal) -> Result<Option<String>, MatchError> {
+        let Some(name) = self.formatted(principal) else {
+            return Ok(None);
+        };
+        match (&self.filter, &self.replacement) {
+            (Some(filter), _) if !filter.is_match(&name)? => Ok(None),
+            (_, Some((substitution, matches_max))) => substitution.replace(&name, *matches_max).map(Some),
+            (_, None) => Ok(Some(name)),
+        }
+    }
+
+    fn formatted(&self, principal: &Principal) -> Option<String> {
         if principal.parts.len() != self.parts {
             return None;
         }
@@ -123,11 +140,7 @@ impl Form {
                 Piece::Part(part) => principal.parts.get(part - 1)?,
             });
         }
-        let fits = self.filter.as_ref().is_none_or(|filter| filter.is_match(&name));
-        fits.then(|| match &self.replacement {
-            Some((substitution, matches_max)) => substitution.replace(&name, *matches_max),
-            None => name,
-        })
+        Some(name)
     }
 }
 
@@ -191,6 +204,12 @@ mod tests {
             ("RULE:[1:$1]s/a/b/g/L", "aAa@R", Some("bab")),
             ("RULE:[1:$1]s/a/b/L", "aAa@R", Some("baa")),
             ("RULE:[1:$1]L", "ABC@R", Some("abc")),
+            (
+                r"RULE:[1:$1@$0]([\w-.]+@\p{Upper}+)s/@.*//",
+                "a-b.c@R",
+                Some("a-b.c"),
+            ),
+            ("RULE:[1:$1]s/(?<!^)a/b/g", "aaa@R", Some("abb")),
             ("RULE:[1:admin]", "anybody@R", Some("admin")),
         ] {
             assert_eq!(short(rules, name).as_deref(), expected, "{rules} {name}");
@@ -209,6 +228,13 @@ mod tests {
     }
 
     #[test]
+    fn no_later_rule_applies_if_matching_is_aborted() {
+        let rules = format!("RULE:[1:$1]({}b++), RULE:[1:admin]", r"a*\B".repeat(8));
+        assert_eq!(short(&rules, "a@R").as_deref(), Some("admin"));
+        assert_eq!(short(&rules, &format!("{}@R", "a".repeat(60))), None);
+    }
+
+    #[test]
     fn invalid_rules_are_rejected() {
         for rule in [
             "",
@@ -222,6 +248,7 @@ mod tests {
             "RULE:[1:$1](a[)",
             "RULE:[1:$1]s/a/b",
             "RULE:[1:$1]s/a/$1/",
+            "RULE:[1:$1]s/(a)/$2/",
             "RULE:[1:$1]s/a/b/x",
             "RULE:[1:$1]/L/U",
         ] {

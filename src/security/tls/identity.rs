@@ -107,7 +107,10 @@ impl Identity {
     /// Returns the user name of a client certificate. It depends only on the subject.
     pub fn user(&self, certificate: &CertificateDer<'_>) -> Result<String, UnmappedName> {
         let subject = subject(certificate).map_err(|_| UnmappedName("<invalid subject>".to_owned()))?;
-        self.rules.name(&subject).ok_or(UnmappedName(subject))
+        match self.rules.name(&subject) {
+            Ok(name) => name.ok_or(UnmappedName(subject)),
+            Err(error) => Err(UnmappedName(format!("{subject}: {error}"))),
+        }
     }
 
     /// Checks whether a broker with this identity and one with `other` can connect to each other. If an identity has no

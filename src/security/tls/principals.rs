@@ -6,9 +6,9 @@
 //!
 //! The first rule whose pattern matches the complete name applies; `DEFAULT` is the unchanged name.
 
-use regex_lite::Regex;
+use ottla_pattern::{JavaPattern, MatchError};
 
-use crate::mapping_rules::{Case, Replacement, RuleError, RuleProblem, compile_full_match};
+use crate::mapping_rules::{Case, MissingGroup, Replacement, RuleError, RuleProblem, compile_full_match};
 
 /// The rules in order.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ enum Rule {
 #[derive(Clone, Debug)]
 struct Mapping {
     /// Pattern that the complete name must match for the rule to apply.
-    full_match: Regex,
+    full_match: JavaPattern,
     /// Replacement for every match in the name. As in Java, `.*` also matches the empty string at the end of the name
     /// and is therefore replaced twice.
     replacement: Replacement,
@@ -65,12 +65,20 @@ impl Rules {
         Ok(Self(rules))
     }
 
-    /// Returns the user name for a distinguished name, or `None` if no rule matches.
-    pub fn name(&self, distinguished_name: &str) -> Option<String> {
-        self.0.iter().find_map(|rule| match rule {
-            Rule::Default => Some(distinguished_name.to_owned()),
-            Rule::Replace(rule) => rule.apply(distinguished_name),
-        })
+    /// Returns the user name for a distinguished name, or `None` if no rule matches. Fails if it is unknown whether a rule
+    /// matches, because a later rule could grant other permissions.
+    pub fn name(&self, distinguished_name: &str) -> Result<Option<String>, MatchError> {
+        for rule in &self.0 {
+            match rule {
+                Rule::Default => return Ok(Some(distinguished_name.to_owned())),
+                Rule::Replace(rule) if rule.full_match.is_match(distinguished_name)? => {
+                    let name = rule.replacement.replace(distinguished_name, usize::MAX)?;
+                    return Ok(Some(Case::of(rule.case, name)));
+                }
+                Rule::Replace(_) => {}
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -82,16 +90,11 @@ impl Mapping {
             halves.ok_or(RuleProblem::Syntax("RULE:pattern/replacement/"))?;
         let (case, rest) = Case::strip(rest);
         let rule = Self {
-            replacement: Replacement::new(pattern, replacement)?,
+            replacement: Replacement::new(pattern, replacement, MissingGroup::Literal)?,
             full_match: compile_full_match(pattern)?,
             case,
         };
         Ok((rule, rest))
-    }
-
-    fn apply(&self, name: &str) -> Option<String> {
-        let replaced = || Case::of(self.case, self.replacement.replace(name, usize::MAX));
-        self.full_match.is_match(name).then(replaced)
     }
 }
 
@@ -116,7 +119,7 @@ mod tests {
 
     fn name(rules: &str) -> Option<String> {
         match Rules::parse(rules) {
-            Ok(rules) => rules.name(NAME),
+            Ok(rules) => rules.name(NAME).unwrap(),
             Err(why) => panic!("{rules}: {why}"),
         }
     }
@@ -158,6 +161,36 @@ mod tests {
     }
 
     #[test]
+    fn patterns_have_the_semantics_of_java() {
+        for (rule, subject, expected) in [
+            (r"^.*CN=([\w-.]+).*$/$1/", "O=x,CN=a-b.c", Some("a-b.c")),
+            (r"^CN=(\p{Alnum}+).*$/$1/", "CN=user1,O=x", Some("user1")),
+            (r"^CN=(\p{Alnum}+)$/$1/", "CN=usér", None),
+            ("^CN=(?!admin)([^,]+).*$/$1/", "CN=alice,O=x", Some("alice")),
+            ("^CN=(?!admin)([^,]+).*$/$1/", "CN=admin,O=x", None),
+            ("^CN=(?<user>[^,]+),O=(.*)$/${user}@$2/", "CN=a,O=b", Some("a@b")),
+            // The Kelvin sign is a K only in Unicode's case folding.
+            ("(?i)^CN=kafka$/admin/", "CN=KAFKA", Some("admin")),
+            ("(?i)^CN=kafka$/admin/", "CN=\u{212a}afka", None),
+            ("^CN=admin.*$/admin/", "CN=admin\rx", None),
+        ] {
+            let rules = Rules::parse(&format!("RULE:{rule}")).unwrap();
+            assert_eq!(
+                rules.name(subject).unwrap().as_deref(),
+                expected,
+                "{rule} {subject}"
+            );
+        }
+    }
+
+    #[test]
+    fn no_later_rule_applies_if_matching_is_aborted() {
+        let rules = Rules::parse("RULE:^CN=(?:a(?=a)|a)*b?(?<!a)$/guest/, RULE:^.*$/admin/").unwrap();
+        assert_eq!(rules.name("CN=a"), Ok(Some("admin".to_owned())));
+        assert_eq!(rules.name(&format!("CN={}", "a".repeat(60))), Err(MatchError));
+    }
+
+    #[test]
     fn invalid_rules_are_rejected() {
         for rules in [
             "DEFAULTS",
@@ -169,6 +202,8 @@ mod tests {
             "RULE:^CN=(.*$/$1/",
             "RULE:^CN=.*$/$1/",
             "RULE:^CN=(.*)$/$x/",
+            "RULE:^CN=(?<a>.*)$/${b}/",
+            "RULE:^CN=(?<a>.*)$/${a/",
         ] {
             assert!(Rules::parse(rules).is_err(), "{rules}");
         }

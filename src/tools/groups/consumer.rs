@@ -106,32 +106,12 @@ async fn act(options: &Options) -> Result<(), Stop> {
     }
 }
 
-/// Checks a regular expression. The reasons have the words of the RE2 library, which Kafka uses.
+/// Checks a regular expression as the group coordinator does.
 fn validate_regex(regex: &str) {
-    let Err(error) = regex::Regex::new(regex) else {
-        println!("The regular expression `{regex}` is valid.");
-        return;
-    };
-    let error = error.to_string();
-    let reason = error.lines().last().unwrap_or_default();
-    let reasons = [
-        ("unclosed character class", "missing closing ]"),
-        ("group name", "invalid named capture"),
-        ("unclosed group", "missing closing )"),
-        ("unopened group", "missing closing )"),
-        (
-            "reached end of pattern",
-            "trailing backslash at end of expression",
-        ),
-        ("escape", "invalid escape sequence"),
-        ("backreferences", "invalid escape sequence"),
-        ("class range", "invalid character class range"),
-        ("missing expression", "missing argument to repetition operator"),
-        ("repetition", "invalid repeat count"),
-    ];
-    let known = reasons.iter().find(|(ours, _)| reason.contains(ours));
-    let reason = known.map_or("invalid or unsupported Perl syntax", |(_, theirs)| theirs);
-    println!("The regular expression `{regex}` is invalid: {reason}.");
+    match ottla_pattern::Re2Pattern::for_topics(regex) {
+        Ok(_) => println!("The regular expression `{regex}` is valid."),
+        Err(error) => println!("The regular expression `{regex}` is invalid: {error}."),
+    }
 }
 
 /// Returns the classic and consumer groups whose members consume topics.

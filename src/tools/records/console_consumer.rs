@@ -19,6 +19,7 @@ use crate::connect::{
     connect_with, interrupted, load, properties,
 };
 use crate::records::formatter::{FormatError, Formatter};
+use crate::topic_filter::invalid_regex;
 use crate::{Options, Stop};
 
 const OPTIONS: &str = "\
@@ -192,7 +193,7 @@ fn start(options: &Options) -> Result<Position, Stop> {
 
 fn subscription(options: &Options, config: &ClientConfig) -> Result<Subscription, Stop> {
     match options.value("include") {
-        Some(pattern) => Subscription::pattern(pattern).map_err(Stop::failed),
+        Some(pattern) => Subscription::pattern(pattern).map_err(|error| invalid_regex(pattern, &error)),
         None => Ok(Subscription::Topics {
             names: vec![options.required("topic")?.to_owned()],
             create: config.get("allow.auto.create.topics") != Some("false"),

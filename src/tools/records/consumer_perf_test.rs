@@ -12,6 +12,7 @@ use crate::connect::{
     connect_with, load, properties,
 };
 use crate::records::perf_settings::{self, PerfSettings, megabytes, per_second};
+use crate::topic_filter::invalid_regex;
 use crate::{Options, Stop};
 
 const OPTIONS: &str = "\
@@ -66,7 +67,9 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     block_on(async {
         let client = connect_with(&options, &config).await?;
         let subscription = match options.value("include") {
-            Some(pattern) => Subscription::pattern(pattern).map_err(Stop::failed)?,
+            Some(pattern) => {
+                Subscription::pattern(pattern).map_err(|error| invalid_regex(pattern, &error))?
+            }
             None => Subscription::Topics {
                 names: vec![options.required("topic")?.to_owned()],
                 create: true,

@@ -1,6 +1,7 @@
 //! Parses the lines of `kafka-console-producer` into records, with the properties of Kafka's `LineMessageReader`.
 
 use ottla_config::ClientConfig;
+use ottla_pattern::{JavaPattern, Limits, MatchError, PatternError};
 use thiserror::Error;
 
 /// Reader properties with their defaults.
@@ -10,6 +11,8 @@ pub struct LineReader {
     parse_headers: bool,
     headers_delimiter: String,
     headers_separator: String,
+    /// `headers_separator` is the only separator that is a regular expression.
+    headers_pattern: JavaPattern,
     headers_key_separator: String,
     ignore_error: bool,
     null_marker: Option<String>,
@@ -28,6 +31,10 @@ pub struct Line<'a> {
 pub enum LineReaderError {
     #[error("{0} and {1} may not be equal")]
     EqualProperties(&'static str, &'static str),
+    #[error("headers.separator is an invalid regex: {0}")]
+    InvalidPattern(#[from] PatternError),
+    #[error("headers.separator: {0}")]
+    Matching(#[from] MatchError),
     #[error("No {name} found on line number {line_number}: '{line}'")]
     MissingSeparator {
         name: &'static str,
@@ -48,12 +55,14 @@ impl LineReader {
                 .get(key)
                 .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
         };
+        let headers_separator = text("headers.separator", ",");
         let reader = Self {
             parse_key: flag("parse.key"),
             key_separator: text("key.separator", "\t"),
             parse_headers: flag("parse.headers"),
             headers_delimiter: text("headers.delimiter", "\t"),
-            headers_separator: text("headers.separator", ","),
+            headers_pattern: JavaPattern::anywhere(&headers_separator, Limits::RECORDS)?,
+            headers_separator,
             headers_key_separator: text("headers.key.separator", ":"),
             ignore_error: flag("ignore.error"),
             null_marker: properties.get("null.marker").map(str::to_owned),
@@ -128,8 +137,14 @@ impl LineReader {
     }
 
     fn headers<'a>(&self, headers: &'a str) -> Result<Vec<(&'a str, Option<&'a str>)>, LineReaderError> {
-        let mut pairs: Vec<&str> = headers.split(&self.headers_separator).collect();
-        // Like Java's `split`, which ignores separators at the end.
+        // Like Java's `split`, this ignores an empty separator at the start and all separators at the end.
+        let (mut pairs, mut start) = (Vec::new(), 0);
+        let separators = self.headers_pattern.find_all(headers, usize::MAX)?;
+        for separator in separators.iter().filter(|separator| separator.range.end > 0) {
+            pairs.extend(headers.get(start..separator.range.start));
+            start = separator.range.end;
+        }
+        pairs.extend(headers.get(start..));
         while pairs.len() > 1 && pairs.last().is_some_and(|pair| pair.is_empty()) {
             pairs.pop();
         }
@@ -193,6 +208,13 @@ mod tests {
             headers: vec![],
         };
         assert_eq!(reader.read("only a value"), Ok(line));
+    }
+
+    #[test]
+    fn the_header_separator_is_a_regular_expression() {
+        let mut reader = reader(&[("parse.headers", "true"), ("headers.separator", r"[;|]\s*")]).unwrap();
+        let headers = reader.read("a:1; b:2|c:3;\tvalue").unwrap().headers;
+        assert_eq!(headers, [("a", Some("1")), ("b", Some("2")), ("c", Some("3"))]);
     }
 
     #[test]

@@ -1,0 +1,244 @@
+//! Literals and character classes: `[...]`, `\w` and `\p{...}`.
+
+use regex_syntax::hir::{ClassUnicode, ClassUnicodeRange};
+
+use super::escapes::Escape;
+use super::{BAD_RANGE, Translator};
+use crate::PatternError::{self, Syntax, Unsupported};
+
+const OPEN_CLASS: PatternError = Syntax("missing closing ]");
+
+const UNICODE_WORD: &str = r"\p{Alphabetic}\p{M}\p{Nd}\p{Pc}\p{Join_Control}";
+const CASED: &str = r"\p{Lowercase}\p{Uppercase}\p{Lt}";
+
+/// POSIX classes: the name in Java, the ASCII characters, and the characters with Java's flag `U`.
+const POSIX: &[(&str, &str, &str)] = &[
+    ("ASCII", r"\x00-\x7f", r"\x00-\x7f"),
+    ("Alnum", "0-9A-Za-z", r"\p{Alphabetic}\p{Nd}"),
+    ("Alpha", "A-Za-z", r"\p{Alphabetic}"),
+    ("Blank", r"\t\x20", r"\t\p{Zs}"),
+    ("Cntrl", r"\x00-\x1f\x7f", r"\p{Cc}"),
+    ("Digit", "0-9", r"\p{Nd}"),
+    ("Graph", r"\x21-\x7e", r"[^\p{White_Space}\p{Cc}\p{Cn}]"),
+    ("Lower", "a-z", r"\p{Lowercase}"),
+    ("Print", r"\x20-\x7e", r"[^\p{Zl}\p{Zp}\p{Cc}\p{Cn}]"),
+    ("Punct", r"\x21-\x2f\x3a-\x40\x5b-\x60\x7b-\x7e", r"\p{P}"),
+    ("Space", r"\t-\r\x20", r"\p{White_Space}"),
+    ("Upper", "A-Z", r"\p{Uppercase}"),
+    ("XDigit", "0-9A-Fa-f", r"\p{Nd}\p{Hex_Digit}"),
+];
+
+/// Classes that are named after the methods of `java.lang.Character`.
+const JAVA_METHODS: &[(&str, &str)] = &[
+    ("javaAlphabetic", r"\p{Alphabetic}"),
+    ("javaDigit", r"\p{Nd}"),
+    ("javaLetter", r"\p{L}"),
+    ("javaLetterOrDigit", r"\p{L}\p{Nd}"),
+    ("javaLowerCase", r"\p{Lowercase}"),
+    ("javaUpperCase", r"\p{Uppercase}"),
+];
+
+impl Translator<'_> {
+    pub(super) fn literal(&self, c: char) -> String {
+        match self.range(c, c) {
+            single if single == escaped(c) => single,
+            cases => format!("[{cases}]"),
+        }
+    }
+
+    /// Returns a range as the content of a class, with the other cases of its letters if the flag `i` is set.
+    fn range(&self, first: char, last: char) -> String {
+        let class_of = |first, last| ClassUnicode::new([ClassUnicodeRange::new(first, last)]);
+        let mut class = class_of(first, last);
+        if self.flags.ignores_case && self.flags.unicode_case {
+            class.case_fold_simple();
+        } else if self.flags.ignores_case {
+            let other_case = |c: char| [c.to_ascii_lowercase(), c.to_ascii_uppercase()];
+            let letters = (first..=last.min('z')).filter(char::is_ascii_alphabetic);
+            let ranges = letters.flat_map(other_case).map(|c| ClassUnicodeRange::new(c, c));
+            class.union(&ClassUnicode::new(ranges));
+        }
+        let text = |range: &ClassUnicodeRange| match (range.start(), range.end()) {
+            // A colon is written as a range, because `fancy-regex` unescapes it, and `[:` starts a POSIX class.
+            (first, last) if first == last && first != ':' => escaped(first),
+            (first, last) => format!("{}-{}", escaped(first), escaped(last)),
+        };
+        class.iter().map(text).collect()
+    }
+
+    /// Translates a class after its `[`. Only Java has nested classes and intersections.
+    pub(super) fn class(&mut self) -> Result<String, PatternError> {
+        let mut out = self.open_class().to_owned();
+        // Whether the current class, or the current operand of `&&`, has no element yet.
+        let (mut depth, mut is_empty) = (1, true);
+        while depth > 0 {
+            let next = self.next_significant().ok_or(OPEN_CLASS)?;
+            let was_empty = std::mem::take(&mut is_empty);
+            match next {
+                '[' if self.is_java => {
+                    out.push_str(self.open_class());
+                    (depth, is_empty) = (depth + 1, true);
+                }
+                ']' if !was_empty => {
+                    out.push(']');
+                    depth -= 1;
+                }
+                '&' if self.is_java && self.eat("&") => {
+                    if was_empty || self.rest.starts_with([']', '&']) {
+                        return Err(Unsupported("&& without two operands".to_owned()));
+                    }
+                    out.push_str("&&");
+                    is_empty = true;
+                }
+                '[' if self.is_at_re2_posix_class() => {
+                    out.push_str(&self.re2_posix_class()?);
+                }
+                first => out.push_str(&self.class_element(first)?),
+            }
+        }
+        Ok(out)
+    }
+
+    fn open_class(&mut self) -> &'static str {
+        if self.eat("^") { "[^" } else { "[" }
+    }
+
+    /// Translates a character, a range or a predefined class. A hyphen that cannot form a range is a literal, as in
+    /// `[\w-.]`.
+    fn class_element(&mut self, first: char) -> Result<String, PatternError> {
+        let first = match self.char_or_escape(first)? {
+            Escape::Char(first) => first,
+            Escape::Class(class) => return Ok(class),
+        };
+        self.skip_comments();
+        let is_literal = self.rest.starts_with("-]") || (self.is_java && self.rest.starts_with("-["));
+        if is_literal || !self.eat("-") {
+            return Ok(self.range(first, first));
+        }
+        let last = self.next_significant().ok_or(OPEN_CLASS)?;
+        match self.char_or_escape(last)? {
+            Escape::Char(last) if first <= last => Ok(self.range(first, last)),
+            _ => Err(BAD_RANGE),
+        }
+    }
+
+    fn char_or_escape(&mut self, first: char) -> Result<Escape, PatternError> {
+        match first {
+            '\\' => self.escape(),
+            c => Ok(Escape::Char(c)),
+        }
+    }
+
+    fn is_at_re2_posix_class(&self) -> bool {
+        let name = self.rest.strip_prefix(':');
+        let after = name.map(|name| name.trim_start_matches(|c: char| c == '^' || c.is_ascii_alphabetic()));
+        after.is_some_and(|after| after.starts_with(":]"))
+    }
+
+    /// Translates `[:alpha:]` or `[:^alpha:]` after its `[`.
+    fn re2_posix_class(&mut self) -> Result<String, PatternError> {
+        let is_negated = self.eat(":^") || !self.eat(":");
+        let name = self.until(']').and_then(|name| name.strip_suffix(':'));
+        let posix = POSIX
+            .iter()
+            .find(|(known, ..)| name == Some(&known.to_ascii_lowercase()));
+        let content = match posix {
+            Some((_, ascii, _)) => self.with_other_case(ascii),
+            None if name == Some("word") => self.word(),
+            None => return Err(BAD_RANGE),
+        };
+        Ok(class(content, is_negated))
+    }
+
+    /// Returns the characters of `\w`.
+    pub(super) fn word(&self) -> &'static str {
+        if self.flags.unicode_classes {
+            UNICODE_WORD
+        } else {
+            "0-9A-Z_a-z"
+        }
+    }
+
+    /// Translates `\d`, `\s`, `\w`, `\h`, `\v` and their negations.
+    pub(super) fn predefined_class(&self, letter: char) -> Option<String> {
+        let is_unicode = self.flags.unicode_classes;
+        let content = match letter.to_ascii_lowercase() {
+            'd' if is_unicode => r"\p{Nd}",
+            'd' => "0-9",
+            's' if is_unicode => r"\p{White_Space}",
+            's' if self.is_java => r"\t-\r\x20",
+            's' => r"\t\n\x0c\r\x20",
+            'w' => self.word(),
+            'h' if self.is_java => r"\t\p{Zs}\x{180e}",
+            'v' if self.is_java => r"\n-\r\x{85}\x{2028}\x{2029}",
+            _ => return None,
+        };
+        Some(class(content, letter.is_ascii_uppercase()))
+    }
+
+    /// Translates the `L` or `{name}` after `\p` or `\P`.
+    pub(super) fn property_class(&mut self, mut is_negated: bool) -> Result<String, PatternError> {
+        let name = match self.next().ok_or(BAD_RANGE)? {
+            '{' => {
+                is_negated ^= !self.is_java && self.eat("^");
+                self.until('}').ok_or(BAD_RANGE)?.to_owned()
+            }
+            letter => letter.to_string(),
+        };
+        if name.is_empty()
+            || !name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "_=".contains(c))
+        {
+            return Err(BAD_RANGE);
+        }
+        let content = match name.as_str() {
+            category if category.len() <= 2 => format!(r"\p{{{category}}}"),
+            name if self.is_java => self.java_property(name)?,
+            "Any" => r"\p{Any}".to_owned(),
+            script => format!(r"\p{{sc={script}}}"),
+        };
+        Ok(class(self.with_other_case(&content), is_negated))
+    }
+
+    fn java_property(&self, name: &str) -> Result<String, PatternError> {
+        let unicode_name = name.strip_prefix("Is");
+        let is_unicode = self.flags.unicode_classes || unicode_name.is_some();
+        let mut posix = POSIX.iter();
+        if let Some((_, ascii, unicode)) = posix.find(|(known, ..)| *known == unicode_name.unwrap_or(name)) {
+            return Ok((*if is_unicode { unicode } else { ascii }).to_owned());
+        }
+        if let Some((_, content)) = JAVA_METHODS.iter().find(|(known, _)| *known == name) {
+            return Ok((*content).to_owned());
+        }
+        match (name.split_once('='), unicode_name) {
+            (Some(("sc" | "script", script)), _) => Ok(format!(r"\p{{sc={script}}}")),
+            (Some(("gc" | "general_category", name)), _) | (None, Some(name)) => Ok(format!(r"\p{{{name}}}")),
+            _ => Err(Unsupported(format!(r"\p{{{name}}}"))),
+        }
+    }
+
+    /// With the flag `i`, a class of the letters of one case contains the other cases, too.
+    fn with_other_case<'c>(&self, content: &'c str) -> &'c str {
+        match content {
+            _ if !self.flags.ignores_case => content,
+            "a-z" | "A-Z" => "A-Za-z",
+            r"\p{Ll}" | r"\p{Lu}" | r"\p{Lt}" => r"\p{Ll}\p{Lu}\p{Lt}",
+            r"\p{Lowercase}" | r"\p{Uppercase}" | r"\p{Titlecase}" => CASED,
+            _ => content,
+        }
+    }
+}
+
+fn class(content: &str, is_negated: bool) -> String {
+    format!("[{}{content}]", if is_negated { "^" } else { "" })
+}
+
+/// Returns a character in a form that has no special meaning, neither inside nor outside a class.
+fn escaped(c: char) -> String {
+    if c.is_ascii_alphanumeric() {
+        c.to_string()
+    } else {
+        format!(r"\x{{{:x}}}", u32::from(c))
+    }
+}
