@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
-use ottla_storage::batch::BatchHeader;
+use ottla_storage::batch::AnyBatch;
 use ottla_storage::{AppendError, Log, ReadBound, ReadOptions, StorageError};
 use tokio::time::Instant;
 
@@ -241,7 +241,8 @@ impl Move {
         let copied_to = self.future.log_end_offset();
         // `from` is beyond the end of the copy if the copy is new, or if the original's log start offset has passed
         // everything that was copied.
-        let from = copied_to.max(current.log_start_offset());
+        let log_start = current.log_start_offset();
+        let from = copied_to.max(log_start);
         let read = current.read(&ReadOptions {
             skip_damage: true,
             ..ReadOptions::new(from, CHUNK_BYTES, ReadBound::LogEnd)
@@ -261,10 +262,13 @@ impl Move {
                 path: current.path(),
                 source,
             })?;
-        if copied_to < from {
+        if from == log_start {
             // The log start offset may be in the middle of a batch.
-            let first = BatchHeader::parse(&batches).map_err(AppendError::Malformed)?;
-            self.future.truncate_fully_and_start_at(first.base_offset)?;
+            let first = AnyBatch::parse(&batches).map_err(AppendError::Malformed)?;
+            let start = first.first_offset(&batches).min(from);
+            if start != copied_to {
+                self.future.truncate_fully_and_start_at(start)?;
+            }
         }
         let now_ms = self.manager.clock.now_ms();
         self.future.append_as_follower(&batches, i32::MAX, now_ms)?;
@@ -427,6 +431,26 @@ mod tests {
         let origin = AppendOrigin::VerifiedClient(guard);
         led.append_blocking(batch, origin, Acks::All, 0).unwrap();
         assert_eq!(led.log().dir_id(), node.dirs[1]);
+    }
+
+    /// After a truncation of the original, the copy starts again at the log start offset.
+    #[test]
+    fn the_copy_may_start_again_inside_a_batch() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        let led = node.partition(0);
+        for _ in 0..2 {
+            led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+        }
+        led.log().delete_records_before(5).unwrap();
+        let begun = node.manager.start_move(led.name(), node.dirs[1]);
+        led.log().truncate_to(10).unwrap();
+        assert!(begun.unwrap().unwrap().run().unwrap());
+        assert_eq!(
+            (led.log().log_start_offset(), led.log().log_end_offset()),
+            (5, 10)
+        );
     }
 
     #[test]

@@ -20,6 +20,7 @@ use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, BatchIterError, DamagedRange, PositionedBatch};
 use crate::disk::with_suffix;
 use crate::error::{Result, StorageError};
+use crate::log::first_record_offset;
 use crate::names::{DELETED_SUFFIX, FileKind};
 use crate::next_read::NextRead;
 use crate::offset_index::OffsetIndex;
@@ -460,12 +461,17 @@ impl Segment {
         let Some(position) = positions.into_iter().flatten().min() else {
             return Ok(offset);
         };
+        let file = self.open_log()?;
+        let first_offset = first_cut.map_or(Ok(offset), |batch| first_record_offset(&file, &batch));
+        let first_offset = first_offset.map_err(|error| self.walk_failed(error))?;
+        // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before the base offset.
+        let offset = offset.min(first_offset.max(self.base_offset));
         self.offset_index.truncate_to(offset)?;
         self.time_index.truncate_to(offset)?;
         self.txn_index.truncate_to(offset)?;
         self.cut_at(position)?;
         self.measure_tail(gaps)?;
-        Ok(first_cut.map_or(offset, |batch| offset.min(batch.first_offset())))
+        Ok(offset)
     }
 
     /// Determines the maximum timestamp of the batches after the last index entry.

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use ottla_metadata::image;
-use ottla_storage::batch::BatchHeader;
+use ottla_storage::batch::AnyBatch;
 use ottla_storage::{AppendError, AppendInfo, Log, StorageError};
 
 use super::{NO_EPOCH, Partition, Role};
@@ -207,7 +207,7 @@ fn append(log: &Log, records: &[u8], leader_epoch: i32, now_ms: i64) -> Result<A
 }
 
 fn reaches(records: &[u8], offset: i64) -> bool {
-    BatchHeader::parse(records).is_ok_and(|first| first.last_offset() >= offset)
+    AnyBatch::parse(records).is_ok_and(|first| first.last_offset() >= offset)
 }
 
 /// Returns the offset up to which both logs are identical, as far as the response shows.

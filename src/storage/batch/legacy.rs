@@ -5,15 +5,16 @@
 //! 18 i64 timestamp (magic 1 only), then i32 keyLength (-1 null) key, i32 valueLength (-1 null) value
 //! ```
 //! A compressed message set is a message whose value contains the set and whose offset is that of the last inner
-//! message. These formats are read, recovered and served, but never written.
+//! message. These formats are served and replicated unchanged, but not accepted from producers.
 
 #![deny(clippy::indexing_slicing)]
 
 use bytes::Bytes;
+use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
 use super::compression;
 use super::cursor::Cursor;
-use super::header::{LENGTH_PREFIX_BYTES, MAGIC_AT, NO_TIMESTAMP};
+use super::header::{self, BatchHeader, LENGTH_PREFIX_BYTES, MAGIC_AT, NO_TIMESTAMP};
 use super::record::RecordHeaders;
 use super::{BatchError, Codec, Record, TimestampType};
 
@@ -75,6 +76,36 @@ impl LegacyHeader {
             TimestampType::LogAppendTime
         } else {
             TimestampType::CreateTime
+        }
+    }
+
+    /// Returns the offset of the first record of the complete `message`. This decompresses a compressed message set. If its
+    /// inner offsets are unreadable or inconsistent, the result is the offset of the set itself.
+    pub fn first_offset(&self, message: &[u8]) -> i64 {
+        let records = records(self, message, DECOMPRESSED_BATCH_BYTES_MAX).unwrap_or_default();
+        match (records.first(), records.last()) {
+            (Some(first), Some(last)) if last.offset == self.offset => first.offset.min(self.offset),
+            _ => self.offset,
+        }
+    }
+
+    /// Describes the message as a batch without a producer and a leader epoch, which starts at the offset of the message. The
+    /// result is only for the bookkeeping of the log, and must not be encoded.
+    pub(crate) fn as_batch_header(&self) -> BatchHeader {
+        BatchHeader {
+            base_offset: self.offset,
+            length: self.size,
+            leader_epoch: header::NO_LEADER_EPOCH,
+            magic: self.magic,
+            crc: self.crc,
+            attributes: header::attributes(Codec::None, self.timestamp_type(), false, false),
+            last_offset_delta: 0,
+            base_timestamp: self.timestamp,
+            max_timestamp: self.timestamp,
+            producer_id: header::NO_PRODUCER_ID,
+            producer_epoch: header::NO_PRODUCER_EPOCH,
+            base_sequence: header::NO_SEQUENCE,
+            record_count: 0,
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Reading order: [`header`], [`record`], [`records`] (all records of a batch, decompressed), [`views`] (the same
 //! without copying), [`builder`], [`control`] (transaction markers and control records of the metadata log),
 //! [`compression`], [`validate`] (checks before the leader appends) with [`work_budget`], [`legacy`] (magic 0 and 1,
-//! read only).
+//! which only old logs contain).
 
 pub mod builder;
 pub mod compression;
@@ -56,6 +56,14 @@ impl AnyBatch {
         match self {
             Self::Current(header) => header.size_bytes(),
             Self::Legacy(header) => header.size_bytes(),
+        }
+    }
+
+    /// Returns the first offset of the complete `batch`. For magic 0 and 1, this may decompress it.
+    pub fn first_offset(&self, batch: &[u8]) -> i64 {
+        match self {
+            Self::Current(header) => header.base_offset,
+            Self::Legacy(header) => header.first_offset(batch),
         }
     }
 

@@ -13,9 +13,7 @@ use std::sync::atomic::Ordering;
 use super::end::{End, LastBatch};
 use super::roll::fits_without_roll;
 use super::{Log, Writer, limits_of};
-use crate::batch::{
-    AnyBatch, BatchError, BatchHeader, HEADER_BYTES, TimestampType, ValidBatch, control, header,
-};
+use crate::batch::{AnyBatch, BatchError, BatchHeader, TimestampType, ValidBatch, control, header};
 use crate::config::LogConfig;
 use crate::error::{Result, StorageError};
 use crate::producer_state::{AppendOrigin, BatchMark, Marker, ProducerEntry, ProducerError};
@@ -128,7 +126,7 @@ impl Log {
     }
 
     /// Appends batches fetched from the leader. They must start at the log end offset. Successive batches share a write,
-    /// and result in the same files as separate appends.
+    /// and result in the same files as separate appends. Messages of magic 0 and 1 are appended unchanged, too.
     ///
     /// If a write fails after an earlier one has succeeded, the result describes the appended batches. The caller must
     /// sync them as usual, because its next fetch acknowledges them.
@@ -139,6 +137,7 @@ impl Log {
         now_ms: i64,
     ) -> Result<AppendInfo, AppendError> {
         let mut headers = check_replicated(batches)?;
+        self.check_first_message_set(&headers, batches)?;
         let config = self.config.load();
         let mut writer = self.writer.lock();
         self.check_open()?;
@@ -162,6 +161,19 @@ impl Log {
             first_offset: first.base_offset,
             ..self.appended(&config, last)
         })
+    }
+
+    /// Fails if an empty log would start inside a compressed message set of magic 0 or 1, as it does for a batch of magic 2.
+    /// Like Apache Kafka, a follower checks only the last offset of all other sets, so it need not decompress them.
+    fn check_first_message_set(&self, headers: &[BatchHeader], batches: &[u8]) -> Result<(), AppendError> {
+        let log_end = self.log_end_offset();
+        if log_end == self.log_start_offset() && headers.first().is_some_and(|first| first.magic < 2) {
+            let found = AnyBatch::parse(batches)?.first_offset(batches);
+            if found < log_end {
+                return Err(AppendError::NotAtLogEnd { found, log_end });
+            }
+        }
+        Ok(())
     }
 
     /// Appends as many of the batches as one write can take, at least one. Returns the others.
@@ -404,15 +416,21 @@ pub(super) fn to_marker((kind, coordinator_epoch): (control::EndTxn, i32)) -> Ma
 /// Returns the headers of the complete batches. A fetch response may end with a partial batch, which is ignored.
 fn check_replicated(mut bytes: &[u8]) -> Result<Vec<BatchHeader>, BatchError> {
     let mut headers = Vec::new();
-    while bytes.len() >= HEADER_BYTES {
-        let header = BatchHeader::parse(bytes)?;
+    loop {
+        let header = match AnyBatch::parse(bytes) {
+            Err(BatchError::Truncated) => break,
+            parsed => parsed?,
+        };
         let Some((batch, rest)) = bytes.split_at_checked(header.size_bytes()) else {
             break;
         };
-        if !crate::batch::crc_is_valid(batch) {
+        if !header.crc_is_valid(batch) {
             return Err(BatchError::BadCrc);
         }
-        headers.push(header);
+        headers.push(match header {
+            AnyBatch::Current(header) => header,
+            AnyBatch::Legacy(message) => message.as_batch_header(),
+        });
         bytes = rest;
     }
     Ok(headers)

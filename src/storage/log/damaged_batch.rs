@@ -124,18 +124,15 @@ pub(super) fn after_legacy_message(
 
 /// Returns the offset of the first record of a valid batch. The header of a compressed message set of magic 0 or 1
 /// contains only the last offset.
-pub(super) fn first_record_offset(file: &File, positioned: &PositionedBatch) -> Result<i64, BatchIterError> {
+pub(crate) fn first_record_offset(file: &File, positioned: &PositionedBatch) -> Result<i64, BatchIterError> {
     if let AnyBatch::Current(header) = positioned.batch {
         return Ok(header.base_offset);
     }
     let mut walk = BatchIter::one(file, positioned.position, positioned.end());
-    let inner_offset = none_if_invalid(walk.next_complete())?.and_then(|(_, bytes)| {
-        let mut records = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
-        let first = records.next()?.ok()?.offset;
-        let last = records.flatten().last().map_or(first, |record| record.offset);
-        (first <= last && last == positioned.batch.last_offset()).then_some(first)
-    });
-    Ok(inner_offset.unwrap_or(positioned.first_offset()))
+    let complete = none_if_invalid(walk.next_complete())?;
+    Ok(complete.map_or(positioned.first_offset(), |(found, bytes)| {
+        found.batch.first_offset(bytes)
+    }))
 }
 
 /// Returns the batch at `position` if it is complete and its checksum is valid.

@@ -54,6 +54,7 @@ use crate::segment::{Segment, SegmentLimits};
 use end::LogEnd;
 
 pub use append::{AppendError, AppendInfo};
+pub(crate) use damaged_batch::first_record_offset;
 pub(crate) use producers::LastRecord;
 pub use read::{AbortedRange, ReadBound, ReadError, ReadOptions, ReadResult};
 pub use retention::DeleteRecordsError;

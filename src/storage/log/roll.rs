@@ -34,7 +34,7 @@ impl Log {
     ) -> Result<Arc<Segment>> {
         match self.active() {
             Some(active) if !must_roll(writer, config, &active, size_bytes, header, now_ms)? => Ok(active),
-            _ => self.roll(writer, self.log_end_offset().max(header.base_offset), now_ms),
+            _ => self.roll(writer, self.log_end_offset().max(lowest_offset(header)), now_ms),
         }
     }
 
@@ -253,6 +253,15 @@ impl Log {
             .path()
             .to_str()
             .is_some_and(|path| path.ends_with("-delete"))
+    }
+}
+
+/// Returns an offset that is not above the first record of the batch, and close enough to be the base offset of its segment.
+fn lowest_offset(header: &BatchHeader) -> i64 {
+    match header.magic {
+        // The header of a compressed message set contains only its last offset.
+        0 | 1 => header.base_offset.saturating_sub(OFFSET_SPAN_MAX / 2),
+        _ => header.base_offset,
     }
 }
 

@@ -10,6 +10,7 @@ mod indexes;
 mod integrity;
 mod last_batches;
 mod model;
+mod old_formats;
 mod power;
 mod threads;
 mod transactions;

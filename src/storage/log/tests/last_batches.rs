@@ -290,7 +290,7 @@ fn the_lowest_offset_does_not_overflow() {
 }
 
 /// Returns a message set of magic 0, compressed with gzip.
-fn legacy_set(offsets: std::ops::Range<i64>) -> Vec<u8> {
+pub(super) fn legacy_set(offsets: std::ops::Range<i64>) -> Vec<u8> {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     let inner: Vec<u8> = offsets.clone().flat_map(legacy_message).collect();
     gzip.write_all(&inner).unwrap();
