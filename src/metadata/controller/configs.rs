@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_base::{ErrorCode, topic_name};
 use ottla_config::alter::{Change, Op, apply, validate_client_metrics, validate_group, validate_topic};
-use ottla_config::{ConfigError, EffectiveConfig, Scope};
+use ottla_config::{ConfigError, EffectiveConfig};
 
 use super::{Controller, Outcome, Problem, limited, pairs};
 use crate::image::{ConfigKind, ConfigResource, Image};
@@ -27,7 +27,7 @@ impl Controller {
             let mut after = Vec::with_capacity(changes.len());
             for change in changes {
                 let value = apply(
-                    scope_of(resource),
+                    resource.kind.scope(),
                     current.get(&change.key).map(String::as_str),
                     change,
                 )?;
@@ -52,7 +52,7 @@ impl Controller {
                     op: Op::Set,
                     value: Some(value.clone()),
                 };
-                after.push((key.clone(), apply(scope_of(resource), None, &change)?));
+                after.push((key.clone(), apply(resource.kind.scope(), None, &change)?));
             }
             let unnamed = image
                 .configs
@@ -146,15 +146,6 @@ fn validate(
 impl From<ConfigError> for Problem {
     fn from(error: ConfigError) -> Self {
         Self::new(error.code, error.message)
-    }
-}
-
-fn scope_of(resource: &ConfigResource) -> Scope {
-    match resource.kind {
-        ConfigKind::Topic => Scope::Topic,
-        ConfigKind::Broker => Scope::Broker,
-        ConfigKind::ClientMetrics => Scope::ClientMetrics,
-        ConfigKind::Group => Scope::Group,
     }
 }
 
@@ -263,6 +254,27 @@ mod tests {
             Err(problem) => problem.code.name(),
         };
         assert_eq!(shown, after, "{key} {op:?} {value:?}");
+    }
+
+    #[test]
+    fn removed_keys_in_the_log_are_dropped_except_for_brokers() {
+        let mut harness = TestController::started();
+        harness.create(topic("t", 1)).unwrap();
+        let (t, all) = (ConfigResource::topic("t"), ConfigResource::cluster_default());
+        let group = ConfigResource::new(ConfigKind::Group, "g");
+        let old = "message.format.version";
+        let records =
+            [&t, &group, &all].map(|resource| config_record(resource, old.into(), Some("1.0".into())));
+        harness.done(Outcome {
+            records: records.into(),
+            response: (),
+        });
+        let image = harness.image();
+        let values = [&t, &group, &all].map(|resource| image.configs.value(resource, old));
+        assert_eq!(values, [None, None, Some("1.0")]);
+        check(&mut harness, t.clone(), "retention.ms", Op::Set, Some("5"), "5");
+        check(&mut harness, t.clone(), old, Op::Delete, None, "-");
+        check(&mut harness, t, old, Op::Set, Some("2.8"), "INVALID_CONFIG");
     }
 
     #[test]

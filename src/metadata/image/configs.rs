@@ -1,6 +1,7 @@
 //! Dynamic configs of topics, brokers, all brokers, groups and client metrics subscriptions.
 
 use imbl::OrdMap;
+use ottla_config::Scope;
 
 use super::ImageError;
 use crate::delta::Delta;
@@ -25,6 +26,16 @@ impl ConfigKind {
 
     pub fn code(self) -> i8 {
         self as i8
+    }
+
+    /// Returns the scope in which the keys of this type are defined.
+    pub fn scope(self) -> Scope {
+        match self {
+            Self::Topic => Scope::Topic,
+            Self::Broker => Scope::Broker,
+            Self::ClientMetrics => Scope::ClientMetrics,
+            Self::Group => Scope::Group,
+        }
     }
 }
 
@@ -89,6 +100,11 @@ impl Configs {
     pub(super) fn apply(&mut self, record: &ConfigRecord, delta: &mut Delta) -> Result<(), ImageError> {
         let kind = ConfigKind::from_code(record.resource_type)
             .ok_or(ImageError::UnknownConfigKind(record.resource_type))?;
+        // The log may contain keys that later releases have removed, such as `message.format.version`. They would fail the
+        // validation of every change (KAFKA-19851). Listeners and plugins define further keys of brokers, so these are kept.
+        if kind != ConfigKind::Broker && ottla_config::find(kind.scope(), &record.name).is_none() {
+            return Ok(());
+        }
         let resource = ConfigResource::new(kind, record.resource_name.as_str());
         let values = self.resources.entry(resource.clone()).or_default();
         match &record.value {
