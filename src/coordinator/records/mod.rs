@@ -30,8 +30,7 @@ pub enum RecordError {
     /// Written by a newer release. Like Kafka, Ottla skips such records with a warning.
     #[error("unknown record type {0}")]
     UnknownType(i16),
-    /// The key or value cannot be decoded. It may also come from a newer release, but loading must stop, because an
-    /// update of a known type would be lost.
+    /// The key or value cannot be decoded. Loading ignores such a record and logs an error.
     #[error(transparent)]
     Malformed(#[from] SchemaError),
     #[error("record has no key")]

@@ -92,8 +92,8 @@ impl Loaded {
             commit_timeout: Duration::from_secs(5),
             load_buffer_bytes: 1 << 20,
         };
-        let machine = GroupShard::new(Arc::new(GroupConfig::default()));
-        let (mut machine, _) = load(machine, log, &options).unwrap();
+        let new_machine = || GroupShard::new(Arc::new(GroupConfig::default()));
+        let (mut machine, _) = load(new_machine, log, &options).unwrap();
         machine.loaded(NOW);
         Self(machine)
     }

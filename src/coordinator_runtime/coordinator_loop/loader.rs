@@ -5,15 +5,20 @@
 //! records](super::superseded_records); the second skips these, just as compaction could have removed them.
 //! Transactional records are never skipped and never supersede others, because the outcome of their transaction is not
 //! known yet.
+//!
+//! Clients can write arbitrary records to the internal topics. A record that cannot be decoded is therefore ignored, but only
+//! if the checksum of its batch is valid (decision 17).
 
 #![deny(clippy::indexing_slicing)]
+
+use std::cell::OnceCell;
 
 use bytes::Buf;
 use ottla_coordinator::records::RecordError;
 use ottla_coordinator::{Machine, Now};
 use ottla_storage::batch::control::{EndTxn, end_txn_of};
 use ottla_storage::batch::{AnyBatch, BatchError, BatchHeader, RecordView, visit_records};
-use tracing::warn;
+use tracing::{error, warn};
 
 use super::LoopOptions;
 use super::partition_log::{CoordinatorLog, CoordinatorLogError};
@@ -32,10 +37,6 @@ pub(super) enum LoadError {
     Journal(#[from] CoordinatorLogError),
     #[error("the batch at offset {offset}: {error}")]
     Batch { offset: i64, error: BatchError },
-    /// A record could not be decoded. As in Kafka, the partition is then not loaded, because the group state in this
-    /// record would be lost.
-    #[error("the record at offset {offset}: {error}")]
-    Record { offset: i64, error: RecordError },
     #[error("the log ends early, at offset {0}")]
     Short(i64),
     #[error("loading was cancelled")]
@@ -48,11 +49,17 @@ pub(super) struct Summary {
     pub bytes: u64,
     /// Number of records with a type that this release does not know.
     unknown: u64,
+    /// Number of records that cannot be decoded.
+    invalid: u64,
+    /// Offset of the first of these records, and the reason.
+    first_invalid: Option<(i64, RecordError)>,
+    /// Whether the first pass may have taken an ignored record for the latest value of its key.
+    ignored_latest_value: bool,
 }
 
-/// Loads the log into the machine. Blocks until the whole log has been read.
+/// Loads the log into a new machine. Blocks until the whole log has been read.
 pub(super) fn load<M: Machine>(
-    machine: M,
+    new_machine: impl Fn() -> M,
     log: &impl CoordinatorLog,
     options: &LoopOptions,
 ) -> Result<(M, Summary), LoadError> {
@@ -68,16 +75,29 @@ pub(super) fn load<M: Machine>(
         end: log.end_offset(),
         read_bytes: options.load_buffer_bytes,
     };
-    let mut loader = Loader {
-        machine,
-        now,
-        overtaken: stretch.find_superseded::<M>()?,
-        summary: Summary::default(),
+    let replay = |overtaken| {
+        let mut loader = Loader {
+            machine: new_machine(),
+            now,
+            overtaken,
+            summary: Summary::default(),
+        };
+        stretch
+            .each_batch(|batch| loader.replay_batch(batch))
+            .map(|()| loader)
     };
-    stretch.each_batch(|batch| loader.replay_batch(batch))?;
+    let mut loader = replay(stretch.find_superseded::<M>()?)?;
+    if loader.summary.ignored_latest_value {
+        drop(loader);
+        loader = replay(SupersededRecords::none())?;
+    }
     if loader.summary.unknown > 0 {
         let unknown = loader.summary.unknown;
         warn!(partition = %options.name, unknown, "ignored coordinator records of unknown types, written by a newer release");
+    }
+    if let Some((first_offset, error)) = &loader.summary.first_invalid {
+        let count = loader.summary.invalid;
+        error!(partition = %options.name, count, first_offset, %error, "ignored coordinator records that cannot be decoded");
     }
     Ok((loader.machine, loader.summary))
 }
@@ -162,13 +182,12 @@ impl<M: Machine> Loader<M> {
             self.summary.records += u64::from(header.record_count.unsigned_abs());
             return Ok(());
         }
-        let producer_id = batch.producer_id();
         batch.each_record(|record| {
             self.summary.records += 1;
             if self.overtaken.contains(record.offset) {
                 Ok(())
             } else {
-                self.replay_record(record, producer_id)
+                self.replay_record(record, batch)
             }
         })
     }
@@ -182,14 +201,27 @@ impl<M: Machine> Loader<M> {
         Ok(())
     }
 
-    fn replay_record(&mut self, record: &RecordView<'_>, producer_id: i64) -> Result<(), LoadError> {
-        let offset = record.offset;
-        let refused = |error| LoadError::Record { offset, error };
-        let key = record.key.ok_or_else(|| refused(RecordError::NoKey))?;
-        match M::decode(key, record.value) {
-            Ok(decoded) => self.machine.replay(offset, producer_id, decoded, self.now),
-            Err(RecordError::UnknownType(_)) => self.summary.unknown += 1,
-            Err(error) => return Err(refused(error)),
+    fn replay_record(&mut self, record: &RecordView<'_>, batch: &BatchToReplay<'_>) -> Result<(), LoadError> {
+        let (offset, summary) = (record.offset, &mut self.summary);
+        let key = record.key.ok_or(RecordError::NoKey);
+        let error = match key.and_then(|key| M::decode(key, record.value)) {
+            Ok(decoded) => {
+                self.machine
+                    .replay(offset, batch.producer_id(), decoded, self.now);
+                return Ok(());
+            }
+            Err(error) => error,
+        };
+        if !batch.has_valid_crc() {
+            return Err(batch.invalid_batch(BatchError::BadCrc));
+        }
+        let pair = record.key.zip(record.value);
+        summary.ignored_latest_value |= pair.is_some_and(|(key, value)| M::replaces_earlier(key, value));
+        if let RecordError::UnknownType(_) = error {
+            summary.unknown += 1;
+        } else {
+            summary.invalid += 1;
+            summary.first_invalid.get_or_insert((offset, error));
         }
         Ok(())
     }
@@ -201,9 +233,16 @@ struct BatchToReplay<'a> {
     header: AnyBatch,
     bytes: &'a [u8],
     from: i64,
+    has_valid_crc: OnceCell<bool>,
 }
 
 impl BatchToReplay<'_> {
+    fn has_valid_crc(&self) -> bool {
+        *self
+            .has_valid_crc
+            .get_or_init(|| self.header.crc_is_valid(self.bytes))
+    }
+
     fn is_control(&self) -> bool {
         matches!(&self.header, AnyBatch::Current(header) if header.is_control())
     }
@@ -258,6 +297,7 @@ fn next_batch<'a>(
         header,
         bytes: batch,
         from,
+        has_valid_crc: OnceCell::new(),
     }))
 }
 

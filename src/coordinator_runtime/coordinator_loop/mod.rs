@@ -307,14 +307,15 @@ async fn wait_committed(journal: &impl CoordinatorLog, end: i64, phase: &Phase) 
 /// Repeats the loading while file descriptors or memory are exhausted, until the shard is closed. Meanwhile, clients get
 /// COORDINATOR_LOAD_IN_PROGRESS.
 async fn load_with_retries<M: Machine>(
-    new_machine: impl Fn() -> M,
+    new_machine: impl Fn() -> M + Send + Sync + 'static,
     journal: &Arc<impl CoordinatorLog>,
     options: &LoopOptions,
     phase: &Phase,
 ) -> Result<M, loader::LoadError> {
     let mut backoff = Backoff::default();
+    let new_machine = Arc::new(new_machine);
     while phase.get() == LOADING {
-        match load(new_machine(), journal.clone(), options.clone()).await {
+        match load(new_machine.clone(), journal.clone(), options.clone()).await {
             Err(loader::LoadError::Journal(error)) if error.is_transient() => {
                 warn!(partition = %options.name, %error, "failed to load coordinator; retrying");
             }
@@ -329,12 +330,12 @@ async fn load_with_retries<M: Machine>(
 }
 
 async fn load<M: Machine>(
-    machine: M,
+    new_machine: Arc<impl Fn() -> M + Send + Sync + 'static>,
     journal: Arc<impl CoordinatorLog>,
     options: LoopOptions,
 ) -> Result<M, loader::LoadError> {
     let (name, started) = (options.name.clone(), Instant::now());
-    let loading = tokio::task::spawn_blocking(move || loader::load(machine, &*journal, &options));
+    let loading = tokio::task::spawn_blocking(move || loader::load(&*new_machine, &*journal, &options));
     let (machine, summary) = loading.await.map_err(|_| loader::LoadError::Stopped)??;
     info!(
         partition = %name,

@@ -24,7 +24,7 @@ fn logs_without_their_last_records_are_loaded() {
         lost: 10,
         ..Batches::default()
     };
-    let (_, summary) = load(shard(), &log, &options()).unwrap();
+    let (_, summary) = load(shard, &log, &options()).unwrap();
     assert_eq!(summary.records, 0);
 }
 
@@ -212,6 +212,58 @@ fn state(shard: &mut GroupShard) -> Vec<String> {
     state
 }
 
+fn raw_batch(key: Option<&[u8]>, value: Option<&[u8]>) -> Bytes {
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.append(1, key, value, &[]);
+    batch.build()
+}
+
+/// The long log is loaded in two passes, in which an invalid value must not supersede the valid one of its key.
+#[test]
+fn records_that_cannot_be_decoded_do_not_change_the_state() {
+    for length in [1, FEW_OFFSETS] {
+        let entry = LogEntry::Offset(0, 0, None);
+        let (mut log, mut clean) = (Batches::default(), Batches::default());
+        for offset in 0..length {
+            log.push(&entry.batch(offset));
+            clean.push(&entry.batch(offset));
+        }
+        let key = entry.record(0).unwrap().encode().unwrap().key;
+        log.push(&raw_batch(None, Some(b"no key")));
+        log.push(&raw_batch(Some(&[0, 0]), None));
+        log.push(&raw_batch(Some(&key), Some(&[0, 3, 1])));
+        log.push(&raw_batch(Some(&key), Some(&[0, 99])));
+        for log in [&mut log, &mut clean] {
+            log.push(&LogEntry::Offset(1, 0, None).batch(7));
+        }
+        let (mut loaded, summary) = load(shard, &log, &options()).unwrap();
+        assert_eq!(
+            state(&mut loaded),
+            state(&mut load(shard, &clean, &options()).unwrap().0)
+        );
+        assert_eq!(
+            (summary.invalid, summary.first_invalid),
+            (4, Some((length, RecordError::NoKey)))
+        );
+    }
+}
+
+#[test]
+fn a_record_that_cannot_be_decoded_because_of_damage_fails_the_loading() {
+    let mut log = Batches::default();
+    log.push(&raw_batch(Some(&[0, 0]), Some(b"value")));
+    let in_value = log.bytes.len() - 2;
+    log.bytes[in_value] ^= 1;
+    let error = load(shard, &log, &options()).err();
+    assert!(matches!(
+        error,
+        Some(LoadError::Batch {
+            error: BatchError::BadCrc,
+            ..
+        })
+    ));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
@@ -227,7 +279,7 @@ proptest! {
                 (None, _) => {}
             }
         }
-        let (mut loaded, summary) = load(shard(), &log, &options()).unwrap();
+        let (mut loaded, summary) = load(shard, &log, &options()).unwrap();
         prop_assert_eq!(state(&mut loaded), state(&mut in_full));
         let markers = script.iter().filter(|entry| matches!(entry, LogEntry::Ended(..))).count();
         prop_assert_eq!(summary.records as usize, script.len() - markers);
