@@ -303,12 +303,16 @@ impl ControllerLink {
         }
     }
 
-    /// Reports the log directory of each of these replicas of a broker.
+    /// Reports the log directory of each of these replicas of a broker. Below `metadata.version` 3.7-IV2, nothing is sent;
+    /// the broker reports all its replicas after the upgrade.
     pub async fn assign_replicas_to_dirs(
         &self,
         broker_id: i32,
         replicas: Vec<(TopicIdPartition, Uuid)>,
     ) -> Result<(), ErrorCode> {
+        if !self.image().features.metadata_version().has_directories() {
+            return Ok(());
+        }
         match self.route() {
             ControllerRoute::Here(controller) => {
                 let assign = move |c: &mut Controller, image: &Image, _| {

@@ -417,8 +417,10 @@ impl ReplicaManager {
     /// Checks the partitions in the delta, or all partitions if the registration of this broker has changed: registrations contain log
     /// directories only since `metadata.version` 3.7-IV2.
     pub fn misplaced(&self, image: &Image, delta: &Delta) -> Vec<(TopicIdPartition, Uuid)> {
-        let has_dirs = image.features.metadata_version().has_directories();
-        let partitions = if has_dirs && delta.brokers.contains(&self.node_id()) {
+        if !image.features.metadata_version().has_directories() {
+            return Vec::new();
+        }
+        let partitions = if delta.brokers.contains(&self.node_id()) {
             self.all()
         } else {
             let changed = delta.topics.iter();

@@ -446,6 +446,13 @@ fn a_replica_moves_to_another_directory_while_it_is_in_use() {
         "it is there"
     );
     let delta = ottla_metadata::Delta::from_empty(&node.image);
+    assert_eq!(node.manager.misplaced(&node.image, &delta), [], "before 3.7-IV2");
+    let name = ottla_metadata::features::METADATA_VERSION.to_owned();
+    node.apply(&[ottla_metadata::records::FeatureLevelRecord {
+        name,
+        feature_level: 17,
+    }
+    .into()]);
     assert_eq!(
         node.manager.misplaced(&node.image, &delta),
         [(led.id(), node.dirs[1])]
