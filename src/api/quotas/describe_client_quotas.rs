@@ -51,9 +51,25 @@ fn entries(quotas: &ClientQuotas, filter: &Filter<'_>, is_strict: bool) -> Vec<E
         };
         EntryData::default()
             .with_entity(parts(entity))
-            .with_values(values.iter().map(value).collect())
+            .with_values(in_kafka_order(values.iter().map(value).collect()))
     });
     entries.collect()
+}
+
+/// Sorts the values of an entity as Apache Kafka's hash table does. The tests of some clients depend on this order.
+fn in_kafka_order(mut values: Vec<ValueData>) -> Vec<ValueData> {
+    let mut order = [
+        "consumer_byte_rate",
+        "controller_mutation_rate",
+        "request_percentage",
+        "producer_byte_rate",
+    ];
+    // The table grows with its fourth key.
+    if values.len() == order.len() {
+        order.rotate_right(1);
+    }
+    values.sort_by_key(|value| order.iter().position(|key| *key == value.key.as_str()));
+    values
 }
 
 type Filter<'a> = BTreeMap<&'a str, NameFilter>;
@@ -130,6 +146,24 @@ mod tests {
             .with_entity_type(text(kind))
             .with_match_type(match_type)
             .with_match(name.map(text))
+    }
+
+    #[test]
+    fn values_have_the_order_of_apache_kafka() {
+        for expected in [
+            "consumer_byte_rate request_percentage producer_byte_rate",
+            "producer_byte_rate consumer_byte_rate controller_mutation_rate request_percentage",
+        ] {
+            let mut image = Image::empty();
+            let entity = QuotaEntity::new(vec![("user".to_owned(), None)]);
+            for (offset, key) in (0..).zip(expected.split(' ')) {
+                let record = entity.to_record(key, Some(1.0)).into();
+                image.apply(&record, offset, &mut Delta::default()).unwrap();
+            }
+            let entries = entries(&image.client_quotas, &Filter::new(), false);
+            let keys: Vec<&str> = entries[0].values.iter().map(|value| value.key.as_str()).collect();
+            assert_eq!(keys.join(" "), expected);
+        }
     }
 
     #[test]
