@@ -22,7 +22,7 @@ impl<S: Read + Write + Send> Stream for S {}
 
 pub struct Client {
     stream: Box<dyn Stream>,
-    client_id: &'static str,
+    pub client_id: &'static str,
     correlation_id: i32,
     /// Requests that are buffered until all of them are sent at once.
     held_back: Option<Vec<u8>>,

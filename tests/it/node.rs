@@ -77,6 +77,20 @@ impl Node {
         node
     }
 
+    /// Starts a node on log directories that are already formatted. The settings must contain `log.dirs`.
+    pub fn start_on_existing(settings: &[(&str, &str)]) -> Result<Self, BrokerError> {
+        let folder = tempfile::tempdir().unwrap();
+        let mut node = Self {
+            runtime: threads().unwrap(),
+            broker: None,
+            config: config(folder.path(), settings),
+            surroundings: Environment::default(),
+            folder,
+        };
+        node.broker = Some(node.try_open()?);
+        Ok(node)
+    }
+
     pub fn is_up(&self) -> bool {
         self.broker.is_some()
     }

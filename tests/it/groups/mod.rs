@@ -17,7 +17,7 @@ use ottla_base::{ErrorCode, Uuid};
 use crate::client::Client;
 use crate::node::Node;
 
-pub use offsets::commit as commit_offset;
+pub use offsets::{commit as commit_offset, fetch as fetch_offset};
 
 fn start() -> Node {
     Node::start_with(&[("offsets.topic.num.partitions", "4")])
