@@ -44,6 +44,8 @@ pub(super) struct Filter<'a> {
     /// Whether tombstones of magic 0 and 1 are retained in the current segment. They have no delete horizon, so the age
     /// of the segment decides.
     pub keeps_legacy_tombstones: bool,
+    /// Base offset of the new segment.
+    pub segment_base: i64,
 }
 
 /// The records to retain: a flag for each record of the batch, and their number.
@@ -160,7 +162,10 @@ impl Filter<'_> {
     /// Retained records of magic 0 and 1 are converted to the current format.
     fn filter_legacy(&self, legacy: &LegacyHeader, bytes: &[u8]) -> Result<BatchRetention, BatchError> {
         let choice = self.choose(bytes, self.keeps_legacy_tombstones)?;
-        let kept = retained_records(bytes, &choice)?;
+        let mut kept = retained_records(bytes, &choice)?;
+        // If a replica of Apache Kafka starts inside a compressed message set, its first segment contains the whole set. Recovery
+        // would treat a converted batch that starts before its segment as damaged.
+        kept.retain(|record| record.offset >= self.segment_base);
         let Some(first) = kept.first() else {
             return Ok(BatchRetention::Drop);
         };

@@ -220,6 +220,7 @@ impl<'a> LogCompaction<'a> {
             delete_retention_ms: self.log.config().delete_retention_ms,
             high_watermark: self.log.high_watermark(),
             keeps_legacy_tombstones: true,
+            segment_base: base_offset,
         };
         let mut is_changed = group.len() > 1;
         for segment in group {

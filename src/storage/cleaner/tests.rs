@@ -2,6 +2,7 @@
 //! fails.
 
 mod model;
+mod old_formats;
 mod rules;
 mod swap;
 
