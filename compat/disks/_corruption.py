@@ -69,7 +69,7 @@ class Content:
         start, end = client.offset_at(self.partition, EARLIEST), client.offset_at(self.partition, LATEST)
         if start > self.start:
             findings["log start offset increased"] = f"{self.partition} starts at {start} instead of {self.start}"
-        received, rejected = self._consume(client, findings, start, end)
+        received, rejected = self._consume(client, findings, start, end, damaged)
         for offset in sorted(set(self.batches) - received):
             if offset < start:
                 continue
@@ -81,7 +81,7 @@ class Content:
             self._look_up_timestamps(client, findings)
         return rejected
 
-    def _consume(self, client, findings, start, end):
+    def _consume(self, client, findings, start, end, damaged):
         """Fetches from the offset of every batch, which uses every index entry. Returns the received and the rejected offsets."""
         received, rejected = set(), set()
         for offset, expected in self.batches.items():
@@ -93,6 +93,9 @@ class Content:
                 rejected.add(offset)
                 if error.code != CORRUPT_MESSAGE:
                     findings.setdefault("fetch fails with another error than CORRUPT_MESSAGE", f"{self.partition} at offset {offset}: {error}")
+                # A transaction whose marker is damaged may be readable only with read_uncommitted.
+                if expected.is_transactional and not expected.is_marker and offset not in damaged and expected.next_offset in damaged:
+                    received |= {found.offset for found in client.fetch(self.partition, offset, max_bytes=1).batches if found == expected}
                 continue
             if fetched.last_stable_offset < fetched.high_watermark:
                 findings.setdefault("transaction stays open", f"{self.partition} at offset {fetched.last_stable_offset}")
@@ -210,7 +213,7 @@ def known_gaps(damaged):
     if position == 0 and damaged.mutator == "truncate":
         known.add("loss is not reported")
     if any(found.is_marker and found.offset in damaged.offsets for found in split(damaged.before)):
-        known |= {"transaction stays open", "outcome of a transaction has changed"}
+        known.add("transaction stays open")
     return known
 
 

@@ -6,6 +6,7 @@ selects other random choices. See docs/disk-failures.md.
 
 import os
 import random
+import re
 import shutil
 
 import replicas
@@ -20,6 +21,7 @@ REPLICA_CORRUPTIONS = int(os.environ.get("REPLICA_CORRUPTIONS", "3"))
 CORRUPTIONS_PER_DATA_SET = 200
 CORRUPTIONS_PER_CLUSTER = 20
 GROUP_OFFSET = 17
+COORDINATOR_DIRS = ("__consumer_offsets-0", "__transaction_state-0")
 
 
 class SingleNode:
@@ -57,6 +59,9 @@ class SingleNode:
         """Starts the node and returns the outcome."""
         if not launch(self.broker):
             return refusal(self.broker, damaged, findings)
+        if damaged.offsets and damaged.path.parent.name in COORDINATOR_DIRS and not self.has_loaded(damaged.path.parent.name):
+            self.remove_damaged_ranges(damaged.path)
+            expect(self.has_loaded(damaged.path.parent.name), "the coordinator does not load without the damaged ranges")
         with Client(self.broker) as client:
             client.wait_s = 3
             if missing := {topic for topic, _ in PARTITIONS} - set(client.topics()):
@@ -74,6 +79,27 @@ class SingleNode:
                 findings["new batch is not readable"] = f"at offset {end}"
             client.init_producer("writer")
         return "damaged batches are lost" if damaged.offsets and damaged.path.parent.name != METADATA_DIR else "no effect"
+
+    def has_loaded(self, partition):
+        """Waits until a coordinator has loaded the partition or has failed to."""
+        if not any(segment.stat().st_size for segment in (self.broker.data_dir / partition).glob("*.log")):
+            return True
+        pattern = rf"(coordinator loaded|records cannot be loaded).*{partition}"
+        return eventually(lambda: re.search(pattern, self.broker.log_text()), f"the load of {partition}", interval_s=0.02)[1] == "coordinator loaded"
+
+    def remove_damaged_ranges(self, segment):
+        """Follows the procedure for a compacted topic without an intact replica in docs/disk-failures.md."""
+        self.broker.stop()
+        data = bytearray(segment.read_bytes())
+        logged = re.findall(rf"{segment.parent.name}/{segment.name}.* positions=(\d+)\.\.(\d+)", self.broker.log_text())
+        for start, end in sorted({(int(start), int(end)) for start, end in logged}, reverse=True):
+            del data[start:end]
+        segment.write_bytes(data)
+        segment.with_suffix(".index").unlink(missing_ok=True)
+        (segment.parent / "damaged-segments").unlink()
+        expect("panicked" not in self.broker.log_text(), "the node has panicked")
+        self.broker.log_path.unlink()
+        expect(launch(self.broker), "the node does not start without the damaged ranges")
 
 
 def refusal(broker, damaged, findings):
@@ -123,6 +149,8 @@ class ThreeNodes:
         settings = {**SETTINGS, **replicated, **fast, "min.insync.replicas": 2, "log.cleaner.enable": "false"}
         self.nodes = Cluster(ctx, 3, "ottla", BOTH, settings).brokers
         self.victim = self.nodes[0]
+        # Position in the victim's log after the last replacement of a replica.
+        self.log_start = 0
         with Client(self.victim) as client:
             eventually(lambda: len(client.call("Metadata", 12, {"Topics": []})["Brokers"]) == 3, "three brokers", interval_s=0.02)
             writer = Writer(client, chance, replicas=(1, 2, 3))
@@ -141,15 +169,27 @@ class ThreeNodes:
             self.contents[0] = Content(client, PLAIN)
 
     def lead(self):
-        """Waits until the victim is in sync, and makes it the leader."""
+        """Waits until the victim is in sync, and makes it the leader. Replaces a replica that cannot follow because of a damaged leader epoch."""
         with Client(self.victim) as client:
             def is_leader():
+                for topic in set(re.findall(r"damaged leader epoch.*partition=(\w+)-0", self.victim.log_text()[self.log_start:])):
+                    self.replace_replica(topic)
                 partitions = [client.topics().get(topic, [{}])[0] for topic, _ in PARTITIONS]
                 if any(len(partition.get("IsrNodes", ())) < 3 for partition in partitions):
                     return False
                 client.call("ElectLeaders", 2, {"TopicPartitions": None, "TimeoutMs": 5000})
                 return all(partition["LeaderId"] == 1 for partition in partitions)
             eventually(is_leader, "the damaged node leads again", timeout_s=10, interval_s=0.02)
+
+    def replace_replica(self, topic):
+        """Reassigns the partition without the victim, and adds it again."""
+        with Client(self.nodes[1]) as client:
+            for ids in ([2, 3], [1, 2, 3]):
+                request = {"TimeoutMs": 30_000, "Topics": [{"Name": topic, "Partitions": [{"PartitionIndex": 0, "Replicas": ids}]}]}
+                client.call("AlterPartitionReassignments", 0, request, lambda response: response["Responses"][0]["Partitions"][0])
+                eventually(lambda: sorted(client.topics()[topic][0]["IsrNodes"]) == ids and (self.victim.data_dir / f"{topic}-0").exists() == (1 in ids),
+                           f"the replicas of {topic} are {ids}", interval_s=0.02)
+        self.log_start = len(self.victim.log_text())
 
     def examine(self, damaged, findings):
         """Starts the victim and follows the procedures in docs/disk-failures.md until it serves all batches."""
@@ -159,20 +199,20 @@ class ThreeNodes:
             damaged.undo()
             expect(launch(self.victim), "the node does not start with the restored file")
         self.lead()
-        if self.compare(damaged, findings):
-            outcome = "repaired by a restart after CORRUPT_MESSAGE"
-            self.victim.stop()
-            expect(launch(self.victim), "the node does not start again")
+        if rejected := self.compare(damaged, findings):
+            outcome = "replaced after CORRUPT_MESSAGE"
+            for topic in rejected:
+                self.replace_replica(topic)
             self.lead()
-            expect(not self.compare(damaged, findings), "a fetch fails after the second restart")
+            expect(not self.compare(damaged, findings), "a fetch from the new replica fails")
         for topic, _ in () if findings else PARTITIONS:
             eventually(lambda: len({replicas.batches(node, topic, 0) for node in self.nodes}) == 1, f"the replicas of {topic} are equal", 2, 0.02)
         return outcome
 
     def compare(self, damaged, findings):
-        """Returns whether a fetch was rejected. No batch may be missing without an error."""
+        """Returns the topics for which a fetch was rejected. No batch may be missing without an error."""
         with Client(self.victim) as client:
-            return any([content.compare(client, findings, damaged.offsets_in(content.partition)) for content in self.contents])
+            return [content.partition[0] for content in self.contents if content.compare(client, findings, damaged.offsets_in(content.partition))]
 
 
 @check("corruption: three replicas lose nothing if one is damaged", tags=["ottla"], own_broker=True, timeout_s=60 + 10 * REPLICA_CORRUPTIONS)

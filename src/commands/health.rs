@@ -42,6 +42,8 @@ pub struct RequiredNode {
 #[derive(Debug, Default)]
 pub struct State {
     pub topics: Vec<Topic>,
+    /// Descriptions of the damaged replicas.
+    pub damaged_replicas: Vec<String>,
     pub min_insync: BTreeMap<String, usize>,
     pub brokers: Vec<i32>,
     pub fenced: Vec<i32>,
@@ -76,8 +78,10 @@ impl State {
             Err(_) | Ok(Err(ClientError::TimedOut { .. } | ClientError::NoController))
         );
         let brokers = with_state(false);
-        let dirs = join_all(brokers.iter().map(|id| unwritable_dirs(client, *id))).await;
+        let dirs = join_all(brokers.iter().map(|id| check_log_dirs(client, *id))).await;
+        let (dirs, damaged): (Vec<_>, Vec<_>) = dirs.into_iter().unzip();
         Ok(Self {
+            damaged_replicas: damaged.concat(),
             unwritable_dirs: dirs.concat(),
             brokers,
             fenced: with_state(true),
@@ -89,16 +93,28 @@ impl State {
     }
 }
 
-/// Returns the log directories of a broker that have failed or are full. Returns none if the broker does not answer, or
-/// if the user may not describe the cluster.
-async fn unwritable_dirs(client: &Client, broker: i32) -> Vec<(i32, String)> {
+/// Returns the log directories of a broker that have failed or are full, and its damaged replicas. Returns none if the broker does
+/// not answer, or if the user may not describe the cluster.
+async fn check_log_dirs(client: &Client, broker: i32) -> (Vec<(i32, String)>, Vec<String>) {
     let Ok(Ok(dirs)) = timeout(RESPONSE_TIMEOUT, client.log_dirs(broker)).await else {
-        return Vec::new();
+        return Default::default();
     };
-    dirs.into_iter()
+    let unwritable = dirs
+        .iter()
         .filter(|dir| dir.error_code != 0 || (0..FULL_BELOW_BYTES).contains(&dir.usable_bytes))
-        .map(|dir| (broker, dir.log_dir.to_string()))
-        .collect()
+        .map(|dir| (broker, dir.log_dir.to_string()));
+    let mut damaged = Vec::new();
+    for topic in dirs.iter().flat_map(|dir| &dir.topics) {
+        for replica in &topic.partitions {
+            let (name, index, offset) = (&topic.name, replica.partition_index, replica.first_damaged_offset);
+            if offset >= 0 {
+                damaged.push(format!(
+                    "The replica of {name}-{index} on broker {broker} is damaged at offset {offset}."
+                ));
+            }
+        }
+    }
+    (unwritable.collect(), damaged)
 }
 
 /// Partitions with a problem.
@@ -134,6 +150,7 @@ impl Health {
                 "The log directory {path} of broker {id} is full or has failed."
             ));
         }
+        problems.extend_from_slice(&state.damaged_replicas);
         let mut required = required_brokers(state);
         if let Some(quorum) = &state.quorum {
             check_quorum(quorum, &mut problems, &mut required);
@@ -323,6 +340,7 @@ mod tests {
             min_insync: BTreeMap::from([("b".to_owned(), 2), ("c".to_owned(), 2)]),
             brokers: vec![1, 2],
             fenced: vec![3],
+            damaged_replicas: Vec::new(),
             unwritable_dirs: vec![(2, "/data".to_owned())],
             quorum: Some(quorum(&[90_000, 90_000, 10_000])),
             has_no_controller: false,

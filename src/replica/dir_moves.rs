@@ -243,7 +243,7 @@ impl Move {
         // everything that was copied.
         let from = copied_to.max(current.log_start_offset());
         let read = current.read(&ReadOptions {
-            skip_damage: true,
+            verify: true,
             ..ReadOptions::new(from, CHUNK_BYTES, ReadBound::LogEnd)
         })?;
         let Some(slice) = read.slice else {
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_log_can_be_moved_from_its_disk() {
+    fn a_move_fails_at_a_damaged_batch() {
         let mut node = TestNode::new(2);
         lead_in_first_dir(&mut node);
         for _ in 0..4 {
@@ -353,15 +353,15 @@ mod tests {
                 .unwrap();
         }
         assert!(node.damage_log(1, 250));
-        node.restart(node.image.clone());
         let led = node.partition(0);
-        assert_eq!(led.log().gaps().len(), 1);
         let begun = node.manager.start_move(led.name(), node.dirs[1]);
-        assert!(begun.unwrap().unwrap().run().unwrap());
+        let error = begun.unwrap().unwrap().run().unwrap_err();
+        assert_eq!(error.code(), ottla_base::ErrorCode::CorruptMessage);
         assert_eq!(
             (led.log().dir_id(), led.log().log_end_offset()),
-            (node.dirs[1], 4)
+            (node.dirs[0], 4)
         );
+        assert!(node.manager.log_dirs().future_logs().is_empty());
     }
 
     /// Simulates a full disk in one of the directories while set.

@@ -477,20 +477,6 @@ fn a_move_is_given_up_for_another_and_with_its_topic() {
     assert!(node.manager.log_dirs().future_logs().is_empty());
 }
 
-/// Followers must be able to join the ISR even if the leader has lost a batch in a crash.
-#[test]
-fn followers_continue_after_damaged_batches() {
-    let (mut node, led) = TestNode::with_leader();
-    (0..4).for_each(|n| assert_eq!(append(&led, 1), Ok(n)));
-    assert!(node.damage_log(1, 250));
-    node.restart(node.image.clone());
-    let led = node.partition(0);
-    assert_eq!(code(led.read(&read(1))), ErrorCode::CorruptMessage);
-    let of_follower = ReadRequest::new(ReadOptions::new(1, 1 << 20, ReadBound::LogEnd));
-    let found = led.read(&of_follower).unwrap();
-    assert_eq!((found.first_offset, found.slice.is_some()), (2, true));
-}
-
 /// Simulates a disk on which no write completes while set.
 #[derive(Default)]
 struct Stuck(AtomicBool);

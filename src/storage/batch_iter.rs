@@ -40,7 +40,7 @@ impl PositionedBatch {
     }
 }
 
-/// A damaged range followed by valid batches. Reads inside it return an error.
+/// A part of a segment whose batches are damaged or missing. Reads inside it return an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
     pub segment_base: i64,
@@ -49,6 +49,9 @@ pub struct DamagedRange {
     /// First damaged offset. `next_offset` is the first valid one after it.
     pub first_offset: i64,
     pub next_offset: i64,
+    /// First offset of the oldest transaction whose abort marker may be in this range without an entry in the transaction
+    /// index. Equals `first_offset` if there is none.
+    pub first_undecided_offset: i64,
 }
 
 /// Reason why the iteration ended before the end of the file.

@@ -227,6 +227,9 @@ fn a_consumer_stops_at_damaged_records() {
     assert_eq!((code, out.as_str()), (Some(1), "a\n"), "{error}");
     assert!(error.contains("t-0 is damaged at offset 1"), "{error}");
     assert_eq!(ottla.ok("consume t --exit --from 2"), "c\n");
+    let (code, out, _) = ottla.spawn("cluster health").finish();
+    assert_eq!(code, Some(1));
+    assert!(out.contains("t-0 on broker 1 is damaged at offset 1"), "{out}");
 }
 
 #[test]

@@ -251,6 +251,20 @@ fn replicas_on_a_failed_disk_are_offline() {
 }
 
 #[test]
+fn damaged_replicas_are_counted() {
+    let mut node = Node::start_with(&[HERE]);
+    let topic = create_topic(&mut node.client(), "t");
+    produce(&mut node.client(), &topic, batch(&["v"]));
+    assert_eq!(metrics(&node)["ottla_log_damaged_replicas"], 0.0);
+    node.restart_after(|data| {
+        let segment = data.join("t-0/00000000000000000000.log");
+        let bytes = std::fs::read(&segment).unwrap();
+        std::fs::write(segment, &bytes[..bytes.len() - 1]).unwrap();
+    });
+    assert_eq!(metrics(&node)["ottla_log_damaged_replicas"], 1.0);
+}
+
+#[test]
 fn docs_list_all_metrics() {
     let node = Node::start_with(&[HERE, ("offsets.topic.num.partitions", "1")]);
     let mut client = node.client();

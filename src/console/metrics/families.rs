@@ -145,6 +145,8 @@ families! {
         "Number of segments of a replica.";
     OFFLINE_DIRS Gauge "kafka_log_logmanager_offlinelogdirectorycount" []
         "Failed log directories.";
+    DAMAGED_REPLICAS Gauge "ottla_log_damaged_replicas" []
+        "Replicas of this node in which damaged records were found.";
 
     CLEANER_DIRTY Gauge "kafka_log_logcleanermanager_max_dirty_percent" []
         "Highest share of uncompacted data among all logs. This and the next six families are served while the log cleaner runs.";

@@ -45,6 +45,9 @@ pub(super) fn write(page: &mut Page, sources: &Sources, idle_share: f64) {
     }
     let dirs = node.replicas.log_dirs().dirs();
     page.one(&OFFLINE_DIRS, dirs.iter().filter(|dir| dir.is_offline()).count());
+    let logs = node.replicas.log_dirs().logs();
+    let damaged = logs.iter().filter(|log| log.first_damaged_offset().is_some());
+    page.one(&DAMAGED_REPLICAS, damaged.count());
     if let Some(cleaner) = &sources.cleaner {
         self::cleaner(page, &cleaner());
     }

@@ -122,7 +122,7 @@ impl<J: CoordinatorLog> LogRange<'_, J> {
         while offset < self.end {
             self.log.read(offset, self.read_bytes, &mut buffer)?;
             if buffer.is_empty() {
-                // The last records before the end were compacted away, or were lost in a disk failure.
+                // The last records before the end were compacted away.
                 break;
             }
             let (mut bytes, mut next) = (buffer.as_slice(), offset);

@@ -9,7 +9,7 @@ use ottla_replica::{Acks, NO_EPOCH, Partition, ReplicaError};
 use ottla_storage::batch::ValidBatch;
 use ottla_storage::{AppendOrigin, ReadBound, ReadError, ReadOptions};
 use tokio::sync::Notify;
-use tracing::{error, warn};
+use tracing::warn;
 
 /// Log operations that the coordinator loop needs.
 pub trait CoordinatorLog: Send + Sync + 'static {
@@ -131,17 +131,10 @@ impl CoordinatorLog for PartitionLog {
 
     fn read(&self, offset: i64, max_bytes: usize, into: &mut Vec<u8>) -> Result<(), CoordinatorLogError> {
         let log = self.partition.log();
-        let mut result = log.read(&ReadOptions::new(offset, max_bytes, ReadBound::LogEnd));
-        // Records on a damaged part of the disk are lost. Skip them, so that the rest of the log can still be loaded.
-        while let Err(ReadError::Corrupt {
-            first_offset,
-            next_offset,
-        }) = result
-        {
-            let partition = log.topic_partition();
-            error!(%partition, first_offset, next_offset, "skipped damaged records while loading coordinator");
-            result = log.read(&ReadOptions::new(next_offset, max_bytes, ReadBound::LogEnd));
-        }
+        let result = log.read(&ReadOptions {
+            verify: true,
+            ..ReadOptions::new(offset, max_bytes, ReadBound::LogEnd)
+        });
         let Some(slice) = result?.slice else {
             into.clear();
             return Ok(());
@@ -149,5 +142,32 @@ impl CoordinatorLog for PartitionLog {
         into.resize(slice.len, 0);
         slice.file.read_exact_at(into, slice.position)?;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_replica::test_node::{TestNode, batch};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_coordinator_does_not_load_over_a_damaged_batch() {
+        let (node, partition) = TestNode::with_leader();
+        for _ in 0..4 {
+            partition
+                .append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+        }
+        assert!(node.damage_log(1, 250));
+        let log = PartitionLog::new(partition, node.clock.clone(), tokio::runtime::Handle::current());
+        let mut bytes = Vec::new();
+        log.read(0, 1 << 20, &mut bytes).unwrap();
+        assert_eq!(bytes.len(), batch(1).size_bytes());
+        let error = log.read(1, 1 << 20, &mut bytes).unwrap_err();
+        assert!(matches!(
+            error,
+            CoordinatorLogError::Read(ReadError::Corrupt { .. })
+        ));
     }
 }

@@ -10,7 +10,7 @@ use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 use ottla_base::log_limit::LogLimit;
 use ottla_storage::batch::{AnyBatch, Record, Records, records};
 use ottla_storage::batch_iter::BatchIter;
-use ottla_storage::{Log, ReadBound, ReadOptions};
+use ottla_storage::{Log, ReadBound, ReadError, ReadOptions};
 use tracing::warn;
 
 static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
@@ -65,10 +65,11 @@ impl<'a> Originals<'a> {
         self.records = None;
         // A failed read is not repeated for every further offset.
         self.next_offset = i64::MAX;
-        let read = self.log.read(&ReadOptions {
-            skip_damage: true,
-            ..ReadOptions::new(offset, 1, ReadBound::LogEnd)
-        });
+        let read = self.log.read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
+        if let Err(ReadError::Corrupt { next_offset, .. }) = read {
+            // The records after the damaged range are readable.
+            self.next_offset = next_offset;
+        }
         let Some(slice) = read?.slice else {
             return Ok(());
         };

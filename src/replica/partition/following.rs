@@ -67,23 +67,26 @@ impl Partition {
     }
 
     /// Truncates records that this node must not keep as a follower. Without leader epochs, the point of divergence is
-    /// unknown, so everything above the high watermark is removed. Records from the first damaged position on are also
-    /// removed: the leader has them intact, and a replica with a gap would count as in sync.
+    /// unknown, so everything above the high watermark is removed.
+    ///
+    /// A damaged log is kept, because it may have the only intact copy of other records. The exception is
+    /// [`Log::replaceable_damage`] on a replica that the controller does not expect to have the committed records.
     pub(super) fn prepare_to_follow(&self, state: &image::Partition) -> Result<(), StorageError> {
         let log = self.log.load();
         if log.latest_epoch().is_none() {
             log.truncate_to(log.high_watermark())?;
         }
-        // While this replica is in the ISR, the other replicas depend on it, and a damaged log is better than none.
-        if state.isr.contains(&self.cluster.node_id) {
-            return Ok(());
+        let electable = [&state.isr, &state.elr, &state.last_known_elr];
+        if let Some(offset) = log.replaceable_damage()
+            && !electable
+                .iter()
+                .any(|replicas| replicas.contains(&self.cluster.node_id))
+        {
+            tracing::warn!(partition = %self.name, offset, "recovery found damaged records; truncating to fetch them from the leader");
+            log.truncate_to(offset.max(log.log_start_offset()))?;
         }
-        let (gaps, log_start) = (log.gaps(), log.log_start_offset());
-        let Some(gap) = gaps.iter().find(|gap| gap.next_offset > log_start) else {
-            return Ok(());
-        };
-        tracing::warn!(partition = %self.name, ?gap, "truncated log at damaged records; fetching them from the leader");
-        log.truncate_to(gap.first_offset.max(log_start))
+        log.keep_damage();
+        Ok(())
     }
 
     /// Appends fetched records and applies the leader's high watermark and log start offset. Returns `None` if there
@@ -127,7 +130,7 @@ impl Partition {
         .map(|_| ())
     }
 
-    /// Moves the log end into the leader's range of offsets and epochs after an out-of-range error. Returns false if it
+    /// Moves the log end into the leader's range of offsets after an out-of-range error. Returns false if it
     /// is already in that range. Blocks on disk I/O.
     pub(crate) fn move_into_leader_range(
         &self,
@@ -136,14 +139,11 @@ impl Partition {
         leader_end: i64,
     ) -> Result<bool, ReplicaError> {
         // Followers never append batches of a later epoch than the leader's, so such an epoch is damaged: the checksum
-        // of a batch does not cover it. As with other damage, a replica in the ISR keeps its records.
-        let has_damaged_epoch = position.last_fetched_epoch > position.leader_epoch && !self.is_in_isr();
+        // of a batch does not cover it.
+        if position.last_fetched_epoch > position.leader_epoch {
+            tracing::error!(partition = %self.name, ?position, "log contains a damaged leader epoch; replace this replica");
+        }
         let changed = self.if_unchanged(position, |log| {
-            if has_damaged_epoch && let Some((_, to)) = log.end_offset_for_epoch(position.leader_epoch) {
-                tracing::warn!(partition = %self.name, ?position, to, "log contains a damaged leader epoch; truncating");
-                log.truncate_to(to)?;
-                return Ok(true);
-            }
             let end = log.log_end_offset();
             if leader_end >= end && leader_start <= end {
                 return Ok(false);

@@ -60,7 +60,7 @@ impl Partition {
     }
 
     /// Reads from the log if this replica may serve the request. If the reader's log diverges from this one, the result
-    /// contains the diverging epoch and no data. Followers and other readers up to the log end skip damaged ranges.
+    /// contains the diverging epoch and no data.
     pub fn read(&self, request: &ReadRequest<'_>) -> Result<ReadResult, ReplicaError> {
         let role = self.look();
         check_epoch(&role, request.current_leader_epoch)?;
@@ -77,13 +77,21 @@ impl Partition {
             (options.offset, options.max_bytes) = (log.log_end_offset(), 0);
             options.min_one_batch = false;
         }
-        options.skip_damage = options.bound == ReadBound::LogEnd;
         // Within a leader epoch, the log is never truncated and each offset is assigned only once. A batch in memory is
         // therefore still valid if it has the current epoch.
         options.new_batch = options
             .new_batch
             .filter(|new| new.header.leader_epoch == role.epoch());
-        let result = log.read(&options)?;
+        let mut result = log.read(&options)?;
+        // A follower that copies committed records may replace an intact replica, and it cannot detect a damaged offset.
+        // In-sync followers read only later records. The first read avoids checking a batch that does not fit into the response.
+        if options.bound == ReadBound::LogEnd
+            && options.offset < result.high_watermark
+            && !result.first_batch_too_large
+        {
+            options.verify = true;
+            result = log.read(&options)?;
+        }
         Ok(ReadResult {
             diverging_epoch,
             ..result

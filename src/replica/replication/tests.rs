@@ -415,10 +415,8 @@ async fn damaged_records_are_not_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn followers_replace_batches_with_a_damaged_leader_epoch() {
+async fn followers_keep_batches_with_a_damaged_leader_epoch() {
     let pair = Pair::with_connection(1, true);
-    pair.append(0, 10);
-    pair.append(0, 10);
     let damaged_epoch: i32 = 5 | 32;
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(0, None, Some(b"x"), &[]);
@@ -427,12 +425,10 @@ async fn followers_replace_batches_with_a_damaged_leader_epoch() {
     let log = pair.follower.partition(0).log();
     log.append_as_follower(&damaged, damaged_epoch, 0).unwrap();
     assert_eq!(log.latest_epoch(), Some(damaged_epoch));
-    pair.connection.is_cut.store(false, Ordering::SeqCst);
-    until(|| log.log_end_offset() == 20).await;
-    assert_eq!(
-        log.epoch_entries(),
-        pair.leader.partition(0).log().epoch_entries()
-    );
+    let follower = pair.follower.partition(0);
+    let position = follower.fetch_position(1).unwrap();
+    assert!(!follower.move_into_leader_range(&position, 0, 20).unwrap());
+    assert_eq!(log.log_end_offset(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -48,6 +48,8 @@ pub enum BatchError {
     UnsupportedMagic(i8),
     #[error("checksum mismatch")]
     BadCrc,
+    #[error("the offsets of the batches are out of order")]
+    OffsetsOutOfOrder,
     #[error("unknown compression codec {0}")]
     UnknownCodec(i16),
     #[error("varint is too long for its type")]

@@ -200,7 +200,12 @@ impl Log {
             let what = format!("offsets {} to {} are damaged", gap.first_offset, gap.next_offset);
             return Err(StorageError::corrupt(&self.path(), what).into());
         }
-        let cleaned = log_compaction::LogCompaction::new(self, cleanable, memory, pace, now_ms).run()?;
+        let cleaned = log_compaction::LogCompaction::new(self, cleanable, memory, pace, now_ms).run();
+        if let Err(CleanError::Storage(StorageError::Corrupt { .. })) = cleaned {
+            // Records the damaged range, so that it is reported and not served.
+            self.recheck_segments_before(cleanable.first_uncleanable)?;
+        }
+        let cleaned = cleaned?;
         self.set_cleaned_offset(cleaned.cleaned_to, cleanable.truncations)?;
         Ok(cleaned)
     }

@@ -139,6 +139,10 @@ impl Log {
         now_ms: i64,
     ) -> Result<AppendInfo, AppendError> {
         let mut headers = check_replicated(batches)?;
+        // The checksum does not cover the offset. Appending a batch whose offset is too high would skip the next ones.
+        if !headers.is_sorted_by(|previous, next| previous.next_offset() <= next.base_offset) {
+            return Err(BatchError::OffsetsOutOfOrder.into());
+        }
         let config = self.config.load();
         let mut writer = self.writer.lock();
         self.check_open()?;

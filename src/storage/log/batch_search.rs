@@ -22,7 +22,7 @@ type Result<T> = std::result::Result<T, BatchIterError>;
 /// Number of bytes that are read at a time when searching for the next valid batch after damage.
 const SEARCH_CHUNK_BYTES: usize = 1 << 20;
 /// Maximum size of a write that the disk is assumed to misplace.
-pub(super) const MISPLACED_BYTES_MAX: u64 = 1 << 20;
+const MISPLACED_BYTES_MAX: u64 = 1 << 20;
 /// A batch is large if it exceeds this size: twice the default of `max.message.bytes`.
 const LARGE_BATCH_BYTES: u64 = 2 << 20;
 /// Limit for the total size of the invalid batches that the search verifies, as a multiple of the segment size. Beyond it, the
@@ -207,15 +207,41 @@ impl BatchSearch<'_> {
         })
     }
 
-    /// Returns whether `batch`, whose offset is higher than `expected`, starts a misplaced copy.
-    pub fn is_misplaced_copy(&self, batch: &PositionedBatch, expected: i64) -> Result<bool> {
-        let start = SearchStart {
-            position: batch.position,
-            offset: expected,
-            offset_position: batch.position,
-        };
-        // The offset of a compressed message set of magic 0 or 1 always looks like a gap.
-        Ok(matches!(batch.batch, AnyBatch::Current(_)) && self.after_misplaced_copy(batch, start)?.is_some())
+    /// Searches the valid batches from `position` on for the start of a misplaced copy of later batches. Returns its position and
+    /// the offset that should follow there.
+    ///
+    /// The copy looks like an offset gap, but the next valid batch after the copy has an offset from that gap.
+    pub fn find_misplaced_copy(&self, position: u64, mut expected: i64) -> Result<Option<(u64, i64)>> {
+        let (end, _) = self.skip_valid(position, self.size, expected)?;
+        if end == self.size {
+            return Ok(None);
+        }
+        let (mut walk, mut after_end) = (BatchIter::headers(self.file, position, end), None);
+        while let Some(batch) = walk.next_header().transpose()? {
+            // The offset of a compressed message set of magic 0 or 1 always looks like a gap.
+            if batch.first_offset() > expected && matches!(batch.batch, AnyBatch::Current(_)) {
+                let start = SearchStart {
+                    position: end,
+                    offset: expected,
+                    offset_position: batch.position,
+                };
+                if after_end.is_none() {
+                    after_end = self.find_valid(start)?;
+                }
+                let Some(next) = after_end.map(|next| next.first_offset()) else {
+                    return Ok(None);
+                };
+                // In a compacted log, two batches with the same offset do not show which one is the copy.
+                if (expected..batch.first_offset()).contains(&next)
+                    || (self.is_gapless && next == batch.first_offset())
+                {
+                    let is_copy = self.after_misplaced_copy(&batch, start)?.is_some();
+                    return Ok(is_copy.then_some((batch.position, expected)));
+                }
+            }
+            expected = batch.batch.next_offset();
+        }
+        Ok(None)
     }
 
     /// Returns the batch with which the log continues after the invalid one at `damage`. The damaged range may contain

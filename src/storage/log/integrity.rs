@@ -4,15 +4,19 @@
 //! not cover the offset of a batch, and librdkafka does not verify checksums by default. A read of such a segment
 //! therefore verifies the checksums and the order of the offsets in its range. If that fails, the complete segment is
 //! searched for damaged ranges, which are then treated like those that [`recovery`](super::recovery) finds.
+//!
+//! Readers that copy or load the log [verify](super::ReadOptions::verify) all batches, because a disk can also damage them
+//! while the process runs.
 
 #![deny(clippy::indexing_slicing)]
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::read::index_of;
 use super::{Log, recovery};
-use crate::batch_iter::{BatchIter, HEADER_CHUNK_BYTES};
+use crate::batch_iter::{BatchIter, DamagedRange, HEADER_CHUNK_BYTES};
 use crate::error::{Result, StorageError};
 use crate::partition_dir::PartitionDir;
 use crate::reads::Blocking;
@@ -23,6 +27,19 @@ const CHUNK_BYTES_MAX: u64 = 256 << 10;
 /// File in the partition directory with the base offsets of the segments that startup must recover, one per line.
 /// Apache Kafka ignores it.
 const DAMAGED_SEGMENTS_FILE_NAME: &str = "damaged-segments";
+/// End of the line for a segment with [`Mark::Incomplete`].
+const INCOMPLETE_SUFFIX: &str = " incomplete";
+
+/// Reason why startup must recover a segment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mark {
+    Damaged,
+    /// The end of the file is lost. In a compacted log, the remaining bytes do not show this.
+    Incomplete,
+}
+
+/// Segments that startup must recover, by base offset.
+pub(super) type MarkedSegments = BTreeMap<i64, Mark>;
 
 /// Result of checking the part of a read that is in one segment.
 enum Outcome {
@@ -40,14 +57,28 @@ impl Log {
         if offset >= self.unchecked_end {
             return Ok(());
         }
+        self.check_read(offset, max_bytes, false, blocking)
+    }
+
+    /// Like [`Log::check_before_read`], also for batches that this process has written or already checked.
+    pub(super) fn verify_before_read(&self, offset: i64, max_bytes: usize, blocking: Blocking) -> Result<()> {
+        blocking.check()?;
+        self.check_read(offset, max_bytes, true, blocking)
+    }
+
+    fn check_read(&self, offset: i64, max_bytes: usize, mut recheck: bool, blocking: Blocking) -> Result<()> {
         'reload: loop {
             let segments = self.segments.load_full();
             // Compaction may have removed the end of a segment, so the batch may be in a later one.
             for segment in segments.iter().skip(index_of(&segments, offset)) {
-                match self.check_segment(segment, offset, max_bytes as u64, blocking)? {
+                match self.check_segment(segment, offset, max_bytes as u64, recheck, blocking)? {
                     Outcome::Checked => break,
                     Outcome::NotInSegment => {}
-                    Outcome::Retry => continue 'reload,
+                    Outcome::Retry => {
+                        // The segment has just been searched or replaced.
+                        recheck = false;
+                        continue 'reload;
+                    }
                 }
             }
             return Ok(());
@@ -67,15 +98,23 @@ impl Log {
             })
     }
 
+    /// Searches the segments before `end` for damage, including those that are already checked. Blocks.
+    pub(crate) fn recheck_segments_before(&self, end: i64) -> Result<()> {
+        let segments = self.segments.load_full();
+        let mut before = segments.iter().take_while(|segment| segment.base_offset() < end);
+        before.try_for_each(|segment| self.record_damaged_ranges(segment, true))
+    }
+
     fn check_segment(
         &self,
         segment: &Segment,
         offset: i64,
         max_bytes: u64,
+        recheck: bool,
         blocking: Blocking,
     ) -> Result<Outcome> {
         let integrity = segment.integrity();
-        if !integrity.has_unchecked_batches() {
+        if !recheck && !integrity.has_unchecked_batches() {
             let is_in_segment = offset < integrity.checked_end_offset()
                 || segment
                     .find(offset, segment.size_bytes(), &self.gaps.load(), blocking)?
@@ -86,39 +125,44 @@ impl Log {
                 Outcome::NotInSegment
             });
         }
-        match self.check_batches(segment, offset, max_bytes, blocking) {
+        match self.check_batches(segment, offset, max_bytes, recheck, blocking) {
             Err(StorageError::Corrupt { .. }) => {
                 blocking.check()?;
-                self.record_damaged_ranges(segment)?;
+                self.record_damaged_ranges(segment, recheck)?;
                 Ok(Outcome::Retry)
             }
             outcome => outcome,
         }
     }
 
-    /// Checks the batches from the index entry before `offset` to the end of the read, unless they are already checked.
+    /// Checks the batches from the index entry before `offset` to the end of the read. Returns [`StorageError::Corrupt`] if
+    /// the segment must be searched for damage.
     fn check_batches(
         &self,
         segment: &Segment,
         offset: i64,
         max_bytes: u64,
+        recheck: bool,
         blocking: Blocking,
     ) -> Result<Outcome> {
         let Some((size, end_offset)) = self.extent_of(segment) else {
             return Ok(Outcome::Retry);
         };
-        let file = segment.open_log_with(blocking)?;
-        let headers = segment.batches_after(&file, offset - 1, size, &[], blocking)?;
+        let (file, gaps) = (segment.open_log_with(blocking)?, self.gaps_in(segment));
+        let headers = segment.batches_after(&file, offset - 1, size, &gaps, blocking)?;
         let start = headers.position();
-        if let Some(outcome) = previous_outcome(segment, headers, offset, max_bytes)? {
+        if !recheck && let Some(outcome) = previous_outcome(segment, headers, offset, max_bytes)? {
             return Ok(outcome);
         }
         // A batch can be much larger than `max_bytes`, and a Fetch request can contain many partitions.
         blocking.check()?;
         let wanted = max_bytes.min(size.saturating_sub(start));
         let chunk_bytes = usize::try_from(wanted.min(CHUNK_BYTES_MAX)).unwrap_or(0) + HEADER_CHUNK_BYTES;
-        let mut walk = BatchIter::batches_by(&file, start, size, chunk_bytes);
+        let is_end_damaged = gaps.iter().any(|gap| gap.next_offset >= end_offset);
+        let mut walk = BatchIter::batches_by(&file, start, size, chunk_bytes).skipping_gaps(gaps);
         let damaged = |what: &str| StorageError::corrupt(&segment.log().path(), what);
+        // An offset gap may be the start of a misplaced copy that ends after the read. One search covers all such gaps.
+        let suspects_gaps = self.is_gapless() && segment.integrity().has_unchecked_batches();
         let (mut next_offset, mut read_end) = (segment.base_offset(), None);
         loop {
             let position = walk.position();
@@ -133,7 +177,11 @@ impl Log {
             let Some(positioned) = next.transpose().map_err(|error| segment.walk_failed(error))? else {
                 break;
             };
-            if positioned.first_offset() < next_offset || positioned.batch.next_offset() > end_offset {
+            let follows_gap = positioned.first_offset() > next_offset && (position > start || start == 0);
+            if positioned.first_offset() < next_offset
+                || positioned.batch.next_offset() > end_offset
+                || (follows_gap && suspects_gaps)
+            {
                 return Err(damaged("the offsets of its batches are out of order"));
             }
             if is_after_read {
@@ -146,12 +194,25 @@ impl Log {
                 read_end = Some(position.saturating_add(max_bytes));
             }
         }
-        if next_offset < end_offset && segment.indexes_refer_to(next_offset, end_offset)? {
+        if next_offset < end_offset && !is_end_damaged && segment.indexes_refer_to(next_offset, end_offset)? {
             return Err(damaged("its last batches are missing"));
         }
         segment.integrity().raise_checked_end_offset(next_offset);
         segment.integrity().add_checked(start..u64::MAX);
         Ok(read_end.map_or(Outcome::NotInSegment, |_| Outcome::Checked))
+    }
+
+    fn gaps_in(&self, segment: &Segment) -> Vec<DamagedRange> {
+        let gaps = self.gaps.load();
+        let here = gaps
+            .iter()
+            .filter(|gap| gap.segment_base == segment.base_offset());
+        here.copied().collect()
+    }
+
+    /// Returns whether this replica was never compacted.
+    fn is_gapless(&self) -> bool {
+        !self.config.load().cleanup_compact && self.cleaned_to().is_none()
     }
 
     /// Returns the size of a segment and the offset at which it ends, or `None` if it was removed from the log.
@@ -174,10 +235,10 @@ impl Log {
 
     /// Searches a segment for damaged ranges and adds them to [`Log::gaps`]. Does nothing if the segment is removed or
     /// the log is truncated in the meantime. Blocks.
-    pub(super) fn record_damaged_ranges(&self, segment: &Segment) -> Result<()> {
+    pub(super) fn record_damaged_ranges(&self, segment: &Segment, recheck: bool) -> Result<()> {
         let _search = segment.integrity().lock_search();
         // Another read may have searched the segment while this one waited for the lock.
-        if !segment.integrity().has_unchecked_batches() {
+        if !recheck && !segment.integrity().has_unchecked_batches() {
             return Ok(());
         }
         let writer = self.writer.lock();
@@ -186,32 +247,45 @@ impl Log {
         let Some((size, end_offset)) = extent else {
             return Ok(());
         };
-        let found = recovery::find_damage(segment, size, end_offset);
+        let found = recovery::find_damage(segment, size, end_offset, self.is_gapless());
         let _writer = self.writer.lock();
         if self.extent_of(segment).is_none() || self.truncations() != truncations {
             return Ok(());
         }
-        let mut gaps = [self.gaps.load().as_slice(), found?.as_slice()].concat();
-        gaps.sort_by_key(|gap| (gap.segment_base, gap.position));
-        self.gaps.store(Arc::new(gaps));
+        let found = found?;
+        if !found.is_empty() {
+            self.gaps.store(Arc::new(merged(&self.gaps.load(), found)));
+            self.try_mark_damaged_segments();
+        }
         segment.integrity().add_checked(0..u64::MAX);
         Ok(())
     }
 
+    /// Like [`Log::mark_damaged_segments`], so that the damage is also known after a crash. A failure is only logged, because
+    /// the log must stay readable on a full disk.
+    pub(super) fn try_mark_damaged_segments(&self) {
+        if !self.is_closed()
+            && let Err(error) = self.mark_damaged_segments()
+        {
+            tracing::warn!(partition = %self.topic_partition, %error, "failed to write the list of damaged segments");
+        }
+    }
+
     /// Lists the damaged segments in a file, so that the next start recovers them even after a clean shutdown. Recovery
-    /// rebuilds the indexes, and a follower then fetches the damaged records from the leader.
+    /// rebuilds the indexes and finds the damaged ranges again.
     ///
     /// Removing an index would also cause a recovery, but Apache Kafka would then truncate the log at the damage.
     pub(crate) fn mark_damaged_segments(&self) -> Result<()> {
         if self.is_deleted() {
             return Ok(());
         }
-        let gaps = self.gaps.load();
         let mut lines = Vec::new();
         for segment in self.segments.load().iter() {
-            let has_gap = gaps.iter().any(|gap| gap.segment_base == segment.base_offset());
-            if has_gap || segment.integrity().has_damaged_index() {
-                lines.push(format!("{}\n", segment.base_offset()));
+            let gaps = self.gaps_in(segment);
+            let is_incomplete = gaps.iter().any(|gap| gap.position == gap.end);
+            if !gaps.is_empty() || segment.integrity().has_damaged_index() {
+                let suffix = if is_incomplete { INCOMPLETE_SUFFIX } else { "" };
+                lines.push(format!("{}{suffix}\n", segment.base_offset()));
             }
         }
         let path = self.dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
@@ -222,6 +296,26 @@ impl Log {
         }
         Ok(())
     }
+}
+
+/// Adds the result of a search to the `known` ranges. A range that is found again replaces the known one, because it may have
+/// grown.
+fn merged(known: &[DamagedRange], mut found: Vec<DamagedRange>) -> Vec<DamagedRange> {
+    let mut kept = Vec::new();
+    for old in known {
+        let overlaps = |new: &&mut DamagedRange| {
+            new.segment_base == old.segment_base && new.position <= old.end && old.position <= new.end
+        };
+        match found.iter_mut().find(overlaps) {
+            Some(new) => {
+                new.first_undecided_offset = new.first_undecided_offset.min(old.first_undecided_offset)
+            }
+            None => kept.push(*old),
+        }
+    }
+    kept.append(&mut found);
+    kept.sort_by_key(|gap| (gap.segment_base, gap.position));
+    kept
 }
 
 /// Returns the outcome for a read whose batches are all checked already, otherwise `None`. `headers` starts at the index
@@ -250,16 +344,19 @@ fn previous_outcome(
     Ok(is_checked_to(u64::MAX).then_some(Outcome::NotInSegment))
 }
 
-/// Returns the base offsets that [`Log::mark_damaged_segments`] has written. Invalid lines are ignored, because reads
+/// Returns the segments that [`Log::mark_damaged_segments`] has listed. Invalid lines are ignored, because reads
 /// detect the damage again.
-pub(super) fn marked_segments(partition_dir: &PartitionDir) -> Result<Vec<i64>> {
+pub(super) fn marked_segments(partition_dir: &PartitionDir) -> Result<MarkedSegments> {
     let path = partition_dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
     match std::fs::read(&path) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes)
             .lines()
-            .filter_map(|line| line.parse().ok())
+            .filter_map(|line| match line.strip_suffix(INCOMPLETE_SUFFIX) {
+                Some(base) => Some((base.parse().ok()?, Mark::Incomplete)),
+                None => Some((line.parse().ok()?, Mark::Damaged)),
+            })
             .collect()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(MarkedSegments::new()),
         Err(error) => Err(StorageError::io("read", &path)(error)),
     }
 }

@@ -16,8 +16,9 @@ use ottla_base::{TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use super::end::{End, LastBatch, LogEnd};
+use super::integrity::{self, Mark, MarkedSegments};
 use super::recovery::{Recovery, trusted_count};
-use super::{Log, STABLE, Segments, Writer, integrity, limits_of};
+use super::{Log, NO_DAMAGE, STABLE, Segments, Writer, first_damaged_offset, limits_of};
 use crate::batch_iter::DamagedRange;
 use crate::cleaner::CompactionState;
 use crate::config::LogConfig;
@@ -115,19 +116,14 @@ impl UnrecoveredLog {
         deferred_io: Arc<DeferredIo>,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
-        let mut epochs = self.load_epochs()?;
+        let mut marked = integrity::marked_segments(&self.dir)?;
+        let mut epochs = self.load_epochs(&mut marked)?;
         let limits = limits_of(&self.config);
         let was_compacted = self.config.cleanup_compact || known.cleaned_to.is_some();
-        let mut recovery = Recovery::new(
-            &self.dir,
-            limits,
-            &mut epochs,
-            was_compacted,
-            known.recovery_point,
-        );
-        let damaged = integrity::marked_segments(&self.dir)?;
-        let mut segments = recovery.run(self.segments.clone(), &known, &damaged)?;
-        let (gaps, mut end_offset) = (recovery.gaps, recovery.end_offset);
+        let mut recovery = Recovery::new(&self.dir, limits, &mut epochs, was_compacted, known);
+        let mut segments = recovery.run(self.segments.clone(), &marked)?;
+        let (gaps, mut end_offset, unclean_from) =
+            (recovery.gaps, recovery.end_offset, recovery.unclean_from);
         let mut is_as_found = !recovery.may_have_removed;
         if end_offset < known.recovery_point {
             let partition = &self.identity.topic_partition;
@@ -143,6 +139,13 @@ impl UnrecoveredLog {
             }
             finish_interrupted_changes(&self.dir)?;
             is_as_found = false;
+        }
+        if segments
+            .last()
+            .is_some_and(|last| ends_with_damage(last, &gaps, end_offset))
+        {
+            // Batches after a damaged header could be mistaken for its records, so they go to a new segment.
+            segments.push(Arc::new(Segment::create(&self.dir, end_offset, limits, now_ms)?));
         }
         if segments.is_empty() {
             end_offset = known.log_start;
@@ -160,6 +163,7 @@ impl UnrecoveredLog {
             epochs,
             log_start,
             end_offset,
+            unclean_from,
         };
         let snapshots = if is_as_found {
             std::mem::take(&mut self.snapshots)
@@ -171,12 +175,16 @@ impl UnrecoveredLog {
             log.cleaning().set_cleaned_to(offset);
         }
         log.load_producers(snapshots, now_ms)?;
+        if !log.gaps().is_empty() || !marked.is_empty() {
+            log.try_mark_damaged_segments();
+        }
         log.release();
         Ok(log)
     }
 
-    /// Loads the leader epochs. A damaged file is discarded, because recovery restores the epochs from the batches.
-    fn load_epochs(&self) -> Result<EpochCache> {
+    /// Loads the leader epochs. If the file is damaged, adds all segments to `marked`, so that recovery restores the epochs from the
+    /// batches. A follower without epochs would truncate its log at the high watermark.
+    fn load_epochs(&self, marked: &mut MarkedSegments) -> Result<EpochCache> {
         let load = || EpochCache::load(Arc::clone(&self.dir));
         match load() {
             Err(error @ StorageError::Corrupt { .. }) => {
@@ -184,6 +192,9 @@ impl UnrecoveredLog {
                 tracing::warn!(%partition, %error, "discarded invalid leader epoch checkpoint");
                 let path = self.dir.path().join(epoch_cache::FILE_NAME);
                 self.dir.disk.remove(&path)?;
+                for segment in &self.segments {
+                    marked.entry(segment.base_offset()).or_insert(Mark::Damaged);
+                }
                 load()
             }
             loaded => loaded,
@@ -214,11 +225,7 @@ impl UnrecoveredLog {
             .get(trusted)
             .map_or(segment_base, |segment| segment.base_offset());
         let latest_epoch = parts.epochs.latest().map_or(-1, |entry| i64::from(entry.epoch));
-        let is_unchecked = |segment: &Arc<Segment>| segment.integrity().has_unchecked_batches();
-        let unchecked_end = parts.segments.iter().rposition(is_unchecked).map_or(0, |last| {
-            let next = parts.segments.get(last + 1);
-            next.map_or(end_offset, |next| next.base_offset())
-        });
+        let (unchecked_end, replaceable_damage) = (parts.unchecked_end(), parts.replaceable_damage());
         let seeds = Uuid::new_v4().as_u64_pair();
         Arc::new_cyclic(|me| Log {
             topic_partition: self.identity.topic_partition,
@@ -230,6 +237,7 @@ impl UnrecoveredLog {
             config: ArcSwap::new(self.config),
             segments: ArcSwap::from_pointee(parts.segments),
             gaps: ArcSwap::from_pointee(parts.gaps),
+            replaceable_damage: AtomicI64::new(replaceable_damage.unwrap_or(NO_DAMAGE)),
             unchecked_end,
             end: LogEnd::new(End {
                 offset: end_offset,
@@ -269,6 +277,31 @@ struct Recovered {
     epochs: EpochCache,
     log_start: i64,
     end_offset: i64,
+    /// See [`Recovery::unclean_from`].
+    unclean_from: i64,
+}
+
+impl Recovered {
+    /// Returns the end offset of the last segment that was loaded without recovery.
+    fn unchecked_end(&self) -> i64 {
+        let is_unchecked = |segment: &Arc<Segment>| segment.integrity().has_unchecked_batches();
+        self.segments.iter().rposition(is_unchecked).map_or(0, |last| {
+            let next = self.segments.get(last + 1);
+            next.map_or(self.end_offset, |next| next.base_offset())
+        })
+    }
+
+    /// See [`Log::replaceable_damage`].
+    fn replaceable_damage(&self) -> Option<i64> {
+        let is_replaceable =
+            |gap: &&DamagedRange| gap.segment_base >= self.unclean_from || gap.next_offset == self.end_offset;
+        first_damaged_offset(self.gaps.iter().filter(is_replaceable), self.log_start)
+    }
+}
+
+fn ends_with_damage(segment: &Segment, gaps: &[DamagedRange], end_offset: i64) -> bool {
+    gaps.last()
+        .is_some_and(|gap| gap.segment_base == segment.base_offset() && gap.next_offset == end_offset)
 }
 
 /// Returns the base offsets of all files of one type.

@@ -74,6 +74,8 @@ pub struct Log {
     segments: ArcSwap<Segments>,
     /// Damaged ranges found by recovery or by reads; usually empty.
     gaps: ArcSwap<Vec<DamagedRange>>,
+    /// See [`Log::replaceable_damage`]; [`NO_DAMAGE`] if there is none.
+    replaceable_damage: AtomicI64,
     /// End offset of the last segment that was loaded without recovery.
     unchecked_end: i64,
     end: LogEnd,
@@ -116,6 +118,8 @@ struct Writer {
 
 /// Value of `first_unstable` if no transaction limits the last stable offset.
 const STABLE: i64 = i64::MAX;
+/// Value of `replaceable_damage` if there is none.
+const NO_DAMAGE: i64 = -1;
 
 /// State of a producer for DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -354,6 +358,22 @@ impl Log {
         self.gaps.load_full()
     }
 
+    /// Returns the first offset from the log start offset on that is known to be damaged.
+    pub fn first_damaged_offset(&self) -> Option<i64> {
+        first_damaged_offset(self.gaps.load().iter(), self.log_start_offset())
+    }
+
+    /// Returns the offset at which a follower may truncate the log in order to fetch damaged records again. Startup has found this
+    /// damage, and either no intact batch follows it, or it is in a segment that an unclean shutdown has left unsynced.
+    pub fn replaceable_damage(&self) -> Option<i64> {
+        Some(self.replaceable_damage.load(Ordering::Acquire)).filter(|offset| *offset != NO_DAMAGE)
+    }
+
+    /// Resets [`Log::replaceable_damage`]. Called before other replicas rely on the records of this log.
+    pub fn keep_damage(&self) {
+        self.replaceable_damage.store(NO_DAMAGE, Ordering::Release);
+    }
+
     pub(crate) fn partition_dir(&self) -> &Arc<PartitionDir> {
         &self.dir
     }
@@ -379,6 +399,14 @@ impl Log {
     fn active(&self) -> Option<Arc<Segment>> {
         self.segments.load().last().cloned()
     }
+}
+
+fn first_damaged_offset<'a>(gaps: impl Iterator<Item = &'a DamagedRange>, log_start: i64) -> Option<i64> {
+    let offsets = gaps.map(|gap| gap.first_offset.max(log_start)..gap.next_offset);
+    offsets
+        .filter(|offsets| !offsets.is_empty())
+        .map(|offsets| offsets.start)
+        .min()
 }
 
 fn limits_of(config: &LogConfig) -> SegmentLimits {

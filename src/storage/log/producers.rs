@@ -247,18 +247,23 @@ fn remove_stray_snapshots(
 }
 
 /// Returns the producer state at the start of a segment. Batches in deleted segments are not needed for it.
+///
+/// If the segment `is_synced`, later snapshots are kept: unlike a replay, they include the effects of damaged batches.
 pub(super) fn at_segment_start(
     partition_dir: &PartitionDir,
     kept: &Segments,
     gaps: &[DamagedRange],
     segment: &Arc<Segment>,
+    is_synced: bool,
 ) -> Result<ProducerState> {
+    let mut snapshots = load::offsets_of(partition_dir, FileKind::Snapshot)?;
+    snapshots.retain(|offset| !is_synced || *offset <= segment.base_offset());
     let mut source = Source {
         dir: partition_dir,
         segments: kept,
         gaps,
         log_start: kept.first().map_or(0, |first| first.base_offset()),
-        snapshots: &mut load::offsets_of(partition_dir, FileKind::Snapshot)?,
+        snapshots: &mut snapshots,
     };
     source.producers_at(segment.base_offset(), |_, _| Ok(()))
 }

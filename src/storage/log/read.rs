@@ -6,8 +6,10 @@
 
 #![deny(clippy::indexing_slicing)]
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use arc_swap::Guard;
 use ottla_base::{ErrorCode, FileSlice};
 
 use super::end::End;
@@ -38,7 +40,7 @@ pub enum ReadError {
         log_start: i64,
         log_end: i64,
     },
-    /// The requested offset is in a range that is damaged on disk, from `first_offset` up to `next_offset`.
+    /// The read would have to skip the records from `first_offset` up to `next_offset`, which are unreadable because of damage.
     #[error("records from offset {first_offset} to {next_offset} are damaged")]
     Corrupt { first_offset: i64, next_offset: i64 },
     #[error(transparent)]
@@ -53,9 +55,8 @@ pub struct ReadOptions<'a> {
     pub bound: ReadBound,
     /// Return the first batch completely, even if it is larger than `max_bytes`.
     pub min_one_batch: bool,
-    /// Continue after a damaged range instead of returning an error. Used for copying the log, which would otherwise
-    /// stop there.
-    pub skip_damage: bool,
+    /// Verify the batches even if this process has written or already checked them. For readers that copy or load the log.
+    pub verify: bool,
     /// An appended batch that the reader has in memory. If it is still the last batch, its header is not read again. The
     /// log must not have been truncated since the reader received it.
     pub new_batch: Option<&'a ValidBatch>,
@@ -70,7 +71,7 @@ impl ReadOptions<'_> {
             max_bytes,
             bound,
             min_one_batch: true,
-            skip_damage: false,
+            verify: false,
             new_batch: None,
             blocking: Blocking::Allowed,
         }
@@ -152,19 +153,18 @@ struct Found {
 }
 
 impl Log {
-    /// Reads up to `max_bytes` from the batch that contains `offset`, below `bound`.
+    /// Reads up to `max_bytes` from the batch that contains `offset`, below `bound`. Never skips a known damaged range.
     pub fn read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
         let is_gone = |error: &ReadError| matches!(error, ReadError::Storage(error) if error.is_not_found());
-        let mut options = *options;
-        loop {
-            match look_twice(|| self.try_read(&options), is_gone) {
-                Err(ReadError::Corrupt { next_offset, .. })
-                    if options.skip_damage && next_offset > options.offset =>
-                {
-                    options.offset = next_offset;
-                }
-                read => return read,
+        match look_twice(|| self.try_read(options), is_gone) {
+            // A header was damaged after it was written or checked. The verification records the damaged range.
+            Err(ReadError::Storage(StorageError::Corrupt { .. })) if !options.verify => {
+                self.read(&ReadOptions {
+                    verify: true,
+                    ..*options
+                })
             }
+            read => read,
         }
     }
 
@@ -181,27 +181,7 @@ impl Log {
         if offset >= bound_offset {
             return Ok(result);
         }
-        if options.max_bytes > 0 || options.min_one_batch {
-            self.check_before_read(offset, options.max_bytes, options.blocking)?;
-        }
-        // The position of the bound is looked up as well.
-        self.check_before_read(bound_offset, 0, options.blocking)?;
-        let gaps = self.gaps.load();
-        if let Some(gap) = gaps
-            .iter()
-            .find(|gap| gap.first_offset <= offset && offset < gap.next_offset)
-        {
-            return Err(ReadError::Corrupt {
-                first_offset: gap.first_offset,
-                next_offset: gap.next_offset,
-            });
-        }
-        let segments = self.segments.load();
-        let found = locate(&segments, options, bound_offset, &end, &gaps)?;
-        // Retention may have removed the segment during the lookup. It advances the log start offset before it removes
-        // files, so checking the offset again detects this.
-        self.check_range(offset, &end)?;
-        let Some(found) = found else {
+        let Some((segments, found)) = self.locate_checked(options, bound_offset, &end)? else {
             return Ok(result);
         };
         let first_bytes = found.first.batch.size_bytes();
@@ -232,6 +212,46 @@ impl Log {
             len,
         });
         Ok(result)
+    }
+
+    /// Checks the batches of a read and finds their positions. The read ends before the first damaged range, so that only
+    /// the next read returns an error.
+    fn locate_checked(
+        &self,
+        options: &ReadOptions<'_>,
+        bound_offset: i64,
+        end: &End,
+    ) -> Result<Option<(Guard<Arc<Segments>>, Found)>, ReadError> {
+        let (offset, blocking) = (options.offset, options.blocking);
+        if options.max_bytes > 0 || options.min_one_batch {
+            if options.verify {
+                self.verify_before_read(offset, options.max_bytes, blocking)?;
+            } else {
+                self.check_before_read(offset, options.max_bytes, blocking)?;
+            }
+        }
+        // The position of the bound is looked up as well.
+        self.check_before_read(bound_offset, 0, blocking)?;
+        let gaps = self.gaps.load();
+        let damage = first_unreadable(&gaps, options).filter(|damage| damage.start < bound_offset);
+        let limit = damage.as_ref().map_or(bound_offset, |damage| damage.start);
+        let segments = self.segments.load();
+        let mut found = None;
+        if offset < limit {
+            found = locate(&segments, options, limit, end, &gaps)?;
+        }
+        // Retention may have removed the segment during the lookup. It advances the log start offset before it removes
+        // files, so checking the offset again detects this.
+        self.check_range(offset, end)?;
+        match (found, damage) {
+            (Some(found), _) => Ok(Some((segments, found))),
+            // The offset is damaged, or compaction has removed all records between it and the damage.
+            (None, Some(damage)) => Err(ReadError::Corrupt {
+                first_offset: damage.start,
+                next_offset: damage.end,
+            }),
+            (None, None) => Ok(None),
+        }
     }
 
     fn check_range(&self, offset: i64, end: &End) -> Result<(), ReadError> {
@@ -267,6 +287,23 @@ impl Log {
         let index = index_of(&segments, from);
         aborted(&segments, index, from, upper, Blocking::Allowed)
     }
+}
+
+/// Returns the first offsets at or after the start of a read that damage makes unreadable. With `read_committed`, they include
+/// the transactions whose outcome is unknown.
+fn first_unreadable(gaps: &[DamagedRange], options: &ReadOptions<'_>) -> Option<Range<i64>> {
+    let is_read_committed = options.bound == ReadBound::LastStable;
+    gaps.iter()
+        .filter(|gap| gap.first_offset.max(options.offset) < gap.next_offset)
+        .map(|gap| {
+            let first = if is_read_committed {
+                gap.first_undecided_offset
+            } else {
+                gap.first_offset
+            };
+            first..gap.next_offset
+        })
+        .min_by_key(|offsets| offsets.start)
 }
 
 /// Repeats a lookup once if its segment was deleted between reading the segment list and opening the file. The second
@@ -309,7 +346,7 @@ fn locate(
         let Some(first) = first else {
             continue;
         };
-        // End the read before a damaged range, so that only the next read, which starts in the range, returns an error.
+        // The position of the bound may be after a damaged range.
         let gap = gaps
             .iter()
             .filter(|gap| gap.segment_base == segment.base_offset() && gap.position > first.position)

@@ -3,7 +3,8 @@
 //! Everything below the recovery point was synced and is only [checked when it is read](super::integrity). Later
 //! segments are read completely: size and checksum of each batch are verified, and the indexes are rebuilt.
 //!
-//! - An invalid *tail* (an interrupted write) is truncated, except in a completed segment below the recovery point.
+//! - An invalid *tail* (an interrupted write) is truncated, except in a completed segment below the recovery point, and after
+//!   a clean shutdown.
 //! - *Damage* followed by valid batches, in the same or a later segment, is retained as a [`DamagedRange`], and reads
 //!   inside it return an error. (Apache Kafka truncates at the first invalid batch and deletes everything after it, so a
 //!   flipped bit costs the rest of the partition.)
@@ -15,8 +16,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Segments;
-use super::batch_search::{BatchSearch, MISPLACED_BYTES_MAX};
+use super::batch_search::BatchSearch;
 use super::damaged_batch::first_record_offset;
+use super::integrity::{Mark, MarkedSegments};
 use super::load::Checkpointed;
 use super::producers::{self, apply_batch};
 use crate::batch::AnyBatch;
@@ -34,12 +36,16 @@ pub(super) struct Recovery<'a> {
     epochs: &'a mut EpochCache,
     /// Producer state at the current position, needed to rebuild the transaction indexes.
     producers: ProducerState,
-    /// Whether recovery has truncated the end of the previous segment.
+    /// Whether this or an earlier recovery has found that the end of the previous segment is lost.
     tail_was_cut: bool,
+    /// [`DamagedRange::first_undecided_offset`] for a lost end of the previous segment.
+    undecided_at_end: i64,
     /// Whether segments must be contiguous, because the log was never compacted. A gap before a segment then means that
     /// the end of the previous one was lost, even if its last batch is complete.
     is_gapless: bool,
-    recovery_point: i64,
+    known: Checkpointed,
+    /// Base offset of the first segment that is recovered because of an unclean shutdown, or `i64::MAX`.
+    pub unclean_from: i64,
     /// Whether the previous segment was read completely, so that `end_offset` is its actual end.
     end_was_recovered: bool,
     /// Whether segments or producer snapshots may have been removed.
@@ -57,14 +63,16 @@ impl<'a> Recovery<'a> {
         limits: SegmentLimits,
         epochs: &'a mut EpochCache,
         was_compacted: bool,
-        recovery_point: i64,
+        known: Checkpointed,
     ) -> Self {
         Self {
             dir: partition_dir,
             limits,
             epochs,
             is_gapless: !was_compacted,
-            recovery_point,
+            known,
+            unclean_from: i64::MAX,
+            undecided_at_end: 0,
             producers: ProducerState::default(),
             tail_was_cut: false,
             end_was_recovered: false,
@@ -76,18 +84,21 @@ impl<'a> Recovery<'a> {
     }
 
     /// Recovers the segments and returns the remaining ones. Afterwards, `end_offset` is the log end offset and `gaps`
-    /// contains the damaged ranges. The segments with the base offsets `damaged` are never trusted.
-    pub fn run(&mut self, segments: Segments, known: &Checkpointed, damaged: &[i64]) -> Result<Segments> {
-        let trusted = trusted_count(&segments, known);
+    /// contains the damaged ranges. The `marked` segments are never trusted.
+    pub fn run(&mut self, segments: Segments, marked: &MarkedSegments) -> Result<Segments> {
+        let trusted = trusted_count(&segments, &self.known);
+        self.unclean_from = segments
+            .get(trusted)
+            .map_or(i64::MAX, |first| first.base_offset());
         let mut kept: Segments = Vec::with_capacity(segments.len());
         let bases: Vec<i64> = segments.iter().map(|segment| segment.base_offset()).collect();
         for (index, segment) in segments.into_iter().enumerate() {
-            let mut is_trusted =
-                index < trusted && !damaged.contains(&segment.base_offset()) && has_usable_indexes(&segment);
+            let mark = marked.get(&segment.base_offset());
+            let mut is_trusted = index < trusted && mark.is_none() && has_usable_indexes(&segment);
             // Only the end of the last segment is determined, because this requires reading the segment.
             let mut end_offset = segment.base_offset();
             if is_trusted && index + 1 == bases.len() {
-                match verified_log_end(&segment, known)? {
+                match verified_log_end(&segment, &self.known)? {
                     Some(log_end) => end_offset = log_end,
                     None => is_trusted = false,
                 }
@@ -101,6 +112,7 @@ impl<'a> Recovery<'a> {
                 self.recover_segment(&segment, &kept, bases.get(index + 1).copied())?
             };
             if is_kept {
+                self.tail_was_cut |= mark == Some(&Mark::Incomplete);
                 kept.push(segment);
             }
         }
@@ -121,11 +133,15 @@ impl<'a> Recovery<'a> {
     ) -> Result<bool> {
         tracing::debug!(segment = %segment.log().path().display(), "recovering segment");
         let txn_index = segment.txn_index();
-        let old_aborts = txn_index.sanity_check().and_then(|()| txn_index.entries());
+        let old_aborts = txn_index
+            .sanity_check()
+            .and_then(|()| txn_index.entries())
+            .unwrap_or_default();
         segment.start_rebuild()?;
         if self.producers.end_offset() != segment.base_offset() {
             self.may_have_removed = true;
-            self.producers = producers::at_segment_start(self.dir, kept, &self.gaps, segment)?;
+            let is_synced = segment.base_offset() < self.unclean_from;
+            self.producers = producers::at_segment_start(self.dir, kept, &self.gaps, segment, is_synced)?;
         }
         let search = BatchSearch {
             file: &*segment.open_log()?,
@@ -133,7 +149,7 @@ impl<'a> Recovery<'a> {
             base: segment.base_offset(),
             next_base,
             is_gapless: self.is_gapless,
-            recovery_point: self.recovery_point,
+            recovery_point: self.known.recovery_point,
             invalid_bytes: Cell::new(0),
         };
         let mut progress = Progress {
@@ -141,16 +157,18 @@ impl<'a> Recovery<'a> {
             next_offset: segment.base_offset(),
             batches: 0,
         };
-        let (mut gaps, mut is_cut) = self.rebuild_around_damage(segment, &search, &mut progress)?;
-        // A synced segment has no torn tail. The rest may contain intact messages of magic 0 or 1, which the search does
-        // not recognize.
-        let synced_end = next_base.filter(|end| *end <= self.recovery_point);
-        if is_cut && let Some(end) = synced_end.filter(|end| progress.next_offset < *end) {
-            gaps.push(tail_gap(
-                segment,
-                progress.position..search.size,
-                progress.next_offset..end,
-            ));
+        let (mut gaps, mut is_cut) =
+            self.rebuild_around_damage(segment, &search, &old_aborts, &mut progress)?;
+        let undecided_at_end = self.first_undecided_offset(&old_aborts, progress.next_offset);
+        if is_cut
+            && let Some(end) = self
+                .synced_end(next_base)
+                .filter(|end| progress.next_offset < *end)
+        {
+            gaps.push(DamagedRange {
+                first_undecided_offset: undecided_at_end,
+                ..gap(segment, progress.position..search.size, progress.next_offset..end)
+            });
             (is_cut, progress.next_offset) = (false, end);
         } else if progress.batches == 0 && self.end_may_be_lost() && segment.base_offset() != self.end_offset
         {
@@ -164,17 +182,39 @@ impl<'a> Recovery<'a> {
             cut_tail(segment, progress.position)?;
         }
         if !gaps.is_empty() || next_base.is_some_and(|next| progress.next_offset < next) {
-            self.keep_aborts(segment, &old_aborts.unwrap_or_default())?;
+            self.keep_aborts(segment, &old_aborts)?;
         }
         self.record_gap(segment, kept);
         self.gaps.append(&mut gaps);
         // Do not create missing index files of the last segment: with thousands of small logs, this would take most of
         // the recovery time. The next roll or clean shutdown creates them.
         segment.finish_rebuild(next_base.is_some() || segment.has_some_index())?;
-        self.tail_was_cut = is_cut;
+        (self.tail_was_cut, self.undecided_at_end) = (is_cut, undecided_at_end);
         self.end_was_recovered = true;
         self.end_offset = progress.next_offset;
         Ok(true)
+    }
+
+    /// Returns the end offset of a segment if all of it was synced. Its invalid end is then damage, not an interrupted write:
+    /// truncating it would make other replicas remove their copies of these records.
+    fn synced_end(&self, next_base: Option<i64>) -> Option<i64> {
+        if self.known.clean_shutdown {
+            return Some(next_base.unwrap_or(self.known.recovery_point));
+        }
+        next_base.filter(|end| *end <= self.known.recovery_point)
+    }
+
+    /// Returns [`DamagedRange::first_undecided_offset`] for damage that starts at the current position, at offset `damaged`.
+    /// The absence of a transaction from `old_aborts` proves nothing, because a crash may have lost its entry.
+    fn first_undecided_offset(&self, old_aborts: &[AbortedTxn], damaged: i64) -> i64 {
+        let later_aborts = old_aborts.iter().filter(|txn| txn.last_offset >= damaged);
+        let undecided = self.producers.entries().filter_map(|entry| {
+            let first = entry.txn_first_offset?;
+            let is_same =
+                |txn: &AbortedTxn| txn.producer_id == entry.producer_id && txn.first_offset <= first;
+            (!later_aborts.clone().any(is_same)).then_some(first)
+        });
+        undecided.fold(damaged, i64::min)
     }
 
     /// Indexes all valid batches. Returns the damaged ranges between them, and whether invalid bytes follow the last one.
@@ -182,6 +222,7 @@ impl<'a> Recovery<'a> {
         &mut self,
         segment: &Segment,
         search: &BatchSearch<'_>,
+        old_aborts: &[AbortedTxn],
         progress: &mut Progress,
     ) -> Result<(Vec<DamagedRange>, bool)> {
         let failed = |error| segment.walk_failed(error);
@@ -195,11 +236,10 @@ impl<'a> Recovery<'a> {
             };
             let first_offset = first_record_offset(search.file, &next).map_err(failed)?;
             let next_offset = first_offset.max(progress.next_offset);
-            gaps.push(gap(
-                segment,
-                damage..next.position,
-                progress.next_offset..next_offset,
-            ));
+            gaps.push(DamagedRange {
+                first_undecided_offset: self.first_undecided_offset(old_aborts, progress.next_offset),
+                ..gap(segment, damage..next.position, progress.next_offset..next_offset)
+            });
             (progress.position, progress.next_offset) = (next.position, next_offset);
         }
         Ok((gaps, false))
@@ -233,12 +273,10 @@ impl<'a> Recovery<'a> {
             && self.end_may_be_lost()
             && self.end_offset < segment.base_offset()
         {
+            let size = previous.size_bytes();
             self.gaps.push(DamagedRange {
-                segment_base: previous.base_offset(),
-                position: previous.size_bytes(),
-                end: previous.size_bytes(),
-                first_offset: self.end_offset,
-                next_offset: segment.base_offset(),
+                first_undecided_offset: self.undecided_at_end,
+                ..gap(previous, size..size, self.end_offset..segment.base_offset())
             });
         }
         self.tail_was_cut = false;
@@ -255,7 +293,7 @@ impl<'a> Recovery<'a> {
     ) -> Result<Option<u64>> {
         let mut walk = BatchIter::batches(search.file, progress.position, search.size);
         let failed = |error| segment.walk_failed(error);
-        let mut next_copy_search = 0;
+        let (mut is_copy_searched, mut copy) = (false, None);
         loop {
             progress.position = walk.position();
             let (positioned, bytes) = match walk.next_complete() {
@@ -268,17 +306,13 @@ impl<'a> Recovery<'a> {
             if !is_accepted.map_err(failed)? {
                 return Ok(Some(progress.position));
             }
-            // In a log without compaction, batches after an offset gap may be a misplaced copy of later ones.
-            if search.is_gapless
-                && positioned.first_offset() > progress.next_offset
-                && positioned.position >= next_copy_search
-            {
-                let is_copy = search.is_misplaced_copy(&positioned, progress.next_offset);
-                if is_copy.map_err(failed)? {
-                    return Ok(Some(progress.position));
-                }
-                // Limits the work in a segment with many gaps.
-                next_copy_search = positioned.position + MISPLACED_BYTES_MAX;
+            // Batches after an offset gap may be a misplaced copy of later ones.
+            if positioned.first_offset() > progress.next_offset && !is_copy_searched {
+                let found = search.find_misplaced_copy(progress.position, progress.next_offset);
+                (is_copy_searched, copy) = (true, found.map_err(failed)?);
+            }
+            if copy.is_some_and(|(position, _)| position == progress.position) {
+                return Ok(Some(progress.position));
             }
             segment.reindex(&positioned, self.limits)?;
             self.record_batch(segment, &positioned, bytes)?;
@@ -336,46 +370,41 @@ struct Progress {
 }
 
 fn gap(segment: &Segment, positions: Range<u64>, offsets: Range<i64>) -> DamagedRange {
-    let gap = DamagedRange {
+    tracing::error!(segment = %segment.log().path().display(), ?positions, ?offsets, "segment contains damaged records");
+    DamagedRange {
         segment_base: segment.base_offset(),
         position: positions.start,
         end: positions.end,
         first_offset: offsets.start,
         next_offset: offsets.end,
-    };
-    tracing::error!(segment = %segment.log().path().display(), ?gap,
-        "segment contains damaged records; keeping the records after them");
-    gap
-}
-
-fn tail_gap(segment: &Segment, positions: Range<u64>, offsets: Range<i64>) -> DamagedRange {
-    let gap = DamagedRange {
-        segment_base: segment.base_offset(),
-        position: positions.start,
-        end: positions.end,
-        first_offset: offsets.start,
-        next_offset: offsets.end,
-    };
-    tracing::error!(segment = %segment.log().path().display(), ?gap, "segment ends with damaged records");
-    gap
+        first_undecided_offset: offsets.start,
+    }
 }
 
 /// Returns the damaged ranges in the first `size` bytes of a segment that ends at `end_offset`. Changes no file.
-pub(super) fn find_damage(segment: &Segment, size: u64, end_offset: i64) -> Result<Vec<DamagedRange>> {
+pub(super) fn find_damage(
+    segment: &Segment,
+    size: u64,
+    end_offset: i64,
+    is_gapless: bool,
+) -> Result<Vec<DamagedRange>> {
     let file = segment.open_log()?;
     let search = BatchSearch {
         file: &file,
         size,
         base: segment.base_offset(),
         next_base: Some(end_offset),
-        is_gapless: false,
+        is_gapless,
         recovery_point: end_offset,
         invalid_bytes: Cell::new(0),
     };
     let failed = |error| segment.walk_failed(error);
     let (mut gaps, mut position, mut expected) = (Vec::new(), 0, segment.base_offset());
     loop {
-        (position, expected) = search.skip_valid(position, size, expected).map_err(failed)?;
+        (position, expected) = match search.find_misplaced_copy(position, expected).map_err(failed)? {
+            Some(copy) => copy,
+            None => search.skip_valid(position, size, expected).map_err(failed)?,
+        };
         let Some(next) = search.resume_after(position, expected).map_err(failed)? else {
             break;
         };
@@ -384,7 +413,7 @@ pub(super) fn find_damage(segment: &Segment, size: u64, end_offset: i64) -> Resu
         (position, expected) = (next.position, next_offset);
     }
     if position < size || segment.indexes_refer_to(expected, end_offset)? {
-        gaps.push(tail_gap(segment, position..size, expected..end_offset));
+        gaps.push(gap(segment, position..size, expected..end_offset));
     }
     Ok(gaps)
 }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
-use super::Log;
 use super::read::look_twice;
+use super::{Log, first_damaged_offset};
+use crate::batch::header::NO_LEADER_EPOCH;
 use crate::batch::{self, AnyBatch, BatchError, Codec};
 use crate::batch_iter::{BatchIter, HEADER_CHUNK_BYTES, PositionedBatch};
 use crate::error::{Result, StorageError};
@@ -28,12 +29,27 @@ pub struct FoundTimestamp {
 }
 
 impl Log {
-    /// Returns the first record whose timestamp is at least `timestamp`.
+    /// Returns the first record whose timestamp is at least `timestamp`. If a damaged range directly precedes it and may contain
+    /// such a record, returns the start of that range, so that a consumer does not skip it without an error.
     pub fn offset_for_timestamp(&self, timestamp: i64, blocking: Blocking) -> Result<Option<FoundTimestamp>> {
-        look_twice(
+        let found = look_twice(
             || self.find_timestamp(timestamp, blocking),
             StorageError::is_not_found,
-        )
+        )?;
+        if found.is_some_and(|found| found.timestamp == timestamp) {
+            return Ok(found);
+        }
+        let (gaps, next) = (
+            self.gaps.load(),
+            found.map_or(self.log_end_offset(), |found| found.offset),
+        );
+        let before = gaps.iter().filter(|gap| gap.next_offset == next);
+        let damaged = first_damaged_offset(before, self.log_start_offset()).map(|offset| FoundTimestamp {
+            offset,
+            timestamp,
+            leader_epoch: self.epoch_of(offset).unwrap_or(NO_LEADER_EPOCH),
+        });
+        Ok(damaged.or(found))
     }
 
     /// Returns the first record with the maximum timestamp of the log.

@@ -146,6 +146,7 @@ impl Log {
         self.publish_epoch(&epochs);
         drop(epochs);
         self.rebuild_producers(writer, offset)?;
+        self.try_mark_damaged_segments();
         self.disk().sync_dir(&self.dir.path())?;
         // The recovery point in the checkpoint file may be above `offset`. After a crash, recovery would then not
         // verify the records that replace the truncated ones.

@@ -309,7 +309,11 @@ fn unreadable_logs_are_marked_uncleanable() {
         matches!(failed, Err(CleanError::Storage(StorageError::Corrupt { .. }))),
         "{failed:?}"
     );
-    assert_eq!(bench.files(), before);
+    assert_eq!(
+        bench.files(),
+        [before, vec!["damaged-segments".to_owned()]].concat()
+    );
+    assert_eq!(bench.log.first_damaged_offset(), Some(0));
 }
 
 /// Offset gaps from earlier compactions are not treated as damage after the topic is no longer compacted.

@@ -7,7 +7,12 @@ use crate::batch::BatchHeader;
 use crate::batch::control::EndTxn;
 
 /// Closes the log cleanly, changes one of its files, and opens the log again.
-fn restart_with_damage(bench: &mut Bench, base: i64, suffix: &str, change: impl FnOnce(&mut Vec<u8>)) {
+pub(super) fn restart_with_damage(
+    bench: &mut Bench,
+    base: i64,
+    suffix: &str,
+    change: impl FnOnce(&mut Vec<u8>),
+) {
     bench.log.close().unwrap();
     let path = bench.file(&format!("{base:020}.{suffix}"));
     let mut bytes = std::fs::read(&path).unwrap();
@@ -95,7 +100,8 @@ fn a_damaged_offset_in_the_last_batch_does_not_move_the_log_end() {
         let last = bytes.len() - batch_bytes(bytes);
         bytes[last + 5] ^= 1;
     });
-    assert_eq!(bench.log.log_end_offset(), 58);
+    assert_eq!(bench.log.log_end_offset(), 60);
+    assert_eq!(damaged_offsets(&bench.log), [(58, 60)]);
 }
 
 #[test]
@@ -214,7 +220,7 @@ fn a_removed_segment_is_not_searched_for_damage() {
     let removed = Arc::clone(&bench.log.segments()[2]);
     bench.log.truncate_to(bases[1] + 2).unwrap();
     assert_eq!(bench.log.extent_of(&removed), None);
-    bench.log.record_damaged_ranges(&removed).unwrap();
+    bench.log.record_damaged_ranges(&removed, false).unwrap();
     assert!(bench.log.gaps().is_empty());
 }
 
