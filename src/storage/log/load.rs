@@ -125,13 +125,12 @@ impl UnrecoveredLog {
         let (gaps, mut end_offset, unclean_from) =
             (recovery.gaps, recovery.end_offset, recovery.unclean_from);
         let mut is_as_found = !recovery.may_have_removed;
+        let partition = &self.identity.topic_partition;
         if end_offset < known.recovery_point {
-            let partition = &self.identity.topic_partition;
             tracing::warn!(%partition, end_offset, recovery_point = known.recovery_point,
                 "log ends before its recovery point; synced records may be lost");
         }
         if end_offset < known.log_start {
-            let partition = &self.identity.topic_partition;
             tracing::warn!(%partition, end_offset, log_start = known.log_start,
                 "log end offset is below the log start offset; starting an empty log");
             for segment in segments.drain(..) {
