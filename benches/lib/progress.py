@@ -13,14 +13,15 @@ import side_by_side  # noqa: F401  Adds compat/lib to the module path.
 from build import java_classes
 from jvm import java_command
 
-TOPIC, PARTITIONS = "written", 3
+TOPIC = "written"
 INTERVAL_S = 0.005
 
 
 class Client(threading.Thread):
-    def __init__(self, workload, bootstrap, request_timeout_ms):
+    def __init__(self, workload, bootstrap, partitions, request_timeout_ms, librdkafka_settings):
         super().__init__(daemon=True)
-        self.workload, self.bootstrap, self.request_timeout_ms = workload, bootstrap, request_timeout_ms
+        self.workload, self.bootstrap, self.partitions = workload, bootstrap, partitions
+        self.request_timeout_ms, self.librdkafka_settings = request_timeout_ms, librdkafka_settings
         self.times = defaultdict(list)
         self.has_ended = threading.Event()
 
@@ -32,7 +33,7 @@ class Client(threading.Thread):
         """Returns whether every partition of the workload has an acknowledgement after this time."""
         if not self.is_alive():
             raise SystemExit(f"the client with the workload {self.workload} failed")
-        partitions = range(PARTITIONS if self.workload == "records" else 1)
+        partitions = range(self.partitions if self.workload == "records" else 1)
         return all(self.times[partition] and self.times[partition][-1] > since for partition in partitions)
 
     def longest_gap_ms(self, partition, since):
@@ -49,7 +50,7 @@ class Librdkafka(Client):
     def records(self):
         producer = self.producer({})
         while not self.has_ended.is_set():
-            for partition in range(PARTITIONS):
+            for partition in range(self.partitions):
                 producer.produce(TOPIC, b"x" * 100, partition=partition, on_delivery=self.delivered)
             producer.poll(0)
             time.sleep(INTERVAL_S)
@@ -59,7 +60,7 @@ class Librdkafka(Client):
         producer.init_transactions()
         while not self.has_ended.is_set():
             producer.begin_transaction()
-            for partition in range(PARTITIONS):
+            for partition in range(self.partitions):
                 producer.produce(TOPIC, b"x" * 100, partition=partition)
             producer.commit_transaction()
             self.times[0].append(time.time())
@@ -67,7 +68,8 @@ class Librdkafka(Client):
 
     def commits(self):
         from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
-        consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": "librdkafka", "enable.auto.commit": False, "log_level": 0})
+        consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": "librdkafka", "enable.auto.commit": False, "log_level": 0,
+                             **self.librdkafka_settings})
         consumer.subscribe([TOPIC])
         # librdkafka leaves the retry to the application after these errors.
         retriable = (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS)
@@ -85,7 +87,8 @@ class Librdkafka(Client):
     def producer(self, settings):
         from confluent_kafka import Producer
         timeouts = {"request.timeout.ms": self.request_timeout_ms, "socket.timeout.ms": self.request_timeout_ms}
-        return Producer({"bootstrap.servers": self.bootstrap, "enable.idempotence": True, "linger.ms": 0, "log_level": 0, **timeouts, **settings})
+        return Producer({"bootstrap.servers": self.bootstrap, "enable.idempotence": True, "linger.ms": 0, "log_level": 0, **timeouts, **settings,
+                         **self.librdkafka_settings})
 
     def delivered(self, error, message):
         if error:
@@ -96,10 +99,10 @@ class Librdkafka(Client):
 class Java(Client):
     """Runs java/Progress.java."""
 
-    def __init__(self, workload, bootstrap, request_timeout_ms):
-        super().__init__(workload, bootstrap, request_timeout_ms)
+    def __init__(self, *settings):
+        super().__init__(*settings)
         class_path = java_classes("failover-client", Path(__file__).parent / "java")
-        arguments = map(str, (workload, bootstrap, TOPIC, PARTITIONS, request_timeout_ms))
+        arguments = map(str, (self.workload, self.bootstrap, TOPIC, self.partitions, self.request_timeout_ms))
         command = java_command("-Xmx256m", "-Dkafka.loglevel=OFF", "-cp", class_path, "Progress", *arguments)
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
 

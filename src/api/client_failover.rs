@@ -11,14 +11,16 @@
 //! For librdkafka's consumers, Metadata omits the broker. They may have sent FindCoordinator to it, and retry only after
 //! they have closed it. Brokers that hang are not listed either, because clients would wait for their responses.
 //!
-//! A node detects that a broker has ended only if it replicates partitions from that broker.
+//! A node detects that a broker has ended only if it replicates partitions from that broker. All nodes detect the end of
+//! a controlled shutdown, and list that broker for producers in the same way.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
-use ottla_metadata::Image;
+use ottla_metadata::{Delta, Image};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -29,6 +31,28 @@ use super::Ctx;
 const FENCING_MAX_MS: i64 = 200;
 /// Metadata responses list the broker for this long after it has ended.
 const LISTED_MS: i64 = 2_000;
+
+/// Brokers that have completed a controlled shutdown, with the monotonic time at which this node applied their fencing.
+#[derive(Default)]
+pub struct StoppedBrokers(Mutex<BTreeMap<i32, i64>>);
+
+impl StoppedBrokers {
+    /// Records the controlled shutdowns that end with this change from `before` to `image`.
+    pub(super) fn record(&self, before: &Image, image: &Image, delta: &Delta, now_ms: i64) {
+        for id in delta.brokers.iter().filter(|id| is_active(before, **id)) {
+            let broker = image.brokers.get(id);
+            if broker.is_some_and(|broker| broker.fenced && broker.in_controlled_shutdown) {
+                self.0.lock().insert(*id, now_ms);
+            }
+        }
+    }
+
+    fn within(&self, limit_ms: i64, now_ms: i64) -> BTreeMap<i32, i64> {
+        let mut brokers = self.0.lock();
+        brokers.retain(|_, stopped_ms| now_ms - *stopped_ms < limit_ms);
+        brokers.clone()
+    }
+}
 
 /// Returns the brokers that have closed their connection to this one within the last `limit_ms`, with the monotonic time.
 fn ended(ctx: &Ctx, limit_ms: i64) -> BTreeMap<i32, i64> {
@@ -44,7 +68,9 @@ fn ended(ctx: &Ctx, limit_ms: i64) -> BTreeMap<i32, i64> {
 pub(super) fn listed(ctx: &Ctx, request: &MetadataRequest) -> BTreeMap<i32, i64> {
     let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     if request.allow_auto_topic_creation && names_topics {
-        ended(ctx, LISTED_MS)
+        let mut brokers = ended(ctx, LISTED_MS);
+        brokers.extend(ctx.node.stopped_brokers.within(LISTED_MS, ctx.monotonic_ms()));
+        brokers
     } else {
         BTreeMap::new()
     }
@@ -78,7 +104,6 @@ fn is_active(image: &Image, broker_id: i32) -> bool {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use ottla_metadata::Delta;
     use ottla_metadata::records::{FenceBrokerRecord, Record, RegisterBrokerRecord};
 
     use super::*;

@@ -7,7 +7,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_base::Clock;
 use ottla_config::{BrokerConfig, SettingError};
 use ottla_coordinator_runtime::{
-    DeadLetterWriter, GroupCoordinator, MarkerWriter, SharePersister, TransactionCoordinator,
+    DeadLetterWriter, EndOffsets, GroupCoordinator, MarkerWriter, SharePersister, TransactionCoordinator,
 };
 use ottla_credentials::TlsListeners;
 use ottla_kraft::ControllerLink;
@@ -21,6 +21,7 @@ use ottla_wire::header::ResponseHeader;
 use ottla_wire::service::ConnectionInfo;
 
 use super::authorizer::Authorizer;
+use super::client_failover::StoppedBrokers;
 use super::cpu_permits::CpuPermits;
 use super::data::FetchState;
 use super::elections::UncleanElections;
@@ -69,6 +70,9 @@ pub struct Node {
     pub meters: RequestMetrics,
     pub telemetry_patterns: PatternCache,
     pub unclean_elections: UncleanElections,
+    pub stopped_brokers: StoppedBrokers,
+    /// Requests the end offsets of partitions from their leaders, for the lag of groups.
+    pub end_offsets: EndOffsets,
     pub clock: Arc<dyn Clock>,
     pub started_ms: i64,
 }
@@ -91,6 +95,8 @@ impl Node {
         }
         self.unclean_elections
             .count_elections(&self.image.load(), image, delta);
+        self.stopped_brokers
+            .record(&self.image.load(), image, delta, self.clock.monotonic_ms());
         self.image.store(Arc::clone(image));
     }
 }

@@ -50,6 +50,13 @@ fn has_telemetry_subscriptions(node: &Node) -> bool {
     image.configs.of_kind(ConfigKind::ClientMetrics).next().is_some()
 }
 
+/// Returns whether other brokers may have taken over partitions without this broker noticing it. As their outdated leader,
+/// it would acknowledge records with `acks=1` that are truncated later, and its metadata would keep clients away from the
+/// new leaders.
+fn may_be_superseded(node: &Node) -> bool {
+    node.controller.is_metadata_blocked() && node.image.load().brokers.len() > 1
+}
+
 /// Request service of the node, as used by `net`.
 pub struct Dispatch {
     node: Arc<Node>,
@@ -84,6 +91,9 @@ impl Dispatch {
         mut frame: Bytes,
     ) -> Result<Reply<Response>, WireError> {
         let frame_bytes = frame.len();
+        if may_be_superseded(&self.node) && !connection.listener.is_controller {
+            return Ok(Reply::Now(Response::close("metadata log is blocked")));
+        }
         if connection.listener.protocol.has_sasl()
             && let Some(reply) = sasl::admit(&self.node, connection, &frame)
         {
@@ -117,7 +127,7 @@ impl Dispatch {
             reply = request.complete(reply);
         }
         Ok(match started {
-            Some(started) => request_metrics::time(&self.node, row, connection, started, reply),
+            Some(started) => request_metrics::time(&self.node, row, version, connection, started, reply),
             None => reply,
         })
     }

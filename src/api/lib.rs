@@ -10,7 +10,7 @@
 //! row in `table.rs`. ApiVersions then advertises it.
 
 pub mod authorizer;
-mod client_failover;
+pub mod client_failover;
 mod conversions;
 pub mod cpu_permits;
 mod ctx;
@@ -20,6 +20,7 @@ mod endpoints;
 mod forwarding;
 mod internal_requests;
 mod operations;
+pub mod request_failures;
 mod request_log;
 pub mod request_metrics;
 pub mod table;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use ottla_wire::service::ConnectionInfo;
 
 use super::ctx::Node;
+use super::request_failures::RequestFailures;
 use super::table::{ROWS, Row};
 use super::{Reply, Response};
 
@@ -58,6 +59,7 @@ pub enum Part {
 const PARTS: usize = 3;
 
 pub struct RequestMetrics {
+    pub failures: RequestFailures,
     stripes: [Stripe; STRIPES],
     times: [OnceLock<Box<[Times; PARTS]>>; NAMES],
     began: Instant,
@@ -92,6 +94,7 @@ pub struct RequestCount {
 impl Default for RequestMetrics {
     fn default() -> Self {
         Self {
+            failures: RequestFailures::default(),
             stripes: std::array::from_fn(|_| Stripe(std::array::from_fn(|_| AtomicU64::new(0)))),
             times: std::array::from_fn(|_| OnceLock::new()),
             began: Instant::now(),
@@ -165,6 +168,14 @@ impl RequestMetrics {
         counts
     }
 
+    /// Returns the number of requests with which clients have written or read records.
+    pub fn client_data_requests(&self) -> u64 {
+        let counts = self.counts().into_iter();
+        let of_clients =
+            counts.filter(|count| ["Produce", FETCH_NAMES[0], "ShareFetch"].contains(&count.request));
+        of_clients.map(|count| count.count).sum()
+    }
+
     fn timed(&self, name: usize, local: Duration, remote: Duration) {
         let parts = self.times[name].get_or_init(Box::default);
         let since_start = self.began.elapsed();
@@ -196,10 +207,11 @@ fn is_for_replica(row: &Row, connection: &ConnectionInfo) -> bool {
         && (connection.listener.is_controller || connection.is_replica.load(Ordering::Relaxed))
 }
 
-/// Records the duration of a request when its response is ready.
+/// Records the duration of a request when its response is ready, and the errors of requests other than Produce and Fetch.
 pub(super) fn time(
     node: &Arc<Node>,
     row: &'static Row,
+    version: i16,
     connection: &ConnectionInfo,
     started: Instant,
     reply: Reply<Response>,
@@ -214,6 +226,9 @@ pub(super) fn time(
         let remote = started.elapsed().saturating_sub(local);
         for name in [Some(row.key as usize), kind].into_iter().flatten() {
             node.meters.timed(name, local, remote);
+        }
+        if !row.class.is_data() {
+            node.meters.failures.record_response(row, version, &response);
         }
         response
     })

@@ -122,6 +122,7 @@ fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response
             let field_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
             row.throttle_field.set(body, ctx.api_version, field_ms);
         }
+        ctx.node.meters.failures.record_throttled(row, throttle_ms);
         response.then = Next::Mute(throttle_ms);
     }
     response

@@ -6,6 +6,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use ottla_api::Node;
 use ottla_api::authorizer::Authorizer;
+use ottla_api::client_failover::StoppedBrokers;
 use ottla_api::cpu_permits::CpuPermits;
 use ottla_api::data::FetchState;
 use ottla_api::elections::UncleanElections;
@@ -18,8 +19,8 @@ use ottla_config::{Address, BrokerConfig, Settings};
 use ottla_coordinator_runtime::transaction_coordinator::cluster::{ClusterMarkers, ClusterVerifier};
 use ottla_coordinator_runtime::transaction_coordinator::markers::{LocalMarkers, MarkerSender};
 use ottla_coordinator_runtime::{
-    DeadLetterWriter, GroupCoordinator, GroupOptions, MarkerWriter, OtherBrokers, ShareCoordinator,
-    ShareOptions, SharePersister, TransactionCoordinator, TransactionOptions,
+    DeadLetterWriter, EndOffsets, GroupCoordinator, GroupOptions, MarkerWriter, OtherBrokers,
+    ShareCoordinator, ShareOptions, SharePersister, TransactionCoordinator, TransactionOptions,
 };
 use ottla_credentials::TlsListeners;
 use ottla_kraft::ControllerLink;
@@ -87,6 +88,7 @@ pub(super) fn assemble(
         config: config.clone(),
         image: ArcSwap::from_pointee(Image::empty()),
         authorizer: Authorizer::of(config),
+        end_offsets: end_offsets(config, controller, brokers, &replicas),
         replicas,
         controller: controller.clone(),
         unreachable_peers: brokers.as_ref().err().cloned(),
@@ -106,6 +108,7 @@ pub(super) fn assemble(
         meters: RequestMetrics::default(),
         telemetry_patterns: PatternCache::default(),
         unclean_elections: UncleanElections::default(),
+        stopped_brokers: StoppedBrokers::default(),
         clock: clock.clone(),
         started_ms: clock.now_ms(),
     })
@@ -173,6 +176,19 @@ fn share_persister(
         config: config.clone(),
         controller: controller.clone(),
     })
+}
+
+fn end_offsets(
+    config: &BrokerConfig,
+    controller: &ControllerLink,
+    brokers: &PeerSettingsResult,
+    replicas: &Arc<ReplicaManager>,
+) -> EndOffsets {
+    let others = brokers.as_ref().ok();
+    EndOffsets::new(
+        replicas.clone(),
+        others.map(|settings| other_brokers(config, settings, controller)),
+    )
 }
 
 fn dead_letter_writer(

@@ -3,40 +3,77 @@
 //! startup (KIP-858).
 //!
 //! Without this report, the controller would not know which replicas a failed log directory contained, and would keep
-//! them as leaders.
+//! them as leaders. Replicas that cannot write, for example on a full disk, are reported as lost for the same reason.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_base::ErrorCode;
+use ottla_api::Node;
+use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_kraft::ControllerLink;
 use ottla_kraft::metadata_publisher::Subscriber;
 use ottla_metadata::{Delta, Image};
 use ottla_replica::ReplicaManager;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 use tracing::warn;
 
 /// Delay before a rejected assignment is sent again. During startup, the controller rejects it until this broker is
 /// registered.
 const PAUSE: Duration = Duration::from_millis(500);
+/// Interval at which unwritable replicas are tested.
+const WRITE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Receives metadata changes after the replica manager has applied them.
 pub struct AssignmentsManager {
-    pub replicas: Arc<ReplicaManager>,
-    pub controller: ControllerLink,
-    pub runtime: tokio::runtime::Handle,
+    replicas: Arc<ReplicaManager>,
+    controller: ControllerLink,
+    runtime: tokio::runtime::Handle,
 }
 
 impl Subscriber for AssignmentsManager {
     fn apply(&mut self, image: &Arc<Image>, delta: &Delta) {
-        let broker_id = self.replicas.node_id();
-        let assignments = self.replicas.misplaced(image, delta);
+        self.send(self.replicas.misplaced(image, delta));
+    }
+}
+
+impl AssignmentsManager {
+    /// Must be called on the runtime of the node.
+    pub fn new(node: &Node) -> Self {
+        Self {
+            replicas: node.replicas.clone(),
+            controller: node.controller.clone(),
+            runtime: tokio::runtime::Handle::current(),
+        }
+    }
+
+    /// Reports replicas that become unwritable, and those that can write again, until the future is dropped.
+    pub async fn report_unwritable(self) {
+        // The check runs in its own task, so that a disk that hangs does not delay the reports for other disks.
+        let mut checks = JoinSet::new();
+        loop {
+            tokio::select! {
+                () = self.replicas.writability_changed() => self.send(self.replicas.pending_assignments()),
+                Some(_) = checks.join_next() => {}
+            }
+            if checks.is_empty() && self.replicas.has_unwritable() {
+                let replicas = self.replicas.clone();
+                checks.spawn(async move {
+                    sleep(WRITE_CHECK_INTERVAL).await;
+                    spawn_blocking(move || replicas.check_unwritable()).await
+                });
+            }
+        }
+    }
+
+    /// Sends the assignments from a separate task. The controller waits until its subscribers have applied a change, so a
+    /// subscriber that waited for the controller would cause a deadlock. If requests overtake each other, the resulting
+    /// metadata change causes a correction.
+    fn send(&self, assignments: Vec<(TopicIdPartition, Uuid)>) {
         if assignments.is_empty() {
             return;
         }
-        // Send the assignment from a separate task. The controller waits until its subscribers have applied a change,
-        // so a subscriber that waited for the controller would cause a deadlock.
-        let controller = self.controller.clone();
+        let (broker_id, controller) = (self.replicas.node_id(), self.controller.clone());
         self.runtime.spawn(async move {
             let send = || controller.assign_replicas_to_dirs(broker_id, assignments.clone());
             tokio::select! {

@@ -23,7 +23,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::{error, info};
 
-use super::{BrokerError, LogDirSet};
+use super::assignments_manager::AssignmentsManager;
+use super::{BrokerError, LogDirSet, client_redirection};
 
 /// How long a shutdown waits until the controller has elected other leaders; the same limit as in Kafka.
 const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(5 * 60);
@@ -39,6 +40,7 @@ pub(super) struct BrokerRole {
     lifecycle: Arc<BrokerLifecycle>,
     dir_failures: Arc<FailedDirs>,
     heartbeats: JoinHandle<()>,
+    unwritable_reports: JoinHandle<()>,
     /// `None` if no connections to other brokers are configured; such a node is the only broker.
     replication: Option<Replication>,
     log_manager: LogManager,
@@ -76,6 +78,7 @@ impl BrokerRole {
             lifecycle,
             dir_failures,
             heartbeats,
+            unwritable_reports: tokio::spawn(AssignmentsManager::new(node).report_unwritable()),
             replication,
             log_manager,
             log_cleaner,
@@ -121,11 +124,15 @@ impl BrokerRole {
         error!("{why}");
     }
 
-    /// Performs the controlled shutdown: serves requests until other brokers have taken over the partitions, then
-    /// stops replication.
-    pub async fn leave(&mut self) {
+    /// Performs the controlled shutdown: serves requests until other brokers have taken over the partitions and
+    /// the clients have moved to them, then stops replication.
+    pub async fn leave(&mut self, node: &Node) {
+        let redirects_clients = client_redirection::is_needed(node);
         self.end_heartbeats().await;
         match timeout(CONTROLLED_SHUTDOWN_MAX, self.lifecycle.controlled_shutdown()).await {
+            Ok(Ok(())) if redirects_clients => {
+                client_redirection::wait_until_quiet(|| node.meters.client_data_requests()).await;
+            }
             Ok(Ok(())) => {}
             Ok(Err(problem)) => error!(%problem, "controlled shutdown failed"),
             Err(_) => error!("controlled shutdown timed out: no response from the controller"),
@@ -154,6 +161,7 @@ impl BrokerRole {
     /// Stops all log maintenance; no task uses the logs when this returns. Returns the broker epoch of the
     /// registration.
     pub async fn end(self) -> i64 {
+        self.unwritable_reports.abort();
         if let Some(log_cleaner) = self.log_cleaner {
             log_cleaner.stop().await;
         }

@@ -12,10 +12,14 @@ pub(super) async fn open(broker: &Broker) -> Console {
     let node = broker.node.clone();
     let settings = ConsoleSettings::of(&node.config);
     let counts: ConnectionCounts = broker.server.admission();
+    let handshakes = counts.clone();
     let cleaner = broker.broker_role.as_ref().and_then(BrokerRole::cleaner_stats);
     let sources = Sources {
         node,
         connections: Box::new(move || counts.open_by_listener()),
+        failed_handshakes: Box::new(move |listener| {
+            handshakes.of(listener).failed_handshakes(&listener.name)
+        }),
         cleaner: cleaner.map(|stats| Box::new(move || readings(stats())) as Box<_>),
     };
     Console::open(&settings, sources).await

@@ -3,7 +3,8 @@
 //! ```text
 //! open:   ports -> log dirs (lock) -> metadata log -> keys of TLS -> coordinators -> logs (recovered) -> register -> publish
 //!         -> serve controllers -> unfenced -> serve clients
-//! close:  controlled shutdown -> connections drained -> coordinators -> controller -> logs flushed, markers, locks
+//! close:  controlled shutdown -> clients redirected -> connections drained -> coordinators -> controller
+//!         -> logs flushed, markers, locks
 //! ```
 //! A controller in a quorum opens its listener before it has loaded the metadata, because it needs the other controllers for
 //! that. A node without the broker role has only the metadata log and no broker registration; [`broker_role`] contains the components
@@ -13,6 +14,7 @@ mod alter_partition_manager;
 mod assembly;
 mod assignments_manager;
 mod broker_role;
+mod client_redirection;
 mod console;
 mod dir_identity;
 mod endpoints;
@@ -268,7 +270,7 @@ impl Broker {
         self.key_watch.abort();
         self.node.controller.stop_waiting_for_resources();
         if let Some(role) = &mut self.broker_role {
-            role.leave().await;
+            role.leave(&self.node).await;
         }
         if let Ok(controller) = self.node.controller.here() {
             controller.resign().await;
@@ -502,11 +504,7 @@ fn publisher(
 
 /// Returns the subscriber that loads the coordinator state of the partitions that this broker leads.
 fn coordinators(node: &Arc<Node>) -> impl Subscriber + use<> {
-    let mut dirs = AssignmentsManager {
-        replicas: node.replicas.clone(),
-        controller: node.controller.clone(),
-        runtime: tokio::runtime::Handle::current(),
-    };
+    let mut dirs = AssignmentsManager::new(node);
     let node = node.clone();
     move |image: &Arc<Image>, delta: &Delta| {
         let replicas = &node.replicas;

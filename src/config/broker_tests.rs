@@ -308,7 +308,7 @@ fn a_jmx_agent_produces_a_hint_to_the_metrics() {
     ] {
         let warnings = notices(options, "");
         assert!(
-            warnings.contains(&format!("ottla.console.listeners{at}serves")),
+            warnings.contains(&format!("ottla.metrics.listeners{at}serves")),
             "{warnings}"
         );
         assert_eq!(notices(options, "localhost:9644"), "");

@@ -12,6 +12,7 @@ use super::sasl::Findings;
 use super::settings::Settings;
 
 const LISTENERS: &str = "ottla.console.listeners";
+const METRICS_LISTENERS: &str = "ottla.metrics.listeners";
 const ALLOWED_HOSTS: &str = "ottla.console.allowed.hosts";
 const PRINCIPAL: &str = "ottla.console.principal";
 
@@ -19,6 +20,8 @@ const PRINCIPAL: &str = "ottla.console.principal";
 pub struct ConsoleSettings {
     /// Empty if the console is disabled.
     pub listeners: Vec<Address>,
+    /// Addresses that serve only the metrics.
+    pub metrics_listeners: Vec<Address>,
     pub allowed_hosts: Vec<String>,
     /// Principal for access to topics, groups and records. If `None`, the console only serves metrics.
     pub principal: Option<String>,
@@ -34,6 +37,11 @@ impl ConsoleSettings {
         let open = || is_open(config).then(|| ANONYMOUS.to_owned());
         Self {
             listeners: config.list(LISTENERS).iter().filter_map(address).collect(),
+            metrics_listeners: config
+                .list(METRICS_LISTENERS)
+                .iter()
+                .filter_map(address)
+                .collect(),
             allowed_hosts: config.list(ALLOWED_HOSTS),
             principal: principal(config).or_else(open),
         }

@@ -10,6 +10,7 @@ use super::suggestions;
 use super::value::parse_value;
 
 const CONSOLE: &str = "ottla.console.listeners";
+const METRICS: &str = "ottla.metrics.listeners";
 const REPORTERS: [&str; 2] = ["metric.reporters", "kafka.metrics.reporters"];
 
 #[derive(Clone, Debug, Default)]
@@ -23,9 +24,9 @@ pub(super) struct StartupWarnings {
 pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings {
     let mut warnings = Vec::new();
     let (mut unknown, mut not_applicable) = (Vec::new(), Vec::new());
-    let is_served = originals
-        .get(CONSOLE)
-        .is_some_and(|entry| !entry.value.is_empty());
+    let is_served = [CONSOLE, METRICS]
+        .iter()
+        .any(|key| originals.get(*key).is_some_and(|entry| !entry.value.is_empty()));
     for (key, entry) in originals
         .iter()
         .filter(|(_, entry)| entry.location != ValueLocation::BuiltIn)
@@ -37,7 +38,7 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
             // No warning is needed if the metrics are already served or no reporter is configured.
             Some(_) if REPORTERS.contains(&key.as_str()) && (is_served || entry.value.is_empty()) => {}
             Some(_) if REPORTERS.contains(&key.as_str()) => warnings.push(format!(
-                "{}: {key} has no effect without a JVM; {CONSOLE}=host:port serves metrics for Prometheus",
+                "{}: {key} has no effect without a JVM; {METRICS}=host:port serves metrics for Prometheus",
                 entry.location
             )),
             Some(def) => warnings.push(without_effect(def, key, entry)),
@@ -83,7 +84,7 @@ fn without_effect(def: &ConfigDef, key: &str, entry: &OriginalValue) -> String {
 /// Warns if a Java agent for monitoring is configured, and explains how to get the metrics from Ottla. The suggested
 /// address has the agent's port if it is known.
 pub(super) fn of_java(config: &BrokerConfig, environment: Environment<'_>) -> Option<String> {
-    let is_served = !config.list(CONSOLE).is_empty();
+    let is_served = [CONSOLE, METRICS].iter().any(|key| !config.list(key).is_empty());
     let agent = |name: &&str| {
         let options = environment(name)?;
         let agent = options
@@ -107,7 +108,7 @@ pub(super) fn of_java(config: &BrokerConfig, environment: Environment<'_>) -> Op
         _ => "host:port".to_owned(),
     };
     Some(format!(
-        "{variable}: -javaagent has no effect without a JVM; {CONSOLE}={at} serves metrics for Prometheus"
+        "{variable}: -javaagent has no effect without a JVM; {METRICS}={at} serves metrics for Prometheus"
     ))
 }
 

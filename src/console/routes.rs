@@ -31,6 +31,15 @@ const SEARCHES_MAX: usize = 2;
 
 pub type Answer = Response<Full<Bytes>>;
 
+/// Kind of the listener on which a request has arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// `ottla.console.listeners`
+    Console,
+    /// `ottla.metrics.listeners`: only `/metrics`, under any host name, because service discovery chooses the name.
+    Metrics,
+}
+
 pub struct Routes {
     sources: Arc<Sources>,
     hosts: HostNames,
@@ -41,6 +50,7 @@ pub struct Routes {
     /// Limit for log reads, which take seconds. It is separate, so that Prometheus does not wait for them.
     searches: BlockingPermits,
     idle: metrics::Idle,
+    disks: metrics::Disks,
 }
 
 impl Routes {
@@ -51,11 +61,18 @@ impl Routes {
             memory_reads: BlockingPermits::new(MEMORY_READS_MAX),
             searches: BlockingPermits::new(SEARCHES_MAX),
             idle: metrics::Idle::watch(),
+            disks: metrics::Disks::of(&sources.node.config),
             sources: Arc::new(sources),
         }
     }
 
-    pub async fn answer<B: Body>(&self, request: &Request<B>, local: SocketAddr, peer: SocketAddr) -> Answer {
+    pub async fn answer<B: Body>(
+        &self,
+        request: &Request<B>,
+        scope: Scope,
+        local: SocketAddr,
+        peer: SocketAddr,
+    ) -> Answer {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             let mut response = text(
                 StatusCode::METHOD_NOT_ALLOWED,
@@ -64,6 +81,15 @@ impl Routes {
             let allowed = HeaderValue::from_static("GET, HEAD");
             response.headers_mut().insert(header::ALLOW, allowed);
             return response;
+        }
+        if scope == Scope::Metrics {
+            return match request.uri().path() {
+                "/metrics" => self.metrics().await,
+                _ => text(
+                    StatusCode::NOT_FOUND,
+                    "Not found. This port serves only /metrics.\n",
+                ),
+            };
         }
         let host = request.headers().get(header::HOST);
         let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
@@ -92,7 +118,7 @@ impl Routes {
 
     async fn metrics(&self) -> Answer {
         let permit = self.memory_reads.acquire().await;
-        match metrics::scrape(&self.sources, self.idle.share(), permit).await {
+        match metrics::scrape(&self.sources, &self.disks, self.idle.share(), permit).await {
             Some(page) => with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page),
             None => text(
                 StatusCode::INTERNAL_SERVER_ERROR,

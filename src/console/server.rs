@@ -16,7 +16,7 @@ use tracing::{debug, warn};
 
 use super::Sources;
 use super::connections::{Connection, Connections};
-use super::routes::Routes;
+use super::routes::{Routes, Scope};
 use super::write_timeout::WriteTimeout;
 
 const CONNECTIONS_MAX: usize = 32;
@@ -49,27 +49,39 @@ impl Console {
             addresses: Vec::new(),
             tasks: JoinSet::new(),
         };
-        if settings.listeners.is_empty() {
+        if settings.listeners.is_empty() && settings.metrics_listeners.is_empty() {
             return console;
         }
         let routes = Arc::new(Routes::new(settings, sources));
+        console.addresses = console.listen(&settings.listeners, Scope::Console, &routes).await;
+        console
+            .listen(&settings.metrics_listeners, Scope::Metrics, &routes)
+            .await;
+        console
+    }
+
+    /// Serves the listeners of one scope, which share a connection limit. Returns the bound addresses.
+    async fn listen(&mut self, listeners: &[Address], scope: Scope, routes: &Arc<Routes>) -> Vec<SocketAddr> {
         let connections = Arc::new(Connections::new(CONNECTIONS_MAX));
-        for listener in &settings.listeners {
-            match bind(listener).await {
-                Ok(sockets) => {
+        let mut addresses = Vec::new();
+        for listener in listeners {
+            match (bind(listener).await, scope) {
+                (Ok(sockets), _) => {
                     for (address, socket) in sockets {
-                        console.addresses.push(address);
-                        console
-                            .tasks
-                            .spawn(accept(socket, routes.clone(), connections.clone()));
+                        addresses.push(address);
+                        self.tasks
+                            .spawn(accept(socket, scope, routes.clone(), connections.clone()));
                     }
                 }
-                Err(error) => {
+                (Err(error), Scope::Console) => {
                     warn!(%listener, %error, "web console disabled: cannot listen on an address of ottla.console.listeners");
+                }
+                (Err(error), Scope::Metrics) => {
+                    warn!(%listener, %error, "cannot listen on an address of ottla.metrics.listeners");
                 }
             }
         }
-        console
+        addresses
     }
 
     /// Returns the addresses on which the console listens.
@@ -114,13 +126,13 @@ async fn bind(listener: &Address) -> io::Result<Vec<(SocketAddr, TcpListener)>> 
     }
 }
 
-async fn accept(socket: TcpListener, routes: Arc<Routes>, connections: Arc<Connections>) {
+async fn accept(socket: TcpListener, scope: Scope, routes: Arc<Routes>, connections: Arc<Connections>) {
     let mut tasks = JoinSet::new();
     loop {
         match socket.accept().await {
             Ok((stream, peer)) => {
                 let connection = connections.admit().await;
-                tasks.spawn(serve(stream, peer, routes.clone(), connection));
+                tasks.spawn(serve(stream, peer, scope, routes.clone(), connection));
             }
             Err(error) => {
                 debug!(%error, "web console failed to accept a connection");
@@ -131,9 +143,15 @@ async fn accept(socket: TcpListener, routes: Arc<Routes>, connections: Arc<Conne
     }
 }
 
-async fn serve(stream: TcpStream, peer: SocketAddr, routes: Arc<Routes>, connection: Connection) {
+async fn serve(
+    stream: TcpStream,
+    peer: SocketAddr,
+    scope: Scope,
+    routes: Arc<Routes>,
+    connection: Connection,
+) {
     tokio::select! {
-        () = serve_http(stream, peer, routes, &connection) => {}
+        () = serve_http(stream, peer, scope, routes, &connection) => {}
         () = connection.displaced() => debug!(%peer, "console connection closed as the longest idle one"),
         () = connection.idle_for(FIRST_HEADERS_WAIT_MAX) => {
             debug!(%peer, limit = ?FIRST_HEADERS_WAIT_MAX, "console connection closed: no request received");
@@ -141,13 +159,19 @@ async fn serve(stream: TcpStream, peer: SocketAddr, routes: Arc<Routes>, connect
     }
 }
 
-async fn serve_http(stream: TcpStream, peer: SocketAddr, routes: Arc<Routes>, connection: &Connection) {
+async fn serve_http(
+    stream: TcpStream,
+    peer: SocketAddr,
+    scope: Scope,
+    routes: Arc<Routes>,
+    connection: &Connection,
+) {
     let Ok(local) = stream.local_addr() else { return };
     let service = service_fn(move |request| {
         let routes = routes.clone();
         async move {
             let _answering = connection.answering();
-            Ok::<_, std::convert::Infallible>(routes.answer(&request, local, peer).await)
+            Ok::<_, std::convert::Infallible>(routes.answer(&request, scope, local, peer).await)
         }
     });
     let stream = TokioIo::new(WriteTimeout::new(stream, ANSWER_TIME_MAX));

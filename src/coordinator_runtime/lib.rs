@@ -7,6 +7,7 @@
 
 mod coordinator_loop;
 mod dead_letter_queue;
+mod end_offsets;
 pub mod group_coordinator;
 mod local_markers;
 mod other_brokers;
@@ -15,6 +16,7 @@ pub mod transaction_coordinator;
 
 pub use coordinator_loop::InTransaction;
 pub use dead_letter_queue::{DeadLetterCounts, DeadLetterWriter};
+pub use end_offsets::EndOffsets;
 pub use group_coordinator::{GroupCoordinator, GroupOptions};
 pub use local_markers::{MarkerWriter, TxnMarker};
 pub use other_brokers::OtherBrokers;

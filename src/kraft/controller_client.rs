@@ -219,6 +219,12 @@ impl ControllerLink {
         self.metadata_log().set_waits_for_resources(false);
     }
 
+    /// Returns whether the metadata log waits for disk space or file descriptors, so that the metadata of this node is
+    /// not updated.
+    pub fn is_metadata_blocked(&self) -> bool {
+        self.metadata_log().is_blocked()
+    }
+
     pub(crate) fn metadata_log(&self) -> &MetadataLog {
         match self {
             Self::Here(controller) | Self::Among(controller, _) => controller.metadata_log(),

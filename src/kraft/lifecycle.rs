@@ -169,7 +169,7 @@ impl BrokerLifecycle {
                 () = is_set(&self.is_leaving) => return,
             }
             reported_offset = published.borrow_and_update().offset;
-            if self.controller.metadata_log().is_blocked() {
+            if self.controller.is_metadata_blocked() {
                 // This broker would not notice that it has become a leader, so its session must expire.
                 continue;
             }

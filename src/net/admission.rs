@@ -127,6 +127,7 @@ struct Open {
     new: WindowedRate,
     new_by_listener: HashMap<String, WindowedRate>,
     new_by_ip: Meters<WindowedRate>,
+    failed_handshakes: HashMap<String, u64>,
 }
 
 /// Connection counts of a node. Broker and controller listeners are counted separately, as in Kafka.
@@ -197,6 +198,25 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionCount {
+    /// Returns the number of failed TLS handshakes of a listener.
+    pub fn failed_handshakes(&self, listener: &str) -> u64 {
+        self.open
+            .lock()
+            .failed_handshakes
+            .get(listener)
+            .copied()
+            .unwrap_or(0)
+    }
+
+    pub(super) fn record_failed_handshake(&self, listener: &str) {
+        *self
+            .open
+            .lock()
+            .failed_handshakes
+            .entry(listener.to_owned())
+            .or_default() += 1;
+    }
+
     fn new(admission: Admission) -> Self {
         Self {
             admission: ArcSwap::from_pointee(admission),

@@ -288,7 +288,12 @@ impl Acceptor {
         match opened {
             Ok((tls, Some(principal))) => self.connect(tls, info.certified(&principal), activity).await,
             Ok((tls, None)) => self.connect(tls, info, activity).await,
-            Err(refused) => Closed::Handshake(refused),
+            Err(refused) => {
+                if refused.is_violation() {
+                    self.count.record_failed_handshake(&self.listener.name);
+                }
+                Closed::Handshake(refused)
+            }
         }
     }
 

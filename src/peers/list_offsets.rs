@@ -1,6 +1,7 @@
 //! ListOffsets (2) for followers: returns the start or end offset of the leader's log. Followers need it if their own
-//! log has no data in common with the leader's.
+//! log has no data in common with the leader's. Coordinators use it for the lag of groups.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -10,6 +11,9 @@ use ottla_base::{ErrorCode, TopicPartition};
 
 use super::fetch::error;
 use super::{Peer, PeerError};
+
+/// Replica id with which the latest offset is the high watermark.
+const CONSUMER: BrokerId = BrokerId(-1);
 
 /// The offset to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,5 +61,43 @@ impl Peer {
             Some(partition_response) => Err(error(partition_response.error_code)),
             None => Err(ErrorCode::UnknownServerError),
         })
+    }
+
+    /// Returns the high watermarks of partitions that the node leads, and omits those with an error. The partitions of a
+    /// topic should be adjacent.
+    pub async fn high_watermarks(
+        &self,
+        partitions: &[TopicPartition],
+        limit: Duration,
+    ) -> Result<Vec<(TopicPartition, i64)>, PeerError> {
+        let topics = partitions
+            .chunk_by(|one, next| one.topic == next.topic)
+            .filter_map(|of_topic| {
+                let requested = of_topic.iter().map(|partition| {
+                    ListOffsetsPartition::default()
+                        .with_partition_index(partition.partition)
+                        .with_timestamp(OffsetSpec::Latest.timestamp())
+                });
+                let name = TopicName(StrBytes::from_string(of_topic.first()?.topic.to_string()));
+                Some(
+                    ListOffsetsTopic::default()
+                        .with_name(name)
+                        .with_partitions(requested.collect()),
+                )
+            });
+        let request = ListOffsetsRequest::default()
+            .with_replica_id(CONSUMER)
+            .with_topics(topics.collect());
+        let mut offsets = Vec::new();
+        for topic in self.call(&request, limit).await?.topics {
+            let name: Arc<str> = topic.name.as_str().into();
+            for found in topic.partitions.iter().filter(|found| found.error_code == 0) {
+                offsets.push((
+                    TopicPartition::new(name.clone(), found.partition_index),
+                    found.offset,
+                ));
+            }
+        }
+        Ok(offsets)
     }
 }

@@ -24,6 +24,8 @@ pub(super) struct Cluster {
     pub isr_counts: IsrCounts,
     pub throttles: Throttles,
     pub disconnected_leaders: DisconnectedLeaders,
+    /// Notified when a replica has become unwritable or writable.
+    pub writability_changed: Notify,
 }
 
 /// Snapshot of the cluster state, for the rules that depend on it.
@@ -47,6 +49,7 @@ impl Cluster {
             isr_counts: IsrCounts::default(),
             throttles: Throttles::default(),
             disconnected_leaders: DisconnectedLeaders::default(),
+            writability_changed: Notify::new(),
         }
     }
 

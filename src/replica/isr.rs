@@ -8,6 +8,7 @@
 //!
 //! This module does no I/O. Fetches, responses, metadata and the time are passed in.
 
+use ottla_base::ids::DIRECTORY_LOST;
 use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_metadata::controller::{AlterPartition, AlterPartitionResult, IsrMember};
 use ottla_metadata::image;
@@ -175,6 +176,12 @@ impl Isr {
         self.partition_epoch = state.partition_epoch;
         self.members.clone_from(&state.isr);
         self.assign(&state.replicas);
+        // A follower that cannot write is not about to join the ISR, so the high watermark must not wait for it.
+        for follower in &mut self.followers {
+            if state.directory_of(follower.id) == Some(DIRECTORY_LOST) && !state.isr.contains(&follower.id) {
+                *follower = Follower::new(follower.id);
+            }
+        }
     }
 
     fn assign(&mut self, replicas: &[i32]) {

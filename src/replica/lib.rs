@@ -5,7 +5,7 @@
 //! whose disk hangs), `group_commit` (shared fsync), [`purgatory`] (requests that wait for records or replicas),
 //! [`verification`] (transaction verification, KIP-890), [`dir_moves`] (moves between log directories), `throttle`
 //! (replication quotas), [`log_manager`] (retention and flushing), [`log_cleaner`] (compaction), [`topic_metrics`],
-//! [`log_config`], [`scheduler`], [`error`].
+//! `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], [`error`].
 //!
 //! The crate reads the metadata image and never changes it. Its requests to the controller go through traits that the caller
 //! implements.
@@ -28,6 +28,7 @@ pub mod scheduler;
 pub mod share;
 mod throttle;
 mod topic_metrics;
+mod unwritable;
 pub mod verification;
 
 pub use dir_io::{Queued, SubmittedJob};

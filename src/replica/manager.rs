@@ -25,6 +25,7 @@ use super::parallel_io;
 use super::partition::{DiskThreads, Partition};
 use super::replication::fetchers::Fetchers;
 use super::topic_metrics::TrafficCounts;
+use super::unwritable;
 
 pub struct ReplicaManager {
     pub(super) cluster: Arc<Cluster>,
@@ -170,6 +171,12 @@ impl ReplicaManager {
     /// fetcher, with the monotonic time of the first failure.
     pub fn disconnected_leaders(&self) -> BTreeMap<i32, i64> {
         self.cluster.disconnected_leaders.since_ms()
+    }
+
+    /// Returns the image from which the replicas take their roles. Request handlers receive it only after all replicas have
+    /// applied it.
+    pub fn image(&self) -> Arc<Image> {
+        self.cluster.now().image
     }
 
     pub fn log_dirs(&self) -> &Arc<LogDirs> {
@@ -414,27 +421,39 @@ impl ReplicaManager {
     }
 
     /// Returns the replicas whose log directory differs from the one in the image, with the actual directory, even if it has failed.
-    /// Checks the partitions in the delta, or all partitions if the registration of this broker has changed: registrations contain log
+    /// Checks the partitions in the delta, and all partitions if the registration of this broker has changed: registrations contain log
     /// directories only since `metadata.version` 3.7-IV2.
     pub fn misplaced(&self, image: &Image, delta: &Delta) -> Vec<(TopicIdPartition, Uuid)> {
-        let has_dirs = image.features.metadata_version().has_directories();
-        let partitions = if has_dirs && delta.brokers.contains(&self.node_id()) {
-            self.all()
-        } else {
-            let changed = delta.topics.iter();
-            let changed = changed.filter_map(|(id, changed)| Some((image.topics.by_id(*id)?, changed)));
-            let ids = changed.flat_map(|(topic, changed)| {
-                changed.partitions.iter().map(move |index| id_of(topic, *index))
-            });
-            ids.filter_map(|id| self.hosted(&id)).collect()
-        };
-        let misplaced = partitions.into_iter().filter_map(|partition| {
-            let id = partition.id();
+        let changed = delta.topics.iter();
+        let changed = changed.filter_map(|(id, changed)| Some((image.topics.by_id(*id)?, changed)));
+        let mut ids: HashSet<TopicIdPartition> = changed
+            .flat_map(|(topic, changed)| changed.partitions.iter().map(move |index| id_of(topic, *index)))
+            .collect();
+        if image.features.metadata_version().has_directories() && delta.brokers.contains(&self.node_id()) {
+            ids.extend(self.all().iter().map(|partition| partition.id()));
+        }
+        self.assignments(image, ids.into_iter())
+    }
+
+    /// Returns the directory assignments of these replicas that the controller must change. A replica whose log could not
+    /// be opened counts as [unwritable](super::unwritable).
+    pub(super) fn assignments(
+        &self,
+        image: &Image,
+        ids: impl Iterator<Item = TopicIdPartition>,
+    ) -> Vec<(TopicIdPartition, Uuid)> {
+        let assignments = ids.filter_map(|id| {
             let state = image.topics.by_id(id.topic_id)?.partitions.get(&id.partition)?;
-            let current_dir = partition.log().dir_id();
-            (state.directory_of(self.node_id())? != current_dir).then_some((id, current_dir))
+            let (actual, is_unwritable) = match self.hosted.read().entry(&id)? {
+                Entry::Online(partition) => (Some(partition.log().dir_id()), partition.is_unwritable()),
+                Entry::Offline => (None, true),
+            };
+            Some((
+                id,
+                unwritable::assignment(self.node_id(), state, actual, is_unwritable)?,
+            ))
         });
-        misplaced.collect()
+        assignments.collect()
     }
 
     /// Applies only configuration changes, for nodes that host no partitions. [`Self::apply`] includes this.

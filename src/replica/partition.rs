@@ -32,6 +32,7 @@ use super::isr::{Isr, LeaderEnd};
 use super::purgatory::{Change, Purgatory, Registration, WaitingReader};
 use super::throttle::Throttled;
 use super::topic_metrics::{PartitionTraffic, TrafficCounts};
+use super::unwritable::Unwritable;
 
 pub use following::{FetchPosition, LeaderData};
 pub use reading::ReadRequest;
@@ -45,7 +46,7 @@ const LOCK_WAIT_MAX: Duration = Duration::from_millis(2);
 pub struct Partition {
     id: TopicIdPartition,
     name: TopicPartition,
-    cluster: Arc<Cluster>,
+    pub(super) cluster: Arc<Cluster>,
     /// Replaced when the replica moves to another log directory.
     log: ArcSwap<Log>,
     role: RwLock<Role>,
@@ -55,6 +56,7 @@ pub struct Partition {
     threads: DiskThreads,
     traffic: PartitionTraffic,
     pub(super) throttled: Throttled,
+    pub(super) unwritable: Unwritable,
 }
 
 /// Threads for operations that may wait for a disk.
@@ -135,6 +137,7 @@ impl Partition {
             threads,
             traffic: PartitionTraffic::default(),
             throttled: Throttled::default(),
+            unwritable: Unwritable::default(),
         })
     }
 
@@ -330,7 +333,7 @@ impl Partition {
         let appended = self.try_append(batch, origin, acks, now_ms);
         let error = appended.as_ref().err().map(ReplicaError::code);
         self.traffic.produced(bytes, error);
-        appended
+        appended.inspect_err(|error| self.record_failed_write(error))
     }
 
     fn try_append(

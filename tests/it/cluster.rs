@@ -218,7 +218,7 @@ fn prefer(node: &Node) {
 }
 
 /// Returns the brokers in a Metadata response.
-fn listed(client: &mut Client, request: &MetadataRequest) -> Vec<i32> {
+pub fn listed(client: &mut Client, request: &MetadataRequest) -> Vec<i32> {
     let response = client.call(12, request);
     let mut brokers: Vec<i32> = response.brokers.iter().map(|broker| broker.node_id.0).collect();
     brokers.sort_unstable();

@@ -22,16 +22,16 @@ use crate::groups::{commit_offset, find_coordinator, is_starting};
 use crate::node::Node;
 use crate::records::{Topic, batch, batch_of, create_topic, fetch_request, produce_request};
 
-const HERE: (&str, &str) = ("ottla.console.listeners", "127.0.0.1:0");
+pub const HERE: (&str, &str) = ("ottla.console.listeners", "127.0.0.1:0");
 const AUTHORIZER: (&str, &str) = (
     "authorizer.class.name",
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 );
 
-struct Answer {
-    status: u16,
+pub struct Answer {
+    pub status: u16,
     head: String,
-    body: String,
+    pub body: String,
 }
 
 fn send(address: SocketAddr, request: &str) -> Answer {
@@ -48,7 +48,7 @@ fn send(address: SocketAddr, request: &str) -> Answer {
     }
 }
 
-fn get_as(address: SocketAddr, host: &str, path: &str) -> Answer {
+pub fn get_as(address: SocketAddr, host: &str, path: &str) -> Answer {
     send(
         address,
         &format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"),
@@ -88,7 +88,7 @@ fn produce(client: &mut Client, topic: &Topic, records: Bytes) {
 }
 
 /// Commits an offset for the group `readers`.
-fn commit(client: &mut Client, topic: &str, offset: i64) {
+pub fn commit(client: &mut Client, topic: &str, offset: i64) {
     find_coordinator(client);
     let mut error = commit_offset(client, 9, "readers", topic, offset);
     while is_starting(error) {
@@ -267,8 +267,9 @@ fn docs_list_all_metrics() {
     for family in ALL {
         let kind = format!("{:?}", family.kind).to_lowercase();
         assert_eq!(kinds[family.name], kind, "{}", family.name);
-        if family.labels == ["group"] {
-            // The metrics of a dead-letter queue have samples after its first use: see `groups::dead_letters`.
+        let is_of_event = ["_errors_", "_throttle", "_certificate_"].map(|part| family.name.contains(part));
+        if family.labels == ["group"] || is_of_event.contains(&true) {
+            // These have samples only after an event or with TLS: see `groups::dead_letters`, `monitoring`, `quotas` and `tls`.
             continue;
         }
         let of_family = |name: &&String| {

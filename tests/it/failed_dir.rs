@@ -256,6 +256,10 @@ fn a_broker_is_fenced_while_it_cannot_write_its_metadata_log() {
     disk.0.store(true, Ordering::SeqCst);
     create(&mut first.client(), "other", &[1]);
     until("the second broker is fenced", || is_led_by(-1));
+    // The broker has not learned that it is fenced, so it must not acknowledge records.
+    let mut client = second.client();
+    client.send(12, &produce_request(&topic, 12, 1, batch(&["lost"])));
+    assert!(client.is_closed());
     disk.0.store(false, Ordering::SeqCst);
     until("the second broker leads again", || is_led_by(2));
 }

@@ -28,7 +28,7 @@ fn text(text: &str) -> StrBytes {
 }
 
 /// Sets or removes a quota and returns the error code.
-fn set(client: &mut Client, entity: &[(&str, Option<&str>)], key: &str, value: Option<f64>) -> i16 {
+pub fn set(client: &mut Client, entity: &[(&str, Option<&str>)], key: &str, value: Option<f64>) -> i16 {
     let entity = entity.iter().map(|(kind, name)| {
         EntityData::default()
             .with_entity_type(text(kind))
@@ -46,7 +46,7 @@ fn set(client: &mut Client, entity: &[(&str, Option<&str>)], key: &str, value: O
 }
 
 /// Produces a record of this size and returns the throttle time of the response.
-fn produce(client: &mut Client, topic: &Topic, bytes: usize) -> i32 {
+pub fn produce(client: &mut Client, topic: &Topic, bytes: usize) -> i32 {
     let value = "x".repeat(bytes);
     let answer = client.call(11, &produce_request(topic, 11, 1, batch(&[&value])));
     assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);

@@ -84,7 +84,7 @@ impl Authority {
     }
 
     /// Starts a node with this key store that requests client certificates on its SSL listener.
-    fn node(&self, keystore: &Path, more: &[(&str, &str)]) -> Node {
+    pub fn node(&self, keystore: &Path, more: &[(&str, &str)]) -> Node {
         let location = keystore.to_string_lossy().into_owned();
         let trusted = self.pem();
         let settings = [

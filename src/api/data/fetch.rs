@@ -98,6 +98,7 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> Reply<Response> {
     let context = match fetch_session::open(&ctx.node.fetch.sessions, request, start_ms) {
         Ok(context) => context,
         Err(error) => {
+            ctx.node.meters.failures.record_error(ctx.api_key, error);
             let session_id = NO_SESSION;
             let session = SessionResponse { error, session_id };
             return Reply::Now(encode(ctx.api_version, &session, &[], &mut [], &[]).into());
@@ -245,8 +246,8 @@ impl Fetch {
                 expiry_ms: self.start_ms + ctx.node.fetch.idle_max_ms,
             });
         }
-        let endpoints = if ctx.api_version >= LEADER_HINT_FROM && read.must_answer {
-            add_leaders(ctx, &self.plan.partitions, results)
+        let endpoints = if read.must_answer {
+            handle_errors(ctx, &self.plan.partitions, results)
         } else {
             Vec::new()
         };
@@ -260,13 +261,18 @@ impl Fetch {
     }
 }
 
-/// Adds the current leader to the results of partitions that the client must fetch from another broker. Returns the
-/// endpoints of these leaders.
-fn add_leaders(ctx: &Ctx, partitions: &[FetchPartition], results: &mut [ReadResult]) -> Vec<Endpoint> {
-    let image = ctx.image();
+/// Counts the errors, and adds the current leader to the results of partitions that the client must fetch from another
+/// broker. Returns the endpoints of these leaders.
+fn handle_errors(ctx: &Ctx, partitions: &[FetchPartition], results: &mut [ReadResult]) -> Vec<Endpoint> {
     let mut endpoints = Vec::new();
     for (FetchPartition { key, .. }, result) in partitions.iter().zip(results) {
-        if let Some(hint) = partition_lookup::hint_after(ctx, &image, result.error, &key.topic, key.index) {
+        if result.error == ErrorCode::None {
+            continue;
+        }
+        ctx.node.meters.failures.record_error(ctx.api_key, result.error);
+        if ctx.api_version >= LEADER_HINT_FROM
+            && let Some(hint) = partition_lookup::hint_after(ctx, result.error, &key.topic, key.index)
+        {
             result.current_leader = Some((hint.leader_id, hint.leader_epoch));
             partition_lookup::add_endpoint(&mut endpoints, hint.endpoint);
         }

@@ -46,13 +46,16 @@ pub struct LeaderHint {
     pub endpoint: Option<Endpoint>,
 }
 
-pub fn leader_hint(ctx: &Ctx, image: &Image, topic: &TopicKey, partition: i32) -> Option<LeaderHint> {
+/// Returns the current leader. It comes from the image of the replicas, because that of the request may still name this
+/// broker although its replica has resigned. The client would then repeat all its requests here.
+pub fn leader_hint(ctx: &Ctx, topic: &TopicKey, partition: i32) -> Option<LeaderHint> {
+    let image = ctx.node.replicas.image();
     let topic = match topic {
         TopicKey::Name(name) => image.topics.by_name(name),
         TopicKey::Id(id) => image.topics.by_id(*id),
     }?;
     let state = topic.partitions.get(&partition)?;
-    let endpoint = endpoints::broker(ctx, image, state.leader);
+    let endpoint = endpoints::broker(ctx, &image, state.leader);
     Some(LeaderHint {
         leader_id: state.leader,
         leader_epoch: state.leader_epoch,
@@ -61,18 +64,12 @@ pub fn leader_hint(ctx: &Ctx, image: &Image, topic: &TopicKey, partition: i32) -
 }
 
 /// Returns the leader hint if this error means that the client must use another broker.
-pub fn hint_after(
-    ctx: &Ctx,
-    image: &Image,
-    error: ErrorCode,
-    topic: &TopicKey,
-    partition: i32,
-) -> Option<LeaderHint> {
+pub fn hint_after(ctx: &Ctx, error: ErrorCode, topic: &TopicKey, partition: i32) -> Option<LeaderHint> {
     let is_elsewhere = matches!(
         error,
         ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
     );
-    is_elsewhere.then(|| leader_hint(ctx, image, topic, partition))?
+    is_elsewhere.then(|| leader_hint(ctx, topic, partition))?
 }
 
 /// Adds an endpoint unless the response already contains it.

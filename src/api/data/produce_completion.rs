@@ -96,8 +96,8 @@ impl Started {
     pub fn answer(mut self, ctx: &Ctx) -> Reply<Response> {
         let (acks, needs_disk) = (self.acks, self.needs_disk());
         match acks {
-            ACKS_NONE if needs_disk => Reply::later(self.complete_without_response()),
-            ACKS_NONE => Reply::Now(self.no_response()),
+            ACKS_NONE if needs_disk => Reply::later(self.complete_without_response(ctx.clone())),
+            ACKS_NONE => Reply::Now(self.no_response(ctx)),
             _ if needs_disk || (acks != ACKS_LEADER && self.is_waiting()) => {
                 Reply::later(self.complete(ctx.clone()))
             }
@@ -110,15 +110,15 @@ impl Started {
     /// Returns the response when the requirements of acks are met.
     pub async fn answered(self, ctx: Ctx) -> Response {
         match self.acks {
-            ACKS_NONE => self.complete_without_response().await,
+            ACKS_NONE => self.complete_without_response(ctx).await,
             _ => self.complete(ctx).await,
         }
     }
 
-    async fn complete_without_response(mut self) -> Response {
+    async fn complete_without_response(mut self, ctx: Ctx) -> Response {
         self.wait_appended().await;
         self.sync().await;
-        self.no_response()
+        self.no_response(&ctx)
     }
 
     async fn complete(mut self, ctx: Ctx) -> Response {
@@ -132,13 +132,15 @@ impl Started {
         self.response(&ctx)
     }
 
-    fn no_response(&self) -> Response {
-        let mut outcomes = self.partitions.iter().map(|partition| &partition.outcome);
-        if outcomes.any(|outcome| matches!(outcome, Outcome::Failed(_))) {
-            Response::close("a produce request with acks=0 failed")
-        } else {
-            Response::none()
+    fn no_response(&self, ctx: &Ctx) -> Response {
+        let mut response = Response::none();
+        for partition in &self.partitions {
+            if let Outcome::Failed(failure) = &partition.outcome {
+                ctx.node.meters.failures.record_error(ctx.api_key, failure.code);
+                response = Response::close("a produce request with acks=0 failed");
+            }
         }
+        response
     }
 
     /// Returns whether the request must wait for a disk, because of queued appends or a required fsync.
@@ -216,11 +218,13 @@ impl Started {
     fn response(mut self, ctx: &Ctx) -> Response {
         let mut endpoints = Vec::new();
         for partition in &mut self.partitions {
-            if let Outcome::Failed(failure) = &mut partition.outcome
-                && failure.code == ErrorCode::NotLeaderOrFollower
+            let Outcome::Failed(failure) = &mut partition.outcome else {
+                continue;
+            };
+            ctx.node.meters.failures.record_error(ctx.api_key, failure.code);
+            if failure.code == ErrorCode::NotLeaderOrFollower
                 && ctx.api_version >= LEADER_HINT_FROM
-                && let Some(hint) =
-                    partition_lookup::leader_hint(ctx, &ctx.image(), &partition.topic, partition.index)
+                && let Some(hint) = partition_lookup::leader_hint(ctx, &partition.topic, partition.index)
             {
                 failure.current_leader = Some((hint.leader_id, hint.leader_epoch));
                 partition_lookup::add_endpoint(&mut endpoints, hint.endpoint);

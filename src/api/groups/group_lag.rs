@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_base::{ErrorCode, TopicIdPartition};
+use ottla_base::{ErrorCode, TopicIdPartition, TopicPartition};
 use ottla_coordinator::command::{FetchedTopic, Partitions, ShareStatesReply, ShareStatesStep};
 use ottla_coordinator::share_state::command::StateSummary;
 
@@ -22,19 +22,28 @@ pub struct GroupOffset {
     /// acknowledge records in any order. `None` if unknown.
     pub done_ahead: Option<i64>,
     pub metadata: String,
+    /// High watermark of the partition; `None` if it is unknown. See [`add_log_ends`].
+    pub log_end: Option<i64>,
 }
 
 impl GroupOffset {
-    /// Returns the end offset for consumers; `None` if the partition is not on this node.
-    pub fn log_end(&self, node: &Node) -> Option<i64> {
-        let partition = node.replicas.by_name(&self.topic, self.partition)?;
-        Some(partition.log().high_watermark())
+    /// Returns the number of records that remain to be processed; `None` if it is unknown.
+    pub fn lag(&self) -> Option<i64> {
+        let done = self.offset.saturating_add(self.done_ahead?);
+        Some(self.log_end?.saturating_sub(done).max(0))
     }
 
-    /// Returns the number of records that remain to be processed.
-    pub fn lag(&self, node: &Node) -> Option<i64> {
-        let done = self.offset.saturating_add(self.done_ahead?);
-        Some(self.log_end(node)?.saturating_sub(done).max(0))
+    fn topic_partition(&self) -> TopicPartition {
+        TopicPartition::new(self.topic.clone(), self.partition)
+    }
+}
+
+/// Sets [`GroupOffset::log_end`] from the leaders of the partitions, as far as they respond in time.
+pub async fn add_log_ends(node: &Node, offsets: Vec<&mut GroupOffset>) {
+    let partitions = offsets.iter().map(|offset| offset.topic_partition()).collect();
+    let ends = node.end_offsets.of(&node.image.load_full(), partitions).await;
+    for offset in offsets {
+        offset.log_end = ends.get(&offset.topic_partition()).copied();
     }
 }
 
@@ -45,11 +54,14 @@ pub fn is_share(kind: &str) -> bool {
 
 /// Returns the offsets of a group for the topics that the principal may describe.
 pub async fn of_group(ctx: &Ctx, id: &str, kind: &str) -> Result<Vec<GroupOffset>, ErrorCode> {
-    if !is_share(kind) {
-        return Ok(committed(offset_fetch::all_of(ctx, id.to_owned()).await?));
-    }
-    let mut offsets = shared(&ctx.node, id, read_by(&ctx.node, id).await?).await;
-    offsets.retain(|offset| ctx.allows(Operation::Describe, Resource::Topic, &offset.topic));
+    let mut offsets = if is_share(kind) {
+        let mut offsets = shared(&ctx.node, id, read_by(&ctx.node, id).await?).await;
+        offsets.retain(|offset| ctx.allows(Operation::Describe, Resource::Topic, &offset.topic));
+        offsets
+    } else {
+        committed(offset_fetch::all_of(ctx, id.to_owned()).await?)
+    };
+    add_log_ends(&ctx.node, offsets.iter_mut().collect()).await;
     Ok(offsets)
 }
 
@@ -63,6 +75,7 @@ pub fn committed(topics: Vec<FetchedTopic>) -> Vec<GroupOffset> {
             offset: committed.offset,
             done_ahead: Some(0),
             metadata: committed.metadata,
+            log_end: None,
         })
     };
     topics.into_iter().flat_map(of_topic).collect()
@@ -94,6 +107,7 @@ pub async fn shared(node: &Node, group_id: &str, partitions: Partitions) -> Vec<
             offset: summary.start_offset,
             done_ahead: (done >= 0).then_some(done),
             metadata: String::new(),
+            log_end: None,
         })
     };
     summaries.into_iter().filter_map(to_group_offset).collect()

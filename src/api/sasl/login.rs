@@ -152,6 +152,9 @@ impl Login {
     ) -> Result<Step, Refusal> {
         let step = self.try_process(message, evidence, node, connection);
         if step.is_err() {
+            node.meters
+                .failures
+                .record_failed_login(&connection.listener.name);
             self.stage = Stage::Failed;
         }
         step

@@ -43,6 +43,10 @@ pub fn handle(ctx: &Ctx, request: SaslHandshakeRequest) -> Reply<Response<SaslHa
         ),
         (Handshake::Again, _) => (refusal(ErrorCode::IllegalSaslState), "a second SASL handshake"),
     };
+    ctx.node
+        .meters
+        .failures
+        .record_failed_login(&ctx.connection.listener.name);
     let delay = logins.failure_delay;
     Reply::exclusive(async move {
         sleep(delay).await;

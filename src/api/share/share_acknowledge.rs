@@ -49,7 +49,6 @@ pub fn handle(ctx: &Ctx, request: ShareAcknowledgeRequest) -> Reply<ShareAcknowl
 }
 
 fn answer(ctx: &Ctx, acknowledged: Vec<Acknowledged>, lock_duration_ms: i32) -> ShareAcknowledgeResponse {
-    let image = ctx.image();
     let mut endpoints = Vec::new();
     let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
     for Acknowledged {
@@ -60,7 +59,7 @@ fn answer(ctx: &Ctx, acknowledged: Vec<Acknowledged>, lock_duration_ms: i32) -> 
     {
         let mut current_leader = LeaderIdAndEpoch::default();
         let key = TopicKey::Id(partition.topic_id);
-        if let Some(hint) = partition_lookup::hint_after(ctx, &image, error, &key, partition.partition) {
+        if let Some(hint) = partition_lookup::hint_after(ctx, error, &key, partition.partition) {
             current_leader = LeaderIdAndEpoch {
                 leader_id: hint.leader_id,
                 leader_epoch: hint.leader_epoch,

@@ -145,10 +145,8 @@ impl Fetch {
     }
 
     fn add(&self, answer: &mut ShareFetchResponseData, id: TopicIdPartition, mut partition: FetchedShare) {
-        let (image, key) = (self.ctx.image(), TopicKey::Id(id.topic_id));
-        if let Some(hint) =
-            partition_lookup::hint_after(&self.ctx, &image, partition.error, &key, id.partition)
-        {
+        let key = TopicKey::Id(id.topic_id);
+        if let Some(hint) = partition_lookup::hint_after(&self.ctx, partition.error, &key, id.partition) {
             partition.current_leader = (hint.leader_id, hint.leader_epoch);
             partition_lookup::add_endpoint(&mut answer.node_endpoints, hint.endpoint);
         }

@@ -7,9 +7,12 @@ config_defs! { OTTLA:
     "ottla.console.allowed.hosts" List = "", Distinct, Low ReadOnly Used,
         "Additional host names that requests to the console can use, for example the name of a reverse proxy.";
     "ottla.console.listeners" List = "", HostPorts, Medium ReadOnly Used,
-        "Addresses of the web console and `/metrics`, as `host:port`. Empty disables both. If a port is in use, the broker logs \
+        "Addresses of the web console and `/metrics`, as `host:port`. Empty disables the console. If a port is in use, the broker logs \
          a warning and starts without it.";
     "ottla.console.principal" String = null, Any, Medium ReadOnly Used,
         "Principal of the web console for authorization, for example `User:console`. If clients must authenticate or ACLs are \
          enabled, the console shows only metrics unless this is set.";
+    "ottla.metrics.listeners" List = "", HostPorts, Medium ReadOnly Used,
+        "Addresses that serve only `/metrics`, as `host:port`, for a Prometheus on another machine. If a port is in use, the \
+         broker logs a warning and starts without it.";
 }

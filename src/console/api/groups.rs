@@ -43,8 +43,8 @@ pub async fn get(ctx: &Ctx, id: &str) -> Result<Value, Problem> {
             "topic": &*entry.topic,
             "partition": entry.partition,
             "committed": entry.offset,
-            "log_end": entry.log_end(&ctx.node),
-            "lag": entry.lag(&ctx.node),
+            "log_end": entry.log_end,
+            "lag": entry.lag(),
             "metadata": entry.metadata,
             "member": readers.get(&(&*entry.topic, entry.partition)),
         })
@@ -91,7 +91,7 @@ fn readers(members: &[Member]) -> HashMap<(&str, i32), &str> {
 fn total_lag(ctx: &Ctx, offsets: &[GroupOffset]) -> Option<i64> {
     let image = ctx.image();
     let exists = |entry: &&GroupOffset| image.partition(&entry.topic, entry.partition).is_some();
-    let lags = offsets.iter().filter(exists).map(|entry| entry.lag(&ctx.node));
+    let lags = offsets.iter().filter(exists).map(GroupOffset::lag);
     let lags: Vec<i64> = lags.collect::<Option<_>>()?;
     (!lags.is_empty()).then(|| lags.iter().sum())
 }

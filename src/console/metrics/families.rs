@@ -202,9 +202,9 @@ families! {
     GROUP_OFFSET_SUM Gauge "kafka_consumergroup_current_offset_sum" ["consumergroup" "topic"]
         "Sum of the committed offsets of a topic.";
     GROUP_LAG Gauge "kafka_consumergroup_lag" ["consumergroup" "topic" "partition"]
-        "Offsets between the committed offset and the end of the partition, if this node has a replica of it.";
+        "Offsets between the committed offset and the high watermark; NaN if the leader of the partition does not report it within 2 s.";
     GROUP_LAG_SUM Gauge "kafka_consumergroup_lag_sum" ["consumergroup" "topic"]
-        "Sum of the lag of a topic.";
+        "Sum of the lag of a topic; NaN if the lag of a partition is unknown.";
     GROUPS Gauge "kafka_coordinator_group_groupmetadatamanager_numgroups" []
         "Groups coordinated by this node.";
     CLASSIC_GROUPS Gauge "kafka_server_group_coordinator_metrics_classic_group_count" ["state"]
@@ -221,6 +221,21 @@ families! {
         "Batches for the dead-letter queue whose last attempt has failed.";
     DEAD_LETTERS_DROPPED Counter "ottla_deadletterqueue_dropped_records_total" ["group"]
         "Records that were archived without reaching the dead-letter queue, including those for a missing or unsuitable topic.";
+
+    REQUEST_ERRORS Counter "kafka_network_requestmetrics_errors_total" ["request" "error"]
+        "Error codes in responses, other than NONE. Each partition or group of a response counts. ShareFetch responses with records do not count.";
+    FAILED_AUTHENTICATIONS Counter "kafka_server_socket_server_metrics_failed_authentication_total" ["listener"]
+        "Failed SASL authentications and TLS handshakes.";
+    THROTTLED_REQUESTS Counter "ottla_throttled_requests_total" ["request"]
+        "Requests after which the client was throttled, because it exceeded a quota.";
+    THROTTLE_TIME Counter "ottla_throttle_time_seconds_total" ["request"]
+        "Sum of the throttle times of these requests.";
+    CERTIFICATE_EXPIRY Gauge "ottla_certificate_expiry_time_seconds" ["listener" "subject"]
+        "Expiry of a certificate in the key store of a listener, in seconds since 1970.";
+    DISK_TOTAL Gauge "ottla_log_directory_total_bytes" ["logDirectory"]
+        "Size of the file system of a log directory or of the metadata log.";
+    DISK_USABLE Gauge "ottla_log_directory_usable_bytes" ["logDirectory"]
+        "Free space of that file system for unprivileged users.";
 
     PROCESS_CPU Counter "process_cpu_seconds_total" []
         "CPU time in seconds.";

@@ -2,6 +2,7 @@
 
 use ottla_api::Node;
 use ottla_api::groups::console_view::{Committed, Coordinated};
+use ottla_metadata::Image;
 
 use super::Page;
 use super::families::*;
@@ -39,16 +40,18 @@ pub(super) fn write(page: &mut Page, node: &Node, coordinated: &Coordinated) {
     for group in groups {
         members.with(&[&group.group.group_id], group.members);
     }
-    let offsets: Vec<Offset<'_>> = groups.iter().flat_map(|group| offsets(node, group)).collect();
+    let image = node.image.load_full();
+    let offsets: Vec<Offset<'_>> = groups.iter().flat_map(|group| offsets(&image, group)).collect();
     let mut samples = page.family(&GROUP_OFFSET);
     for offset in &offsets {
         samples.with(&[offset.group, offset.topic, &offset.partition], offset.committed);
     }
     let mut samples = page.family(&GROUP_LAG);
     for offset in &offsets {
-        if let Some(lag) = offset.lag {
-            samples.with(&[offset.group, offset.topic, &offset.partition], lag);
-        }
+        samples.with(
+            &[offset.group, offset.topic, &offset.partition],
+            or_nan(offset.lag),
+        );
     }
     let topics = || offsets.chunk_by(|a, b| (a.group, a.topic) == (b.group, b.topic));
     let mut samples = page.family(&GROUP_OFFSET_SUM);
@@ -58,12 +61,14 @@ pub(super) fn write(page: &mut Page, node: &Node, coordinated: &Coordinated) {
     }
     let mut samples = page.family(&GROUP_LAG_SUM);
     for topic in topics() {
-        // The total lag is omitted if the lag of a partition is unknown, because the sum would be wrong.
-        let lags: Option<Vec<i64>> = topic.iter().map(|offset| offset.lag).collect();
-        if let Some(lags) = lags {
-            samples.with(&names(topic), lags.iter().sum::<i64>());
-        }
+        let sum = topic.iter().map(|offset| offset.lag).sum();
+        samples.with(&names(topic), or_nan(sum));
     }
+}
+
+/// An unknown lag is NaN. If its sample were omitted, a sum in Prometheus would be too low without any sign of it.
+fn or_nan(lag: Option<i64>) -> f64 {
+    lag.map_or(f64::NAN, |lag| lag as f64)
 }
 
 /// Returns the group and topic that these offsets have in common.
@@ -73,12 +78,17 @@ fn names<'a>(offsets: &[Offset<'a>]) -> [&'a str; 2] {
         .map_or(["", ""], |first| [first.group, first.topic])
 }
 
-fn offsets<'a>(node: &'a Node, group: &'a Committed) -> impl Iterator<Item = Offset<'a>> {
-    group.offsets.iter().map(move |committed| Offset {
+/// Returns the offsets of a group, without those of deleted topics.
+fn offsets<'a>(image: &'a Image, group: &'a Committed) -> impl Iterator<Item = Offset<'a>> {
+    let existing = group
+        .offsets
+        .iter()
+        .filter(|offset| image.partition(&offset.topic, offset.partition).is_some());
+    existing.map(move |committed| Offset {
         group: &group.group.group_id,
         topic: &committed.topic,
         partition: committed.partition.to_string(),
         committed: committed.offset,
-        lag: committed.lag(node),
+        lag: committed.lag(),
     })
 }

@@ -5,6 +5,8 @@
 //! only updates a few counters. A scrape takes no lock that would delay requests.
 
 mod dead_letters;
+mod disks;
+mod failures;
 pub mod families;
 mod groups;
 mod page;
@@ -19,7 +21,10 @@ use std::time::Duration;
 use super::Sources;
 use super::blocking_permits::BlockingPermit;
 
-use ottla_api::groups::console_view;
+pub use disks::Disks;
+use ottla_api::Node;
+use ottla_api::groups::console_view::{self, Coordinated};
+use ottla_api::groups::group_lag;
 pub use page::Page;
 pub use partitions::PartitionMetrics;
 pub use request_handler_idle::Idle;
@@ -29,13 +34,19 @@ pub use request_handler_idle::Idle;
 const GROUPS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Returns all metrics in the text format, or `None` if a part of the calculation panicked.
-pub async fn scrape(sources: &Arc<Sources>, idle_share: f64, permit: BlockingPermit) -> Option<String> {
-    let groups = console_view::coordinated(&sources.node);
-    let groups = tokio::time::timeout(GROUPS_WAIT_MAX, groups).await.ok();
+pub async fn scrape(
+    sources: &Arc<Sources>,
+    disks: &Disks,
+    idle_share: f64,
+    permit: BlockingPermit,
+) -> Option<String> {
+    let (groups, spaces) = tokio::join!(groups_with_lag(&sources.node), disks.read());
     let sources = sources.clone();
     let page = permit.run(move || {
         let mut page = Page::default();
         server::write(&mut page, &sources, idle_share);
+        failures::write(&mut page, &sources);
+        disks::write(&mut page, &spaces);
         partitions::write(&mut page, &sources.node);
         if let Some(groups) = &groups {
             groups::write(&mut page, &sources.node, groups);
@@ -45,4 +56,16 @@ pub async fn scrape(sources: &Arc<Sources>, idle_share: f64, permit: BlockingPer
         page.into_text()
     });
     page.await
+}
+
+async fn groups_with_lag(node: &Node) -> Option<Coordinated> {
+    let coordinated = tokio::time::timeout(GROUPS_WAIT_MAX, console_view::coordinated(node));
+    let mut coordinated = coordinated.await.ok()?;
+    let offsets = coordinated
+        .groups
+        .iter_mut()
+        .flat_map(|group| &mut group.offsets)
+        .collect();
+    group_lag::add_log_ends(node, offsets).await;
+    Some(coordinated)
 }

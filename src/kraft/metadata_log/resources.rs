@@ -2,7 +2,8 @@
 //!
 //! On a full disk, a failed operation is repeated with space from the reserve of the disk. If that does not help, the
 //! thread waits and retries. For the quorum, this is the same as a disk that hangs: the node acknowledges nothing and
-//! does not vote, and the other voters elect a new leader. Its broker sends no heartbeats, so it is fenced.
+//! does not vote, and the other voters elect a new leader. Its broker sends no heartbeats, so it is fenced,
+//! and closes the connections of clients if there are other brokers.
 //! A failed fsync takes the log directory offline and is never retried.
 
 use std::io::ErrorKind;
@@ -22,8 +23,24 @@ pub(super) const RESERVE_INTERVAL_MS: i64 = 1_000;
 pub(super) struct ResourceState {
     may_wait: AtomicBool,
     is_disk_full: AtomicBool,
-    /// Number of operations that wait for their next attempt.
+    /// Number of operations that have failed and are being retried.
     blocked: AtomicUsize,
+}
+
+/// Counts an operation as blocked until it is dropped.
+struct Blocked<'a>(&'a AtomicUsize);
+
+impl<'a> Blocked<'a> {
+    fn new(count: &'a AtomicUsize) -> Self {
+        count.fetch_add(1, Ordering::AcqRel);
+        Self(count)
+    }
+}
+
+impl Drop for Blocked<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::AcqRel);
+    }
 }
 
 impl MetadataLog {
@@ -64,6 +81,7 @@ impl MetadataLog {
         mut operation: impl FnMut() -> Result<T, E>,
     ) -> Result<T, MetadataLogError> {
         let mut backoff = Backoff::default();
+        let mut blocked = None;
         loop {
             let error = match operation() {
                 Ok(done) => return Ok(done),
@@ -77,9 +95,8 @@ impl MetadataLog {
                 self.set_disk_full(true);
             } else if self.resources.may_wait.load(Ordering::Acquire) {
                 warn!(%error, "metadata log is blocked; retrying");
-                self.resources.blocked.fetch_add(1, Ordering::AcqRel);
+                blocked.get_or_insert_with(|| Blocked::new(&self.resources.blocked));
                 std::thread::sleep(backoff.next_delay());
-                self.resources.blocked.fetch_sub(1, Ordering::AcqRel);
             } else {
                 return Err(error);
             }

@@ -278,6 +278,7 @@ impl Fetcher {
         };
         let next_fetch = next_fetch.unwrap_or_else(|error| {
             tracing::error!(partition = %fetch.partition.name(), position = ?fetch.position, %error, "failed to append fetched records");
+            fetch.partition.record_failed_write(&error);
             self.later()
         });
         self.schedule

@@ -20,6 +20,8 @@ pub(super) const BUSY_WAIT_MAX: Duration = Duration::from_millis(50);
 /// Interval at which the positions of all partitions are checked. Retention, or a role that the leader does not know
 /// yet, changes a position without a response.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// Delay before an unwritable replica is examined again.
+const UNWRITABLE_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct FetchSchedule {
@@ -224,6 +226,8 @@ impl PartitionState {
         match self.next_fetch {
             NextFetch::At(at) if at > now => Decision::Wait(Some(at)),
             NextFetch::AfterLeaderEpoch(epoch) if position.leader_epoch <= epoch => Decision::Wait(None),
+            // A fetch at the log end would make the leader add the replica to the ISR again.
+            _ if self.partition.is_unwritable() => Decision::Wait(Some(now + UNWRITABLE_DELAY)),
             _ if throttled_until.is_some() && self.partition.is_throttled() => {
                 Decision::Wait(throttled_until)
             }

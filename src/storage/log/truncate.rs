@@ -47,7 +47,11 @@ impl Log {
         let index_bytes = last.map_or(0, |last| {
             last.offset_index().entries().size_bytes() + last.time_index().entries().size_bytes()
         });
-        let bytes = usize::try_from(index_bytes).unwrap_or(0) + SMALL_FILES_BYTES;
+        self.check_writable(usize::try_from(index_bytes).unwrap_or(0) + SMALL_FILES_BYTES)
+    }
+
+    /// Checks that files can be created in the directory of the log, and that `bytes` can be written. Blocks.
+    pub fn check_writable(&self, bytes: usize) -> Result<()> {
         // After a crash, both Ottla and Apache Kafka remove files with this suffix.
         let path = self.dir.path().join(format!("space-check{DELETED_SUFFIX}"));
         self.disk().check_resources(&path, bytes)

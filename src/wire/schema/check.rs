@@ -64,10 +64,18 @@ pub fn check_response(key: i16, version: i16, body: &[u8]) -> Result<usize, Wire
 
 /// Returns whether a response contains this error code in any field.
 pub fn contains_error(code: i16, key: i16, version: i16, body: &[u8]) -> bool {
-    let Some(response) = answer(key) else { return false };
+    error_codes(key, version, body).contains(&code)
+}
+
+/// Returns the error codes other than NONE in all fields of a response. Returns none if the response is invalid.
+pub fn error_codes(key: i16, version: i16, body: &[u8]) -> Vec<i16> {
+    let Some(response) = answer(key) else {
+        return Vec::new();
+    };
     let mut walk = Walk::new(response, version, body);
-    walk.sought = code;
-    walk.structure(response.fields).is_ok() && walk.is_found
+    walk.errors = Some(Vec::new());
+    let is_valid = walk.structure(response.fields).is_ok();
+    walk.errors.filter(|_| is_valid).unwrap_or_default()
 }
 
 fn check_shape(
@@ -100,9 +108,8 @@ struct Walk<'a> {
     listed_bytes_min: usize,
     /// Current field, for error messages.
     field: &'static str,
-    /// Error code to search for, and whether it was found.
-    sought: i16,
-    is_found: bool,
+    /// Error codes other than NONE so far; `None` if they are not collected.
+    errors: Option<Vec<i16>>,
 }
 
 impl<'a> Walk<'a> {
@@ -114,8 +121,7 @@ impl<'a> Walk<'a> {
             budget_bytes: memory_limit_bytes(body.len()),
             listed_bytes_min: 0,
             field: "",
-            sought: 0,
-            is_found: false,
+            errors: None,
         }
     }
 
@@ -160,7 +166,10 @@ impl<'a> Walk<'a> {
         match kind {
             Kind::Fixed(len) => self.skip(len),
             Kind::Code => {
-                self.is_found |= i16::from_be_bytes(self.array()?) == self.sought;
+                let code = i16::from_be_bytes(self.array()?);
+                if let Some(errors) = self.errors.as_mut().filter(|_| code != 0) {
+                    errors.push(code);
+                }
                 Ok(())
             }
             Kind::Text if !self.flexible => {

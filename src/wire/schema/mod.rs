@@ -17,7 +17,7 @@ pub mod sample;
 #[cfg(test)]
 mod tests;
 
-pub use check::{Problem, check, check_response, contains_error, memory_limit_bytes};
+pub use check::{Problem, check, check_response, contains_error, error_codes, memory_limit_bytes};
 
 /// No last version: the field exists in all versions since its first.
 const MAX: i16 = i16::MAX;

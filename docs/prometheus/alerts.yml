@@ -1,0 +1,92 @@
+# Prometheus alert rules for an Ottla cluster whose nodes are the targets of the job "kafka".
+# Adjust the threshold of ConsumerGroupLag to your applications. Test with: promtool test rules alerts_test.yml
+groups:
+  - name: ottla-availability
+    rules:
+      - alert: NodeDown
+        expr: up{job="kafka"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} does not serve metrics."}
+      # Service discovery may remove the targets of stopped nodes, so this rule must also fire without any series.
+      - alert: ClusterDown
+        expr: absent(up{job="kafka"} == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "No node serves metrics."}
+      - alert: NoActiveController
+        expr: absent(kafka_controller_kafkacontroller_activecontrollercount{job="kafka"} == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "There is no active controller, so no leaders are elected."}
+      - alert: SeveralActiveControllers
+        expr: sum(kafka_controller_kafkacontroller_activecontrollercount{job="kafka"}) > 1
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "Several nodes report that they are the active controller."}
+      - alert: OfflinePartitions
+        expr: max(kafka_controller_kafkacontroller_offlinepartitionscount{job="kafka"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $value }} partitions have no leader."}
+      - alert: UnderMinIsrPartitions
+        expr: kafka_server_replicamanager_underminisrpartitioncount{job="kafka"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $value }} partitions on {{ $labels.instance }} refuse writes with acks=all."}
+      - alert: UnderReplicatedPartitions
+        expr: kafka_server_replicamanager_underreplicatedpartitions{job="kafka"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $value }} partitions on {{ $labels.instance }} have a replica outside the ISR."}
+
+  - name: ottla-resources
+    rules:
+      - alert: LogDirectoryOffline
+        expr: kafka_log_logmanager_offlinelogdirectorycount{job="kafka"} > 0
+        labels: {severity: critical}
+        annotations: {summary: "A log directory of {{ $labels.instance }} has failed."}
+      - alert: DiskSpaceLow
+        expr: ottla_log_directory_usable_bytes{job="kafka"} / ottla_log_directory_total_bytes{job="kafka"} < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Less than 10% of {{ $labels.logDirectory }} on {{ $labels.instance }} is free."}
+      - alert: FileDescriptorsLow
+        expr: process_open_fds{job="kafka"} / process_max_fds{job="kafka"} > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} uses more than 80% of its file descriptors."}
+      - alert: CertificateExpires
+        expr: ottla_certificate_expiry_time_seconds{job="kafka"} - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations: {summary: "The certificate {{ $labels.subject }} on {{ $labels.instance }} expires within 14 days."}
+
+  - name: ottla-clients
+    rules:
+      # Without the label "instance", the alert stays the same when the coordinator moves.
+      - alert: ConsumerGroupLag
+        expr: max by (consumergroup, topic) (kafka_consumergroup_lag_sum{job="kafka"}) > 10000
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "The group {{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}."}
+      # An unknown lag is NaN, the only value that differs from itself.
+      - alert: ConsumerGroupLagUnknown
+        expr: count by (consumergroup, topic) (kafka_consumergroup_lag_sum{job="kafka"} != kafka_consumergroup_lag_sum{job="kafka"})
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "The lag of the group {{ $labels.consumergroup }} in {{ $labels.topic }} is unknown."}
+      - alert: ServerErrors
+        expr: sum by (instance, error) (rate(kafka_network_requestmetrics_errors_total{job="kafka", error=~"KAFKA_STORAGE_ERROR|CORRUPT_MESSAGE|UNKNOWN_SERVER_ERROR"}[5m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} returns {{ $labels.error }}."}
+      - alert: FailedAuthentications
+        expr: rate(kafka_server_socket_server_metrics_failed_authentication_total{job="kafka"}[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Clients fail to authenticate on the listener {{ $labels.listener }} of {{ $labels.instance }}."}
+      - alert: ClientsThrottled
+        expr: sum by (instance) (rate(ottla_throttled_requests_total{job="kafka"}[5m])) > 0
+        for: 15m
+        labels: {severity: info}
+        annotations: {summary: "Clients of {{ $labels.instance }} exceed their quotas."}

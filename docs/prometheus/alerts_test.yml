@@ -1,0 +1,143 @@
+# Tests of alerts.yml: promtool test rules alerts_test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: a healthy cluster has no alerts
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="b"}', values: 0x30}
+      - {series: 'kafka_controller_kafkacontroller_offlinepartitionscount{job="kafka", instance="a"}', values: 0x30}
+      - {series: 'kafka_server_replicamanager_underminisrpartitioncount{job="kafka", instance="a"}', values: 0x30}
+      - {series: 'kafka_server_replicamanager_underreplicatedpartitions{job="kafka", instance="a"}', values: 0x30}
+      - {series: 'kafka_log_logmanager_offlinelogdirectorycount{job="kafka", instance="a"}', values: 0x30}
+      - {series: 'ottla_log_directory_total_bytes{job="kafka", instance="a", logDirectory="/data"}', values: 100x30}
+      - {series: 'ottla_log_directory_usable_bytes{job="kafka", instance="a", logDirectory="/data"}', values: 50x30}
+      - {series: 'process_max_fds{job="kafka", instance="a"}', values: 100x30}
+      - {series: 'process_open_fds{job="kafka", instance="a"}', values: 10x30}
+      - {series: 'ottla_certificate_expiry_time_seconds{job="kafka", instance="a", subject="CN=a"}', values: 8640000x30}
+      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="g", topic="t"}', values: 5x30}
+      - {series: 'kafka_network_requestmetrics_errors_total{job="kafka", instance="a", error="NOT_LEADER_OR_FOLLOWER"}', values: 0+60x30}
+      - {series: 'kafka_server_socket_server_metrics_failed_authentication_total{job="kafka", instance="a", listener="SSL"}', values: 3x30}
+      - {series: 'ottla_throttled_requests_total{job="kafka", instance="a"}', values: 3x30}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+
+  - name: one node is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'up{job="kafka", instance="b"}', values: 1 1 0x28}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="NodeDown"}', value: 1}
+
+  - name: all nodes are down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1 1 0x28}
+      - {series: 'up{job="kafka", instance="b"}', values: 1 1 0x28}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1 1 stale}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="NodeDown"}', value: 2}
+          - {labels: '{alertname="ClusterDown"}', value: 1}
+          - {labels: '{alertname="NoActiveController"}', value: 1}
+
+  - name: service discovery has removed all nodes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1 1 stale}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1 1 stale}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="ClusterDown"}', value: 1}
+          - {labels: '{alertname="NoActiveController"}', value: 1}
+
+  - name: the quorum has no leader
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 0x30}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="NoActiveController"}', value: 1}
+
+  - name: the lag is unknown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="g", topic="t"}', values: NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="ConsumerGroupLagUnknown"}', value: 1}
+
+  - name: the lag alert continues when the coordinator moves
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="g", topic="t"}', values: 20000x5 stale}
+      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="b", consumergroup="g", topic="t"}', values: _x6 20000x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="ConsumerGroupLag"}', value: 1}
+
+  - name: all other thresholds are exceeded
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="b"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_offlinepartitionscount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_server_replicamanager_underminisrpartitioncount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_server_replicamanager_underreplicatedpartitions{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_log_logmanager_offlinelogdirectorycount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'ottla_log_directory_total_bytes{job="kafka", instance="a", logDirectory="/data"}', values: 100x30}
+      - {series: 'ottla_log_directory_usable_bytes{job="kafka", instance="a", logDirectory="/data"}', values: 5x30}
+      - {series: 'process_max_fds{job="kafka", instance="a"}', values: 100x30}
+      - {series: 'process_open_fds{job="kafka", instance="a"}', values: 90x30}
+      - {series: 'ottla_certificate_expiry_time_seconds{job="kafka", instance="a", subject="CN=a"}', values: 86400x30}
+      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="g", topic="t"}', values: 20000x30}
+      - {series: 'kafka_network_requestmetrics_errors_total{job="kafka", instance="a", error="KAFKA_STORAGE_ERROR"}', values: 0+60x30}
+      - {series: 'kafka_server_socket_server_metrics_failed_authentication_total{job="kafka", instance="a", listener="SSL"}', values: 0+60x30}
+      - {series: 'ottla_throttled_requests_total{job="kafka", instance="a"}', values: 0+60x30}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="SeveralActiveControllers"}', value: 1}
+          - {labels: '{alertname="OfflinePartitions"}', value: 1}
+          - {labels: '{alertname="UnderMinIsrPartitions"}', value: 1}
+          - {labels: '{alertname="UnderReplicatedPartitions"}', value: 1}
+          - {labels: '{alertname="LogDirectoryOffline"}', value: 1}
+          - {labels: '{alertname="DiskSpaceLow"}', value: 1}
+          - {labels: '{alertname="FileDescriptorsLow"}', value: 1}
+          - {labels: '{alertname="CertificateExpires"}', value: 1}
+          - {labels: '{alertname="ConsumerGroupLag"}', value: 1}
+          - {labels: '{alertname="ServerErrors"}', value: 1}
+          - {labels: '{alertname="FailedAuthentications"}', value: 1}
+          - {labels: '{alertname="ClientsThrottled"}', value: 1}

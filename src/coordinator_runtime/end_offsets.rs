@@ -1,0 +1,72 @@
+//! End offsets of partitions anywhere in the cluster, from which the lag of groups is calculated.
+//!
+//! Only leaders are used. The high watermark of a follower can be far behind, which would hide lag.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use ottla_base::TopicPartition;
+use ottla_metadata::Image;
+use ottla_replica::{NO_EPOCH, ReplicaManager};
+
+use crate::OtherBrokers;
+
+/// Time limit for all leaders together, well below the default scrape timeout of Prometheus.
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Client for the high watermarks of partitions.
+pub struct EndOffsets {
+    replicas: Arc<ReplicaManager>,
+    /// `None` if no connections to other brokers are configured.
+    others: Option<OtherBrokers>,
+}
+
+impl EndOffsets {
+    pub fn new(replicas: Arc<ReplicaManager>, others: Option<OtherBrokers>) -> Self {
+        Self { replicas, others }
+    }
+
+    /// Returns the high watermarks, with one concurrent request per leader. Omits the partitions whose leader is unknown,
+    /// returns an error, or does not respond in time.
+    pub async fn of(
+        &self,
+        image: &Image,
+        partitions: BTreeSet<TopicPartition>,
+    ) -> BTreeMap<TopicPartition, i64> {
+        let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
+        for partition in partitions {
+            if let Some(state) = image.partition(&partition.topic, partition.partition) {
+                by_leader.entry(state.leader).or_default().push(partition);
+            }
+        }
+        let own = by_leader.remove(&self.replicas.node_id()).unwrap_or_default();
+        let requests = by_leader
+            .iter()
+            .map(|(leader, partitions)| self.remote(image, *leader, partitions));
+        let remote = join_all(requests.collect::<Vec<_>>()).await;
+        let local = own.into_iter().filter_map(|partition| self.local(partition));
+        remote.into_iter().flatten().flatten().chain(local).collect()
+    }
+
+    fn local(&self, partition: TopicPartition) -> Option<(TopicPartition, i64)> {
+        let replica = self.replicas.by_name(&partition.topic, partition.partition)?;
+        replica.check_leader(NO_EPOCH).ok()?;
+        replica.check_offsets_available().ok()?;
+        Some((partition, replica.log().high_watermark()))
+    }
+
+    async fn remote(
+        &self,
+        image: &Image,
+        leader_id: i32,
+        partitions: &[TopicPartition],
+    ) -> Option<Vec<(TopicPartition, i64)>> {
+        let leader = self.others.as_ref()?.get(image, leader_id)?;
+        let response = leader.peer.high_watermarks(partitions, RESPONSE_WAIT_MAX).await;
+        response
+            .inspect_err(|error| tracing::warn!(leader = leader_id, %error, "failed to read end offsets; lag is unknown"))
+            .ok()
+    }
+}

@@ -1,0 +1,141 @@
+//! Replicas that cannot write although their log directory is online, usually because its disk is full.
+//!
+//! Apache Kafka takes such a directory offline until the broker restarts, so that other replicas take over. Here the
+//! directory stays online, and the broker assigns each affected replica to the reserved directory LOST (KIP-858). The
+//! controller then removes it from the ISR and elects another leader. When the replica can write again, the broker
+//! assigns it to its actual directory, and it catches up as a follower. See decision 19.
+
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ottla_base::ids::DIRECTORY_LOST;
+use ottla_base::{TopicIdPartition, Uuid};
+use ottla_metadata::image;
+use ottla_storage::AppendError;
+
+use crate::{Partition, ReplicaError, ReplicaManager};
+
+/// A replica is writable again when this many bytes fit: a batch of the default maximum size.
+const WRITABLE_BYTES: usize = 1 << 20;
+
+/// Whether a write to the log of a replica has failed, and no later check has succeeded.
+#[derive(Default)]
+pub(crate) struct Unwritable(AtomicBool);
+
+impl Partition {
+    pub(crate) fn is_unwritable(&self) -> bool {
+        self.unwritable.0.load(Ordering::Acquire)
+    }
+
+    /// Marks the replica as unwritable if the disk has caused the error of a write.
+    #[cold]
+    pub(crate) fn record_failed_write(&self, error: &ReplicaError) {
+        let (ReplicaError::Storage(cause) | ReplicaError::Append(AppendError::Storage(cause))) = error else {
+            return;
+        };
+        // Heartbeats report offline log directories.
+        if !self.is_offline() && !self.unwritable.0.swap(true, Ordering::AcqRel) {
+            tracing::warn!(partition = %self.name(), %cause, "replica cannot write; leaving the ISR unless it is the last member");
+            self.cluster.writability_changed.notify_one();
+        }
+    }
+}
+
+impl ReplicaManager {
+    /// Waits until a replica has become unwritable or writable. Returns at once if that has happened since the last call.
+    pub async fn writability_changed(&self) {
+        self.cluster.writability_changed.notified().await;
+    }
+
+    /// Returns whether there are replicas for [`Self::check_unwritable`].
+    pub fn has_unwritable(&self) -> bool {
+        self.all()
+            .iter()
+            .any(|partition| partition.is_unwritable() && !partition.is_offline())
+    }
+
+    /// Tests whether the unwritable replicas can write again. Blocks on disk I/O.
+    pub fn check_unwritable(&self) {
+        let mut exhausted_dirs = HashSet::new();
+        for partition in self.all().iter().filter(|partition| partition.is_unwritable()) {
+            let log = partition.log();
+            if exhausted_dirs.contains(&log.dir_id()) {
+                continue;
+            }
+            match log.check_writable(WRITABLE_BYTES) {
+                Ok(()) => {
+                    tracing::info!(partition = %partition.name(), "replica can write again");
+                    partition.unwritable.0.store(false, Ordering::Release);
+                    self.cluster.writability_changed.notify_one();
+                }
+                Err(error) if error.is_transient() => drop(exhausted_dirs.insert(log.dir_id())),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns the directory assignments of all replicas that the controller must change.
+    pub fn pending_assignments(&self) -> Vec<(TopicIdPartition, Uuid)> {
+        let ids = self.all().into_iter().map(|partition| partition.id());
+        self.assignments(&self.image(), ids)
+    }
+}
+
+/// Returns the directory that a broker must report for its replica, or `None` if the metadata is correct. `actual` is the
+/// directory of the log, if it could be opened.
+pub(crate) fn assignment(
+    broker_id: i32,
+    state: &image::Partition,
+    actual: Option<Uuid>,
+    is_unwritable: bool,
+) -> Option<Uuid> {
+    let assigned = state.directory_of(broker_id)?;
+    // The last in-sync replica stays the leader: it still serves reads, and no other replica has all records.
+    if is_unwritable && state.leader >= 0 && state.isr.iter().any(|id| *id != broker_id) {
+        if state.isr.contains(&broker_id) {
+            return Some(DIRECTORY_LOST);
+        }
+        if assigned == DIRECTORY_LOST {
+            return None;
+        }
+    }
+    actual.filter(|actual| *actual != assigned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_node::partition;
+
+    const DIR: Uuid = Uuid::from_u128(1001);
+
+    /// Returns the assignment of broker 1, whose replica is in `DIR`.
+    fn reported(leader: i32, isr: &[i32], assigned: Uuid, is_unwritable: bool) -> Option<Uuid> {
+        let state = image::Partition {
+            leader,
+            directories: vec![assigned, Uuid::from_u128(1002)],
+            ..(&partition(&[1, 2], isr)).into()
+        };
+        assignment(1, &state, Some(DIR), is_unwritable)
+    }
+
+    #[test]
+    fn an_unwritable_replica_leaves_the_isr_until_it_can_write() {
+        assert_eq!(reported(1, &[1, 2], DIR, false), None);
+        assert_eq!(reported(1, &[1, 2], DIR, true), Some(DIRECTORY_LOST));
+        assert_eq!(reported(2, &[1, 2], DIR, true), Some(DIRECTORY_LOST));
+        assert_eq!(reported(2, &[2], DIRECTORY_LOST, true), None);
+        // A leader of Apache Kafka may add the replica to the ISR again.
+        assert_eq!(reported(2, &[1, 2], DIRECTORY_LOST, true), Some(DIRECTORY_LOST));
+        assert_eq!(reported(2, &[2], DIRECTORY_LOST, false), Some(DIR));
+    }
+
+    #[test]
+    fn unwritable_replicas_never_leave_a_partition_without_a_leader() {
+        assert_eq!(reported(1, &[1], DIR, true), None);
+        // Both replicas have left the ISR at the same time, with and without eligible leader replicas.
+        for isr in [&[][..], &[1], &[2]] {
+            assert_eq!(reported(-1, isr, DIRECTORY_LOST, true), Some(DIR));
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Tests of the metrics that alerts depend on, and of the listener that serves only metrics.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::messages::{ApiVersionsRequest, GroupId, HeartbeatRequest, SaslAuthenticateRequest};
+use kafka_protocol::protocol::StrBytes;
+use ottla_console::metrics::families::ALL;
+
+use crate::client::Client;
+use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led, write};
+use crate::console::{HERE, commit, get_as, json, metrics};
+use crate::node::Node;
+use crate::records::{batch, create_topic, fetch_request, produce_request};
+use crate::tls::Authority;
+use crate::{quotas, sasl};
+
+const ONE_COORDINATOR: [(&str, &str); 3] = [
+    HERE,
+    ("offsets.topic.num.partitions", "1"),
+    ("offsets.topic.replication.factor", "1"),
+];
+
+#[test]
+fn the_coordinator_reports_the_lag_of_partitions_on_other_brokers() {
+    let at = free_address();
+    let first = controller_with(&at, "broker,controller", &ONE_COORDINATOR);
+    create_topic(&mut first.client(), "local");
+    commit(&mut first.client(), "local", 0);
+    let mut second = join_with(&at, "2", &[]);
+    let topic = create_with(&mut first.client(), "remote", &[2], 1);
+    wait_until_led(&[&first, &second], &topic, 2, &[2]);
+    for value in ["a", "b", "c"] {
+        write(&second, &topic, value);
+    }
+    commit(&mut first.client(), "remote", 1);
+    let lags = || {
+        let samples = metrics(&first);
+        [
+            r#"kafka_consumergroup_lag{consumergroup="readers",topic="remote",partition="0"}"#,
+            r#"kafka_consumergroup_lag_sum{consumergroup="readers",topic="remote"}"#,
+        ]
+        .map(|name| samples[name])
+    };
+    until("the metrics have the lag", || lags() == [2.0, 2.0]);
+    until("the console has the lag", || {
+        json(&first, "/api/groups/readers")["lag"] == 2
+    });
+
+    second.close();
+    assert!(lags().iter().all(|lag| lag.is_nan()), "{:?}", lags());
+    assert!(json(&first, "/api/groups/readers")["lag"].is_null());
+}
+
+#[test]
+fn errors_are_counted_by_request_and_code() {
+    let node = Node::start_with(&ONE_COORDINATOR);
+    let mut client = node.client();
+    let topic = create_topic(&mut client, "t");
+    commit(&mut client, "t", 0);
+    for acks in [1, 5, 5] {
+        client.call(12, &produce_request(&topic, 12, acks, batch(&["a"])));
+    }
+    client.call(13, &fetch_request(&topic, 13, 99, 0));
+    let heartbeat = HeartbeatRequest::default().with_group_id(GroupId(StrBytes::from_static_str("readers")));
+    client.call(4, &heartbeat.with_member_id(StrBytes::from_static_str("unknown")));
+    let samples = metrics(&node);
+    let count = |request: &str, error: &str| {
+        let name =
+            format!(r#"kafka_network_requestmetrics_errors_total{{request="{request}",error="{error}"}}"#);
+        samples.get(&name).copied()
+    };
+    assert_eq!(count("Produce", "INVALID_REQUIRED_ACKS"), Some(2.0));
+    assert_eq!(count("Produce", "NONE"), None);
+    assert_eq!(count("Fetch", "OFFSET_OUT_OF_RANGE"), Some(1.0));
+    assert_eq!(count("Heartbeat", "UNKNOWN_MEMBER_ID"), Some(1.0));
+}
+
+#[test]
+fn throttled_requests_are_counted() {
+    let node = Node::start_with(&[HERE]);
+    let mut client = node.client();
+    let topic = create_topic(&mut client, "t");
+    assert_eq!(
+        quotas::set(&mut client, &[("user", None)], "producer_byte_rate", Some(1000.0)),
+        0
+    );
+    let throttle_ms = quotas::produce(&mut client, &topic, 100_000);
+    let samples = metrics(&node);
+    assert_eq!(
+        samples[r#"ottla_throttled_requests_total{request="Produce"}"#],
+        1.0
+    );
+    let seconds = samples[r#"ottla_throttle_time_seconds_total{request="Produce"}"#];
+    assert_eq!(seconds, f64::from(throttle_ms) / 1000.0);
+}
+
+#[test]
+fn failed_logins_are_counted_by_listener() {
+    let node = sasl::start(&[HERE]);
+    assert_ne!(sasl::handshake(&mut sasl::connect(&node), 1, "GSSAPI"), 0);
+    let mut client = sasl::connect(&node);
+    assert_eq!(sasl::handshake(&mut client, 1, "PLAIN"), 0);
+    let wrong = SaslAuthenticateRequest::default().with_auth_bytes("\0alice\0wrong".into());
+    assert_ne!(client.call(2, &wrong).error_code, 0);
+    assert_eq!(failed_authentications(&node, "SAFE"), 2.0);
+    assert_eq!(failed_authentications(&node, "PLAINTEXT"), 0.0);
+}
+
+fn failed_authentications(node: &Node, listener: &str) -> f64 {
+    metrics(node)[&format!(
+        r#"kafka_server_socket_server_metrics_failed_authentication_total{{listener="{listener}"}}"#
+    )]
+}
+
+#[test]
+fn tls_listeners_report_failed_handshakes_and_the_expiry_of_certificates() {
+    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
+    let keystore = folder.path().join("broker.pem");
+    std::fs::write(&keystore, authority.sign("broker").pem).unwrap();
+    let node = authority.node(&keystore, &[HERE]);
+    let mut without_tls = Client::connect(node.address_of("SSL"));
+    without_tls.send(0, &ApiVersionsRequest::default());
+    until("the handshake has failed", || {
+        failed_authentications(&node, "SSL") == 1.0
+    });
+    let expiry =
+        metrics(&node)[r#"ottla_certificate_expiry_time_seconds{listener="SSL",subject="CN=broker"}"#];
+    // The default of rcgen is 1 January 4096.
+    assert_eq!(expiry, 67_090_118_400.0);
+}
+
+#[test]
+fn the_metrics_listener_serves_nothing_else() {
+    let address = free_address();
+    let _node = Node::start_with(&[("ottla.metrics.listeners", &address)]);
+    let get = |path| get_as(address.parse().unwrap(), "node-1.kafka.svc.example.com", path);
+    assert!(
+        get("/metrics")
+            .body
+            .contains("\nottla_log_directory_usable_bytes{")
+    );
+    for path in [
+        "/",
+        "/api/node",
+        "/api/topics",
+        "/api/topics/t/records",
+        "/metrics/../api/topics",
+    ] {
+        assert_eq!(get(path).status, 404, "{path}");
+    }
+}
+
+#[test]
+fn alert_rules_use_only_metrics_that_exist() {
+    let rules = include_str!("../../docs/prometheus/alerts.yml");
+    let words = rules.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let is_metric = |word: &&str| {
+        ["kafka_", "ottla_", "process_"]
+            .iter()
+            .any(|prefix| word.starts_with(prefix))
+    };
+    let mut unknown: BTreeSet<&str> = words.filter(is_metric).collect();
+    assert!(!unknown.is_empty());
+    unknown.retain(|name| ALL.iter().all(|family| family.name != *name));
+    assert_eq!(unknown, BTreeSet::new());
+}
