@@ -107,6 +107,24 @@ def failover(ctx):
     expect(int(expect_match(r"^LeaderId: +(\d+)$", status.out, status).group(1)) != active, "another leader", status)
 
 
+@check("cluster: Apache Kafka's controller replaces a leader that cannot write", tags=("ottla",), own_broker=True, timeout_s=900)
+def unwritable(ctx):
+    cluster, java, ottla = start(ctx)
+    topic = ctx.unique("t")
+    # A file in place of the partition's directory prevents the creation of the log.
+    trap = ottla.data_dir / f"{topic}-0"
+    trap.touch()
+    ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", f"{OTTLA}:{JAVA}", broker=ottla)
+    eventually(lambda: states(ctx, topic, java) == [(str(JAVA), [JAVA])], "the other broker leads", timeout_s=60)
+    ctx.produce(topic, LINES, *KEYED, "--producer-property", "acks=all", broker=java)
+    ottla.stop()
+    trap.unlink()
+    ottla.start()
+    eventually(lambda: all(isr == [JAVA, OTTLA] for _, isr in states(ctx, topic, java)), "the broker rejoins the ISR", timeout_s=60)
+    ctx.tool("kafka-leader-election", "--election-type", "preferred", "--topic", topic, "--partition", 0, broker=java)
+    eventually(lambda: leaders(ctx, topic, java) == [OTTLA], "the replica can lead again", timeout_s=60)
+
+
 @check("cluster: after a log directory fails, other brokers lead its partitions only", own_broker=True, timeout_s=900)
 def lost_dir(ctx):
     cluster = Cluster(ctx)
