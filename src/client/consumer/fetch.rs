@@ -133,11 +133,11 @@ impl FetchedRecords {
         self.batches.len()
     }
 
-    /// Returns the offset after the last complete batch, where the next fetch continues.
-    pub fn next_fetch_offset(&self) -> Result<i64, BatchError> {
-        let (mut rest, mut next) = (&self.batches[..], self.position);
+    /// Returns the offset after the last complete batch, where the next fetch continues, and the leader epoch of that batch.
+    pub fn next_fetch_offset(&self) -> Result<OffsetAndEpoch, BatchError> {
+        let (mut rest, mut next) = (&self.batches[..], self.consumed());
         while let Some(header) = complete_batch(rest)? {
-            next = next.max(header.next_offset());
+            next = OffsetAndEpoch::new(next.offset.max(header.next_offset()), header.leader_epoch());
             rest = rest.get(header.size_bytes()..).unwrap_or_default();
         }
         Ok(next)
@@ -284,7 +284,7 @@ mod tests {
                 .with_aborted_transactions(Some(vec![aborted]));
             let partition = TopicPartition::new("t", 0);
             let mut fetched = FetchedRecords::new(partition, position, stop, isolation, data);
-            assert_eq!(fetched.next_fetch_offset(), Ok(8));
+            assert_eq!(fetched.next_fetch_offset().map(|next| next.offset), Ok(8));
             let mut values = String::new();
             while let Some((record, _)) = fetched.next_record().expect("valid records") {
                 values += std::str::from_utf8(&record.value.expect("a value")).expect("text");

@@ -73,6 +73,8 @@ struct Assigned {
     seek: Option<Position>,
     /// Next offset to fetch. Records before it may still be waiting.
     fetch_offset: i64,
+    /// Leader epoch of the batch before `fetch_offset`, or -1. The leader uses it to detect a truncation (KIP-320).
+    last_fetched_epoch: i32,
     /// Offset after the last record that the caller has read.
     position: OffsetAndEpoch,
     /// Offset before which the consumer stops.
@@ -111,6 +113,11 @@ impl Assigned {
         }
         self.topic_id = id;
         Ok(())
+    }
+
+    fn continue_at(&mut self, position: OffsetAndEpoch) {
+        (self.seek, self.position) = (None, position);
+        (self.fetch_offset, self.last_fetched_epoch) = (position.offset, position.leader_epoch.unwrap_or(-1));
     }
 
     /// Searches for the leader again after a failed request.
@@ -197,6 +204,7 @@ impl Consumer {
         let assigned = Assigned {
             seek: Some(position).filter(|_| offset.is_none()),
             fetch_offset: offset.unwrap_or(0),
+            last_fetched_epoch: -1,
             position: OffsetAndEpoch::new(offset.unwrap_or(0), -1),
             stop,
             topic_id: Uuid::nil(),
@@ -368,8 +376,7 @@ impl Consumer {
             Ok(offsets) => {
                 for (partition, offset) in offsets {
                     if let Some(assigned) = self.partitions.get_mut(&partition) {
-                        (assigned.seek, assigned.fetch_offset) = (None, offset);
-                        assigned.position = OffsetAndEpoch::new(offset, -1);
+                        assigned.continue_at(OffsetAndEpoch::new(offset, -1));
                     }
                 }
             }
@@ -416,6 +423,7 @@ impl Consumer {
                     .with_partition(partition.partition)
                     .with_current_leader_epoch(assigned.leader.map_or(-1, |(_, epoch)| epoch))
                     .with_fetch_offset(assigned.fetch_offset)
+                    .with_last_fetched_epoch(assigned.last_fetched_epoch)
                     .with_partition_max_bytes(self.settings.partition_bytes);
                 fetch.add(partition, assigned.topic_id, fetch_partition);
             }
@@ -502,14 +510,30 @@ impl Consumer {
         }
         self.retry_backoff = RETRY_BACKOFF_MIN;
         let offset = assigned.fetch_offset;
+        if data.diverging_epoch.end_offset >= 0 {
+            let (end, epoch) = (
+                data.diverging_epoch.end_offset.min(offset),
+                data.diverging_epoch.epoch,
+            );
+            if self.settings.reset.is_none() {
+                let why = format!("an unclean leader election has truncated {partition} to offset {end}");
+                return Err(ApiError::new(ErrorCode::OffsetOutOfRange, Some(&why)).into());
+            }
+            tracing::warn!(%partition, from = offset, to = end, "log was truncated; resetting the position");
+            assigned.continue_at(OffsetAndEpoch::new(end, epoch));
+            return Ok(());
+        }
         let records = FetchedRecords::new(partition, offset, assigned.stop, self.settings.isolation, data);
         if records.size_bytes() > 0 {
-            let next = records.next_fetch_offset();
-            assigned.fetch_offset = next.map_err(|source| ClientError::Records {
-                partition: records.partition.clone(),
-                offset,
-                source,
-            })?;
+            let next = records
+                .next_fetch_offset()
+                .map_err(|source| ClientError::Records {
+                    partition: records.partition.clone(),
+                    offset,
+                    source,
+                })?;
+            (assigned.fetch_offset, assigned.last_fetched_epoch) =
+                (next.offset, next.leader_epoch.unwrap_or(-1));
             assigned.last_data = request;
             self.ready.push_back(records);
         }
@@ -518,49 +542,4 @@ impl Consumer {
 }
 
 #[cfg(test)]
-mod tests {
-    use ottla_config::ClientConfig;
-
-    use super::*;
-    use crate::ClientSettings;
-
-    fn consumer() -> Consumer {
-        let config = ClientConfig::default();
-        let client = Client::new(ClientSettings::new("localhost:1", &config).expect("settings"));
-        Consumer::new(
-            Arc::new(client),
-            ConsumerSettings::new(&config).expect("settings"),
-        )
-    }
-
-    #[tokio::test]
-    async fn a_recreated_topic_is_read_from_its_start() {
-        let (mut consumer, partition) = (consumer(), TopicPartition::new("orders", 0));
-        let mut seek_after = |ids: [u128; 2], stop| {
-            consumer.assign(partition.clone(), Position::Offset(5), stop);
-            let assigned = consumer.partitions.get_mut(&partition).expect("assigned");
-            let result = ids
-                .into_iter()
-                .try_for_each(|id| assigned.set_topic_id("orders", Uuid::from_u128(id)));
-            result.map(|()| assigned.seek)
-        };
-        assert_eq!(seek_after([7, 7], None), Ok(None));
-        assert_eq!(seek_after([7, 8], None), Ok(Some(Position::Earliest)));
-        assert!(seek_after([7, 8], Some(9)).is_err());
-    }
-
-    /// A search for leaders and offsets can be cancelled when it has found only the leaders.
-    #[tokio::test]
-    async fn partitions_are_not_fetched_before_their_offset_is_known() {
-        let mut consumer = consumer();
-        let partition = TopicPartition::new("orders", 0);
-        consumer.assign(partition.clone(), Position::Latest, None);
-        let assigned = consumer.partitions.get_mut(&partition).expect("assigned");
-        assigned.leader = Some((1, 0));
-        assert!(assigned.needs_search());
-        consumer.is_fetch_due = true;
-        consumer.start_fetches();
-        let assigned = consumer.partitions.get(&partition).expect("assigned");
-        assert!(assigned.leader.is_some() && assigned.in_flight.is_none());
-    }
-}
+mod tests;

@@ -1,0 +1,64 @@
+//! Tests of the consumer without a broker.
+
+use ottla_config::ClientConfig;
+
+use super::*;
+use crate::ClientSettings;
+
+fn consumer() -> Consumer {
+    let config = ClientConfig::default();
+    let client = Client::new(ClientSettings::new("localhost:1", &config).expect("settings"));
+    Consumer::new(
+        Arc::new(client),
+        ConsumerSettings::new(&config).expect("settings"),
+    )
+}
+
+#[tokio::test]
+async fn a_recreated_topic_is_read_from_its_start() {
+    let (mut consumer, partition) = (consumer(), TopicPartition::new("orders", 0));
+    let mut seek_after = |ids: [u128; 2], stop| {
+        consumer.assign(partition.clone(), Position::Offset(5), stop);
+        let assigned = consumer.partitions.get_mut(&partition).expect("assigned");
+        let result = ids
+            .into_iter()
+            .try_for_each(|id| assigned.set_topic_id("orders", Uuid::from_u128(id)));
+        result.map(|()| assigned.seek)
+    };
+    assert_eq!(seek_after([7, 7], None), Ok(None));
+    assert_eq!(seek_after([7, 8], None), Ok(Some(Position::Earliest)));
+    assert!(seek_after([7, 8], Some(9)).is_err());
+}
+
+/// A search for leaders and offsets can be cancelled when it has found only the leaders.
+#[tokio::test]
+async fn partitions_are_not_fetched_before_their_offset_is_known() {
+    let mut consumer = consumer();
+    let partition = TopicPartition::new("orders", 0);
+    consumer.assign(partition.clone(), Position::Latest, None);
+    let assigned = consumer.partitions.get_mut(&partition).expect("assigned");
+    assigned.leader = Some((1, 0));
+    assert!(assigned.needs_search());
+    consumer.is_fetch_due = true;
+    consumer.start_fetches();
+    let assigned = consumer.partitions.get(&partition).expect("assigned");
+    assert!(assigned.leader.is_some() && assigned.in_flight.is_none());
+}
+
+#[tokio::test]
+async fn the_position_returns_to_the_offset_at_which_the_logs_diverge() {
+    let (mut consumer, partition) = (consumer(), TopicPartition::new("orders", 0));
+    consumer.assign(partition.clone(), Position::Offset(9), None);
+    consumer
+        .partitions
+        .get_mut(&partition)
+        .expect("assigned")
+        .in_flight = Some(1);
+    let mut data = PartitionData::default();
+    (data.diverging_epoch.epoch, data.diverging_epoch.end_offset) = (2, 5);
+    consumer
+        .accept_partition(partition.clone(), data, 1)
+        .expect("accepted");
+    assert_eq!(consumer.positions()[&partition], OffsetAndEpoch::new(5, 2));
+    assert_eq!(consumer.partitions[&partition].fetch_offset, 5);
+}
