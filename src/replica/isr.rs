@@ -174,11 +174,16 @@ impl Isr {
             self.proposed = None;
         }
         self.partition_epoch = state.partition_epoch;
-        self.members.clone_from(&state.isr);
+        let before = std::mem::replace(&mut self.members, state.isr.clone());
         self.assign(&state.replicas);
-        // A follower that cannot write is not about to join the ISR, so the high watermark must not wait for it.
-        for follower in &mut self.followers {
-            if state.directory_of(follower.id) == Some(DIRECTORY_LOST) && !state.isr.contains(&follower.id) {
+        // A follower that the controller has removed, or that cannot write, is not about to join the ISR, so the high watermark
+        // must not wait for it. Its broker may be unfenced (decision 13).
+        for follower in self
+            .followers
+            .iter_mut()
+            .filter(|follower| !state.isr.contains(&follower.id))
+        {
+            if before.contains(&follower.id) || state.directory_of(follower.id) == Some(DIRECTORY_LOST) {
                 *follower = Follower::new(follower.id);
             }
         }

@@ -253,3 +253,16 @@ fn consumers_are_redirected_to_a_replica_with_their_offset() {
     }
     assert_eq!(isr.low_watermark(70, &at(0)), 0);
 }
+
+#[test]
+fn the_high_watermark_does_not_wait_for_a_removed_follower_whose_broker_is_unfenced() {
+    let mut isr = leader(&[1, 2, 3], &[1, 2, 3]);
+    isr.fetched(&fetch(3, 100), 100, &at(0)).unwrap();
+    isr.fetched(&fetch(2, 110), 110, &at(10)).unwrap();
+    isr.update(&state(&[1, 2, 3], &[1, 2], 8));
+    let own = LeaderEnd {
+        log_end: 110,
+        settled: 110,
+    };
+    assert_eq!(isr.high_watermark(own, 2, &at(20)), Some(110));
+}
