@@ -1,5 +1,6 @@
 //! AssignReplicasToDirs: a broker reports in which log directory each replica is (KIP-858).
 
+use ottla_base::ids::DIRECTORY_LOST;
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 
 use super::{Controller, Outcome, Problem, Rules};
@@ -53,6 +54,10 @@ fn assigned(
     if !partition.replicas.contains(&broker_id) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
+    if directory == DIRECTORY_LOST && partition.isr == [broker_id] {
+        // The broker has not seen the latest ISR. An empty one could cause an unclean election (decision 19).
+        return Ok(None);
+    }
     let rules = rules.of(image, topic);
     let mut change = rules.change(image, topic, id.partition, partition);
     change.set_directory(broker_id, directory);
@@ -71,6 +76,25 @@ mod tests {
     use super::super::tests::{TestController, topic};
     use super::*;
     use crate::records::RegisterBrokerRecord;
+
+    #[test]
+    fn the_last_member_of_the_isr_is_not_assigned_to_lost() {
+        let mut harness = TestController::started();
+        harness.create(topic("t", 1)).unwrap();
+        let image = harness.image();
+        let (epoch, topic_id) = (image.brokers[&1].epoch, image.topics.by_name("t").unwrap().id);
+        let assignments = [(
+            TopicIdPartition {
+                topic_id,
+                partition: 0,
+            },
+            DIRECTORY_LOST,
+        )];
+        let outcome = harness
+            .controller
+            .assign_replicas_to_dirs(&image, 1, epoch, &assignments);
+        assert!(outcome.unwrap().records.is_empty());
+    }
 
     #[test]
     fn a_replica_in_a_dir_that_has_failed_does_not_lead() {
