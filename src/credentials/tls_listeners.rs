@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use ottla_base::Clock;
+use ottla_config::tls::ClientAuth;
 use ottla_config::{EffectiveConfig, Listener, SettingError, TlsSettings};
 use ottla_security::tls::{Identity, ReplacementError, TrustError};
 use parking_lot::Mutex;
@@ -63,6 +64,14 @@ struct Loaded {
 impl TlsListeners {
     /// Opens the key stores and trust stores of all listeners.
     pub fn open(config: &EffectiveConfig, clock: Arc<dyn Clock>) -> Result<Self, SettingError> {
+        Self::open_with(config, clock, |listener| load(listener, config))
+    }
+
+    fn open_with(
+        config: &EffectiveConfig,
+        clock: Arc<dyn Clock>,
+        load: impl Fn(&Listener) -> Result<(Loaded, Identity), SettingError>,
+    ) -> Result<Self, SettingError> {
         let node = config.node();
         let with_tls = node
             .listeners
@@ -70,7 +79,7 @@ impl TlsListeners {
             .iter()
             .filter(|listener| listener.protocol.has_tls());
         let listeners = with_tls.map(|listener| {
-            let (loaded, identity) = load(listener, config)?;
+            let (loaded, identity) = load(listener)?;
             let opened = TlsListener {
                 listener: listener.clone(),
                 is_inter_broker: listener.name == node.listeners.inter_broker,
@@ -86,15 +95,23 @@ impl TlsListeners {
         })
     }
 
-    /// Like [`Self::open`], but uses the stores of the configuration file if dynamic ones are unusable. The node must run to
+    /// Like [`Self::open`], but a listener uses the stores of the configuration file if its dynamic ones are unusable. The node must run to
     /// accept a correction of its dynamic settings.
     pub fn open_or_from_file(config: &EffectiveConfig, clock: Arc<dyn Clock>) -> Result<Self, SettingError> {
-        Self::open(config, clock.clone()).or_else(|why| {
-            let Ok(of_file) = Self::open(&EffectiveConfig::of_file(config.node().clone()), clock) else {
-                return Err(why);
-            };
-            error!("ignored dynamic TLS settings, using those of the configuration file: {why}");
-            Ok(of_file)
+        let of_file = EffectiveConfig::of_file(config.node().clone());
+        Self::open_with(config, clock, |listener| {
+            load(listener, config).or_else(|why| {
+                // The fallback must not admit clients without a certificate.
+                let client_auth = Loaded::look(listener, config)?.settings.client_auth;
+                let fallback = load(listener, &of_file).ok();
+                let Some(fallback) =
+                    fallback.filter(|(loaded, _)| loaded.settings.client_auth == client_auth)
+                else {
+                    return Err(why);
+                };
+                error!("ignored dynamic TLS settings, using those of the configuration file: {why}");
+                Ok(fallback)
+            })
         })
     }
 
@@ -170,6 +187,13 @@ impl TlsListener {
             return Ok(None);
         }
         let (loaded, next) = load(&self.listener, config)?;
+        let had_trust_store = self.loaded.lock().settings.truststore.is_some();
+        if had_trust_store
+            && loaded.settings.truststore.is_none()
+            && loaded.settings.client_auth != ClientAuth::None
+        {
+            return Err(ReplacementError::RemovedTrustStore.into());
+        }
         let before = self.identity.load();
         next.check_replaces(&before, &loaded.settings)?;
         if self.is_inter_broker {
@@ -310,5 +334,28 @@ mod tests {
         listeners.check(&config).unwrap();
         listeners.apply(&config);
         assert!(!Arc::ptr_eq(&first, &identity.load()), "the new certificate");
+    }
+
+    #[test]
+    fn dynamic_client_authentication_is_never_weakened() {
+        let folder = tempfile::tempdir().unwrap();
+        let (keys, trusted) = (folder.path().join("key.pem"), folder.path().join("trusted.pem"));
+        write_store(&keys, "broker");
+        let (node, location) = (config(&keys).node().clone(), trusted.to_string_lossy());
+        let settings = [
+            ("listener.name.safe.ssl.client.auth", "required"),
+            ("listener.name.safe.ssl.truststore.type", "PEM"),
+            ("listener.name.safe.ssl.truststore.location", &location),
+        ];
+        let dynamic = |count| EffectiveConfig::new(node.clone(), [], settings.into_iter().take(count));
+        let open = || TlsListeners::open_or_from_file(&dynamic(3), Arc::new(SystemClock));
+        assert!(open().is_err(), "the trust store is missing");
+
+        let authority = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
+        fs::write(&trusted, authority.cert.pem()).unwrap();
+        assert!(matches!(
+            open().unwrap().check(&dynamic(2)),
+            Err(ReloadError::Replacement(ReplacementError::RemovedTrustStore))
+        ));
     }
 }

@@ -25,6 +25,10 @@ use super::trust::{Trust, check_name};
 pub enum ReplacementError {
     #[error("a trust store cannot be added to a listener that had none")]
     NewTrustStore,
+    #[error(
+        "the trust store cannot be removed while ssl.client.auth is set: clients of any public certificate authority would be accepted"
+    )]
+    RemovedTrustStore,
     #[error("the key store had {old} entries, the new one has {new}")]
     Entries { old: usize, new: usize },
     #[error("the distinguished name of {alias} was {old}, the new one is {new} (ssl.allow.dn.changes)")]
