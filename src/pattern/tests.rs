@@ -116,3 +116,9 @@ proptest! {
         let _ = Re2Pattern::for_topics(&expression).map(|pattern| pattern.matches("ab1"));
     }
 }
+
+#[test]
+fn case_folding_has_bounded_work() {
+    let pattern = format!("(?i)[{}]", " -\u{10ffff}".repeat(5_000));
+    assert_eq!(Re2Pattern::for_text(&pattern).err(), Some(PatternError::TooLarge));
+}

@@ -8,6 +8,11 @@ use crate::PatternError::{self, Syntax, Unsupported};
 
 const OPEN_CLASS: PatternError = Syntax("missing closing ]");
 
+/// Maximum work of a translation, in code points: twice all of Unicode.
+const WORK_MAX: u32 = 2 * 0x11_0000;
+/// Work that is charged for a class such as `\p{L}`.
+const PROPERTY_WORK: u32 = 10_000;
+
 const UNICODE_WORD: &str = r"\p{Alphabetic}\p{M}\p{Nd}\p{Pc}\p{Join_Control}";
 const CASED: &str = r"\p{Lowercase}\p{Uppercase}\p{Lt}";
 
@@ -117,8 +122,23 @@ impl Translator<'_> {
         }
         let last = self.next_significant().ok_or(OPEN_CLASS)?;
         match self.char_or_escape(last)? {
-            Escape::Char(last) if first <= last => Ok(self.range(first, last)),
+            Escape::Char(last) if first <= last => {
+                if self.flags.ignores_case && self.flags.unicode_case {
+                    self.charge(u32::from(last) - u32::from(first))?;
+                }
+                Ok(self.range(first, last))
+            }
             _ => Err(BAD_RANGE),
+        }
+    }
+
+    /// Limits the work of a translation. Case folding visits each code point of a range.
+    fn charge(&mut self, code_points: u32) -> Result<(), PatternError> {
+        self.work = self.work.saturating_add(code_points);
+        if self.work > WORK_MAX {
+            Err(PatternError::TooLarge)
+        } else {
+            Ok(())
         }
     }
 
@@ -178,6 +198,7 @@ impl Translator<'_> {
 
     /// Translates the `L` or `{name}` after `\p` or `\P`.
     pub(super) fn property_class(&mut self, mut is_negated: bool) -> Result<String, PatternError> {
+        self.charge(PROPERTY_WORK)?;
         let name = match self.next().ok_or(BAD_RANGE)? {
             '{' => {
                 is_negated ^= !self.is_java && self.eat("^");

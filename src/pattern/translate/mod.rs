@@ -76,6 +76,8 @@ struct Translator<'a> {
     /// Flags to restore at the end of each open group.
     outer_flags: Vec<Flags>,
     group_names: Vec<Option<String>>,
+    /// Estimated work so far, in code points.
+    work: u32,
     out: String,
 }
 
@@ -92,6 +94,7 @@ pub(crate) fn translate(text: &str, dialect: Dialect, extent: Extent) -> Result<
         },
         outer_flags: Vec::new(),
         group_names: Vec::new(),
+        work: 0,
         out: String::new(),
     };
     let mut previous = Previous::Nothing;

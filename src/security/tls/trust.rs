@@ -28,6 +28,9 @@ const RSA_SCHEMES: [SignatureScheme; 6] = [
     SignatureScheme::RSA_PKCS1_SHA512,
 ];
 
+/// The default of Java's `jdk.tls.maxCertificateChainLength`. It limits the work of building a path.
+const CHAIN_LENGTH_MAX: usize = 10;
+
 #[derive(Debug)]
 pub struct Trust {
     /// Trusted certificates that may sign others, with canonical names.
@@ -115,6 +118,11 @@ impl Trust {
         side: Side,
         now: UnixTime,
     ) -> Result<(), Error> {
+        if others.len() >= CHAIN_LENGTH_MAX {
+            return Err(Error::General(format!(
+                "the chain has more than {CHAIN_LENGTH_MAX} certificates"
+            )));
+        }
         let certificate = EncodedCertificate::read(end_entity).map_err(bad_encoding)?;
         let refuse = |reason| Error::from(Refusal::of(&certificate, reason));
         if self.own.contains(end_entity) {
