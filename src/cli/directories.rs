@@ -29,10 +29,13 @@ pub(super) enum ConfigSource<'a> {
 /// other files, but no logs.
 pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<Option<String>> {
     let directories = config::directories(config);
-    if let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir()) {
+    let is_formatted = |dir: &&PathBuf| dir.join("meta.properties").exists();
+    // As in Apache Kafka, a formatted node treats a file like a failed disk.
+    if !is_formatted(&&config.metadata_log_dir)
+        && let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir())
+    {
         return Err(not_a_directory(config, file).into());
     }
-    let is_formatted = |dir: &&PathBuf| dir.join("meta.properties").exists();
     if let Some(formatted) = directories.iter().find(is_formatted) {
         check_cluster_id(formatted, source)?;
         let missing = directories

@@ -71,7 +71,12 @@ impl LogDirs {
         if written.contains(&content) {
             return Ok(());
         }
-        checkpoints::write_offsets(dir.disk(), &dir.path().join(name), &offsets)?;
+        checkpoints::write_offsets(dir.disk(), &dir.path().join(name), &offsets).inspect_err(|error| {
+            // The directory has been unmounted, deleted or made inaccessible. Appends to open segments would still succeed.
+            if !error.is_transient() {
+                dir.disk().go_offline(error);
+            }
+        })?;
         written.retain(|(other, _)| *other != name);
         written.push(content);
         Ok(())

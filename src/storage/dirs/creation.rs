@@ -321,6 +321,18 @@ mod tests {
     }
 
     #[test]
+    fn a_deleted_directory_goes_offline_at_its_next_checkpoint() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().to_path_buf();
+        format(&path, 1);
+        let dirs = open(&path, &Arc::default());
+        append(&create(&dirs, 0));
+        std::fs::remove_dir_all(&path).unwrap();
+        assert!(dirs.checkpoint_high_watermarks(&dirs.dirs()[0]).is_err());
+        assert!(dirs.dirs()[0].is_offline());
+    }
+
+    #[test]
     fn a_new_log_is_created_in_its_preferred_directory() {
         let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let paths = folders.each_ref().map(|folder| folder.path().to_path_buf());

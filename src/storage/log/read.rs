@@ -152,6 +152,9 @@ struct Found {
     end: u64,
 }
 
+/// A position, with the segments to which it refers.
+type Located = (Guard<Arc<Segments>>, Found);
+
 impl Log {
     /// Reads up to `max_bytes` from the batch that contains `offset`, below `bound`. Never skips a known damaged range.
     pub fn read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
@@ -221,7 +224,7 @@ impl Log {
         options: &ReadOptions<'_>,
         bound_offset: i64,
         end: &End,
-    ) -> Result<Option<(Guard<Arc<Segments>>, Found)>, ReadError> {
+    ) -> Result<Option<Located>, ReadError> {
         let (offset, blocking) = (options.offset, options.blocking);
         if options.max_bytes > 0 || options.min_one_batch {
             if options.verify {
