@@ -5,6 +5,7 @@
 //! them, and [`Preflight::run`] the metadata on disk. What remains for the start alone are failed writes, damage inside the
 //! segments of partitions, and the responses of other nodes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_base::{Clock, SystemClock};
@@ -32,9 +33,11 @@ pub struct Preflight {
 /// The first step of a start. Blocks.
 pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerError> {
     check_directories(config)?;
-    // If the metadata log cannot be read, its recovery decides. The replicas are checked again before they are loaded.
+    // If the metadata log cannot be read, its recovery decides. With other voters, it may be outdated. The replicas are checked again before they are loaded.
     if config.is_broker
+        && config.is_controller
         && let Ok(stored) = StoredMetadata::read(&config.metadata_log_dir)
+        && voters(config, &stored.image).all(|id| id == config.node_id)
     {
         tiered::check_directories(config, &stored.image)?;
     }
@@ -46,12 +49,10 @@ fn check_directories(config: &BrokerConfig) -> Result<Inspection, BrokerError> {
     Ok(Inspection::open(&config.log_dirs, &config.metadata_log_dir)?)
 }
 
-fn is_only_voter(config: &BrokerConfig, image: &Image) -> bool {
+/// Returns the ids of the voters in the metadata log and in the settings.
+fn voters<'a>(config: &'a BrokerConfig, image: &'a Image) -> impl Iterator<Item = i32> + 'a {
     let stored = image.voters.iter().map(|voter| voter.id);
-    let mut voters = stored
-        .chain(config.voters.iter().map(|voter| voter.id))
-        .peekable();
-    voters.peek().is_some() && voters.all(|id| id == config.node_id)
+    stored.chain(config.voters.iter().map(|voter| voter.id))
 }
 
 impl Preflight {
@@ -105,7 +106,7 @@ impl Preflight {
         }
         if config.is_broker {
             // With other voters, the start uses the metadata of their leader.
-            if is_only_voter(config, image) {
+            if voters(config, image).collect::<BTreeSet<_>>() == [config.node_id].into() {
                 self.passed(dir_identity::check_known_to_cluster(config, image));
             }
             let config = effective(&EffectiveConfig::of_file(config.clone()), image);

@@ -304,6 +304,16 @@ fn refused_logs_are_reported() {
 }
 
 #[test]
+fn partitions_without_their_metadata_are_reported() {
+    let (folder, used) = (Folder::formatted(), Folder::used());
+    folder.write(
+        "a/t-0/partition.metadata",
+        fs::read(used.path("a/t-0/partition.metadata")).unwrap(),
+    );
+    folder.assert_refused("contains neither broker 1 nor any of its partitions");
+}
+
+#[test]
 fn damage_in_the_metadata_log_is_reported_unless_it_is_a_torn_tail() {
     let (folder, segment) = (Folder::used(), format!("{METADATA_LOG}/00000000000000000000.log"));
     let mut bytes = fs::read(folder.path(&segment)).unwrap();
