@@ -175,6 +175,7 @@ def swapped_addresses(ctx):
     target, link.target = link.target, (cluster[2].address, cluster[2].internal_port)
     link.reset()
     producer.end(commit=True)
+    succeeded(cluster[1].produce("t", _records.encode(["after"]), acks=1))
     cluster.wait_for("t", isr=[1])
     link.target = target
     # Broker 2 accepts the connections, and answers NOT_LEADER_OR_FOLLOWER until they are closed.

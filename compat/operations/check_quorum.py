@@ -56,7 +56,7 @@ def registrations(ctx):
     stays(lambda: count() == settled, "no controller registers again", 5)
 
 
-@scenario("the first node of a grown cluster does not found another one when it starts without its disk", tags=())
+@scenario("the first node of a grown cluster does not found another one when it starts without its disk")
 def first_node_without_disk(ctx):
     cluster = Cluster(ctx, 3, 0, is_dynamic=True, start=False)
     first = cluster[1]
@@ -70,7 +70,8 @@ def first_node_without_disk(ctx):
     expect(not (first.data_dir / "meta.properties").exists(), "the node has formatted its directory")
 
 
-@scenario("all controllers are replaced while the brokers only know the old ones")
+# The brokers of Apache Kafka lose the quorum here, because they only search for its leader at their bootstrap addresses.
+@scenario("all controllers are replaced while the brokers only know the old ones", tags=("full", "ottla"))
 def replaced_controllers(ctx):
     cluster = Cluster(ctx, 2, 1, is_dynamic=True)
     cluster.create("t", [1, 2])

@@ -1,12 +1,15 @@
 """Changes of settings, credentials and listeners in a running cluster."""
 
+import os
+import signal
+import subprocess
 from contextlib import ExitStack, closing
 
 import _records
 from _cluster import NOT_ENOUGH_REPLICAS, Cluster, TransactionalProducer, scenario, stays, succeeded
 from _nodes import BROKER
 from _records import numbered
-from harness import eventually, expect_eq
+from harness import KAFKA_HOME, eventually, expect_eq
 from inter_node import SCRAM
 from ports import free_ports
 
@@ -74,6 +77,31 @@ def unclean_below_start(ctx):
     cluster.write("t", "newer")
     cluster.move("t", [1, 2])
     cluster.expect_values("t", ["new", "newer"], offset=1)
+
+
+@scenario("a running console consumer skips no records after an unclean election (KIP-320)")
+def consumer_after_truncation(ctx):
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster.write("t", "kept")
+    cluster[2].stop()
+    cluster.write("t", "lost")
+    arguments = ["--bootstrap-server", cluster[3].bootstrap, "--topic", "t", "--partition", "0", "--offset", "earliest", "--max-messages", "4"]
+    tool = [KAFKA_HOME / "bin" / "kafka-console-consumer.sh"] if ctx.peer else [os.environ["OTTLA_BIN"], "kafka-console-consumer"]
+    output = ctx.work_dir / "consumed"
+    with open(output, "wb") as file, subprocess.Popen([*tool, *arguments], stdout=file, stderr=subprocess.DEVNULL) as consumer:
+        try:
+            eventually(lambda: "lost" in output.read_text(), "the consumer has read both records", 30)
+            consumer.send_signal(signal.SIGSTOP)
+            cluster[1].stop()
+            cluster[2].start()
+            expect_eq(cluster.elect("t", is_unclean=True), 0, "error code of the election")
+            cluster.write("t", "new", "newer")
+            consumer.send_signal(signal.SIGCONT)
+            eventually(lambda: "newer" in output.read_text(), "the consumer has read the last record", 30)
+        finally:
+            consumer.kill()
+    expect_eq(output.read_text().split()[-4:], ["kept", "lost", "new", "newer"], "consumed values")
 
 
 @scenario("the retention of one broker overrides the cluster's, also during its start")

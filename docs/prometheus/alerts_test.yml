@@ -116,6 +116,7 @@ tests:
       - {series: 'kafka_server_replicamanager_underminisrpartitioncount{job="kafka", instance="a"}', values: 1x30}
       - {series: 'kafka_server_replicamanager_underreplicatedpartitions{job="kafka", instance="a"}', values: 1x30}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'ottla_log_damaged_replicas{job="kafka", instance="a"}', values: 1x30}
       - {series: 'ottla_log_directory_total_bytes{job="kafka", instance="a", logDirectory="/data"}', values: 100x30}
       - {series: 'ottla_log_directory_usable_bytes{job="kafka", instance="a", logDirectory="/data"}', values: 5x30}
       - {series: 'process_max_fds{job="kafka", instance="a"}', values: 100x30}

@@ -112,7 +112,7 @@ fn is_active(image: &Image, broker_id: i32) -> bool {
 mod tests {
     use futures::FutureExt;
     use ottla_metadata::Delta;
-    use ottla_metadata::records::{FenceBrokerRecord, PartitionRecord, Record, RegisterBrokerRecord, TopicRecord};
+    use ottla_metadata::records::{PartitionRecord, Record, RegisterBrokerRecord, TopicRecord};
 
     use super::*;
 

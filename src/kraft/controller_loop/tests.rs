@@ -378,10 +378,10 @@ async fn rejected_operations_return_a_reason() {
     handle.stopped().await;
 }
 
-fn config_of(topic: &str, name: String, value: String) -> Record {
+fn config_of(broker_id: i32, name: String, value: String) -> Record {
     let record = ottla_metadata::records::ConfigRecord {
-        resource_type: 2,
-        resource_name: topic.into(),
+        resource_type: 4,
+        resource_name: broker_id.to_string(),
         name,
         value: Some(value),
     };
@@ -404,7 +404,7 @@ async fn oversized_operations_fail_and_large_ones_are_atomic() {
                 .await
         }
     };
-    let unwritable = config_of("x", "k".into(), "v".repeat(40_000));
+    let unwritable = config_of(7, "k".into(), "v".repeat(40_000));
     assert_eq!(write(vec![unwritable]).await, Err(ErrorCode::InvalidRequest));
     let contradiction = ottla_metadata::records::RemoveTopicRecord {
         topic_id: Uuid::from_u128(9),
@@ -413,20 +413,20 @@ async fn oversized_operations_fail_and_large_ones_are_atomic() {
         write(vec![contradiction.into()]).await,
         Err(ErrorCode::UnknownServerError)
     );
-    let many = (0..25_000).map(|i| config_of("x", format!("k{i}"), "v".into()));
+    let many = (0..25_000).map(|i| config_of(7, format!("k{i}"), "v".into()));
     assert_eq!(write(many.collect()).await, Ok(()));
-    let large = (0..400).map(|i| config_of("y", format!("k{i}"), "v".repeat(30_000)));
+    let large = (0..400).map(|i| config_of(8, format!("k{i}"), "v".repeat(30_000)));
     assert_eq!(write(large.collect()).await, Ok(()));
     node.stop().await;
     let node = Node::start(dir.path(), &[]).await;
     let image = node.image();
-    let count = |topic| {
+    let count = |broker_id| {
         image
             .configs
-            .get(&ottla_metadata::image::ConfigResource::topic(topic))
+            .get(&ottla_metadata::image::ConfigResource::broker(broker_id))
             .len()
     };
-    assert_eq!((count("x"), count("y")), (25_000, 400));
+    assert_eq!((count(7), count(8)), (25_000, 400));
     node.stop().await;
 }
 
