@@ -25,13 +25,13 @@ def run(broker, directory, seconds, seed, life_s, patience_s=60):
     return judged([broker], directory, seconds, seed, lambda *chance: kill_at_random(broker, *chance, life_s), patience_s)
 
 
-def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1):
+def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1, options=()):
     """Calls `trouble` with the process of the clients, the random generator and the end time. It injects failures until then and returns
     their number."""
     directory.mkdir(parents=True, exist_ok=True)
     output = directory / "findings"
     bootstrap = ",".join(broker.bootstrap for broker in brokers)
-    command = [checker(), "run", "--bootstrap", bootstrap, "--replicas", replicas, "--seconds", seconds, "--patience", patience_s, "--seed", seed, "--history", directory / "history"]
+    command = [checker(), "run", "--bootstrap", bootstrap, "--replicas", replicas, "--seconds", seconds, "--patience", patience_s, "--seed", seed, "--history", directory / "history", *options]
     with open(output, "wb") as out:
         clients = subprocess.Popen([str(word) for word in command], stdout=out, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL)
         try:

@@ -260,7 +260,7 @@ def file_damage(it):
     return bool(files)
 
 
-@fault(Effect.DATA_LOSS, kinds=("ottla",))
+@fault(Effect.DATA_LOSS, kinds=("ottla",), applies=lambda plan: plan.is_realistic)
 def segment_damage(it):
     """Damages the first batch of each log while the node runs and replicas move. An operator then restores the files and restarts the node."""
     with ExitStack() as stack:

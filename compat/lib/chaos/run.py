@@ -8,6 +8,7 @@ import history
 from beside import PATIENCE
 
 from . import network, sandbox
+from .faults import FAULTS
 from .nodes import REPLICAS, Cluster
 from .plan import Plan, Report
 from .schedule import Schedule
@@ -46,7 +47,8 @@ def check(cluster, report):
         return report.faults.total()
 
     plan = cluster.plan
-    run = history.judged(cluster.brokers, cluster.directory, plan.seconds, plan.seed, inject, patience_s=30 * PATIENCE, replicas=REPLICAS)
+    options = ["--temporary-damage"] if FAULTS["segment_damage"].applies(plan) else []
+    run = history.judged(cluster.brokers, cluster.directory, plan.seconds, plan.seed, inject, 30 * PATIENCE, REPLICAS, options)
     report.operations = run.counts
     if report.findings:
         return

@@ -18,6 +18,7 @@ use super::routes::To;
 use super::shared::{INPUTS, OUTPUTS, Shared};
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
+const CORRUPT_MESSAGE: i16 = 2;
 const LATEST_TIMESTAMP: i64 = -1;
 const WAIT_MS: i32 = 50;
 const PARTITION_BYTES: i32 = 1 << 20;
@@ -190,7 +191,9 @@ impl Reader {
             })
             .await;
         let Some(answer) = reply.answer.filter(|_| reply.outcome == Outcome::Ok) else {
-            if reply.error > 0 && reply.error != OFFSET_OUT_OF_RANGE {
+            if reply.error == CORRUPT_MESSAGE && self.shared.expects_damage() {
+                sleep(PAUSE).await;
+            } else if reply.error > 0 && reply.error != OFFSET_OUT_OF_RANGE {
                 bail!(
                     "Fetch of partition {partition} from {from}: error {}",
                     reply.error
@@ -201,7 +204,13 @@ impl Reader {
         let Some(data) = only_partition(&answer) else {
             return Ok(None);
         };
-        let (records, next) = records::unpack(data, isolation, from)?;
+        let (records, next) = match records::unpack(data, isolation, from) {
+            Err(_) if self.shared.expects_damage() => {
+                sleep(PAUSE).await;
+                return Ok(None);
+            }
+            unpacked => unpacked?,
+        };
         Ok(Some(Page {
             high_watermark: data.high_watermark,
             last_stable_offset: data.last_stable_offset,

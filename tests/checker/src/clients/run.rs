@@ -32,6 +32,9 @@ pub struct Options {
     /// are moved during the run.
     #[arg(long, default_value_t = 1)]
     pub replicas: i16,
+    /// Segments are damaged for a while during the run, so consumers retry at damaged batches. The final reads must succeed.
+    #[arg(long)]
+    pub temporary_damage: bool,
     /// How long the workers run, not including the final reads.
     #[arg(long)]
     pub seconds: u64,

@@ -22,6 +22,7 @@ pub struct Shared(Rc<Inner>);
 struct Inner {
     bootstrap: Vec<String>,
     replicas: i16,
+    temporary_damage: bool,
     /// Name of the run, which distinguishes its topics from those of other runs.
     name: String,
     until: Instant,
@@ -44,6 +45,7 @@ impl Shared {
         Self(Rc::new(Inner {
             bootstrap: options.bootstrap.split(',').map(str::to_owned).collect(),
             replicas: options.replicas,
+            temporary_damage: options.temporary_damage,
             name: options.name.clone(),
             until,
             last_answer_by: until + Duration::from_secs(options.patience),
@@ -67,6 +69,11 @@ impl Shared {
 
     pub fn replicas(&self) -> i16 {
         self.0.replicas
+    }
+
+    /// Returns whether a consumer may find a damaged batch.
+    pub fn expects_damage(&self) -> bool {
+        self.0.temporary_damage
     }
 
     pub fn is_cluster(&self) -> bool {
