@@ -34,19 +34,18 @@ def proxy_restart(ctx):
 
 @scenario("a broker stays active after stale DNS has led it to a standby controller")
 def stale_dns(ctx):
-    cluster = Cluster(ctx, 1, 2, is_proxied=True, settings={"broker.session.timeout.ms": 9000})
-    active = cluster.active_controller()
+    cluster = Cluster(ctx, 2, 2, is_proxied=True, settings={"broker.session.timeout.ms": 9000})
+    cluster.create("t", [2])
+    epoch, active = cluster.state("t").epoch, cluster.active_controller()
     (standby,) = (voter for voter in cluster.voters if voter is not active)
-    (link,) = cluster.links(1, active.id)
+    (link,) = cluster.links(2, active.id)
     target, link.target = link.target, (standby.address, standby.controller_port)
     link.reset()
     time.sleep(2)
     link.target = target
-    cluster.create("t", [1])
-    epoch = cluster.state("t").epoch
-    time.sleep(12)
+    # Broker 1 reports the state, because a broker of Apache Kafka keeps fetching the metadata log from the standby.
+    stays(lambda: cluster.state("t", via=cluster[1]).epoch == epoch, "broker 2 leads in the same epoch", 12)
     cluster.write("t", "v")
-    expect_eq(cluster.state("t").epoch, epoch, "leader epoch")
 
 
 @scenario("static voters form a quorum if their controller listener has no host", tags=())
@@ -69,8 +68,8 @@ def simultaneous_start(ctx):
             node.kill9()
 
 
-@scenario("brokers connect with the certificates of their dynamic settings, also after a restart", tags=())
-def certificate_rotation(ctx):
+def rotate_certificates(ctx):
+    """Returns a cluster whose brokers have moved to a new certificate authority with dynamic settings."""
     cluster = Cluster(ctx, 2, is_proxied=True)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", "before")
@@ -81,6 +80,18 @@ def certificate_rotation(ctx):
             cluster.alter(broker.id, **{f"listener.name.internal.ssl.{store}.location": path})
     cluster.links(2, 1)[0].reset()
     cluster.write("t", "rotated")
+    return cluster
+
+
+@scenario("brokers connect with the certificates of their dynamic settings (KAFKA-8336)")
+def certificate_rotation(ctx):
+    rotate_certificates(ctx)
+
+
+# After a restart, Apache Kafka 4.4 connects with the stores in server.properties.
+@scenario("brokers connect with the certificates of their dynamic settings after a restart", tags=("ottla",))
+def certificate_rotation_and_restart(ctx):
+    cluster = rotate_certificates(ctx)
     cluster.roll(cluster.brokers)
     cluster.write("t", "restarted")
 
