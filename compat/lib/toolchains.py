@@ -142,6 +142,26 @@ def kcat():
 
 
 @cache
+def promtool():
+    """Returns the system's promtool, or extracts it from the package of Prometheus, whose installation would start a server."""
+    if shutil.which("promtool"):
+        return ["promtool"]
+    home = TARGET / "prometheus"
+
+    def install():
+        need("apt-get", "dpkg-deb")
+        shutil.rmtree(home, ignore_errors=True)
+        home.mkdir(parents=True)
+        if os.geteuid() == 0:
+            _update_package_lists()
+        run(["apt-get", "download", "prometheus"], cwd=home)
+        run(["dpkg-deb", "--extract", *home.glob("*.deb"), home])
+
+    once("prometheus", [], install)
+    return [str(home / "usr" / "bin" / "promtool")]
+
+
+@cache
 def fault_injection():
     """Installs the system's packages that lib/chaos requires."""
     install_if_missing("nftables", lambda: shutil.which("nft"))
