@@ -78,7 +78,7 @@ def alone(ctx):
     ctx.produce(after, lines, "--producer-property", "acks=all", broker=one)
 
     # Requests that administrators can send to the controller directly.
-    direct = ("--bootstrap-controller", controller.controller)
+    direct = cluster.controller_options(controller)
     result = ctx.tool("kafka-metadata-quorum", *direct, "describe", "--status")
     expect_match(r"^LeaderId: +101$", result.out, result)
     expect_match(r'^CurrentObservers: .*"id": 1.*"id": 2', result.out, result)

@@ -1,6 +1,7 @@
 """The history checker on a cluster with the faults of `lib/chaos`, while replicas are moved and leaders elected. `soak` runs it for hours.
 
-$CHECKER_SECONDS sets the duration, $CHECKER_SEED repeats the random choices of another run, $CHECKER_NODES sets the number of nodes.
+$CHECKER_SECONDS sets the duration, $CHECKER_SEED repeats the random choices of another run.
+The cluster has three dedicated controllers and four brokers.
 """
 
 import os
@@ -11,7 +12,7 @@ from chaos.sandbox import Sandbox
 from harness import check, expect
 
 SECONDS = int(os.environ.get("CHECKER_SECONDS", "35"))
-NODES = int(os.environ.get("CHECKER_NODES", "3"))
+NODES = 7
 # Longer than the session timeout, so that some faults cause a failover.
 LONGEST_FAULT_S = 4
 
@@ -19,8 +20,8 @@ LONGEST_FAULT_S = 4
 @check("cluster: exactly once despite faults of processes, networks, disks and clocks", own_broker=True, timeout_s=SECONDS + 400)
 def judged(ctx):
     seed = int(os.environ.get("CHECKER_SEED", random.randrange(1 << 32)))
-    print(f"     {NODES} nodes, {SECONDS} s, seed {seed}", flush=True)
-    sandbox = Sandbox(Plan(seed, SECONDS, [ctx.suite.kind] * NODES, longest_fault_s=LONGEST_FAULT_S), ctx.work_dir / "run")
+    print(f"     {SECONDS} s, seed {seed}", flush=True)
+    sandbox = Sandbox(Plan(seed, SECONDS, [ctx.suite.kind] * NODES, is_realistic=True, longest_fault_s=LONGEST_FAULT_S), ctx.work_dir / "run")
     ctx.processes.append(sandbox)
     report = sandbox.report()
     print(f"     {report.faults}, {sum(report.operations.values())} operations", flush=True)

@@ -2,53 +2,28 @@
 
 from cluster import Cluster
 from harness import check, eventually, expect_eq, expect_in
+from inter_node import PASSWORD, PLAIN, SCRAM, USER
 from kdc import Kdc
-from ports import free_ports
 from provider import CLASSES, MODULE, Provider
 
 JAVA, OTTLA, STRANGER = 1, 2, 3
-USER, PASSWORD = "node", "open sesame"
-MODULES = "org.apache.kafka.common.security"
-NAMES = "subjectAltName=DNS:localhost,IP:127.0.0.1"
 COUNT = 200
+SASL_WITHOUT_TLS = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INTERNAL:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+                    "inter.broker.listener.name": "INTERNAL"}
 
 
 class SecuredCluster(Cluster):
-    """Controllers use SASL/PLAIN, brokers use SASL/SCRAM among themselves, and both require certificates. Clients need neither."""
+    """The default security, with a PKCS12 key store, client certificates at the controllers, delegation tokens and expiring sessions."""
 
-    def __init__(self, ctx, kind="kafka"):
-        self.keys = ctx.work_dir / "keys"
-        self.keys.mkdir()
-        new = ("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", 10)
-        authority, key = self.keys / "ca.pem", self.keys / "ca.key"
-        ctx.sh(*new, "-subj", "/CN=Test CA", "-keyout", key, "-out", authority)
-        own = [self.keys / name for name in ("node.pem", "node.key", "node.p12")]
-        ctx.sh(*new, "-subj", "/CN=node", "-addext", NAMES, "-addext", "basicConstraints=critical,CA:false", "-CA", authority, "-CAkey", key, "-out", own[0], "-keyout", own[1])
-        ctx.sh("openssl", "pkcs12", "-export", "-name", "own", "-in", own[0], "-inkey", own[1], "-certfile", authority, "-out", own[2], "-passout", f"pass:{PASSWORD}")
-        super().__init__(ctx, kind=kind)
-
-    def _node(self, kind, role, node_id):
-        node = super()._node(kind, role, node_id)
-        node.overrides.update(self.security(PASSWORD))
-        if role == "controller":
-            node.format_options = [*node.format_options, "--add-scram", f"SCRAM-SHA-512=[name={USER},password={PASSWORD}]"]
-        else:
-            (port,) = free_ports(1)
-            node.safe = f"127.0.0.1:{port}"
-            node.overrides.update({"listeners": f"PLAINTEXT://{node.bootstrap},SAFE://{node.safe}", "inter.broker.listener.name": "SAFE"})
-        return node
-
-    def security(self, password):
-        login = f'username="{USER}" password="{password}"'
+    def security(self):
+        key_store = self.authority.key_store.with_suffix(".p12")
+        if not key_store.exists():
+            self.ctx.sh("openssl", "pkcs12", "-export", "-name", "own", "-in", self.authority.key_store, "-certfile", self.authority.trust_store,
+                        "-out", key_store, "-passout", f"pass:{PASSWORD}")
         return {
-            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SAFE:SASL_SSL,CONTROLLER:SASL_SSL",
-            "ssl.keystore.type": "PKCS12", "ssl.keystore.location": str(self.keys / "node.p12"), "ssl.keystore.password": PASSWORD,
-            "ssl.truststore.type": "PEM", "ssl.truststore.location": str(self.keys / "ca.pem"),
-            "listener.name.safe.ssl.client.auth": "required", "listener.name.controller.ssl.client.auth": "required",
-            "sasl.enabled.mechanisms": "SCRAM-SHA-512", "listener.name.controller.sasl.enabled.mechanisms": "PLAIN",
-            "sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-512", "sasl.mechanism.controller.protocol": "PLAIN",
-            "listener.name.controller.plain.sasl.jaas.config": f'{MODULES}.plain.PlainLoginModule required {login} user_{USER}="{PASSWORD}";',
-            "listener.name.safe.scram-sha-512.sasl.jaas.config": f"{MODULES}.scram.ScramLoginModule required {login};",
+            **super().security(),
+            "ssl.keystore.type": "PKCS12", "ssl.keystore.location": key_store, "ssl.keystore.password": PASSWORD,
+            "listener.name.controller.ssl.client.auth": "required",
             "delegation.token.secret.key": "known to all nodes",
             # Short sessions, so that clients have to re-authenticate during the check.
             "connections.max.reauth.ms": "4000",
@@ -56,8 +31,8 @@ class SecuredCluster(Cluster):
 
     def client(self, user, password, more=""):
         """Writes the configuration of a client that logs in like a node, and returns its path."""
-        settings = {key: value for key, value in self.security(PASSWORD).items() if key.startswith("ssl.")}
-        login = f'{MODULES}.scram.ScramLoginModule required username="{user}" password="{password}"{more};'
+        settings = {key: value for key, value in self.security().items() if key.startswith("ssl.")}
+        login = f'{SCRAM} username="{user}" password="{password}"{more};'
         settings |= {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512", "sasl.jaas.config": login}
         path = self.ctx.work_dir / f"{self.ctx.unique('client')}.properties"
         path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
@@ -78,10 +53,6 @@ class TokenCluster(Cluster):
     def _node(self, kind, role, node_id):
         node = super()._node(kind, role, node_id)
         node.env["KAFKA_OPTS"] = f"{self.provider.allow('keys', f'token/{USER}')},file:{self.file}"
-        node.overrides.update(self.security())
-        if role == "broker":
-            (port,) = free_ports(1)
-            node.overrides.update({"listeners": f"PLAINTEXT://{node.bootstrap},SAFE://127.0.0.1:{port}", "inter.broker.listener.name": "SAFE"})
         return node
 
     def security(self):
@@ -91,19 +62,19 @@ class TokenCluster(Cluster):
             "sasl.login.callback.handler.class": f"{CLASSES}.OAuthBearerLoginCallbackHandler",
         }
         return {
-            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SAFE:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+            **SASL_WITHOUT_TLS,
             "sasl.enabled.mechanisms": "OAUTHBEARER", "sasl.mechanism.inter.broker.protocol": "OAUTHBEARER", "sasl.mechanism.controller.protocol": "OAUTHBEARER",
-            **{f"listener.name.{name}.oauthbearer.{key}": value for name in ("safe", "controller") for key, value in of_listener.items()},
+            **{f"listener.name.{name}.oauthbearer.{key}": value for name in ("internal", "controller") for key, value in of_listener.items()},
             "sasl.oauthbearer.jwks.endpoint.url": self.provider.url("keys"),
             "sasl.oauthbearer.expected.audience": "kafka", "sasl.oauthbearer.expected.issuer": "https://provider",
             "sasl.oauthbearer.token.endpoint.url": self.provider.url(f"token/{USER}"),
             "sasl.oauthbearer.client.credentials.client.id": USER, "sasl.oauthbearer.client.credentials.client.secret": PASSWORD,
-            "listener.name.safe.oauthbearer.sasl.oauthbearer.token.endpoint.url": f"file:{self.file}",
+            "listener.name.internal.oauthbearer.sasl.oauthbearer.token.endpoint.url": f"file:{self.file}",
         }
 
 
 class TicketCluster(Cluster):
-    """Nodes log in with Kerberos tickets. Their addresses are host names."""
+    """Nodes log in with Kerberos tickets."""
 
     SERVICE = "kafka/localhost"
 
@@ -113,22 +84,18 @@ class TicketCluster(Cluster):
         self.keytab = self.kdc.keytab(self.SERVICE)
         super().__init__(ctx, kind=kind)
 
-    def quorum(self):
-        return {key: value.replace("127.0.0.1", "localhost") for key, value in super().quorum().items()}
-
     def _node(self, kind, role, node_id):
         node = super()._node(kind, role, node_id)
         node.env["KAFKA_OPTS"] = self.kdc.java
-        (port,) = free_ports(1)
-        listeners = f"PLAINTEXT://{node.bootstrap},SAFE://localhost:{port}" if role == "broker" else f"CONTROLLER://localhost:{node.controller_port}"
-        login = self.kdc.login(self.SERVICE, self.keytab)
-        node.overrides.update({
-            "listeners": listeners, **({"inter.broker.listener.name": "SAFE"} if role == "broker" else {}),
-            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SAFE:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
-            "sasl.enabled.mechanisms": "GSSAPI", "sasl.kerberos.service.name": "kafka",
-            **{f"listener.name.{name}.gssapi.sasl.jaas.config": login for name in ("safe", "controller")},
-        })
         return node
+
+    def security(self):
+        login = self.kdc.login(self.SERVICE, self.keytab)
+        return {
+            **SASL_WITHOUT_TLS,
+            "sasl.enabled.mechanisms": "GSSAPI", "sasl.kerberos.service.name": "kafka",
+            **{f"listener.name.{name}.gssapi.sasl.jaas.config": login for name in ("internal", "controller")},
+        }
 
 
 @check("cluster: nodes connect with TLS and SASL, with PLAIN and with SCRAM", own_broker=True, timeout_s=300)
@@ -196,7 +163,7 @@ def replicate(ctx, cluster):
 
 def by_token(ctx, cluster, topic, maker, other):
     """Logs in at one broker with a delegation token that another one has created."""
-    tool = lambda name, broker, config, *args, **options: ctx.tool(name, "--bootstrap-server", broker.safe, "--command-config", config, *args, **options)
+    tool = lambda name, broker, config, *args, **options: ctx.tool(name, "--bootstrap-server", broker.internal, "--command-config", config, *args, **options)
     made = tool("kafka-delegation-tokens", maker, cluster.client(USER, PASSWORD), "--create", "--max-life-time-period", "-1")
     token_id, secret = made.out.strip().splitlines()[-1].split()[:2]
     config = cluster.client(token_id, secret, ' tokenauth="true"')
@@ -206,7 +173,7 @@ def by_token(ctx, cluster, topic, maker, other):
 def refused(ctx, cluster):
     """A node with a wrong password logs the error with the address of the other node."""
     node = cluster._node("ottla", "broker", STRANGER)
-    node.overrides.update(cluster.security("a guess"))
+    node.overrides["listener.name.controller.plain.sasl.jaas.config"] = f'{PLAIN} username="{USER}" password="a guess";'
     node.write_properties()
     node._format()
     node.launch()

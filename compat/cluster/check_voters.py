@@ -129,14 +129,14 @@ def dialogue(ctx, kind):
     note(change(ctx, "remove", two, one, "--unregister").out)
     expect_eq(outputs[-1].splitlines(), ["Removed KRaft controller 2 with directory id <directory 2>", "Unregistered KRaft controller 2"], "output")
     change(ctx, "add", two, one)
-    eventually(lambda: len(table(ctx.tool("kafka-cluster", "list-endpoints", "--bootstrap-controller", one.controller).out, "ID")) == 2,
+    eventually(lambda: len(table(ctx.tool("kafka-cluster", "list-endpoints", *cluster.controller_options(one)).out, "ID")) == 2,
                "the running controller registers again")
     describe()
     note(change(ctx, "remove", two, one).out)
     describe()
     two.stop()
     for _ in range(2):
-        note(ctx.tool("kafka-cluster", "list-endpoints", "--bootstrap-controller", one.controller).out.replace(str(one.controller_port), "<1>").replace(str(two.controller_port), "<2>"))
+        note(ctx.tool("kafka-cluster", "list-endpoints", *cluster.controller_options(one)).out.replace(str(one.controller_port), "<1>").replace(str(two.controller_port), "<2>"))
         result = ctx.tool("kafka-cluster", "unregister-controller", "--id", 2, broker=one, rc=None)
         note(f"{result.rc} {result.out or result.err.splitlines()[-1]}")
     one.stop()

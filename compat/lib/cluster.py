@@ -1,10 +1,15 @@
-"""Clusters with brokers and controllers of Apache Kafka and Ottla."""
+"""Clusters with brokers and controllers of Apache Kafka and Ottla.
+
+The nodes connect to each other by a host name, with TLS and SASL, and have an authorizer. Clients use a PLAINTEXT listener as a super user.
+"""
 
 import socket
 import time
 
+import inter_node
 from beside import PATIENCE
 from broker import BASE_PROPERTIES, START_TIMEOUT_S, Broker, BrokerError, serves
+from ports import free_ports
 
 FIRST_CONTROLLER = 101
 # Combined nodes are brokers and controllers with ids from 1. Separate controllers have their own range of ids.
@@ -18,17 +23,29 @@ class Node(Broker):
         super().__init__(kind, cluster.ctx.work_dir / f"{role.replace(',', '-')}-{node_id}-{kind}", cluster.ctx.tools, heap="-Xmx256m")
         self.cluster, self.role, self.node_id = cluster, role, node_id
         self.cluster_id = cluster.cluster_id
-        self.format_options = ["--standalone"] if "controller" in role and not cluster.is_static else []
+        (self.internal_port,) = free_ports(1)
+        self.format_options = []
+        if "controller" in role:
+            self.format_options = [*inter_node.FORMAT_OPTIONS, *([] if cluster.is_static else ["--standalone"])]
+
+    @property
+    def controller(self):
+        return f"localhost:{self.controller_port}"
+
+    @property
+    def internal(self):
+        """Address of the inter-broker listener."""
+        return f"localhost:{self.internal_port}"
 
     def properties(self):
-        listeners = {"broker": f"PLAINTEXT://{self.bootstrap}", "controller": f"CONTROLLER://{self.controller}"}
+        listeners = {"broker": f"PLAINTEXT://{self.bootstrap},INTERNAL://{self.internal}", "controller": f"CONTROLLER://{self.controller}"}
         own = {
             "process.roles": self.role,
             "node.id": str(self.node_id),
             "listeners": ",".join(listeners[role] for role in self.role.split(",")),
             "log.dirs": ",".join(map(str, self.log_dirs)),
         }
-        return {**BASE_PROPERTIES, **own, **self.cluster.quorum(), **self.overrides}
+        return {**BASE_PROPERTIES, **own, **self.cluster.quorum(), **self.cluster.security(), **self.overrides}
 
     def _wait_until_serving(self):
         if "broker" in self.role:
@@ -50,6 +67,7 @@ class Cluster:
 
     def __init__(self, ctx, controllers=1, kind="kafka", role="controller", settings=None, is_static=False):
         self.ctx = ctx
+        self.authority = inter_node.Authority(ctx.work_dir, ctx.unique("authority"))
         kinds = [kind] * controllers if isinstance(controllers, int) else controllers
         self.is_static = is_static or len(kinds) > 1
         self.cluster_id = ctx.new_broker(start=False, name="id").cluster_id
@@ -71,6 +89,16 @@ class Cluster:
         if self.is_static:
             return {"controller.quorum.voters": ",".join(f"{node.node_id}@{node.controller}" for node in self.controllers)}
         return {"controller.quorum.bootstrap.servers": ",".join(node.controller for node in self.controllers)}
+
+    def security(self):
+        """Returns the settings of the listeners INTERNAL and CONTROLLER, and of the authorizer."""
+        return inter_node.settings(self.authority)
+
+    def controller_options(self, node):
+        """Returns the options with which a tool connects to this controller."""
+        path = self.ctx.work_dir / "controller-client.properties"
+        path.write_text("".join(f"{key}={value}\n" for key, value in inter_node.controller_client(self.authority).items()))
+        return "--bootstrap-controller", node.controller, "--command-config", path
 
     def broker(self, kind, node_id, log_dirs=1, settings=None):
         """Starts a broker, and returns it when it is in the metadata for clients."""

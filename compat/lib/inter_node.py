@@ -11,15 +11,21 @@ FORMAT_OPTIONS = ("--add-scram", f"SCRAM-SHA-512=[name={USER},password={PASSWORD
 
 
 class Authority:
-    """A certificate authority. `trust_store` has its certificate, and `key_store` a key and a certificate for all hosts in DOMAIN."""
+    """A certificate authority. `trust_store` has its certificate, and `key_store` a key and a certificate for localhost and DOMAIN."""
 
     def __init__(self, directory, name):
         new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "10"]
         self.trust_store, self.key_store, authority_key, key, certificate = (directory / f"{name}{end}" for end in ("-ca.pem", ".pem", "-ca.key", ".key", ".crt"))
         build.run([*new, "-subj", f"/CN={name}", "-keyout", authority_key, "-out", self.trust_store])
-        build.run([*new, "-subj", "/CN=node", "-addext", f"subjectAltName=DNS:*.{DOMAIN}", "-addext", "basicConstraints=CA:false",
+        build.run([*new, "-subj", "/CN=node", "-addext", f"subjectAltName=DNS:*.{DOMAIN},DNS:localhost", "-addext", "basicConstraints=CA:false",
                    "-CA", self.trust_store, "-CAkey", authority_key, "-keyout", key, "-out", certificate])
         self.key_store.write_text(key.read_text() + certificate.read_text())
+
+
+def controller_client(authority):
+    """Returns the settings of a client of the listener CONTROLLER."""
+    return {"security.protocol": "SASL_SSL", "ssl.truststore.type": "PEM", "ssl.truststore.location": authority.trust_store,
+            "sasl.mechanism": "PLAIN", "sasl.jaas.config": f'{PLAIN} username="{USER}" password="{PASSWORD}";'}
 
 
 def settings(authority):

@@ -11,8 +11,8 @@ BROKERS = (1, 2, 3)
 # Partition 0 is led by broker 1, partition 1 by broker 2, and partition 2 by broker 3.
 ASSIGNMENT = "1:2:3,2:3:1,3:1:2"
 PER_ROUND = 300
-# For the first batches of a new topic. Apache Kafka may reject the first of several requests because the partition does not exist yet, and
-# accept the second. The first one then fails with OUT_OF_ORDER_SEQUENCE_NUMBER.
+# A broker may reject the first request of a new producer because it is not the leader yet, and accept the second. The first one then fails
+# with OUT_OF_ORDER_SEQUENCE_NUMBER.
 ONE_IN_FLIGHT = ("--producer-property", "max.in.flight.requests.per.connection=1")
 
 
@@ -47,7 +47,7 @@ def send(ctx, topic, broker, sent):
     lines = [f"line {number}" for number in range(len(sent), len(sent) + PER_ROUND)]
     # By default, the tool gives up after three attempts, which take less time than some leaders need for a new topic.
     options = ("--message-send-max-retries", "100", "--producer-property", "acks=all", "--producer-property", "batch.size=500")
-    result = ctx.produce(topic, lines, *options, *(() if sent else ONE_IN_FLIGHT), broker=broker)
+    result = ctx.produce(topic, lines, *options, *ONE_IN_FLIGHT, broker=broker)
     expect("ERROR" not in result.out + result.err, "not everything was acknowledged", result)
     sent += lines
 
