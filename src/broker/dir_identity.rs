@@ -4,6 +4,7 @@
 use ottla_base::TopicPartition;
 use ottla_base::ids::METADATA_TOPIC;
 use ottla_config::{BrokerConfig, SettingError};
+use ottla_kraft::lifecycle::previous_broker_epoch;
 use ottla_metadata::Image;
 use ottla_replica::ReplicaManager;
 use ottla_storage::dirs::Owner;
@@ -44,15 +45,35 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Loads the partitions, if [`check_known_to_cluster`] passes. Blocks.
+/// Loads the partitions, if [`check_known_to_cluster`] passes. Returns the broker epoch of the last clean shutdown for the
+/// registration, or -1 if records may be lost. Blocks.
 pub(super) fn load_partitions(
     replicas: &ReplicaManager,
     config: &BrokerConfig,
     image: &Image,
-) -> Result<(), BrokerError> {
+) -> Result<i64, BrokerError> {
     check_known_to_cluster(config, image)?;
+    let previous_epoch = previous_broker_epoch(replicas.log_dirs().dirs());
     replicas.load(image)?;
-    Ok(())
+    let Some(partition) = missing_eligible_replica(replicas, image) else {
+        return Ok(previous_epoch);
+    };
+    tracing::warn!(%partition, "log of an eligible replica is missing; reporting an unclean shutdown to the controller");
+    Ok(-1)
+}
+
+/// Returns a replicated partition that this broker may be elected for, but has no log of. As its leader, the broker would make the
+/// other replicas truncate their logs (decision 20).
+fn missing_eligible_replica(replicas: &ReplicaManager, image: &Image) -> Option<TopicPartition> {
+    let id = replicas.node_id();
+    let mut eligible = image.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions
+            .filter(|(_, state)| state.replicas.len() > 1)
+            .filter(|(_, state)| state.isr.contains(&id) || state.elr.contains(&id))
+            .map(|(index, _)| TopicPartition::new(topic.name.clone(), *index))
+    });
+    eligible.find(|partition| replicas.log_dirs().get(partition).is_none())
 }
 
 /// Fails if the cluster metadata contains neither this broker nor any of its partitions. The metadata has then been lost,

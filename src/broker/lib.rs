@@ -45,7 +45,7 @@ use ottla_console::Console;
 use ottla_credentials::TlsListeners;
 use ottla_kraft::ControllerLink;
 use ottla_kraft::controller_loop;
-use ottla_kraft::lifecycle::{BrokerLifecycle, Identity, previous_broker_epoch};
+use ottla_kraft::lifecycle::{BrokerLifecycle, Identity};
 use ottla_kraft::metadata_publisher::membership::{Membership, subscribe_after_registration};
 use ottla_kraft::metadata_publisher::{Publisher, Subscriber};
 use ottla_kraft::observer::ObserverError;
@@ -164,7 +164,6 @@ impl Broker {
             move || LogDirSet::open(&config, &environment)
         })
         .await?;
-        let previous_epoch = previous_broker_epoch(log_dirs.data.dirs());
         let opened = open_metadata(&config, &bound, &log_dirs, &clock).await?;
         let (source, controller, endpoints) = (opened.source, opened.controller, opened.broker_endpoints);
         let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;
@@ -188,9 +187,11 @@ impl Broker {
         let source = source
             .join(runtime.clone(), || serve_controllers(&mut server))
             .await?;
+        let mut previous_epoch = -1;
         if config.is_broker {
             let (replicas, image, config) = (node.replicas.clone(), source.image(), config.clone());
-            blocking(move || dir_identity::load_partitions(&replicas, &config, &image)).await?;
+            previous_epoch =
+                blocking(move || dir_identity::load_partitions(&replicas, &config, &image)).await?;
         }
         let replication = replicate(&node, &config, &controller, &brokers);
         let (known, is_known) = oneshot::channel();

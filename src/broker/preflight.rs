@@ -36,7 +36,7 @@ pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerEr
     // If the metadata log cannot be read, its recovery decides. With other voters, it may be outdated. The replicas are checked again before they are loaded.
     if config.is_broker
         && config.is_controller
-        && let Ok(stored) = StoredMetadata::read(&config.metadata_log_dir)
+        && let Ok(stored) = StoredMetadata::read(config)
         && voters(config, &stored.image).all(|id| id == config.node_id)
     {
         tiered::check_directories(config, &stored.image)?;
@@ -92,7 +92,7 @@ impl Preflight {
         let controllers = self.passed(to_controllers(config));
         let dirs = self.passed(check_directories(config))?;
         let meta = self.passed(MetaProperties::read(&config.metadata_log_dir))??;
-        let stored = self.passed(StoredMetadata::read(&config.metadata_log_dir).map_err(OpenError::from))?;
+        let stored = self.passed(StoredMetadata::read(config).map_err(OpenError::from))?;
         let image = &stored.image;
         if let Some(controllers) = controllers.filter(|_| config.is_controller) {
             let endpoints = endpoints::registered(config, &[]).controller;

@@ -84,7 +84,13 @@ impl State {
             let nodes = nodes.iter().filter(move |(_, fenced)| *fenced == is_fenced);
             nodes.map(|(node, _)| node.id).collect()
         };
-        // Brokers forward this request to the active controller, and answer late or not at all if there is none.
+        let brokers = with_state(false);
+        let (unresponsive, dirs) = tokio::join!(
+            unresponsive_brokers(client, &brokers),
+            join_all(brokers.iter().map(|id| check_log_dirs(client, *id))),
+        );
+        // Brokers forward this request to the active controller, and answer late or not at all if there is none. It then blocks
+        // later requests on its connection, so the brokers are checked first.
         let quorum = timeout(RESPONSE_TIMEOUT, client.describe_quorum()).await;
         let has_no_controller = matches!(
             quorum,
@@ -94,13 +100,10 @@ impl State {
         let is_quorum_denied =
             error.and_then(ClientError::code) == Some(ErrorCode::ClusterAuthorizationFailed);
         let quorum = quorum.ok().and_then(Result::ok);
-        let brokers = with_state(false);
-        let (unresponsive, silent_voters, reassignments) = tokio::join!(
-            unresponsive_brokers(client, &brokers),
+        let (silent_voters, reassignments) = tokio::join!(
             silent_voters(client, quorum.as_ref()),
             timeout(RESPONSE_TIMEOUT, client.reassignments()),
         );
-        let dirs = join_all(brokers.iter().map(|id| check_log_dirs(client, *id))).await;
         let (dirs, damaged): (Vec<_>, Vec<_>) = dirs.into_iter().unzip();
         Ok(Self {
             damaged_replicas: damaged.concat(),
@@ -249,7 +252,9 @@ impl Health {
     pub fn of(state: &State) -> Self {
         let mut problems = Vec::new();
         if state.has_no_controller {
-            problems.push("There is no active controller: topics and leaders cannot change.".to_owned());
+            let problem =
+                "There is no active controller, or the broker that answered this check cannot reach it.";
+            problems.push(problem.to_owned());
         }
         let partitions = check_partitions(state, &mut problems);
         for id in &state.fenced {

@@ -372,10 +372,9 @@ impl Isr {
         &self.members
     }
 
-    /// Returns the lowest log start offset of all live replicas.
-    pub fn low_watermark(&self, own_log_start: i64, moment: &ClusterSnapshot) -> i64 {
-        let is_alive = |f: &&Follower| moment.image.brokers.get(&f.id).is_some_and(|b| !b.fenced);
-        let alive = self.followers.iter().filter(is_alive);
+    /// Returns the lowest log start offset of this replica and the followers that are alive.
+    pub fn low_watermark(&self, own_log_start: i64, is_alive: impl Fn(i32) -> bool) -> i64 {
+        let alive = self.followers.iter().filter(|follower| is_alive(follower.id));
         alive.fold(own_log_start, |least, follower| least.min(follower.log_start))
     }
 

@@ -251,7 +251,8 @@ fn consumers_are_redirected_to_a_replica_with_their_offset() {
         let found = isr.nearest(*offset, |id| rack.contains(&id));
         assert_eq!(found, *expected, "{offset} {rack:?}");
     }
-    assert_eq!(isr.low_watermark(70, &at(0)), 0);
+    assert_eq!(isr.low_watermark(70, |_| true), 0);
+    assert_eq!(isr.low_watermark(70, |id| id == 3), 50);
 }
 
 #[test]

@@ -320,11 +320,13 @@ fn damage_in_the_metadata_log_is_reported_unless_it_is_a_torn_tail() {
     folder.write(&segment, &bytes[..bytes.len() - 1]);
     let (passed, report) = folder.run(&["check", FILE]);
     assert!(passed, "{report}");
-    // The first record of the first batch.
-    bytes[ottla_storage::batch::HEADER_BYTES] ^= 1;
-    folder.write(&segment, bytes);
-    let (passed, report) = folder.run(&["check", FILE]);
-    assert!(!passed && report.contains(".log is damaged"), "{report}");
+    // The first record of the first batch, and then its magic byte.
+    for position in [ottla_storage::batch::HEADER_BYTES, 16] {
+        bytes[position] ^= 1;
+        folder.write(&segment, &bytes);
+        let (passed, report) = folder.run(&["check", FILE]);
+        assert!(!passed && report.contains(".log is damaged"), "{report}");
+    }
 }
 
 #[test]

@@ -263,3 +263,21 @@ fn a_broker_is_fenced_while_it_cannot_write_its_metadata_log() {
     disk.0.store(false, Ordering::SeqCst);
     until("the second broker leads again", || is_led_by(2));
 }
+
+#[test]
+fn an_eligible_replica_whose_log_is_missing_is_not_elected() {
+    let at = free_address();
+    let _controller = controller_with(&at, "controller", &[]);
+    let (mut first, mut second) = (join_with(&at, "2", &[]), join_with(&at, "3", &[]));
+    let topic = create(&mut first.client(), "orders", &[2, 3]);
+    wait_until_led(&[&first, &second], &topic, 2, &[2, 3]);
+    write(&first, &topic, "acknowledged");
+    first.close();
+    second.close();
+    first.restart_after(|dir| std::fs::remove_dir_all(dir.join("orders-0")).unwrap());
+    second.restart();
+    wait_until_led(&[&first, &second], &topic, 3, &[2, 3]);
+    until("the record is committed", || {
+        read(&second, &topic) == ["acknowledged"]
+    });
+}

@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::{DeleteRecordsRequest, TopicName};
 use nix::errno::Errno;
 use ottla_base::ErrorCode;
 use ottla_broker::Environment;
@@ -14,6 +16,7 @@ use parking_lot::Mutex;
 use crate::cluster::{
     controller_with, create_with, free_address, join_with, read, until, wait_until_led, write,
 };
+use crate::console::{HERE, metrics};
 use crate::node::Node;
 use crate::records::{Topic, batch, produce_request};
 
@@ -49,7 +52,7 @@ impl Pair {
     fn start() -> Self {
         let at = free_address();
         let first = controller_with(&at, "broker,controller", &NO_TIMEOUTS);
-        let mut second = join_with(&at, "2", &NO_TIMEOUTS);
+        let mut second = join_with(&at, "2", &[NO_TIMEOUTS[0], NO_TIMEOUTS[1], HERE]);
         let failure = Arc::new(Failure::default());
         second.restart_in(Environment {
             faults: Some(failure.clone()),
@@ -131,6 +134,25 @@ fn a_follower_with_a_full_disk_does_not_delay_writes() {
     pair.wait_until_led(&topic, 1, &[1]);
     pair.fail(None);
     pair.wait_until_led(&topic, 1, &[1, 2]);
+}
+
+#[test]
+fn records_are_deleted_on_a_follower_with_a_full_disk() {
+    let pair = Pair::start();
+    let topic = pair.topic("orders", &[1, 2]);
+    pair.fail(FULL);
+    write(&pair.first, &topic, "during");
+    pair.wait_until_led(&topic, 1, &[1]);
+    let deleted = DeleteRecordsTopic::default()
+        .with_name(TopicName("orders".into()))
+        .with_partitions(vec![DeleteRecordsPartition::default().with_offset(1)]);
+    let request = DeleteRecordsRequest::default().with_topics(vec![deleted]);
+    let response = pair.first.client().call(2, &request);
+    assert_eq!(response.topics[0].partitions[0].low_watermark, 1);
+    until("the follower has deleted the record", || {
+        let samples = metrics(&pair.second);
+        samples[r#"kafka_log_log_logstartoffset{topic="orders",partition="0"}"#] == 1.0
+    });
 }
 
 #[test]

@@ -52,6 +52,22 @@ fn the_coordinator_reports_the_lag_of_partitions_on_other_brokers() {
 }
 
 #[test]
+fn a_negative_offset_has_no_lag() {
+    let node = Node::start_with(&ONE_COORDINATOR);
+    let mut client = node.client();
+    for (topic, offset) in [("reset", -1), ("read", 0)] {
+        create_topic(&mut client, topic);
+        commit(&mut client, topic, offset);
+    }
+    let lag = |topic: &str| {
+        let name = format!(r#"kafka_consumergroup_lag_sum{{consumergroup="readers",topic="{topic}"}}"#);
+        metrics(&node).get(&name).copied()
+    };
+    until("the metrics have the lag", || lag("read") == Some(0.0));
+    assert_eq!(lag("reset"), None);
+}
+
+#[test]
 fn errors_are_counted_by_request_and_code() {
     let node = Node::start_with(&ONE_COORDINATOR);
     let mut client = node.client();

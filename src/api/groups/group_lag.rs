@@ -65,10 +65,12 @@ pub async fn of_group(ctx: &Ctx, id: &str, kind: &str) -> Result<Vec<GroupOffset
     Ok(offsets)
 }
 
+/// Omits negative offsets. Clients may commit -1, which means that the group has no offset.
 pub fn committed(topics: Vec<FetchedTopic>) -> Vec<GroupOffset> {
     let of_topic = |topic: FetchedTopic| {
         let name: Arc<str> = topic.name.into();
         let partitions = topic.partitions.into_iter();
+        let partitions = partitions.filter(|committed| committed.offset >= 0);
         partitions.map(move |committed| GroupOffset {
             topic: name.clone(),
             partition: committed.partition,

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use ottla_base::TopicPartition;
 use ottla_base::ids::METADATA_TOPIC;
+use ottla_config::BrokerConfig;
 use ottla_metadata::{Image, Replay};
-use ottla_storage::batch::{BatchHeader, HEADER_BYTES};
+use ottla_storage::batch::{BatchHeader, HEADER_BYTES, crc_is_valid};
 use ottla_storage::names::FileKind;
 
-use super::batches::{BATCH_BYTES_MAX, MetadataBatchError, decode_first};
+use super::batches::{BATCH_BYTES_MAX, decode_first};
 use super::quorum_state::QuorumState;
 use super::snapshot_file;
 use super::store::{Loaded, MetadataLog, MetadataLogError, apply, apply_entry, image_voter, list_snapshots};
@@ -25,8 +26,9 @@ pub struct StoredMetadata {
 }
 
 impl StoredMetadata {
-    /// Reads the newest snapshot in the log directory `root`, and the records after it. Blocks.
-    pub fn read(root: &Path) -> Result<Self, MetadataLogError> {
+    /// Reads the newest snapshot of a node, and the records after it. Blocks.
+    pub fn read(config: &BrokerConfig) -> Result<Self, MetadataLogError> {
+        let root = &config.metadata_log_dir;
         let dir = root.join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
         let mut loaded = Loaded {
             replay: Replay::new(Image::empty()),
@@ -53,7 +55,11 @@ impl StoredMetadata {
                     image.voters = Arc::new(quorum.voters.iter().map(image_voter).collect());
                 }
             }
-            replay(&dir, offset, &mut loaded)?;
+            match replay(&dir, offset, &mut loaded) {
+                // An observer truncates the log at the damage.
+                Err(MetadataLogError::Damaged { .. }) if !config.is_controller => {}
+                replayed => replayed?,
+            }
         }
         let is_new = loaded.replay.image().features.is_empty();
         if is_new {
@@ -86,17 +92,14 @@ fn replay(dir: &Path, mut offset: i64, loaded: &mut Loaded) -> Result<(), Metada
         let (log_start, dir) = (*log_start, dir.to_owned());
         return Err(MetadataLogError::NoSnapshot { log_start, dir });
     }
-    let mut batch = Vec::new();
-    for (_, path) in segments.iter().skip(first.unwrap_or(0)) {
-        let mut file = BufReader::new(File::open(path).map_err(|error| io_error(path, error))?);
-        while let Some(header) = next_batch(&mut file, &mut batch).map_err(|error| io_error(path, error))? {
+    for (base_offset, path) in segments.iter().skip(first.unwrap_or(0)) {
+        let mut reader = IntactBatches::open(path, *base_offset).map_err(|error| io_error(path, error))?;
+        while let Some(header) = reader.next_batch().map_err(|error| io_error(path, error))? {
             if header.next_offset() <= offset {
                 continue;
             }
-            let entries = match decode_first(&batch) {
-                Ok(Some((_, entries))) => entries,
-                Ok(None) | Err(MetadataBatchError::Checksum(_)) => continue,
-                Err(error) => return Err(error.into()),
+            let Some((_, entries)) = decode_first(&reader.batch)? else {
+                continue;
             };
             if header.base_offset > offset {
                 return Err(MetadataLogError::Damaged {
@@ -130,15 +133,57 @@ fn segments(dir: &Path) -> io::Result<Vec<(i64, PathBuf)>> {
     Ok(segments)
 }
 
-/// Reads the next batch into `batch`. Returns `None` at the end of the file and at an invalid header.
-fn next_batch(file: &mut impl Read, batch: &mut Vec<u8>) -> io::Result<Option<BatchHeader>> {
-    batch.clear();
-    file.take(HEADER_BYTES as u64).read_to_end(batch)?;
-    let header = BatchHeader::parse(batch).ok();
-    let Some(header) = header.filter(|header| header.size_bytes() <= BATCH_BYTES_MAX) else {
-        return Ok(None);
-    };
-    let rest_bytes = header.size_bytes().saturating_sub(batch.len());
-    let read_bytes = file.take(rest_bytes as u64).read_to_end(batch)?;
-    Ok((read_bytes == rest_bytes).then_some(header))
+/// Reader for the batches of a segment that skips damaged bytes.
+struct IntactBatches {
+    file: BufReader<File>,
+    /// Unread bytes, without those that a running node has appended since the file was opened.
+    remaining_bytes: u64,
+    next_offset: i64,
+    /// The batch that was read last.
+    batch: Vec<u8>,
+}
+
+impl IntactBatches {
+    fn open(path: &Path, base_offset: i64) -> io::Result<Self> {
+        let file = File::open(path)?;
+        Ok(Self {
+            remaining_bytes: file.metadata()?.len(),
+            file: BufReader::new(file),
+            next_offset: base_offset,
+            batch: Vec::new(),
+        })
+    }
+
+    /// Reads the next batch that has a valid checksum. Returns `None` at the end of the file.
+    fn next_batch(&mut self) -> io::Result<Option<BatchHeader>> {
+        let mut skipped_bytes = 0;
+        while self.remaining_bytes >= HEADER_BYTES as u64 {
+            // Each lost record had at least one byte. This limit rejects most false headers without their checksum.
+            if let Some(header) = self.read_candidate(self.next_offset.saturating_add(skipped_bytes))? {
+                self.remaining_bytes -= self.batch.len() as u64;
+                self.next_offset = header.next_offset();
+                return Ok(Some(header));
+            }
+            self.file.seek_relative(1 - self.batch.len() as i64)?;
+            self.remaining_bytes -= 1;
+            skipped_bytes += 1;
+        }
+        Ok(None)
+    }
+
+    /// Reads the bytes at the current position into `batch`. Returns their header if they are an intact batch.
+    fn read_candidate(&mut self, base_offset_max: i64) -> io::Result<Option<BatchHeader>> {
+        self.batch.clear();
+        let file = &mut self.file;
+        file.take(HEADER_BYTES as u64).read_to_end(&mut self.batch)?;
+        let Some(header) = BatchHeader::parse(&self.batch).ok().filter(|header| {
+            (self.next_offset..=base_offset_max).contains(&header.base_offset)
+                && header.size_bytes() as u64 <= self.remaining_bytes.min(BATCH_BYTES_MAX as u64)
+        }) else {
+            return Ok(None);
+        };
+        let rest_bytes = header.size_bytes() - HEADER_BYTES;
+        file.take(rest_bytes as u64).read_to_end(&mut self.batch)?;
+        Ok(crc_is_valid(&self.batch).then_some(header))
+    }
 }

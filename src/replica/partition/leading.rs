@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ottla_base::ids::DIRECTORY_LOST;
 use ottla_metadata::controller::{AlterPartition, AlterPartitionResult};
 use ottla_storage::ReadResult;
 use tokio::sync::Notify;
@@ -150,8 +151,14 @@ impl Partition {
         if leadership.is_alone {
             return Ok(log_start);
         }
-        let isr = leadership.isr.lock();
-        Ok(isr.low_watermark(log_start, &self.cluster.now()))
+        let image = self.cluster.now().image;
+        let state = image.partition(&self.name.topic, self.name.partition);
+        // An unwritable replica sends no Fetch requests, which would report its log start offset.
+        let is_alive = |id: i32| {
+            image.brokers.get(&id).is_some_and(|broker| !broker.fenced)
+                && state.and_then(|state| state.directory_of(id)) != Some(DIRECTORY_LOST)
+        };
+        Ok(leadership.isr.lock().low_watermark(log_start, is_alive))
     }
 
     /// Waits until all live replicas have deleted the records before `offset`. Returns the low watermark.

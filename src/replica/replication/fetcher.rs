@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use ottla_base::{ErrorCode, Uuid};
@@ -36,6 +37,8 @@ const CANCEL_DELAY: Duration = Duration::from_millis(5);
 const CANCEL_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// Interval at which a fetcher that waits for a response checks whether the leader has registered again.
 const REGISTRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which unwritable replicas request the log start offset of the leader.
+const LOG_START_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Broker epoch of the leader, and its endpoint for other brokers.
 type Registration = (i64, Endpoint);
@@ -99,6 +102,14 @@ impl Fetcher {
 
     /// Fetches until no partition is left.
     pub async fn run(self: &Arc<Self>) {
+        tokio::select! {
+            biased;
+            () = self.fetch_until_idle() => {}
+            () = self.follow_log_start_offsets() => {}
+        }
+    }
+
+    async fn fetch_until_idle(self: &Arc<Self>) {
         loop {
             match self.next_step() {
                 Step::Fetch(changes) => self.send_fetch(changes).await,
@@ -112,6 +123,48 @@ impl Fetcher {
                 Step::Stop => return,
             }
         }
+    }
+
+    /// Applies the leader's log start offset to the replicas that do not fetch because their disk is full. Otherwise,
+    /// DeleteRecords could not free any space there. Never returns.
+    async fn follow_log_start_offsets(&self) {
+        loop {
+            sleep(LOG_START_CHECK_INTERVAL).await;
+            let partitions = self.schedule.lock().unwritable();
+            if !partitions.is_empty()
+                && let Some((_, endpoint)) = self.registration()
+            {
+                // On the connection of the fetch session, each request would wait for the Fetch request in flight.
+                let leader = (self.connect)(&endpoint);
+                for partition in partitions {
+                    self.follow_log_start_offset(partition, &*leader).await;
+                }
+            }
+        }
+    }
+
+    /// Returns `None` after a failure. The next round repeats the request.
+    async fn follow_log_start_offset(&self, partition: Arc<Partition>, leader: &dyn Leader) -> Option<()> {
+        let position = partition.fetch_position(self.leader_id)?;
+        let query = OffsetQuery {
+            replica_id: self.cluster.node_id,
+            partition: partition.name().clone(),
+            leader_epoch: position.leader_epoch,
+            spec: OffsetSpec::Earliest,
+        };
+        let start = leader.offset(query).await.ok()?.ok()?;
+        let data = LeaderData {
+            // The leader's high watermark is never below its log start offset.
+            high_watermark: start,
+            log_start_offset: start,
+            records: Bytes::new(),
+        };
+        if partition.has_changes(&data) {
+            let (here, now_ms) = (partition.clone(), self.cluster.wall_ms());
+            let applied = partition.queue(move || here.append_fetched(&position, &data, now_ms));
+            applied.await?.ok()?;
+        }
+        Some(())
     }
 
     fn next_step(&self) -> Step {

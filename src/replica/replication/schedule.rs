@@ -210,6 +210,13 @@ impl FetchSchedule {
         partitions.into_values().map(|state| state.partition).collect()
     }
 
+    /// Returns the partitions that are not fetched because they cannot write.
+    pub fn unwritable(&self) -> Vec<Arc<Partition>> {
+        let pending = self.pending.iter().filter_map(|id| self.partitions.get(id));
+        let unwritable = pending.filter(|state| state.partition.is_unwritable());
+        unwritable.map(|state| state.partition.clone()).collect()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty()
     }
