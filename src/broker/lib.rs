@@ -187,11 +187,10 @@ impl Broker {
         let source = source
             .join(runtime.clone(), || serve_controllers(&mut server))
             .await?;
-        let mut previous_epoch = -1;
+        let mut clean_epoch = -1;
         if config.is_broker {
             let (replicas, image, config) = (node.replicas.clone(), source.image(), config.clone());
-            previous_epoch =
-                blocking(move || dir_identity::load_partitions(&replicas, &config, &image)).await?;
+            clean_epoch = blocking(move || dir_identity::load_partitions(&replicas, &config, &image)).await?;
         }
         let replication = replicate(&node, &config, &controller, &brokers);
         let (known, is_known) = oneshot::channel();
@@ -202,7 +201,7 @@ impl Broker {
         let tls = [opened.controller_tls, DynamicTls::to_brokers(&config, &brokers)];
         let publisher = publisher(&node, membership, server.admission(), tls, known);
         let metadata_thread = source.start(publisher, runtime).await?;
-        let identity = membership.map(|own| identify(&config, endpoints, &log_dirs, own, previous_epoch));
+        let identity = membership.map(|own| identify(&config, endpoints, &log_dirs, own, clean_epoch));
         let lifecycle = register(controller, identity).await?;
         // Open the controller listener only when the metadata is known. Before that, no principal has any permissions,
         // and other nodes would stop because their requests are denied.
