@@ -45,7 +45,7 @@ use ottla_console::Console;
 use ottla_credentials::TlsListeners;
 use ottla_kraft::ControllerLink;
 use ottla_kraft::controller_loop;
-use ottla_kraft::lifecycle::{BrokerLifecycle, Identity, previous_broker_epoch};
+use ottla_kraft::lifecycle::{BrokerLifecycle, Identity};
 use ottla_kraft::metadata_publisher::membership::{Membership, subscribe_after_registration};
 use ottla_kraft::metadata_publisher::{Publisher, Subscriber};
 use ottla_kraft::observer::ObserverError;
@@ -164,7 +164,6 @@ impl Broker {
             move || LogDirSet::open(&config, &environment)
         })
         .await?;
-        let previous_epoch = previous_broker_epoch(log_dirs.data.dirs());
         let opened = open_metadata(&config, &bound, &log_dirs, &clock).await?;
         let (source, controller, endpoints) = (opened.source, opened.controller, opened.broker_endpoints);
         let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;
@@ -188,9 +187,10 @@ impl Broker {
         let source = source
             .join(runtime.clone(), || serve_controllers(&mut server))
             .await?;
+        let mut clean_epoch = -1;
         if config.is_broker {
             let (replicas, image, config) = (node.replicas.clone(), source.image(), config.clone());
-            blocking(move || dir_identity::load_partitions(&replicas, &config, &image)).await?;
+            clean_epoch = blocking(move || dir_identity::load_partitions(&replicas, &config, &image)).await?;
         }
         let replication = replicate(&node, &config, &controller, &brokers);
         let (known, is_known) = oneshot::channel();
@@ -201,7 +201,7 @@ impl Broker {
         let tls = [opened.controller_tls, DynamicTls::to_brokers(&config, &brokers)];
         let publisher = publisher(&node, membership, server.admission(), tls, known);
         let metadata_thread = source.start(publisher, runtime).await?;
-        let identity = membership.map(|own| identify(&config, endpoints, &log_dirs, own, previous_epoch));
+        let identity = membership.map(|own| identify(&config, endpoints, &log_dirs, own, clean_epoch));
         let lifecycle = register(controller, identity).await?;
         // Open the controller listener only when the metadata is known. Before that, no principal has any permissions,
         // and other nodes would stop because their requests are denied.
