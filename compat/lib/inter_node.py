@@ -11,10 +11,12 @@ FORMAT_OPTIONS = ("--add-scram", f"SCRAM-SHA-512=[name={USER},password={PASSWORD
 
 
 class Authority:
-    """A certificate authority. `trust_store` has its certificate, and `key_store` a key and a certificate for localhost and DOMAIN."""
+    """A certificate authority. `trust_store` has its certificate, and `key_store` a key and a certificate for localhost and DOMAIN.
 
-    def __init__(self, directory, name):
-        new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "10"]
+    `prefix` is a command that runs openssl, for example with another clock."""
+
+    def __init__(self, directory, name, prefix=()):
+        new = [*prefix, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "10"]
         self.trust_store, self.key_store, authority_key, key, certificate = (directory / f"{name}{end}" for end in ("-ca.pem", ".pem", "-ca.key", ".key", ".crt"))
         build.run([*new, "-subj", f"/CN={name}", "-keyout", authority_key, "-out", self.trust_store])
         build.run([*new, "-subj", "/CN=node", "-addext", f"subjectAltName=DNS:*.{DOMAIN},DNS:localhost", "-addext", "basicConstraints=CA:false",

@@ -95,7 +95,9 @@ class Cluster:
         if plan.is_durable:
             self.settings["log.flush.interval.messages"] = "1"
         if plan.is_realistic:
-            self.settings.update(inter_node.settings(inter_node.Authority(directory, "cluster")))
+            # The certificates must also be valid for a node whose clock is set back.
+            yesterday = ["env", f"LD_PRELOAD={toolchains.libfaketime()}", "FAKETIME=-1d"]
+            self.settings.update(inter_node.settings(inter_node.Authority(directory, "cluster", yesterday)))
         self.nodes = []
 
     @property
