@@ -4,11 +4,14 @@
 use ottla_base::TopicPartition;
 use ottla_base::ids::METADATA_TOPIC;
 use ottla_config::{BrokerConfig, SettingError};
+use ottla_kraft::lifecycle::previous_broker_epoch;
 use ottla_metadata::Image;
 use ottla_replica::ReplicaManager;
+use ottla_replica::startup::missing_eligible_replica;
 use ottla_storage::dirs::Owner;
 use ottla_storage::names::{PartitionDirName, file_name};
 use ottla_storage::{StorageError, read_topic_id};
+use tracing::warn;
 
 use super::BrokerError;
 
@@ -44,15 +47,21 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Loads the partitions, if [`check_known_to_cluster`] passes. Blocks.
+/// Loads the partitions, if [`check_known_to_cluster`] passes. Returns the broker epoch of the last clean shutdown, or -1 if
+/// records may have been lost since. Blocks.
 pub(super) fn load_partitions(
     replicas: &ReplicaManager,
     config: &BrokerConfig,
     image: &Image,
-) -> Result<(), BrokerError> {
+) -> Result<i64, BrokerError> {
     check_known_to_cluster(config, image)?;
     replicas.load(image)?;
-    Ok(())
+    let dirs = replicas.log_dirs();
+    if let Some(partition) = missing_eligible_replica(dirs, image, config.node_id) {
+        warn!(%partition, "an eligible replica is missing; registering as after an unclean shutdown");
+        return Ok(-1);
+    }
+    Ok(previous_broker_epoch(dirs.dirs()))
 }
 
 /// Fails if the cluster metadata contains neither this broker nor any of its partitions. The metadata has then been lost,

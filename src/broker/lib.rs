@@ -45,7 +45,7 @@ use ottla_console::Console;
 use ottla_credentials::TlsListeners;
 use ottla_kraft::ControllerLink;
 use ottla_kraft::controller_loop;
-use ottla_kraft::lifecycle::{BrokerLifecycle, Identity, previous_broker_epoch};
+use ottla_kraft::lifecycle::{BrokerLifecycle, Identity};
 use ottla_kraft::metadata_publisher::membership::{Membership, subscribe_after_registration};
 use ottla_kraft::metadata_publisher::{Publisher, Subscriber};
 use ottla_kraft::observer::ObserverError;
@@ -164,7 +164,7 @@ impl Broker {
             move || LogDirSet::open(&config, &environment)
         })
         .await?;
-        let previous_epoch = previous_broker_epoch(log_dirs.data.dirs());
+        let mut previous_epoch = -1;
         let opened = open_metadata(&config, &bound, &log_dirs, &clock).await?;
         let (source, controller, endpoints) = (opened.source, opened.controller, opened.broker_endpoints);
         let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;
@@ -190,7 +190,8 @@ impl Broker {
             .await?;
         if config.is_broker {
             let (replicas, image, config) = (node.replicas.clone(), source.image(), config.clone());
-            blocking(move || dir_identity::load_partitions(&replicas, &config, &image)).await?;
+            previous_epoch =
+                blocking(move || dir_identity::load_partitions(&replicas, &config, &image)).await?;
         }
         let replication = replicate(&node, &config, &controller, &brokers);
         let (known, is_known) = oneshot::channel();
@@ -485,6 +486,9 @@ fn publisher(
         let is_brokers = |resource: &ConfigResource| resource.kind == ConfigKind::Broker;
         if delta.configs.iter().any(is_brokers) {
             let config = limits.replicas.config();
+            for key in config.ignored_keys() {
+                error!(key, "ignored an invalid dynamic setting; change or delete it");
+            }
             connections.set_admission(&admissions.of(config.as_ref()));
             limits.tls.apply(&config);
         }
@@ -550,6 +554,7 @@ fn identify(
     previous_broker_epoch: i64,
 ) -> Identity {
     let dirs = log_dirs.data.dirs().iter().filter(|dir| !dir.is_offline());
+    let duration_ms = |key| config.i32(key).max(1).unsigned_abs().into();
     Identity {
         broker_id: membership.broker_id,
         incarnation_id: membership.incarnation_id,
@@ -558,11 +563,8 @@ fn identify(
         log_dirs: dirs.clone().map(|dir| dir.id()).collect(),
         dirs: dirs.cloned().collect(),
         previous_broker_epoch,
-        heartbeat_interval_ms: config
-            .i32("broker.heartbeat.interval.ms")
-            .max(1)
-            .unsigned_abs()
-            .into(),
+        heartbeat_interval_ms: duration_ms("broker.heartbeat.interval.ms"),
+        registration_timeout_ms: duration_ms("initial.broker.registration.timeout.ms"),
     }
 }
 

@@ -44,6 +44,7 @@ pub(super) fn of(config: &Arc<BrokerConfig>) -> NetLimits {
         },
         receive_buffer_bytes: buffer_bytes(config, "socket.receive.buffer.bytes"),
         listen_backlog: listen_backlog(config).unwrap_or(defaults.listen_backlog),
+        is_dual_stack: !config.prefers_ipv4_stack(),
         ..defaults
     }
 }

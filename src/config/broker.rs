@@ -249,6 +249,11 @@ impl BrokerConfig {
         self.notices.remark.as_deref()
     }
 
+    /// Returns whether the Java options in the environment disable IPv6.
+    pub fn prefers_ipv4_stack(&self) -> bool {
+        self.java.property("java.net.preferIPv4Stack") == Some("true")
+    }
+
     /// Returns the unparsed value if the key is set.
     pub fn raw_value(&self, key: &str) -> Option<&str> {
         self.originals.get(key).map(|original| original.value.as_str())

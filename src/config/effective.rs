@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::broker::BrokerConfig;
+use super::check::value_rules;
 use super::def::UpdateMode;
 use super::defs::{self, Scope};
 use super::settings::{Settings, group_default, topic_default, value_or_default};
@@ -25,6 +26,8 @@ pub struct EffectiveConfig {
     cluster: BTreeMap<String, String>,
     /// File and dynamic values combined.
     merged: BTreeMap<String, String>,
+    /// Dynamic keys whose values break a rule of the configuration.
+    ignored: Vec<String>,
 }
 
 /// Omits the values, because some are passwords.
@@ -41,8 +44,62 @@ impl EffectiveConfig {
     }
 
     /// Combines the file with the dynamic values of the cluster-wide default and of this broker. Values that are
-    /// invalid or cannot be set dynamically are ignored, as in Kafka.
+    /// invalid or cannot be set dynamically are ignored, as in Kafka. The metadata log can contain them, because the controller
+    /// does not know the file of each node.
     pub fn new<'a>(
+        node: Arc<BrokerConfig>,
+        cluster: impl IntoIterator<Item = (&'a str, &'a str)>,
+        broker: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Self {
+        let all = Self::unchecked(node, cluster, broker);
+        if all.cluster.is_empty() && all.broker.is_empty() || value_rules(&all).is_empty() {
+            all
+        } else {
+            all.valid_part()
+        }
+    }
+
+    /// Adds the dynamic values to the file one by one, and leaves out those that break a rule. Unlike Kafka, it keeps the
+    /// others, because the file may have a shorter retention.
+    fn valid_part(&self) -> Self {
+        let mut valid = Self::of_file(self.node.clone());
+        let cluster = self.cluster_pairs().map(|pair| (Some(pair), None));
+        let mut pending: Vec<_> = cluster
+            .chain(self.broker_pairs().map(|pair| (None, Some(pair))))
+            .collect();
+        // A value may become valid only after a later one was added.
+        loop {
+            let count = pending.len();
+            pending.retain(|(cluster, broker)| {
+                let (cluster, broker) = (
+                    valid.cluster_pairs().chain(*cluster),
+                    valid.broker_pairs().chain(*broker),
+                );
+                let next = Self::unchecked(self.node.clone(), cluster, broker);
+                let is_valid = value_rules(&next).is_empty();
+                if is_valid {
+                    valid = next;
+                }
+                !is_valid
+            });
+            if pending.len() == count {
+                break;
+            }
+        }
+        let ignored = pending
+            .into_iter()
+            .filter_map(|(cluster, broker)| cluster.or(broker));
+        valid.ignored = ignored.map(|(key, _)| key.to_owned()).collect();
+        valid
+    }
+
+    /// Returns the dynamic keys that are ignored because their values break a rule of the configuration.
+    pub fn ignored_keys(&self) -> &[String] {
+        &self.ignored
+    }
+
+    /// Like [`Self::new`], without the rules for the configuration as a whole.
+    pub(super) fn unchecked<'a>(
         node: Arc<BrokerConfig>,
         cluster: impl IntoIterator<Item = (&'a str, &'a str)>,
         broker: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -65,6 +122,7 @@ impl EffectiveConfig {
             broker,
             cluster,
             merged,
+            ignored: Vec::new(),
         }
     }
 
@@ -273,6 +331,19 @@ mod tests {
                 .i32("max.message.bytes"),
             8000
         );
+    }
+
+    #[test]
+    fn only_the_dynamic_values_that_break_a_rule_are_ignored() {
+        let broker = [
+            ("log.retention.ms", "0"),
+            ("max.connections.per.ip", "0"),
+            ("max.connections.per.ip.overrides", "127.0.0.1:5"),
+        ];
+        let effective = EffectiveConfig::new(node(&[]), [("log.retention.ms", "-1")], broker);
+        assert_eq!(effective.ignored_keys(), ["log.retention.ms"]);
+        assert_eq!(effective.log_retention_ms(), -1);
+        assert_eq!(effective.i32("max.connections.per.ip"), 0);
     }
 
     #[test]

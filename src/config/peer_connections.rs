@@ -13,7 +13,6 @@ use super::sasl::SaslMechanism;
 use super::sasl::kerberos::{KerberosClientSettings, client_settings};
 use super::sasl::oauth::client_tokens::{self, OauthClientSettings};
 use super::settings::Settings as _;
-use super::synonyms::listener_base;
 use super::tls::client::{self, TlsClientSettings};
 
 /// Settings for connections to the other nodes through one listener.
@@ -57,10 +56,11 @@ pub(super) fn problems(config: &BrokerConfig) -> impl Iterator<Item = SettingErr
 
 impl BrokerConfig {
     /// Returns this configuration with the dynamic TLS settings of all listeners. They also apply to connections to other
-    /// nodes (KAFKA-8336).
+    /// nodes (KAFKA-8336). Blocks if they refer to a config provider.
     pub fn with_dynamic_tls(&self, dynamic: &EffectiveConfig) -> Self {
-        let is_tls = |key: &str| listener_base(key).is_some_and(|base| base.starts_with("ssl."));
-        let values: Vec<_> = dynamic.broker_pairs().filter(|(key, _)| is_tls(key)).collect();
+        // A store whose secret cannot be read fails when it is opened.
+        let values: Vec<_> = dynamic.dynamic_tls("").flatten().collect();
+        let values: Vec<_> = values.iter().map(|(key, value)| (*key, value.as_str())).collect();
         self.with(&values)
     }
 

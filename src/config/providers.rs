@@ -2,7 +2,8 @@
 //! (KIP-297).
 //!
 //! Three of Kafka's providers are supported: environment variables, a properties file, and a directory of files. They
-//! are only used if `config.providers` names them, and never for values that are received over the network.
+//! are only used if `config.providers` in the file names them. Of the dynamic values, only the secrets of TLS may refer to them.
+//! Other values appear in responses and errors, so a client could read any file of the node.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,8 +11,11 @@ use std::path::{Component, Path, PathBuf};
 
 use ottla_pattern::{JavaPattern, Limits};
 
+use super::broker::BrokerConfig;
+use super::defs::{self, Scope};
 use super::error::SettingError;
 use super::properties;
+use super::synonyms::listener_base;
 use super::value::split_list;
 
 /// Lookup of environment variables, passed as a parameter.
@@ -136,6 +140,24 @@ impl Provider {
     }
 }
 
+/// Returns a dynamic value of a listener's TLS settings with its references replaced, if it is a secret. Blocks.
+pub(super) fn resolve_tls_secret(
+    config: &BrokerConfig,
+    key: &str,
+    value: &str,
+) -> Result<String, SettingError> {
+    let def = listener_base(key).and_then(|base| defs::find(Scope::Broker, base));
+    if !def.is_some_and(|def| def.is_sensitive()) || next_reference(value).is_none() {
+        return Ok(value.to_owned());
+    }
+    let settings = config
+        .raw_values()
+        .map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let environment = |name: &str| std::env::var(name).ok();
+    let resolved = Providers::from_settings(&settings.collect(), &environment)?.resolve(value);
+    resolved.map_err(|error| SettingError::new(key, error))
+}
+
 /// Returns the text before the next `${..}`, its content, and the text after it.
 fn next_reference(text: &str) -> Option<(&str, &str, &str)> {
     let (before, from) = text.split_once("${")?;
@@ -251,6 +273,26 @@ mod tests {
             none.resolve("${env:OTTLA_PORT}").expect("resolved"),
             "${env:OTTLA_PORT}"
         );
+    }
+
+    #[test]
+    fn dynamic_values_are_resolved_only_if_they_are_secrets() {
+        let (reference, secret) = ("${env:PATH}", std::env::var("PATH").expect("a path"));
+        let providers = [
+            ("config.providers", "env"),
+            ("config.providers.env.class", "EnvVarConfigProvider"),
+        ];
+        for (file, key, expected) in [
+            (&providers[..], "listener.name.a.ssl.keystore.password", &*secret),
+            (&providers[..], "listener.name.a.ssl.keystore.type", reference),
+            (&[], "listener.name.a.ssl.keystore.password", reference),
+        ] {
+            let config = crate::test_config::load(file, &[], None).expect("a configuration");
+            assert_eq!(
+                resolve_tls_secret(&config, key, reference).expect("resolved"),
+                expected
+            );
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 pub mod client;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -16,7 +17,9 @@ use super::defs::{self, Scope};
 use super::effective::EffectiveConfig;
 use super::error::SettingError;
 use super::listeners::{Listener, SecurityProtocol};
+use super::providers::resolve_tls_secret;
 use super::sasl::Findings;
+use super::synonyms::listener_base;
 use super::value::{Value, parse_value};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,9 +141,23 @@ fn public_clients(listener: &Listener) -> SettingError {
 }
 
 impl EffectiveConfig {
-    /// Returns the effective TLS settings of a listener.
+    /// Returns the dynamic TLS settings of the listeners that `prefix` selects, with the secrets from config providers. Blocks.
+    pub(super) fn dynamic_tls(
+        &self,
+        prefix: &str,
+    ) -> impl Iterator<Item = Result<(&str, String), SettingError>> {
+        let is_tls = |key: &str| listener_base(key).is_some_and(|base| base.starts_with("ssl."));
+        let pairs = self
+            .broker_pairs()
+            .filter(move |(key, _)| key.starts_with(prefix) && is_tls(key));
+        pairs.map(|(key, value)| Ok((key, resolve_tls_secret(self.node(), key, value)?)))
+    }
+
+    /// Returns the effective TLS settings of a listener. Blocks if they refer to a config provider.
     pub fn tls(&self, listener: &Listener) -> Result<TlsSettings, SettingError> {
-        let lookup = &|key: &str| self.text(key);
+        let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
+        let dynamic: BTreeMap<_, _> = self.dynamic_tls(&prefix).collect::<Result<_, _>>()?;
+        let lookup = &|key: &str| dynamic.get(key).map(String::as_str).or_else(|| self.text(key));
         let mut settings = Reader { lookup, listener }.settings()?;
         settings.truststore = settings.truststore.or_else(|| self.node().java.truststore());
         Ok(settings)

@@ -35,7 +35,7 @@ pub enum ReloadError {
     Setting(#[from] SettingError),
     #[error(transparent)]
     Replacement(#[from] ReplacementError),
-    /// The listener is the inter-broker listener.
+    /// Other nodes could not connect to the listener.
     #[error(transparent)]
     Trust(#[from] TrustError),
 }
@@ -196,7 +196,11 @@ impl TlsListener {
         }
         let before = self.identity.load();
         next.check_replaces(&before, &loaded.settings)?;
-        if self.is_inter_broker {
+        // The files of other nodes change at other times, so a controller must not change its authority with a file alone.
+        let is_reloaded_controller = self.listener.is_controller
+            && loaded.settings == self.loaded.lock().settings
+            && before.check_mutual_trust(&before, now).is_ok();
+        if self.is_inter_broker || is_reloaded_controller {
             next.check_mutual_trust(&before, now)?;
         }
         Ok(Some((loaded, next)))

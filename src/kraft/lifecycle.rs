@@ -16,7 +16,7 @@ use ottla_metadata::image::{Broker, Endpoint};
 use ottla_metadata::{Image, Problem};
 use ottla_storage::dirs::LogDir;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tracing::{debug, error, info, warn};
 
 use super::controller_client::{ANSWER_WAIT_MAX, ControllerLink};
@@ -25,9 +25,6 @@ use super::failed_dirs::FailedDirs;
 
 /// Retry interval during startup and shutdown while the controller is not ready.
 const RETRY_INTERVAL_MS: u64 = 10;
-/// Maximum number of registration attempts while the session of a previous incarnation has not expired. Startup fails
-/// after that.
-const REGISTRATION_TRIES_MAX: u32 = 30;
 
 /// Identity and properties with which the broker registers.
 #[derive(Clone)]
@@ -44,6 +41,8 @@ pub struct Identity {
     /// See [`previous_broker_epoch`].
     pub previous_broker_epoch: i64,
     pub heartbeat_interval_ms: u64,
+    /// How long the start waits for the session of a previous incarnation to expire.
+    pub registration_timeout_ms: u64,
 }
 
 /// Returns the broker epoch of the last clean shutdown if all log directories agree on it, and -1 otherwise.
@@ -94,7 +93,8 @@ impl BrokerLifecycle {
     /// Registers the broker. The controller keeps it fenced until the first heartbeat of [`Self::send_heartbeats`].
     pub async fn register(controller: ControllerLink, identity: Identity) -> Result<Self, Problem> {
         let request = identity.registration();
-        let mut tries = 0;
+        let deadline = Instant::now() + Duration::from_millis(identity.registration_timeout_ms);
+        let mut has_warned = false;
         loop {
             match controller.register_broker(request.clone()).await {
                 Ok(epoch) => {
@@ -111,15 +111,14 @@ impl BrokerLifecycle {
                 // The session of the previous incarnation has not expired yet.
                 Err(problem)
                     if problem.code == ErrorCode::DuplicateBrokerRegistration
-                        && tries < REGISTRATION_TRIES_MAX =>
+                        && Instant::now() < deadline =>
                 {
-                    if tries == 0 {
+                    if !std::mem::replace(&mut has_warned, true) {
                         warn!(
                             broker_id = identity.broker_id,
                             "waiting for registration: another process is registered with this node.id, or its session has not expired yet"
                         );
                     }
-                    tries += 1;
                     sleep(Duration::from_millis(identity.heartbeat_interval_ms)).await;
                 }
                 Err(problem) => return Err(problem),
@@ -184,7 +183,7 @@ impl BrokerLifecycle {
                 Some(_) => Ok(response.await),
                 None => timeout(every, response).await,
             };
-            if matches!(result, Ok(Ok(_))) {
+            if matches!(result, Ok(Ok(_))) && self.has_directory_assignments() {
                 dir_failures.record_acknowledged(beat.offline_log_dirs);
             }
             match result {
@@ -237,12 +236,22 @@ impl BrokerLifecycle {
         }
     }
 
+    /// Returns whether the controller knows the replicas of each log directory (KIP-858). Otherwise it accepts the report
+    /// of a failed directory without electing other leaders, and this broker must stop instead.
+    fn has_directory_assignments(&self) -> bool {
+        self.controller
+            .image()
+            .features
+            .metadata_version()
+            .has_directories()
+    }
+
     /// Returns whether `metadata.version` has been raised to 3.7-IV2 since this broker registered. Earlier
     /// registrations contain no log directories (KIP-858).
     fn lacks_log_dirs(&self) -> bool {
         let image = self.controller.image();
         let own = image.brokers.get(&self.identity.broker_id);
-        image.features.metadata_version().has_directories()
+        self.has_directory_assignments()
             && own.is_some_and(|own| own.epoch == self.epoch() && own.directories.is_empty())
     }
 

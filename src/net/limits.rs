@@ -39,6 +39,8 @@ pub struct NetLimits {
     pub local_send_buffer_bytes: Option<usize>,
     /// `socket.listen.backlog.size`
     pub listen_backlog: i32,
+    /// Whether a listener on 0.0.0.0 also accepts IPv6 connections, as in Java.
+    pub is_dual_stack: bool,
 }
 
 impl Default for NetLimits {
@@ -60,6 +62,7 @@ impl Default for NetLimits {
             receive_buffer_bytes: None,
             local_send_buffer_bytes: Some(256 << 10),
             listen_backlog: 1024,
+            is_dual_stack: true,
         }
     }
 }

@@ -78,7 +78,7 @@ impl Server {
 
     async fn bind_all(&mut self, listener: &Arc<Listener>) -> io::Result<Vec<SocketAddr>> {
         let mut addresses: Vec<SocketAddr> = Vec::new();
-        for mut address in resolve(&listener.host, listener.port).await? {
+        for mut address in resolve(&listener.host, listener.port, self.limits.is_dual_stack).await? {
             if let (0, Some(first)) = (address.port(), addresses.first()) {
                 // With port 0, the system selects a free port for the first address. The listener's other addresses use
                 // the same port.
@@ -338,14 +338,17 @@ fn tune(stream: &TcpStream, peer: SocketAddr, limits: &NetLimits) -> io::Result<
     Ok(local)
 }
 
-/// An empty host means all addresses, as in `PLAINTEXT://:9092`. So does `[::]`, because Java's sockets accept IPv4
-/// connections on it.
-async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    if matches!(host, "" | "::") {
-        return Ok(vec![
-            SocketAddr::from(([0u16; 8], port)),
-            SocketAddr::from(([0u8; 4], port)),
-        ]);
+/// An empty host means all addresses, as in `PLAINTEXT://:9092`. So do `[::]` and `0.0.0.0`, because Java's sockets accept
+/// both address families on them.
+async fn resolve(host: &str, port: u16, is_dual_stack: bool) -> io::Result<Vec<SocketAddr>> {
+    let (ipv4, ipv6) = (
+        SocketAddr::from(([0u8; 4], port)),
+        SocketAddr::from(([0u16; 8], port)),
+    );
+    match host {
+        "" | "::" => return Ok(vec![ipv6, ipv4]),
+        "0.0.0.0" if is_dual_stack => return Ok(vec![ipv4, ipv6]),
+        _ => {}
     }
     let mut addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);
@@ -392,10 +395,17 @@ mod tests {
 
     #[tokio::test]
     async fn the_ipv6_wildcard_includes_ipv4() {
-        let addresses = resolve("::", 9092).await.unwrap();
+        let addresses = resolve("::", 9092, true).await.unwrap();
         assert_eq!(
             addresses,
             ["[::]:9092", "0.0.0.0:9092"].map(|text| text.parse().unwrap())
         );
+    }
+
+    #[tokio::test]
+    async fn the_ipv4_wildcard_includes_ipv6_unless_that_is_disabled() {
+        let both: [SocketAddr; 2] = ["0.0.0.0:9092", "[::]:9092"].map(|text| text.parse().unwrap());
+        assert_eq!(resolve("0.0.0.0", 9092, true).await.unwrap(), both);
+        assert_eq!(resolve("0.0.0.0", 9092, false).await.unwrap(), both[..1]);
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use ottla_config::Address;
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
@@ -29,11 +30,13 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 pub(super) type Stream = Box<dyn Duplex>;
 
-/// Opens a stream. `previous` is the IP address of the last connection to `address`, and is updated.
+/// Opens a stream. `previous` is the IP address of the last connection to `address`, and is updated. `fallback` replaces the
+/// current TLS configuration.
 pub(super) async fn dial(
     address: &Address,
     previous: &mut Option<SocketAddr>,
     security: &Security,
+    fallback: Option<Arc<ClientConfig>>,
 ) -> Result<Stream, PeerError> {
     let connecting = connect_tcp(&address.host, address.port, *previous);
     let connected = with_timeout(connecting).await.and_then(|stream| {
@@ -48,7 +51,7 @@ pub(super) async fn dial(
     let Some(stores) = &security.tls else {
         return Ok(Box::new(stream));
     };
-    let encrypted = with_timeout(tls_handshake(&address.host, stores.clone(), stream)).await;
+    let encrypted = with_timeout(tls_handshake(&address.host, stores.clone(), fallback, stream)).await;
     encrypted.map_err(|source| PeerError::Tls {
         address: address.clone(),
         listener: security.listener.clone(),
@@ -101,10 +104,15 @@ async fn first_connected<T, F: Future<Output = io::Result<T>>>(
     }
 }
 
-pub(super) async fn tls_handshake(host: &str, stores: Arc<Stores>, stream: TcpStream) -> io::Result<Stream> {
+pub(super) async fn tls_handshake(
+    host: &str,
+    stores: Arc<Stores>,
+    fallback: Option<Arc<ClientConfig>>,
+    stream: TcpStream,
+) -> io::Result<Stream> {
     let name = ServerName::try_from(host.to_owned());
     let name = name.map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
-    let config = spawn_blocking(move || stores.current()).await;
+    let config = spawn_blocking(move || fallback.unwrap_or_else(|| stores.current())).await;
     let connector = TlsConnector::from(config.map_err(io::Error::other)?);
     Ok(Box::new(connector.connect(name, stream).await?))
 }

@@ -136,7 +136,7 @@ impl HttpClient {
         let (host, _) = self.host();
         let stream = connect_tcp(host, port, None).await?;
         match &self.tls {
-            Some(stores) => tls_handshake(host, stores.clone(), stream).await,
+            Some(stores) => tls_handshake(host, stores.clone(), None, stream).await,
             None => Ok(Box::new(stream)),
         }
     }

@@ -391,10 +391,7 @@ impl Peer {
     ) -> BoxFuture<'a, Result<Connected, PeerError>> {
         Box::pin(async move {
             let security = &self.settings.security;
-            let stream = dial(&self.address, previous, security).await?;
-            let connection = Connection::open(stream, self.settings.answer_bytes_max);
-            let versions = self.request_api_versions(&connection).await;
-            let versions = versions.map_err(|error| self.tls_alert(&connection).unwrap_or(error))?;
+            let (connection, versions) = self.open_with_any_stores(previous).await?;
             let versions = Arc::new(NodeApiVersions::new(versions));
             self.api_versions.store(Some(versions.clone()));
             let mut connected = Connected {
@@ -405,6 +402,43 @@ impl Peer {
             connected.renewal = log_in(self, &connected, security).await?;
             Ok(connected)
         })
+    }
+
+    /// Like [`Self::open`], and tries the previous stores if the node rejects those of replaced files.
+    async fn open_with_any_stores(
+        &self,
+        previous: &mut Option<SocketAddr>,
+    ) -> Result<(Connection, Vec<ApiVersion>), PeerError> {
+        let opened = self.open(previous, None).await;
+        let Some(stores) = &self.settings.security.tls else {
+            return opened;
+        };
+        match (opened, stores.fallback()) {
+            (Ok(opened), Some(_)) => {
+                stores.confirm();
+                Ok(opened)
+            }
+            // A node may also reject a client certificate by closing the connection.
+            (Err(error @ (PeerError::Tls { .. } | PeerError::Disconnected { .. })), Some(fallback)) => {
+                tracing::warn!(%error, "replaced key or trust store failed; trying the previous one");
+                self.open(previous, Some(fallback)).await
+            }
+            (opened, _) => opened,
+        }
+    }
+
+    /// Opens a connection and requests the API versions. With TLS 1.3, only their response shows that the node has accepted the
+    /// client certificate.
+    async fn open(
+        &self,
+        previous: &mut Option<SocketAddr>,
+        fallback: Option<Arc<rustls::ClientConfig>>,
+    ) -> Result<(Connection, Vec<ApiVersion>), PeerError> {
+        let stream = dial(&self.address, previous, &self.settings.security, fallback).await?;
+        let connection = Connection::open(stream, self.settings.answer_bytes_max);
+        let versions = self.request_api_versions(&connection).await;
+        let versions = versions.map_err(|error| self.tls_alert(&connection).unwrap_or(error))?;
+        Ok((connection, versions))
     }
 
     async fn request_api_versions(&self, connection: &Connection) -> Result<Vec<ApiVersion>, PeerError> {

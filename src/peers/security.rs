@@ -2,7 +2,8 @@
 //!
 //! Key stores and trust stores are read at startup. They are read again when a connection is opened after their files
 //! or settings have changed, so expiring certificates can be replaced without a restart. If a store cannot be read, the
-//! previous one remains in use.
+//! previous one remains in use. Replaced files may belong to an authority that the other nodes only trust after their restart, so
+//! the previous stores are kept as a fallback until a connection has succeeded with the new ones (decision 15).
 
 use std::fs;
 use std::path::Path;
@@ -63,6 +64,8 @@ pub(super) struct Stores {
     /// If `None`, the certificate authorities of the operating system are trusted.
     settings: ArcSwapOption<TlsClientSettings>,
     opened: Mutex<Opened>,
+    /// The last working configuration, while that of replaced files is untested.
+    fallback: ArcSwapOption<ClientConfig>,
 }
 
 struct Opened {
@@ -86,6 +89,7 @@ impl Stores {
         Ok(Self {
             settings: ArcSwapOption::new(settings),
             opened: Mutex::new(opened),
+            fallback: ArcSwapOption::empty(),
         })
     }
 
@@ -99,6 +103,9 @@ impl Stores {
             match read(settings.as_deref()) {
                 Ok(config) => {
                     let config = Arc::new(config);
+                    let previous = self.fallback().unwrap_or_else(|| opened.config.clone());
+                    self.fallback
+                        .store((opened.settings == settings).then_some(previous));
                     *opened = Opened {
                         settings,
                         files,
@@ -116,6 +123,16 @@ impl Stores {
             }
         }
         opened.config.clone()
+    }
+
+    /// Returns the configuration to use if another node rejects that of [`Self::current`].
+    pub fn fallback(&self) -> Option<Arc<ClientConfig>> {
+        self.fallback.load_full()
+    }
+
+    /// Records that another node has accepted the configuration of [`Self::current`].
+    pub fn confirm(&self) {
+        self.fallback.store(None);
     }
 }
 
@@ -160,5 +177,8 @@ mod tests {
             file.as_file().set_modified(SystemTime::UNIX_EPOCH).unwrap();
             assert_eq!(!Arc::ptr_eq(&first, &stores.current()), is_reloaded);
         }
+        assert!(Arc::ptr_eq(&first, &stores.fallback().unwrap()));
+        stores.confirm();
+        assert!(stores.fallback().is_none());
     }
 }

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use ottla_base::TopicPartition;
 use ottla_config::{EffectiveConfig, Settings as _};
 use ottla_metadata::Image;
-use ottla_storage::StorageError;
+use ottla_metadata::image::Partition;
 use ottla_storage::dirs::LoadOptions;
+use ottla_storage::{LogDirs, StorageError};
 
 use super::log_config::log_config;
 use super::tiered;
@@ -31,9 +33,29 @@ pub fn with_load_options<T>(
         irreplaceable_topic_id: &|partition| {
             let topic = image.topics.by_name(&partition.topic)?;
             let state = topic.partitions.get(&partition.partition)?;
-            let has_other_leader = state.leader >= 0 && state.leader != node_id;
-            (state.replicas.contains(&node_id) && !has_other_leader).then_some(topic.id)
+            let is_replaceable = eligible_replicas(state).any(|id| id != node_id);
+            (state.replicas.contains(&node_id) && !is_replaceable).then_some(topic.id)
         },
         file_delete_delay_ms: config.i64("log.segment.delete.delay.ms"),
     })
+}
+
+/// Returns a partition whose log was not loaded, although the controller could elect this broker instead of another one that has
+/// the records. The broker must then not claim a clean shutdown, with which it would stay in the ELR (KIP-966).
+pub fn missing_eligible_replica(dirs: &LogDirs, image: &Image, node_id: i32) -> Option<TopicPartition> {
+    image.topics.iter().find_map(|topic| {
+        let shared = topic.partitions.iter().filter(|(_, state)| {
+            eligible_replicas(state).any(|id| id == node_id)
+                && eligible_replicas(state).any(|id| id != node_id)
+        });
+        let mut partitions = shared.map(|(index, _)| TopicPartition::new(&*topic.name, *index));
+        partitions.find(|partition| dirs.get(partition).is_none())
+    })
+}
+
+/// Returns the replicas that the controller elects without an unclean election being enabled.
+fn eligible_replicas(state: &Partition) -> impl Iterator<Item = i32> {
+    let has_none = state.isr.is_empty() && state.elr.is_empty();
+    let last_leader = state.last_known_elr.iter().filter(move |_| has_none);
+    state.isr.iter().chain(&state.elr).chain(last_leader).copied()
 }

@@ -18,7 +18,7 @@ pub struct PartitionView {
 }
 
 pub fn view(ctx: &Ctx, image: &Image, partition: &Partition) -> PartitionView {
-    let offline = offline_replicas(image, partition);
+    let offline = offline_replicas(image, partition, &ctx.connection.listener.name);
     let (error, leader) = match endpoints::broker(ctx, image, partition.leader) {
         Some(broker) if !broker.fenced => (ErrorCode::None, partition.leader),
         Some(_) => (ErrorCode::LeaderNotAvailable, NO_LEADER),
@@ -36,8 +36,13 @@ fn is_alive(image: &Image, broker: i32) -> bool {
     image.brokers.get(&broker).is_some_and(|broker| !broker.fenced)
 }
 
-/// Returns the replicas on inactive brokers or in offline log directories.
-fn offline_replicas(image: &Image, partition: &Partition) -> Vec<i32> {
+fn is_reachable(image: &Image, broker: i32, listener: &str) -> bool {
+    let broker = image.brokers.get(&broker).filter(|broker| !broker.fenced);
+    broker.is_some_and(|broker| broker.endpoints.iter().any(|endpoint| endpoint.name == listener))
+}
+
+/// Returns the replicas on inactive brokers, on brokers without this listener, or in offline log directories.
+fn offline_replicas(image: &Image, partition: &Partition, listener: &str) -> Vec<i32> {
     let directories = partition
         .directories
         .iter()
@@ -46,7 +51,9 @@ fn offline_replicas(image: &Image, partition: &Partition) -> Vec<i32> {
         .chain(std::iter::repeat(None));
     let replicas = partition.replicas.iter().copied().zip(directories);
     replicas
-        .filter(|(broker, directory)| !is_alive(image, *broker) || is_offline(image, *broker, *directory))
+        .filter(|(broker, directory)| {
+            !is_reachable(image, *broker, listener) || is_offline(image, *broker, *directory)
+        })
         .map(|(broker, _)| broker)
         .collect()
 }

@@ -75,9 +75,9 @@ pub fn validate_broker(
     let pairs = || own.iter().map(|(name, text)| (*name, *text));
     let file = Arc::clone(layers.node());
     let after = if is_per_broker {
-        EffectiveConfig::new(file, layers.cluster_pairs(), pairs())
+        EffectiveConfig::unchecked(file, layers.cluster_pairs(), pairs())
     } else {
-        EffectiveConfig::new(file, pairs(), layers.broker_pairs())
+        EffectiveConfig::unchecked(file, pairs(), layers.broker_pairs())
     };
     let broken = check::value_rules(&after)
         .into_iter()

@@ -85,6 +85,7 @@ fn identity(broker_id: i32, directory_id: Uuid, previous_broker_epoch: i64) -> I
         dirs: Vec::new(),
         previous_broker_epoch,
         heartbeat_interval_ms: 2000,
+        registration_timeout_ms: 60_000,
     }
 }
 

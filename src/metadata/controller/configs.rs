@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_base::{ErrorCode, topic_name};
 use ottla_config::alter::{Change, Op, apply, validate_client_metrics, validate_group, validate_topic};
-use ottla_config::{ConfigError, EffectiveConfig};
+use ottla_config::{BrokerConfig, ConfigError, EffectiveConfig};
 
 use super::{Controller, Outcome, Problem, limited, pairs};
 use crate::image::{ConfigKind, ConfigResource, Image};
@@ -105,7 +105,7 @@ fn alter_resource(
         };
     }
     validate(defaults, resource, &own, &before)?;
-    refuse_unknown(image, resource)?;
+    refuse_unknown(image, defaults.node(), resource)?;
     let elr = image.features.is_elr_enabled();
     let touches_min_isr = changes.iter().any(|(key, _)| key == MIN_ISR);
     if elr && touches_min_isr {
@@ -137,7 +137,7 @@ fn validate(
         ConfigKind::Topic => validate_topic(own, before, defaults)?,
         ConfigKind::Group => validate_group(own, defaults)?,
         ConfigKind::ClientMetrics => validate_client_metrics(&resource.name, own)?,
-        // Only the broker itself can validate its configs. It did so before it sent the request.
+        // Only the broker itself can validate its configs. It ignores invalid values that were sent to the controller directly.
         ConfigKind::Broker => {}
     }
     Ok(())
@@ -167,7 +167,15 @@ fn refuse_name(resource: &ConfigResource) -> Result<(), Problem> {
     Err(Problem::new(ErrorCode::InvalidRequest, problem))
 }
 
-fn refuse_unknown(image: &Image, resource: &ConfigResource) -> Result<(), Problem> {
+/// Returns whether a broker or a controller has this id. A voter may not be registered yet.
+fn is_node(image: &Image, config: &BrokerConfig, id: i32) -> bool {
+    image.brokers.contains_key(&id)
+        || image.controllers.contains_key(&id)
+        || image.voters.iter().any(|voter| voter.id == id)
+        || config.voters.iter().any(|voter| voter.id == id)
+}
+
+fn refuse_unknown(image: &Image, config: &BrokerConfig, resource: &ConfigResource) -> Result<(), Problem> {
     let name = &resource.name;
     match resource.kind {
         ConfigKind::Topic if image.topics.by_name(name).is_none() => Err(Problem::new(
@@ -175,7 +183,7 @@ fn refuse_unknown(image: &Image, resource: &ConfigResource) -> Result<(), Proble
             format!("The topic '{name}' does not exist."),
         )),
         ConfigKind::Broker if !name.is_empty() => match name.parse::<i32>() {
-            Ok(id) if image.brokers.contains_key(&id) => Ok(()),
+            Ok(id) if is_node(image, config, id) => Ok(()),
             Ok(id) => Err(Problem::new(
                 ErrorCode::BrokerIdNotRegistered,
                 format!("No broker with id {id} found."),
