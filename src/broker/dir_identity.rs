@@ -1,12 +1,12 @@
 //! Checks that the log directories belong to this node before anything in them is changed. Directories that were
 //! configured by mistake stay unchanged.
 
+use ottla_api::Node;
 use ottla_base::TopicPartition;
 use ottla_base::ids::METADATA_TOPIC;
 use ottla_config::{BrokerConfig, SettingError};
 use ottla_kraft::lifecycle::previous_broker_epoch;
 use ottla_metadata::Image;
-use ottla_replica::ReplicaManager;
 use ottla_replica::startup::missing_eligible_replica;
 use ottla_storage::dirs::Owner;
 use ottla_storage::names::{PartitionDirName, file_name};
@@ -47,13 +47,13 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Loads the partitions, if [`check_known_to_cluster`] passes. Returns the broker epoch of the last clean shutdown, or -1 if
+/// Loads the partitions of a broker, if [`check_known_to_cluster`] passes. Returns the broker epoch of the last clean shutdown, or -1 if
 /// records may have been lost since. Blocks.
-pub(super) fn load_partitions(
-    replicas: &ReplicaManager,
-    config: &BrokerConfig,
-    image: &Image,
-) -> Result<i64, BrokerError> {
+pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerError> {
+    let (replicas, config) = (&node.replicas, &node.config);
+    if !config.is_broker {
+        return Ok(-1);
+    }
     check_known_to_cluster(config, image)?;
     replicas.load(image)?;
     let dirs = replicas.log_dirs();

@@ -164,7 +164,6 @@ impl Broker {
             move || LogDirSet::open(&config, &environment)
         })
         .await?;
-        let mut previous_epoch = -1;
         let opened = open_metadata(&config, &bound, &log_dirs, &clock).await?;
         let (source, controller, endpoints) = (opened.source, opened.controller, opened.broker_endpoints);
         let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;
@@ -188,11 +187,8 @@ impl Broker {
         let source = source
             .join(runtime.clone(), || serve_controllers(&mut server))
             .await?;
-        if config.is_broker {
-            let (replicas, image, config) = (node.replicas.clone(), source.image(), config.clone());
-            previous_epoch =
-                blocking(move || dir_identity::load_partitions(&replicas, &config, &image)).await?;
-        }
+        let (loading, image) = (node.clone(), source.image());
+        let previous_epoch = blocking(move || dir_identity::load_partitions(&loading, &image)).await?;
         let replication = replicate(&node, &config, &controller, &brokers);
         let (known, is_known) = oneshot::channel();
         let membership = config.is_broker.then(|| Membership {

@@ -150,7 +150,7 @@ impl TlsListeners {
     pub fn apply(&self, config: &EffectiveConfig) {
         let now = now(&*self.clock);
         for tls in &self.listeners {
-            match tls.next(config, now) {
+            match tls.next_to_apply(config, now) {
                 Ok(None) => {}
                 Ok(Some((loaded, identity))) => {
                     *tls.loaded.lock() = loaded;
@@ -196,14 +196,28 @@ impl TlsListener {
         }
         let before = self.identity.load();
         next.check_replaces(&before, &loaded.settings)?;
-        // The files of other nodes change at other times, so a controller must not change its authority with a file alone.
-        let is_reloaded_controller = self.listener.is_controller
-            && loaded.settings == self.loaded.lock().settings
-            && before.check_mutual_trust(&before, now).is_ok();
-        if self.is_inter_broker || is_reloaded_controller {
+        if self.is_inter_broker {
             next.check_mutual_trust(&before, now)?;
         }
         Ok(Some((loaded, next)))
+    }
+
+    /// Like [`Self::next`], but a controller listener does not change its authority because of replaced files alone: the files of
+    /// other nodes change at other times. This does not make a change of the settings invalid, which may concern another listener.
+    fn next_to_apply(
+        &self,
+        config: &EffectiveConfig,
+        now: UnixTime,
+    ) -> Result<Option<(Loaded, Identity)>, ReloadError> {
+        let (next, before) = (self.next(config, now)?, self.identity.load());
+        if let Some((loaded, identity)) = &next
+            && self.listener.is_controller
+            && loaded.settings == self.loaded.lock().settings
+            && before.check_mutual_trust(&before, now).is_ok()
+        {
+            identity.check_mutual_trust(&before, now)?;
+        }
+        Ok(next)
     }
 
     /// Logs the expiry of each certificate, and a warning if the brokers would not trust each other's certificates.
