@@ -1,15 +1,17 @@
 //! Checks that the log directories belong to this node before anything in them is changed. Directories that were
 //! configured by mistake stay unchanged.
 
+use ottla_api::Node;
 use ottla_base::TopicPartition;
 use ottla_base::ids::METADATA_TOPIC;
 use ottla_config::{BrokerConfig, SettingError};
 use ottla_kraft::lifecycle::previous_broker_epoch;
 use ottla_metadata::Image;
-use ottla_replica::ReplicaManager;
+use ottla_replica::startup::missing_eligible_replica;
 use ottla_storage::dirs::Owner;
 use ottla_storage::names::{PartitionDirName, file_name};
 use ottla_storage::{StorageError, read_topic_id};
+use tracing::warn;
 
 use super::BrokerError;
 
@@ -45,35 +47,21 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Loads the partitions, if [`check_known_to_cluster`] passes. Returns the broker epoch of the last clean shutdown for the
-/// registration, or -1 if records may be lost. Blocks.
-pub(super) fn load_partitions(
-    replicas: &ReplicaManager,
-    config: &BrokerConfig,
-    image: &Image,
-) -> Result<i64, BrokerError> {
+/// Loads the partitions of a broker, if [`check_known_to_cluster`] passes. Returns the broker epoch of the last clean shutdown, or -1 if
+/// records may have been lost since. Blocks.
+pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerError> {
+    let (replicas, config) = (&node.replicas, &node.config);
+    if !config.is_broker {
+        return Ok(-1);
+    }
     check_known_to_cluster(config, image)?;
-    let previous_epoch = previous_broker_epoch(replicas.log_dirs().dirs());
     replicas.load(image)?;
-    let Some(partition) = missing_eligible_replica(replicas, image) else {
-        return Ok(previous_epoch);
-    };
-    tracing::warn!(%partition, "log of an eligible replica is missing; reporting an unclean shutdown to the controller");
-    Ok(-1)
-}
-
-/// Returns a replicated partition that this broker may be elected for, but has no log of. As its leader, the broker would make the
-/// other replicas truncate their logs (decision 20).
-fn missing_eligible_replica(replicas: &ReplicaManager, image: &Image) -> Option<TopicPartition> {
-    let id = replicas.node_id();
-    let mut eligible = image.topics.iter().flat_map(|topic| {
-        let partitions = topic.partitions.iter();
-        partitions
-            .filter(|(_, state)| state.replicas.len() > 1)
-            .filter(|(_, state)| state.isr.contains(&id) || state.elr.contains(&id))
-            .map(|(index, _)| TopicPartition::new(topic.name.clone(), *index))
-    });
-    eligible.find(|partition| replicas.log_dirs().get(partition).is_none())
+    let dirs = replicas.log_dirs();
+    if let Some(partition) = missing_eligible_replica(dirs, image, config.node_id) {
+        warn!(%partition, "an eligible replica is missing; registering as after an unclean shutdown");
+        return Ok(-1);
+    }
+    Ok(previous_broker_epoch(dirs.dirs()))
 }
 
 /// Fails if the cluster metadata contains neither this broker nor any of its partitions. The metadata has then been lost,

@@ -187,11 +187,8 @@ impl Broker {
         let source = source
             .join(runtime.clone(), || serve_controllers(&mut server))
             .await?;
-        let mut clean_epoch = -1;
-        if config.is_broker {
-            let (replicas, image, config) = (node.replicas.clone(), source.image(), config.clone());
-            clean_epoch = blocking(move || dir_identity::load_partitions(&replicas, &config, &image)).await?;
-        }
+        let (loading, image) = (node.clone(), source.image());
+        let previous_epoch = blocking(move || dir_identity::load_partitions(&loading, &image)).await?;
         let replication = replicate(&node, &config, &controller, &brokers);
         let (known, is_known) = oneshot::channel();
         let membership = config.is_broker.then(|| Membership {
@@ -201,7 +198,7 @@ impl Broker {
         let tls = [opened.controller_tls, DynamicTls::to_brokers(&config, &brokers)];
         let publisher = publisher(&node, membership, server.admission(), tls, known);
         let metadata_thread = source.start(publisher, runtime).await?;
-        let identity = membership.map(|own| identify(&config, endpoints, &log_dirs, own, clean_epoch));
+        let identity = membership.map(|own| identify(&config, endpoints, &log_dirs, own, previous_epoch));
         let lifecycle = register(controller, identity).await?;
         // Open the controller listener only when the metadata is known. Before that, no principal has any permissions,
         // and other nodes would stop because their requests are denied.
@@ -485,6 +482,9 @@ fn publisher(
         let is_brokers = |resource: &ConfigResource| resource.kind == ConfigKind::Broker;
         if delta.configs.iter().any(is_brokers) {
             let config = limits.replicas.config();
+            for key in config.ignored_keys() {
+                error!(key, "ignored an invalid dynamic setting; change or delete it");
+            }
             connections.set_admission(&admissions.of(config.as_ref()));
             limits.tls.apply(&config);
         }
@@ -550,6 +550,7 @@ fn identify(
     previous_broker_epoch: i64,
 ) -> Identity {
     let dirs = log_dirs.data.dirs().iter().filter(|dir| !dir.is_offline());
+    let duration_ms = |key| config.i32(key).max(1).unsigned_abs().into();
     Identity {
         broker_id: membership.broker_id,
         incarnation_id: membership.incarnation_id,
@@ -558,11 +559,8 @@ fn identify(
         log_dirs: dirs.clone().map(|dir| dir.id()).collect(),
         dirs: dirs.cloned().collect(),
         previous_broker_epoch,
-        heartbeat_interval_ms: config
-            .i32("broker.heartbeat.interval.ms")
-            .max(1)
-            .unsigned_abs()
-            .into(),
+        heartbeat_interval_ms: duration_ms("broker.heartbeat.interval.ms"),
+        registration_timeout_ms: duration_ms("initial.broker.registration.timeout.ms"),
     }
 }
 
