@@ -18,6 +18,8 @@ BROKER, CONTROLLER, COMBINED = "broker", "controller", "broker,controller"
 CORRUPT_MESSAGE = 2
 # The versions that the scenarios use. They identify topics by name.
 VERSIONS = {
+    "AlterShareGroupOffsets": 0, "ConsumerGroupHeartbeat": 1, "CreateDelegationToken": 3, "DescribeDelegationToken": 3, "DescribeProducers": 0,
+    "DescribeUserScramCredentials": 0, "ListGroups": 5, "ShareGroupHeartbeat": 1, "StreamsGroupHeartbeat": 0, "WriteTxnMarkers": 1,
     "AddOffsetsToTxn": 3, "AddPartitionsToTxn": 3, "AddRaftVoter": 0, "AlterClientQuotas": 1, "AlterPartitionReassignments": 0, "AlterReplicaLogDirs": 2,
     "CreateAcls": 3, "CreatePartitions": 3, "CreateTopics": 7, "DeleteAcls": 3, "DeleteRecords": 2, "DeleteTopics": 5, "DescribeAcls": 3,
     "DescribeClientQuotas": 1, "DescribeConfigs": 4, "DescribeLogDirs": 4, "DescribeQuorum": 2, "DescribeTopicPartitions": 0, "ElectLeaders": 2,
