@@ -15,10 +15,9 @@ impl Controller {
     pub fn bootstrap(&self, image: &Image, bootstrap: Vec<Record>) -> Result<Outcome<()>, Problem> {
         let mut draft = Draft::new(image);
         draft.extend(bootstrap)?;
-        if draft.image.features.is_elr_enabled()
-            && let Some(record) = self.min_isr_for_elr(&draft.image)
-        {
-            draft.push(record)?;
+        if draft.image.features.is_elr_enabled() {
+            let records = self.min_isr_for_elr(&draft.image);
+            draft.extend(records)?;
         }
         let mut records = draft.records;
         if draft.image.features.metadata_version().has_transactions() {

@@ -10,7 +10,7 @@ use super::{Controller, Outcome, Problem, limited, pairs};
 use crate::image::{ConfigKind, ConfigResource, Image};
 use crate::records::{ClearElrRecord, ConfigRecord, Record};
 
-const MIN_ISR: &str = "min.insync.replicas";
+pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
 pub type AlterConfigsResult = Vec<(ConfigResource, Result<(), Problem>)>;
 
@@ -213,7 +213,7 @@ fn clear_elr(resource: &ConfigResource) -> Record {
     ClearElrRecord { topic_name }.into()
 }
 
-fn config_record(resource: &ConfigResource, name: String, value: Option<String>) -> Record {
+pub(super) fn config_record(resource: &ConfigResource, name: String, value: Option<String>) -> Record {
     let record = ConfigRecord {
         resource_type: resource.kind.code(),
         resource_name: resource.name.clone(),

@@ -5,10 +5,11 @@ use std::ops::RangeInclusive;
 use ottla_base::ErrorCode;
 use ottla_config::Settings as _;
 
+use super::configs::{MIN_ISR, config_record};
 use super::{Controller, Outcome, Problem};
 use crate::features::{self, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use crate::image::{ConfigKind, ConfigResource, Image};
-use crate::records::{ConfigRecord, FeatureLevelRecord, Record};
+use crate::records::{FeatureLevelRecord, Record};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeType {
@@ -37,6 +38,7 @@ impl Controller {
         let (mut records, mut kraft_version) = (Vec::new(), None);
         for update in updates {
             check(image, self.config.node_id, update).map_err(failed_for_all)?;
+            self.check_voters(image, update).map_err(failed_for_all)?;
             check_elr(image, updates, update).map_err(failed_for_all)?;
             if update.level == image.features.level(&update.name) {
                 continue;
@@ -62,21 +64,44 @@ impl Controller {
         })
     }
 
-    /// With ELR, `min.insync.replicas` of the cluster must be in the log, so that all controllers use the same value.
-    pub(super) fn min_isr_for_elr(&self, image: &Image) -> Option<Record> {
-        const KEY: &str = "min.insync.replicas";
+    /// Returns the records that give all nodes the same `min.insync.replicas`: the value of the cluster is written to the
+    /// log, and the values of single brokers are removed. A leader with a lower value than the controller would commit
+    /// records that the eligible replicas do not have.
+    pub(super) fn min_isr_for_elr(&self, image: &Image) -> Vec<Record> {
         let cluster = ConfigResource::cluster_default();
-        if image.configs.value(&cluster, KEY).is_some() {
-            return None;
+        let brokers = image.configs.iter().filter(|(resource, configs)| {
+            resource.kind == ConfigKind::Broker && **resource != cluster && configs.contains_key(MIN_ISR)
+        });
+        let mut records: Vec<Record> = brokers
+            .map(|(broker, _)| config_record(broker, MIN_ISR.into(), None))
+            .collect();
+        if image.configs.value(&cluster, MIN_ISR).is_none() {
+            let value = self.config.i32(MIN_ISR).to_string();
+            records.push(config_record(&cluster, MIN_ISR.into(), Some(value)));
         }
-        let record = ConfigRecord {
-            resource_type: ConfigKind::Broker.code(),
-            resource_name: cluster.name,
-            name: KEY.into(),
-            value: Some(self.config.i32(KEY).to_string()),
-        };
-        Some(record.into())
+        records
     }
+
+    /// Checks that the features of all static voters are known. A voter that has never registered may run an older
+    /// release.
+    fn check_voters(&self, image: &Image, update: &FeatureUpdate) -> Result<(), Problem> {
+        if !image.voters.is_empty() || !image.features.metadata_version().has_controller_registration() {
+            return Ok(());
+        }
+        let mut ids = self.config.voters.iter().map(|voter| voter.id);
+        match ids.find(|id| *id != self.config.node_id && !image.controllers.contains_key(id)) {
+            None => Ok(()),
+            Some(id) => Err(invalid_update(
+                update,
+                &format!("controller {id} has not registered, and may not support this feature"),
+            )),
+        }
+    }
+}
+
+fn invalid_update(FeatureUpdate { name, level, .. }: &FeatureUpdate, why: &str) -> Problem {
+    let message = format!("Invalid update version {level} for feature {name}. {why}");
+    Problem::new(ErrorCode::InvalidUpdateVersion, message)
 }
 
 /// The error for a request that fails as a whole because one update failed.
@@ -87,10 +112,7 @@ pub fn failed_for_all(problem: Problem) -> Problem {
 
 fn check(image: &Image, controller_id: i32, update: &FeatureUpdate) -> Result<(), Problem> {
     let FeatureUpdate { name, level, .. } = update;
-    let refuse = |why: String| {
-        let message = format!("Invalid update version {level} for feature {name}. {why}");
-        Err(Problem::new(ErrorCode::InvalidUpdateVersion, message))
-    };
+    let refuse = |why: String| Err(invalid_update(update, &why));
     let range = features::find(name).map_or(0..=0, |feature| feature.min..=feature.max);
     if *level < 0 {
         return refuse("A feature version cannot be less than 0.".into());
@@ -199,6 +221,21 @@ mod tests {
             Err(ErrorCode::InvalidUpdateVersion)
         );
         assert_eq!(ask(&[elr, update(METADATA_VERSION, 23)]), Ok(()));
+    }
+
+    #[test]
+    fn enabling_elr_removes_the_min_isr_of_single_brokers() {
+        let of_broker = |value| config_record(&ConfigResource::broker(1), MIN_ISR.into(), value);
+        let image = image_of(&[], &[(METADATA_VERSION, 23)]);
+        let mut draft = crate::controller::Draft::new(&image);
+        draft.push(of_broker(Some("1".into()))).unwrap();
+        let update = FeatureUpdate {
+            name: ELR_VERSION.into(),
+            level: 1,
+            upgrade_type: UpgradeType::Upgrade,
+        };
+        let outcome = Controller::new(config(), 1).update_features(&draft.image, &[update], false);
+        assert!(outcome.unwrap().records.contains(&of_broker(None)));
     }
 
     #[test]

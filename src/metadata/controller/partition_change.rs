@@ -125,8 +125,11 @@ impl<'a> PartitionChange<'a> {
 
     /// Replicas that leave the ISR when it falls below `min_isr` remain eligible leaders: without the minimum nothing
     /// can be committed, so they have all committed records.
+    ///
+    /// A partition whose ISR was empty when ELR was disabled keeps its ELR until it has a leader again.
     fn update_elr(&mut self) {
-        if !self.image.features.is_elr_enabled() || self.isr.len() >= self.min_isr {
+        let is_tracked = self.image.features.is_elr_enabled() || self.partition.isr.is_empty();
+        if !is_tracked || self.isr.len() >= self.min_isr {
             self.elr.clear();
             return;
         }
@@ -151,7 +154,8 @@ impl<'a> PartitionChange<'a> {
         record.leader = elected.leader;
         if self.elr.contains(&elected.leader) {
             self.isr = vec![elected.leader];
-            self.elr.retain(|id| *id != elected.leader);
+            let is_elr_enabled = self.image.features.is_elr_enabled();
+            self.elr.retain(|id| is_elr_enabled && *id != elected.leader);
         }
         if elected.unclean {
             self.isr = vec![elected.leader];
@@ -269,9 +273,6 @@ impl<'a> PartitionChange<'a> {
     }
 
     fn set_last_known_leader(&self, record: &mut PartitionChangeRecord) {
-        if !self.image.features.is_elr_enabled() {
-            return;
-        }
         let before = self.partition.leader;
         let last_known_elr = &self.partition.last_known_elr;
         let leads_on = record.leader >= 0 || (before != NO_LEADER && record.leader != NO_LEADER);

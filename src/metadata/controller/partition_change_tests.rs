@@ -57,6 +57,14 @@ fn leave(id: i32) -> impl Fn(&mut PartitionChange<'_>) {
 }
 
 #[test]
+fn an_offline_partition_keeps_its_elr_after_elr_was_disabled() {
+    let min_isr = |change: &mut PartitionChange<'_>| change.min_isr = 2;
+    let image = cluster(&[(1, false), (2, false)]);
+    check(&image, "8,9/-/8,9/8/-1", min_isr, "8,9/-/8,9/8/-1", 0);
+    check(&image, "1,9,2/-/2,9/9/-1", min_isr, "1,9,2/2/-/-/2", 1);
+}
+
+#[test]
 fn a_broker_leaves() {
     let alive = cluster(&[(1, false), (2, false), (3, false)]);
     check(&alive, "1,2,3/1,2,3/-/-/1", leave(1), "1,2,3/2,3/-/-/2", 1);
