@@ -32,8 +32,9 @@ impl MetadataLog {
 
     /// Returns the epoch of the last record in this log, committed or not.
     pub fn last_epoch(&self, loaded: &Loaded) -> i32 {
-        let of_snapshot = loaded.replay.image().epoch.max(0);
-        self.log().latest_epoch().unwrap_or(of_snapshot)
+        // After a crash during the installation of a snapshot, the log may still have an older epoch.
+        let applied = loaded.replay.image().epoch;
+        self.log().latest_epoch().unwrap_or(0).max(applied)
     }
 
     /// Appends records that were fetched from the end offset of this log. If a write fails after the first one, the next
@@ -186,6 +187,20 @@ mod tests {
                 return;
             }
         }
+    }
+
+    #[test]
+    fn a_fetched_snapshot_replaces_the_epochs_of_the_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, _) = follow(dir.path());
+        log.append_fetched(&golden(LOG), 1, 0).unwrap();
+        let later = SnapshotId {
+            end_offset: 200,
+            epoch: 5,
+        };
+        fs::write(log.snapshot_part(later), golden(&SNAPSHOT.file_name())).unwrap();
+        let installed = log.install_snapshot(later).unwrap();
+        assert_eq!((log.log().latest_epoch(), log.last_epoch(&installed)), (None, 5));
     }
 
     #[test]

@@ -135,6 +135,8 @@ impl Log {
         self.log_start.store(offset, Ordering::Release);
         self.gaps.store(Arc::default());
         writer.snapshot_offset = offset;
+        // The epoch of the record before `offset` is unknown. With an old one, the leader would report a divergence.
+        self.epochs.lock().truncate_from_end(0)?;
         self.finish_truncation(writer, &segment, offset)
     }
 
