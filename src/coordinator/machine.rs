@@ -72,6 +72,12 @@ pub trait Machine: Sized + Send + 'static {
     /// state.
     fn is_exclusive(command: &Self::Command) -> bool;
 
+    /// Returns whether the command only lists the stored keys, and needs no cluster metadata. It can then be answered
+    /// from the committed records while the end of a newly loaded log is not committed.
+    fn is_listing(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// Returns whether the command takes a long time, for example because its reply contains many offsets.
     fn is_long_running(&self, _command: &Self::Command) -> bool {
         false

@@ -316,6 +316,10 @@ impl Machine for GroupShard {
         }
     }
 
+    fn is_listing(command: &Command) -> bool {
+        matches!(command, Command::List(_))
+    }
+
     fn is_long_running(&self, command: &Command) -> bool {
         const QUICK_OFFSETS_MAX: usize = 500;
         match command {

@@ -344,6 +344,10 @@ impl Machine for TransactionShard {
         matches!(command, Command::ExpireIds)
     }
 
+    fn is_listing(command: &Command) -> bool {
+        matches!(command, Command::List(_))
+    }
+
     /// [`Command::NextWork`] has no time limit: the worker's request waits until there is work.
     fn may_wait_indefinitely(command: &Command) -> bool {
         matches!(command, Command::NextWork)

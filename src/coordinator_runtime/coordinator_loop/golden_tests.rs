@@ -93,7 +93,7 @@ impl Loaded {
             load_buffer_bytes: 1 << 20,
         };
         let new_machine = || GroupShard::new(Arc::new(GroupConfig::default()));
-        let (mut machine, _) = load(new_machine, log, &options).unwrap();
+        let (mut machine, _) = load(new_machine, log, log.end_offset(), &options).unwrap();
         machine.loaded(NOW);
         Self(machine)
     }

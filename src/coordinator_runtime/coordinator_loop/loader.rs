@@ -57,10 +57,11 @@ pub(super) struct Summary {
     ignored_latest_value: bool,
 }
 
-/// Loads the log into a new machine. Blocks until the whole log has been read.
+/// Loads the batches before `end` into a new machine. Blocks until they have been read.
 pub(super) fn load<M: Machine>(
     new_machine: impl Fn() -> M,
     log: &impl CoordinatorLog,
+    end: i64,
     options: &LoopOptions,
 ) -> Result<(M, Summary), LoadError> {
     let now = Now {
@@ -72,7 +73,7 @@ pub(super) fn load<M: Machine>(
         // Both passes must read the same range: a record may only be skipped if the second pass replays the later
         // record that supersedes it.
         start: log.start_offset(),
-        end: log.end_offset(),
+        end,
         read_bytes: options.load_buffer_bytes,
     };
     let replay = |overtaken| {
@@ -147,6 +148,9 @@ impl<J: CoordinatorLog> LogRange<'_, J> {
             }
             let (mut bytes, mut next) = (buffer.as_slice(), offset);
             while let Some(batch) = next_batch(&mut bytes, next, offset)? {
+                if batch.header.next_offset() > self.end {
+                    return Ok(());
+                }
                 visit(&batch)?;
                 next = batch.header.next_offset();
             }

@@ -39,8 +39,9 @@ use std::time::{Duration, Instant};
 
 use ottla_base::retry::Backoff;
 use ottla_base::{Clock, ErrorCode};
-use ottla_coordinator::Machine;
+use ottla_coordinator::{Machine, Now, Token};
 use ottla_storage::batch::Codec;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::{error, info, warn};
 
@@ -66,6 +67,9 @@ pub struct LoopOptions {
 pub struct ShardHandle<M: Machine> {
     commands: mpsc::UnboundedSender<Queued<M>>,
     phase: Arc<Phase>,
+    /// State of the committed records, while the shard cannot start because its log stays uncommitted. It answers
+    /// listings, which would otherwise fail for all partitions of this node.
+    committed: Arc<Mutex<Option<CommittedState<M>>>>,
 }
 
 impl<M: Machine> Clone for ShardHandle<M> {
@@ -73,6 +77,7 @@ impl<M: Machine> Clone for ShardHandle<M> {
         Self {
             commands: self.commands.clone(),
             phase: self.phase.clone(),
+            committed: self.committed.clone(),
         }
     }
 }
@@ -139,9 +144,11 @@ impl<M: Machine> ShardHandle<M> {
     ) -> Self {
         let (sender, mut commands) = mpsc::unbounded_channel();
         let phase = Arc::new(Phase::default());
+        let committed = Arc::new(Mutex::new(None));
         let handle = Self {
             commands: sender,
             phase: phase.clone(),
+            committed: committed.clone(),
         };
         let journal = Arc::new(journal);
         if journal.start_offset() == journal.end_offset() && phase.activate() {
@@ -154,9 +161,14 @@ impl<M: Machine> ShardHandle<M> {
             let name = options.name.clone();
             // Only this task appends to the log, so the log does not grow while it is loaded.
             let end = journal.end_offset();
-            let loaded = load_with_retries(new_machine, &journal, &options, &phase).await;
+            let new_machine = Arc::new(new_machine);
+            let loaded = load_with_retries(&new_machine, &journal, &options, &phase).await;
             if loaded.is_ok() {
-                wait_committed(&*journal, end, &phase).await;
+                tokio::select! {
+                    () = wait_committed(&*journal, end, &phase) => {}
+                    () = offer_committed(new_machine, &journal, &options, &committed) => {}
+                }
+                *committed.lock() = None;
             }
             match loaded {
                 Ok(machine) if phase.activate() => {
@@ -185,11 +197,17 @@ impl<M: Machine> ShardHandle<M> {
         transaction: Option<InTransaction>,
         command: M::Command,
     ) -> impl Future<Output = M::Reply> + Send + use<M> {
-        let queued = self.enqueue(|reply| Queued::Command {
-            command,
-            transaction,
-            reply: Some(reply),
-        });
+        let queued = if M::is_listing(&command)
+            && let Some(committed) = &mut *self.committed.lock()
+        {
+            committed.answer(command)
+        } else {
+            self.enqueue(|reply| Queued::Command {
+                command,
+                transaction,
+                reply: Some(reply),
+            })
+        };
         async move {
             match queued {
                 // If the task ends without a response, this node no longer coordinates the partition.
@@ -304,18 +322,64 @@ async fn wait_committed(journal: &impl CoordinatorLog, end: i64, phase: &Phase) 
     }
 }
 
+/// A machine with the committed records of a log, which only answers listings.
+struct CommittedState<M> {
+    machine: M,
+    clock: Arc<dyn Clock>,
+}
+
+impl<M: Machine> CommittedState<M> {
+    fn answer(&mut self, command: M::Command) -> Result<oneshot::Receiver<M::Reply>, ErrorCode> {
+        let now = Now {
+            wall_ms: self.clock.now_ms(),
+            uptime_ms: 0,
+        };
+        let answered = self.machine.handle(command, Token(0), now).replies.pop();
+        let (_, reply) = answered.ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+        let (sender, response) = oneshot::channel();
+        // The receiver exists.
+        let _ = sender.send(reply);
+        Ok(response)
+    }
+}
+
+/// After the commit timeout, loads the committed records into `state`. The high watermark does not advance while the
+/// partition is below `min.insync.replicas`, which may last long. Never returns.
+async fn offer_committed<M: Machine>(
+    new_machine: Arc<impl Fn() -> M + Send + Sync + 'static>,
+    journal: &Arc<impl CoordinatorLog>,
+    options: &LoopOptions,
+    state: &Mutex<Option<CommittedState<M>>>,
+) {
+    tokio::time::sleep(options.commit_timeout).await;
+    if let Ok(end) = journal.committed_end() {
+        warn!(partition = %options.name, "coordinator waits until its last records are committed; check the ISR");
+        if let Ok(machine) = load(new_machine, journal.clone(), end, options.clone()).await {
+            let clock = options.clock.clone();
+            *state.lock() = Some(CommittedState { machine, clock });
+        }
+    }
+    std::future::pending().await
+}
+
 /// Repeats the loading while file descriptors or memory are exhausted, until the shard is closed. Meanwhile, clients get
 /// COORDINATOR_LOAD_IN_PROGRESS.
 async fn load_with_retries<M: Machine>(
-    new_machine: impl Fn() -> M + Send + Sync + 'static,
+    new_machine: &Arc<impl Fn() -> M + Send + Sync + 'static>,
     journal: &Arc<impl CoordinatorLog>,
     options: &LoopOptions,
     phase: &Phase,
 ) -> Result<M, loader::LoadError> {
     let mut backoff = Backoff::default();
-    let new_machine = Arc::new(new_machine);
     while phase.get() == LOADING {
-        match load(new_machine.clone(), journal.clone(), options.clone()).await {
+        match load(
+            new_machine.clone(),
+            journal.clone(),
+            journal.end_offset(),
+            options.clone(),
+        )
+        .await
+        {
             Err(loader::LoadError::Journal(error)) if error.is_transient() => {
                 warn!(partition = %options.name, %error, "failed to load coordinator; retrying");
             }
@@ -332,10 +396,11 @@ async fn load_with_retries<M: Machine>(
 async fn load<M: Machine>(
     new_machine: Arc<impl Fn() -> M + Send + Sync + 'static>,
     journal: Arc<impl CoordinatorLog>,
+    end: i64,
     options: LoopOptions,
 ) -> Result<M, loader::LoadError> {
     let (name, started) = (options.name.clone(), Instant::now());
-    let loading = tokio::task::spawn_blocking(move || loader::load(&*new_machine, &*journal, &options));
+    let loading = tokio::task::spawn_blocking(move || loader::load(&*new_machine, &*journal, end, &options));
     let (machine, summary) = loading.await.map_err(|_| loader::LoadError::Stopped)??;
     info!(
         partition = %name,

@@ -428,6 +428,25 @@ async fn uncommitted_state_is_not_returned() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn committed_groups_are_listed_while_the_end_of_the_log_is_uncommitted() {
+    let log = MemoryLog::default();
+    let shard = loaded(&log).await;
+    for group in ["committed", "uncommitted"] {
+        assert!(is_committed(&shard.submit(commit(group, 1, "")).await));
+    }
+    log.set(|inner| (inner.is_lagging, inner.committed) = (true, 1));
+    let shard = open(&log);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    let Reply::Listed(groups) = shard.submit(Command::List(Arc::default())).await else {
+        panic!("no list");
+    };
+    let ids: Vec<_> = groups.iter().map(|group| group.group_id.as_str()).collect();
+    assert_eq!(ids, ["committed"]);
+    let fetched = shard.submit(fetch("committed")).await;
+    assert_eq!(fetched, Reply::Failed(ErrorCode::CoordinatorLoadInProgress));
+}
+
 #[tokio::test]
 async fn metadata_changes_during_loading_are_applied() {
     let log = MemoryLog::default();

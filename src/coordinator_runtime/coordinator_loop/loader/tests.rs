@@ -24,7 +24,7 @@ fn logs_without_their_last_records_are_loaded() {
         lost: 10,
         ..Batches::default()
     };
-    let (_, summary) = load(shard, &log, &options()).unwrap();
+    let (_, summary) = load(shard, &log, log.end_offset(), &options()).unwrap();
     assert_eq!(summary.records, 0);
 }
 
@@ -236,10 +236,10 @@ fn records_that_cannot_be_decoded_do_not_change_the_state() {
         for log in [&mut log, &mut clean] {
             log.push(&LogEntry::Offset(1, 0, None).batch(7));
         }
-        let (mut loaded, summary) = load(shard, &log, &options()).unwrap();
+        let (mut loaded, summary) = load(shard, &log, log.end_offset(), &options()).unwrap();
         assert_eq!(
             state(&mut loaded),
-            state(&mut load(shard, &clean, &options()).unwrap().0)
+            state(&mut load(shard, &clean, clean.end_offset(), &options()).unwrap().0)
         );
         assert_eq!(
             (summary.invalid, summary.first_invalid),
@@ -254,7 +254,7 @@ fn a_record_that_cannot_be_decoded_because_of_damage_fails_the_loading() {
     log.push(&raw_batch(Some(&[0, 0]), Some(b"value")));
     let in_value = log.bytes.len() - 2;
     log.bytes[in_value] ^= 1;
-    let error = load(shard, &log, &options()).err();
+    let error = load(shard, &log, log.end_offset(), &options()).err();
     assert!(matches!(
         error,
         Some(LoadError::Batch {
@@ -279,7 +279,7 @@ proptest! {
                 (None, _) => {}
             }
         }
-        let (mut loaded, summary) = load(shard, &log, &options()).unwrap();
+        let (mut loaded, summary) = load(shard, &log, log.end_offset(), &options()).unwrap();
         prop_assert_eq!(state(&mut loaded), state(&mut in_full));
         let markers = script.iter().filter(|entry| matches!(entry, LogEntry::Ended(..))).count();
         prop_assert_eq!(summary.records as usize, script.len() - markers);
