@@ -5,6 +5,7 @@
 //! another node, `api` forwards the requests to it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
@@ -12,10 +13,11 @@ use ottla_metadata::controller::{
     CreateTopic, CreateTopicsResult, Heartbeat, HeartbeatReply, ProducerIdBlock, RegisterBroker,
 };
 use ottla_metadata::{Controller, Image, Outcome, Problem};
+pub use ottla_peers::Client;
 use ottla_peers::active_controller::{ActiveController, Leader};
 use ottla_peers::{NodeApiVersions, PeerSettings};
-use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{sleep, timeout};
 
 use super::controller_loop::{ControllerHandle, QuorumStatus};
 use super::metadata_log::store::MetadataLog;
@@ -23,6 +25,9 @@ use super::observer::ObserverHandle;
 
 /// Maximum time to search for a controller that responds, as in Kafka's brokers.
 pub const ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Maximum time that the request of a producer or consumer waits for a controller on another node. The later requests of
+/// its connection wait as well, although they may not need a controller.
+pub(crate) const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Maximum time that topic creation waits until this node's metadata contains the topics.
 const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Time after which a new leader should have been elected: twice the sum of the voters' default fetch timeout and
@@ -61,6 +66,8 @@ pub struct Controllers {
     /// requests.
     heartbeats: ActiveController,
     requests: ActiveController,
+    /// Number of topic creations that have been in flight for longer than [`CLIENT_WAIT_MAX`].
+    overdue_creations: AtomicUsize,
     settings: PeerSettings,
     /// `controller.socket.timeout.ms`
     request_timeout: Duration,
@@ -79,6 +86,7 @@ impl Controllers {
         Self {
             heartbeats: connection(),
             requests: connection(),
+            overdue_creations: AtomicUsize::new(0),
             request_timeout,
             leader,
             published,
@@ -124,12 +132,42 @@ impl Controllers {
         current.map_or(-1, |epoch| *epoch)
     }
 
+    /// Returns NOT_CONTROLLER if the response is overdue. The creation then continues in the background, and further
+    /// ones fail at once until it has ended.
+    async fn create_topics(
+        self: &Arc<Self>,
+        topics: Vec<CreateTopic>,
+        client: Option<Client>,
+    ) -> Result<CreateTopicsResult, ErrorCode> {
+        if self.overdue_creations.load(Ordering::Relaxed) > 0 {
+            return Err(ErrorCode::NotController);
+        }
+        let (this, (reply_to, response)) = (self.clone(), oneshot::channel());
+        tokio::spawn(async move {
+            let creation = this
+                .requests
+                .create_topics(&topics, client.as_ref(), ANSWER_WAIT_MAX);
+            let mut creation = std::pin::pin!(creation);
+            if let Ok(results) = timeout(CLIENT_WAIT_MAX, &mut creation).await {
+                // The caller may have stopped waiting.
+                let _ = reply_to.send(results);
+                return;
+            }
+            this.overdue_creations.fetch_add(1, Ordering::Relaxed);
+            drop(reply_to);
+            // The client repeats its request, and then gets the topics or the error.
+            let _ = creation.await;
+            this.overdue_creations.fetch_sub(1, Ordering::Relaxed);
+        });
+        response.await.unwrap_or(Err(ErrorCode::NotController))
+    }
+
     /// Waits until this node's metadata contains the topics, up to a time limit.
     async fn wait_published(&self, names: &[String]) {
         let mut published = self.published.clone();
         let is_known = |image: &Arc<Image>| names.iter().all(|name| image.topics.by_name(name).is_some());
         // Ignore a timeout: the client does not find the topics yet and retries.
-        let _ = tokio::time::timeout(PUBLISHED_WAIT_MAX, published.wait_for(is_known)).await;
+        let _ = timeout(PUBLISHED_WAIT_MAX, published.wait_for(is_known)).await;
     }
 }
 
@@ -347,10 +385,12 @@ impl ControllerLink {
 
     /// Creates topics that this broker needs, or that are created automatically for a client. This node's metadata
     /// contains them when this returns. A controller in this process checks `permit` (see
-    /// [`ottla_metadata::controller::Permit`]); a controller on another node applies its quotas itself.
+    /// [`ottla_metadata::controller::Permit`]); a controller on another node applies the ACLs and the quota of
+    /// `client`, or those of this broker if there is none.
     pub async fn create_topics(
         &self,
         topics: Vec<CreateTopic>,
+        client: Option<Client>,
         mut permit: impl FnMut(usize) -> Result<(), Problem> + Send + 'static,
     ) -> Result<CreateTopicsResult, ErrorCode> {
         match self.route() {
@@ -361,10 +401,7 @@ impl ControllerLink {
                 controller.write(create).await
             }
             ControllerRoute::Elsewhere(controllers) => {
-                let results = controllers
-                    .requests
-                    .create_topics(&topics, ANSWER_WAIT_MAX)
-                    .await?;
+                let results = controllers.create_topics(topics, client).await?;
                 let is_there = |result: &Result<_, Problem>| match result {
                     Ok(_) => true,
                     Err(problem) => problem.code == ErrorCode::TopicAlreadyExists,

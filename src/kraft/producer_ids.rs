@@ -4,18 +4,29 @@
 //! ends.
 
 use ottla_base::ErrorCode;
+use ottla_metadata::Problem;
 use ottla_metadata::controller::ProducerIdBlock;
 use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
 use super::ControllerLink;
+use super::controller_client::CLIENT_WAIT_MAX;
 
 pub struct ProducerIds {
     broker_id: i32,
     controller: ControllerLink,
-    /// Remaining ids of the current block. The first caller that finds it empty fetches the next block, while the
-    /// others wait for the lock.
-    left: Mutex<std::ops::Range<i64>>,
+    /// The first caller that finds no id waits for the next block, while the others wait for the lock.
+    supply: Mutex<Supply>,
+}
+
+#[derive(Default)]
+struct Supply {
+    /// Remaining ids of the current block.
+    left: std::ops::Range<i64>,
+    /// The request for the next block, and the time after which callers no longer wait for it.
+    next: Option<(JoinHandle<Result<ProducerIdBlock, Problem>>, Instant)>,
 }
 
 impl ProducerIds {
@@ -23,30 +34,35 @@ impl ProducerIds {
         Self {
             broker_id,
             controller,
-            left: Mutex::new(0..0),
+            supply: Mutex::default(),
         }
     }
 
-    /// Returns an unused producer id.
-    pub async fn next(&self) -> Result<i64, ErrorCode> {
-        let mut left = self.left.lock().await;
-        if let Some(id) = left.next() {
-            return Ok(id);
-        }
-        let ProducerIdBlock { first, count } = self.next_block().await?;
-        info!(first, count, "received block of producer IDs");
-        *left = first..first + i64::from(count);
-        left.next().ok_or(ErrorCode::UnknownServerError)
-    }
-
-    /// Fetches the next block. All controller errors are treated as temporary and returned as
+    /// Returns an unused producer id. All controller errors are treated as temporary and returned as
     /// COORDINATOR_LOAD_IN_PROGRESS: clients of every version retry after this error, but some treat other errors as
     /// fatal.
-    async fn next_block(&self) -> Result<ProducerIdBlock, ErrorCode> {
-        let allocated = self.controller.allocate_producer_ids(self.broker_id).await;
-        allocated.map_err(|problem| {
+    pub async fn next(&self) -> Result<i64, ErrorCode> {
+        const RETRY: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
+        let mut supply = self.supply.lock().await;
+        if let Some(id) = supply.left.next() {
+            return Ok(id);
+        }
+        let (request, deadline) = supply.next.get_or_insert_with(|| {
+            let (controller, broker_id) = (self.controller.clone(), self.broker_id);
+            let request = tokio::spawn(async move { controller.allocate_producer_ids(broker_id).await });
+            (request, Instant::now() + CLIENT_WAIT_MAX)
+        });
+        let allocated = match self.controller.remote_controllers() {
+            Some(_) => timeout_at(*deadline, request).await.map_err(|_| RETRY)?,
+            None => request.await,
+        };
+        supply.next = None;
+        let ProducerIdBlock { first, count } = allocated.map_err(|_| RETRY)?.map_err(|problem| {
             warn!(%problem, "failed to allocate producer IDs");
-            ErrorCode::CoordinatorLoadInProgress
-        })
+            RETRY
+        })?;
+        info!(first, count, "received block of producer IDs");
+        supply.left = first..first + i64::from(count);
+        supply.left.next().ok_or(ErrorCode::UnknownServerError)
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -28,7 +29,9 @@ use ottla_metadata::controller::{
     HeartbeatReply, ProducerIdBlock, RegisterBroker,
 };
 use ottla_metadata::image::Partition;
+use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
+use ottla_wire::{PeerRequest, peer_call};
 
 use super::PeerError;
 use super::active_controller::ActiveController;
@@ -38,6 +41,19 @@ use super::fetch::error;
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Format version of the principal in an Envelope request.
 const PRINCIPAL_VERSION: i16 = 0;
+/// Version of forwarded CreateTopics requests. All KRaft controllers support it, and it enforces the quota strictly.
+const CREATE_TOPICS_VERSION: i16 = 7;
+
+/// A client on whose behalf this node sends a request.
+#[derive(Clone, Debug)]
+pub struct Client {
+    /// For example `User:alice`.
+    pub principal: Arc<str>,
+    /// Address from which the client has connected.
+    pub address: IpAddr,
+    /// Its `client.id`.
+    pub id: Option<StrBytes>,
+}
 
 impl ActiveController {
     /// Registers this broker and returns its broker epoch.
@@ -112,15 +128,22 @@ impl ActiveController {
         check(response.map_err(unanswered)?.error_code)
     }
 
-    /// Creates topics on behalf of this broker, not of a client.
+    /// Creates topics with the permissions and the quota of `client`, or with those of this node.
     pub async fn create_topics(
         &self,
         topics: &[CreateTopic],
+        client: Option<&Client>,
         limit: Duration,
     ) -> Result<CreateTopicsResult, ErrorCode> {
         let request = CreateTopicsRequest::default()
             .with_timeout_ms(i32::try_from(limit.as_millis()).unwrap_or(i32::MAX))
             .with_topics(topics.iter().map(creatable).collect());
+        if let Some(client) = client {
+            let response = self
+                .call_as(client, &request, CREATE_TOPICS_VERSION, limit)
+                .await?;
+            return Ok(response.topics.into_iter().map(created).collect());
+        }
         // The CreateTopics response has no top-level error code, only one per topic.
         let first = |topics: &[CreatableTopicResult]| topics.first().map_or(0, |topic| topic.error_code);
         let response = self
@@ -148,6 +171,30 @@ impl ActiveController {
         let response = response.map_err(|error| unanswered(error).code)?;
         error(response.error_code).into_result()?;
         Ok(changes.iter().map(|change| altered(&response, change)).collect())
+    }
+
+    /// Sends a request that this node has built on behalf of a client.
+    async fn call_as<C: PeerRequest>(
+        &self,
+        client: &Client,
+        request: &C,
+        version: i16,
+        limit: Duration,
+    ) -> Result<C::Answer, ErrorCode> {
+        let unreadable = |_| ErrorCode::UnknownServerError;
+        let header = RequestHeader {
+            api_key: C::KEY,
+            api_version: version,
+            correlation_id: 0,
+            client_id: client.id.clone(),
+        };
+        let mut frame = BytesMut::new();
+        header.write(&mut frame);
+        request.write_body(version, &mut frame).map_err(unreadable)?;
+        let forwarded = self.forward(frame.freeze(), &client.principal, client.address, limit);
+        let mut response = forwarded.await?;
+        ResponseHeader::read(C::KEY, version, &mut response).map_err(unreadable)?;
+        peer_call::read_answer::<C>(version, response).map_err(unreadable)
     }
 
     /// Forwards a client's request, header and body, on behalf of the client. Returns the response, header and body.

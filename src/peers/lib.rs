@@ -40,6 +40,7 @@ pub mod share_group_state;
 mod tests;
 pub mod transactions;
 
+pub use controller_calls::Client;
 pub use error::{LoginError, PeerError};
 pub use ottla_wire::NodeApiVersions;
 pub use peer::{Peer, PeerSettings};

@@ -320,7 +320,10 @@ async fn requests_to_the_controller_have_kafkas_format() {
             configs: vec![("k".to_owned(), None)],
             ..CreateTopic::default()
         };
-        assert_eq!(controller.create_topics(&[topic], LIMIT).await, Ok(Vec::new()));
+        assert_eq!(
+            controller.create_topics(&[topic], None, LIMIT).await,
+            Ok(Vec::new())
+        );
         let member = IsrMember {
             broker_id: 2,
             broker_epoch: 3,

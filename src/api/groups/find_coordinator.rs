@@ -2,14 +2,15 @@
 //! on) or a share group's partition (type 2, from version 6 on). From version 4 on, a request can contain several keys.
 //!
 //! The coordinator's internal topic is created by the first request. Kafka responds to that request with
-//! COORDINATOR_NOT_AVAILABLE, and the client retries. Ottla waits until the topic exists.
+//! COORDINATOR_NOT_AVAILABLE, and the client retries. Ottla waits until the topic exists, unless the controller does
+//! not respond.
 
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_base::ids::uuid_from_string;
-use ottla_coordinator_runtime::group_coordinator::internal_topics::{InternalTopic, partition_for};
+use ottla_coordinator_runtime::group_coordinator::internal_topics::InternalTopic;
 
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
@@ -60,12 +61,12 @@ async fn find(ctx: &Ctx, key_type: i8, key: &str) -> Result<Endpoint, ErrorCode>
         ensured.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
     }
     let image = ctx.image();
-    let topic_image = image
-        .topics
-        .by_name(topic.name())
-        .ok_or(ErrorCode::CoordinatorNotAvailable)?;
-    let partitions = i32::try_from(topic_image.partitions.len()).unwrap_or(i32::MAX);
-    let partition = topic_image.partitions.get(&partition_for(key, partitions));
+    let index = match topic {
+        InternalTopic::ConsumerOffsets => ctx.node.groups.partition_for(key),
+        InternalTopic::TransactionState => ctx.node.transactions.partition_for(key),
+        InternalTopic::ShareGroupState => ctx.node.share_persister.local.partition_for_text(key),
+    };
+    let partition = image.partition(topic.name(), index);
     let leader = partition
         .filter(|partition| partition.has_leader())
         .ok_or(ErrorCode::CoordinatorNotAvailable)?;

@@ -15,7 +15,7 @@ use ottla_coordinator::command::{
 use ottla_coordinator::records::{self, InternalTopic, StreamsGroupTopologyValue};
 use ottla_coordinator::streams::tasks::{self, TaskId, TaskSets, Tasks};
 use ottla_coordinator::{Command, Reply as Answer};
-use ottla_metadata::controller::{CreateTopic, Problem};
+use ottla_metadata::controller::CreateTopic;
 use ottla_wire::messages::streams_group_heartbeat::{
     Endpoint, EndpointToPartitions, KeyValue, Status, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse, Subtopology, TaskIds, TaskOffset, TopicInfo, TopicPartition, Topology,
@@ -24,6 +24,7 @@ use ottla_wire::messages::streams_group_heartbeat::{
 use super::common::{client_host, error_of, is_streams_protocol_enabled, task_ids};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::shortened;
+use crate::topics::auto_create::create_for_client;
 use crate::{Ctx, Reply};
 
 /// Longer than a normal topic creation, and much shorter than the session timeout of a member.
@@ -234,20 +235,7 @@ async fn create_missing(ctx: &Ctx, topics: Vec<InternalTopic>) -> Option<String>
             refused.join(", ")
         ));
     }
-    let client = ctx.clone();
-    let permit = move |partitions| {
-        let permit = client.change_partitions(partitions);
-        permit.map_err(|_| {
-            Problem::new(
-                ErrorCode::ThrottlingQuotaExceeded,
-                "the client's quota is used up",
-            )
-        })
-    };
-    let created = ctx
-        .node
-        .controller
-        .create_topics(topics.into_iter().map(topic_to_create).collect(), permit);
+    let created = create_for_client(ctx, topics.into_iter().map(topic_to_create).collect());
     let results = match tokio::time::timeout(CREATION_WAIT_MAX, created).await {
         // A timeout is not reported as an error, because the topics may still be created.
         Err(_) => return None,

@@ -1,9 +1,10 @@
-//! Creates the missing topics of a Metadata request.
+//! Automatic creation of topics: the missing topics of a Metadata request, and the internal topics of streams groups.
 
 use ottla_base::ErrorCode;
-use ottla_config::Settings;
+use ottla_config::{BrokerConfig, Settings};
 use ottla_coordinator_runtime::group_coordinator::internal_topics::InternalTopic;
-use ottla_metadata::controller::{CreateTopic, Problem};
+use ottla_kraft::controller_client::Client;
+use ottla_metadata::controller::{CreateTopic, CreateTopicsResult, Problem};
 use tracing::info;
 
 use crate::Ctx;
@@ -16,12 +17,7 @@ use crate::Ctx;
 pub async fn create(ctx: &Ctx, names: Vec<String>) {
     let config = &*ctx.node.config;
     let topics = names.into_iter().map(|name| topic(name, config)).collect();
-    let client = ctx.clone();
-    let permit = move |partitions| {
-        let permit = client.change_partitions(partitions);
-        permit.map_err(|_| Problem::new(ErrorCode::ThrottlingQuotaExceeded, "the client is over its quota"))
-    };
-    match ctx.node.controller.create_topics(topics, permit).await {
+    match create_for_client(ctx, topics).await {
         Err(error) => info!(?error, "no controller creates topics for a Metadata request"),
         Ok(results) => {
             let failed = results
@@ -36,13 +32,38 @@ pub async fn create(ctx: &Ctx, names: Vec<String>) {
     }
 }
 
-fn topic(name: String, config: &impl Settings) -> CreateTopic {
+/// Creates topics with the permissions and the quota of the client.
+pub async fn create_for_client(ctx: &Ctx, topics: Vec<CreateTopic>) -> Result<CreateTopicsResult, ErrorCode> {
+    let client = Client {
+        principal: ctx.connection.principal.clone(),
+        address: ctx.connection.peer_addr.ip(),
+        id: ctx.client_id.clone(),
+    };
+    let quota = ctx.clone();
+    let permit = move |partitions| {
+        let permit = quota.change_partitions(partitions);
+        permit.map_err(|_| {
+            Problem::new(
+                ErrorCode::ThrottlingQuotaExceeded,
+                "the client's quota is used up",
+            )
+        })
+    };
+    ctx.node
+        .controller
+        .create_topics(topics, Some(client), permit)
+        .await
+}
+
+fn topic(name: String, config: &BrokerConfig) -> CreateTopic {
+    // With -1, the setting of the controller applies (KIP-1211).
+    let own = |key| if config.is_set(key) { config.i32(key) } else { -1 };
     match InternalTopic::by_name(&name) {
         Some(internal) => internal.create(config),
         None => CreateTopic {
             name,
-            partitions: -1,
-            replication_factor: -1,
+            partitions: own("num.partitions"),
+            replication_factor: i16::try_from(own("default.replication.factor")).unwrap_or(i16::MAX),
             ..CreateTopic::default()
         },
     }

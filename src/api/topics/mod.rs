@@ -1,7 +1,7 @@
 //! Topic and partition APIs: create, describe, delete, reassign. One file per API.
 
 pub mod alter_partition_reassignments;
-mod auto_create;
+pub(crate) mod auto_create;
 pub mod create_partitions;
 pub mod create_topics;
 pub mod delete_topics;

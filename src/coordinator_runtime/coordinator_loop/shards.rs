@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::Machine;
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
 use parking_lot::RwLock;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use super::ShardHandle;
 use crate::group_coordinator::internal_topics::partition_for;
@@ -17,8 +17,12 @@ use crate::group_coordinator::internal_topics::partition_for;
 pub struct Shards<M: Machine> {
     topic: &'static str,
     node_id: i32,
-    /// Partition count of the topic, or the count with which it will be created.
+    /// Number of partitions to which keys are mapped: the count of the topic when this node first saw it, or the count
+    /// with which it will be created. As in Apache Kafka, partitions that are added later are used only after a restart,
+    /// because the state of the keys does not move to them.
     partitions: AtomicI32,
+    /// Whether `partitions` is the count of an existing topic.
+    is_count_fixed: AtomicBool,
     shards: RwLock<BTreeMap<i32, Led<M>>>,
 }
 
@@ -35,6 +39,7 @@ impl<M: Machine> Shards<M> {
             topic,
             node_id,
             partitions: AtomicI32::new(partitions),
+            is_count_fixed: AtomicBool::new(false),
             shards: RwLock::default(),
         }
     }
@@ -87,6 +92,7 @@ impl<M: Machine> Shards<M> {
         let deleted = &delta.deleted_topics;
         if deleted.values().any(|topic| *topic.name == *self.topic) {
             self.close();
+            self.is_count_fixed.store(false, Ordering::Relaxed);
         }
         let Some(topic) = image.topics.by_name(self.topic) else {
             return;
@@ -95,7 +101,18 @@ impl<M: Machine> Shards<M> {
             return;
         };
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        self.partitions.store(count, Ordering::Relaxed);
+        if !self.is_count_fixed.swap(true, Ordering::Relaxed) {
+            self.partitions.store(count, Ordering::Relaxed);
+        }
+        let used = self.partitions.load(Ordering::Relaxed);
+        if changed.partitions.iter().any(|index| *index >= used) {
+            warn!(
+                topic = self.topic,
+                used,
+                count,
+                "partitions were added to an internal topic; after a restart, this broker does not find the state of most groups or transactional ids"
+            );
+        }
         for index in &changed.partitions {
             let leads = topic
                 .partitions

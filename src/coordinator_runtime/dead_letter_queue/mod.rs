@@ -210,7 +210,7 @@ impl DeadLetterWriter {
             let own = self.broker(self.node_id)?;
             own.peer.create_topics(&topics, own.limit).await?
         } else {
-            let created = self.controller.create_topics(topics, unlimited);
+            let created = self.controller.create_topics(topics, None, unlimited);
             created.await.map_err(WriteError::Create)?
         };
         for (topic, result) in created {

@@ -111,7 +111,7 @@ impl InternalTopic {
     /// leaders.
     pub async fn ensure(self, config: &impl Settings, controller: &ControllerLink) -> Result<(), ErrorCode> {
         let topic = self.create(config);
-        for (name, result) in controller.create_topics(vec![topic], unlimited).await? {
+        for (name, result) in controller.create_topics(vec![topic], None, unlimited).await? {
             match result {
                 Ok(topic) => info!(
                     topic = name,

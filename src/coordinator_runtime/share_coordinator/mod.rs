@@ -129,7 +129,12 @@ impl ShareCoordinator {
     fn partition_for(&self, key: &ShareStateKey) -> i32 {
         let topic_id = uuid_to_string(key.topic_id);
         let text = format!("{}:{topic_id}:{}", key.group_id, key.partition);
-        self.shards.partition_for(&text)
+        self.partition_for_text(&text)
+    }
+
+    /// Returns the partition of `__share_group_state` for a key in the format `group:topic id:partition`.
+    pub fn partition_for_text(&self, key: &str) -> i32 {
+        self.shards.partition_for(key)
     }
 
     /// Applies metadata changes: changed leaders and deleted topics. Runs after the replica manager has applied the

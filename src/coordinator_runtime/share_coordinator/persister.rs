@@ -183,6 +183,7 @@ fn may_pass(reply: &Reply) -> bool {
             ErrorCode::CoordinatorNotAvailable
                 | ErrorCode::CoordinatorLoadInProgress
                 | ErrorCode::NotCoordinator
+                | ErrorCode::NotController
                 | ErrorCode::UnknownTopicOrPartition
         )
     )

@@ -178,6 +178,11 @@ impl TransactionCoordinator {
         self.shards.submit(partition, command)
     }
 
+    /// Returns the partition of `__transaction_state` that stores a transactional id.
+    pub fn partition_for(&self, transactional_id: &str) -> i32 {
+        self.shards.partition_for(transactional_id)
+    }
+
     /// Returns the broker that currently coordinates a transactional id, if there is one.
     fn broker_for(&self, transactional_id: &str) -> Option<i32> {
         let partition = self.shards.partition_for(transactional_id);
