@@ -10,6 +10,7 @@ use ottla_config::{
 use ottla_credentials::TlsListeners;
 use ottla_kraft::metadata_log::inspection::StoredMetadata;
 use ottla_metadata::image::{Acl, ScramMechanism};
+use ottla_security::scram::{Credential, Mechanism};
 
 use super::Preflight;
 
@@ -17,7 +18,7 @@ use super::Preflight;
 const ALLOW: i8 = 3;
 const ALL_OPERATIONS: i8 = 2;
 
-/// Adds the problems and warnings to `preflight`. `stored` is `None` if the node is not formatted.
+/// Adds the problems, warnings and notes to `preflight`. `stored` is `None` if the node is not formatted.
 pub(super) fn check(
     config: &BrokerConfig,
     stored: Option<&StoredMetadata>,
@@ -41,20 +42,24 @@ pub(super) fn check(
         > 1;
     let has_other_brokers =
         has_other_voters || !config.is_controller || image.is_some_and(|image| image.brokers.len() > 1);
-    // A new broker has none of the ACLs and credentials of the cluster yet.
-    let stored = stored.filter(|stored| config.is_controller || !stored.is_new);
+    // A new node has none of the ACLs and credentials of the cluster, unless it is one of the initial voters.
+    let is_voter = config.is_controller && (voters > 0 || !config.voters.is_empty());
+    let stored = stored.filter(|stored| is_voter || !stored.is_new);
     let mut links = Vec::new();
-    links.extend((config.is_controller && has_other_voters).then(|| config.controller_link()));
+    links.extend((!config.is_controller || has_other_voters).then(|| config.controller_link()));
     links.extend((config.is_broker && has_other_brokers).then(|| config.broker_link()));
     for link in links {
         let problems = match &link {
-            Ok(link) => Link {
-                config,
-                stored,
-                tls,
-                link,
+            Ok(link) => {
+                let link = Link {
+                    config,
+                    stored,
+                    tls,
+                    link,
+                };
+                link.report_unverified(preflight);
+                link.problems()
             }
-            .problems(),
             Err(error) => vec![error.clone()],
         };
         let problems = problems
@@ -64,7 +69,7 @@ pub(super) fn check(
     }
 }
 
-/// The connection of this node to a listener that it has itself.
+/// The connection of this node to a listener of the other nodes.
 struct Link<'a> {
     config: &'a BrokerConfig,
     stored: Option<&'a StoredMetadata>,
@@ -75,7 +80,7 @@ struct Link<'a> {
 impl Link<'_> {
     fn problems(&self) -> Vec<SettingError> {
         let Some(listener) = self.config.listeners.by_name(&self.link.listener.name) else {
-            return Vec::new();
+            return self.check_controller_password().err().into_iter().collect();
         };
         let login = self.link.login.as_ref();
         let checks = [
@@ -84,6 +89,60 @@ impl Link<'_> {
             self.check_permission(listener),
         ];
         checks.into_iter().filter_map(Result::err).collect()
+    }
+
+    /// Reports the checks of a broker that require the metadata of the cluster, if this node has none.
+    fn report_unverified(&self, preflight: &mut Preflight) {
+        let listener = &self.link.listener;
+        if self.stored.is_some() || listener.is_controller {
+            return;
+        }
+        if let Some(LoginSettings {
+            mechanism,
+            proof: Proof::Password { user, .. },
+        }) = &self.link.login
+            && *mechanism != SaslMechanism::Plain
+        {
+            preflight.notes.push(format!(
+                "the {} password of {user} is not verified, because this node has no cluster metadata yet",
+                mechanism.name()
+            ));
+        }
+        if let (Ok(Some(principal)), Some(authorizer)) =
+            (self.principal(listener), AuthorizerSettings::of(self.config))
+            && !authorizer.super_users.contains(&principal)
+            && !authorizer.allows_without_acls
+        {
+            preflight.warnings.push(format!(
+                "super.users: the brokers connect to listener {} as {principal}, which is not listed here. Add it, unless an \
+                 ACL allows it ClusterAction; this node has no cluster metadata yet",
+                listener.name
+            ));
+        }
+    }
+
+    /// A broker has no controller listener, but its file may define the users of that listener as the controllers do.
+    fn check_controller_password(&self) -> Result<(), SettingError> {
+        let Some(LoginSettings {
+            mechanism: SaslMechanism::Plain,
+            proof: Proof::Password { user, password },
+        }) = &self.link.login
+        else {
+            return Ok(());
+        };
+        let name = &self.link.listener.name;
+        let users = self.config.sasl(&self.link.listener).plain_users;
+        if users
+            .iter()
+            .any(|(other, expected)| other == user && expected != password)
+        {
+            let key = format!("listener.name.{}.plain.sasl.jaas.config", name.to_lowercase());
+            let why = format!(
+                "this node logs in to listener {name} as {user}, but its password differs from user_{user}"
+            );
+            return Err(SettingError::new(key, why));
+        }
+        Ok(())
     }
 
     fn check_certificate(&self, listener: &Listener) -> Result<(), SettingError> {
@@ -133,23 +192,23 @@ impl Link<'_> {
                 "the controllers cannot log in to each other with {mechanism}, because its credentials are known only after a \
                  leader is elected; use PLAIN or certificates"
             ),
-            _ if self.may_have_credential(login.mechanism, user) => return Ok(()),
-            _ => format!(
-                "the brokers log in to listener {name} as {user}, which has no {mechanism} credential. Format the controllers \
-                 of a new cluster with --add-scram '{mechanism}=[name={user},password=...]', or run ottla user create"
-            ),
+            _ => match self
+                .stored
+                .map(|stored| matches_credential(stored, login.mechanism, user, password))
+            {
+                None | Some(Some(true)) => return Ok(()),
+                Some(Some(false)) => format!(
+                    "the brokers log in to listener {name} as {user}, but the password does not match the {mechanism} \
+                     credential in the metadata on this node"
+                ),
+                Some(None) => format!(
+                    "the brokers log in to listener {name} as {user}, which has no {mechanism} credential. Format the controllers \
+                     of a new cluster with --add-scram '{mechanism}=[name={user},password=...]', or run ottla user create"
+                ),
+            },
         };
         let key = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
         Err(SettingError::new(key, why))
-    }
-
-    fn may_have_credential(&self, mechanism: SaslMechanism, user: &str) -> bool {
-        let mechanism = match mechanism {
-            SaslMechanism::ScramSha512 => ScramMechanism::Sha512,
-            _ => ScramMechanism::Sha256,
-        };
-        self.stored
-            .is_none_or(|stored| stored.image.scram.get(mechanism, user).is_some())
     }
 
     fn check_permission(&self, listener: &Listener) -> Result<(), SettingError> {
@@ -204,4 +263,25 @@ impl Link<'_> {
         };
         acls.iter().any(allows) || acls.is_empty() && authorizer.allows_without_acls
     }
+}
+
+/// Returns whether the SCRAM credential of the user was derived from this password; `None` if the user has none.
+fn matches_credential(
+    stored: &StoredMetadata,
+    mechanism: SaslMechanism,
+    user: &str,
+    password: &str,
+) -> Option<bool> {
+    let (stored_mechanism, mechanism) = match mechanism {
+        SaslMechanism::ScramSha512 => (ScramMechanism::Sha512, Mechanism::Sha512),
+        _ => (ScramMechanism::Sha256, Mechanism::Sha256),
+    };
+    let credential = stored.image.scram.get(stored_mechanism, user)?;
+    let (salt, iterations) = (
+        credential.salt.to_vec(),
+        u32::try_from(credential.iterations).ok()?,
+    );
+    let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
+    let derived = Credential::derive(user.to_owned(), mechanism, &salted, salt, iterations);
+    Some(derived.stored_key == credential.stored_key)
 }

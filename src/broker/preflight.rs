@@ -28,6 +28,8 @@ pub struct Preflight {
     /// Reasons why the node would start, but could not work with other nodes that are configured like it.
     pub problems: Vec<String>,
     pub warnings: Vec<String>,
+    /// Checks that are not possible with the files of this node.
+    pub notes: Vec<String>,
 }
 
 /// The first step of a start. Blocks.

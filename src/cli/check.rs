@@ -82,8 +82,12 @@ impl Findings {
     }
 
     fn problem(&mut self, text: impl AsRef<str>) {
-        self.problems += 1;
-        self.lines.push(format!("problem  {}", text.as_ref()));
+        // Several steps of a start can fail because of the same setting.
+        let line = format!("problem  {}", text.as_ref());
+        if !self.lines.contains(&line) {
+            self.problems += 1;
+            self.lines.push(line);
+        }
     }
 
     fn add_node(&mut self, config: &Arc<BrokerConfig>, source: ConfigSource<'_>, runtime: &Runtime) {
@@ -129,6 +133,7 @@ impl Findings {
             .warnings
             .iter()
             .for_each(|warning| self.warning(warning));
+        preflight.notes.iter().for_each(|note| self.note(note));
         if let Some(process) = directories.iter().find_map(|directory| lock_holder(directory)) {
             self.good(format!("the node is running: {process}"));
             return config

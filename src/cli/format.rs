@@ -39,7 +39,8 @@ pub(super) struct Format {
     /// Initial level of a feature, as `name=level`. Can be repeated.
     #[arg(long, short)]
     feature: Vec<String>,
-    /// Initial SCRAM credential, as `SCRAM-SHA-256=[name=alice,password=secret]`. Can be repeated.
+    /// Initial SCRAM credential, as `SCRAM-SHA-256=[name=alice,password=secret]`. Can be repeated. Only takes effect
+    /// on the initial controllers of a new cluster.
     #[arg(long, short = 'S')]
     add_scram: Vec<String>,
     /// Print the initial metadata records, as `kafka-storage.sh` does.
@@ -98,6 +99,13 @@ fn try_run(arguments: &Format) -> Result<Vec<String>> {
         ..options(&config, arguments.cluster_id.clone())
     };
     let formatted = format(&options).map_err(explain)?;
+    let joins_quorum = !config.is_controller || config.voters.is_empty() && arguments.no_initial_controllers;
+    if joins_quorum && !arguments.add_scram.is_empty() {
+        eprintln!(
+            "Warning: --add-scram has no effect on this node. Use it for the initial controllers of a new cluster, or \
+             run 'ottla user create' in an existing one."
+        );
+    }
     Ok(report(&formatted, arguments.print_bootstrap_metadata))
 }
 

@@ -132,7 +132,11 @@ impl TlsListeners {
         let Some(identity) = self.identity(listener).map(|identity| identity.load_full()) else {
             return Ok(());
         };
-        identity.check_mutual_trust(&identity, now(&*self.clock))?;
+        let now = now(&*self.clock);
+        identity.check_mutual_trust(&identity, now)?;
+        identity
+            .check_default_trust(now)
+            .map_err(TrustError::NoTrustStore)?;
         host.map_or(Ok(()), |host| {
             identity.check_host(host).map_err(TrustError::Server)
         })
@@ -153,8 +157,12 @@ impl TlsListeners {
             match tls.next(config, now) {
                 Ok(None) => {}
                 Ok(Some((loaded, identity))) => {
+                    let changed = loaded.changed_stores(&tls.loaded.lock());
                     *tls.loaded.lock() = loaded;
                     tls.identity.store(Arc::new(identity));
+                    for store in changed {
+                        info!(listener = %tls.listener.name, "{store} reloaded");
+                    }
                     tls.log_certificates(now);
                 }
                 Err(why) => error!(listener = %tls.listener.name, "keeping the previous key store: {why}"),
@@ -231,6 +239,15 @@ impl TlsListener {
 }
 
 impl Loaded {
+    /// Returns the names of the stores whose file or location has changed.
+    fn changed_stores(&self, before: &Self) -> Vec<&'static str> {
+        let ([keys, trust], [old_keys, old_trust]) = (self.files, before.files);
+        let (new, old) = (&self.settings, &before.settings);
+        let keys = (keys != old_keys || new.keystore != old.keystore).then_some("key store");
+        let trust = (trust != old_trust || new.truststore != old.truststore).then_some("trust store");
+        keys.into_iter().chain(trust).collect()
+    }
+
     fn look(listener: &Listener, config: &EffectiveConfig) -> Result<Self, SettingError> {
         let settings = config.tls(listener);
         let settings = settings.map_err(|error| config.locate_tls(listener, error))?;

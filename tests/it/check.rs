@@ -360,9 +360,9 @@ fn unsigned_tokens_are_a_warning() {
     assert!(passed && !report.contains("no problems found"), "{report}");
 }
 
-#[test]
-fn settings_that_keep_a_secured_cluster_from_forming_are_reported() {
-    let complete = format!(
+/// Returns the settings of a node in a cluster with TLS, SASL and ACLs.
+fn secured() -> String {
+    format!(
         "{THREE_VOTERS}\nlisteners=SAFE://localhost:0,CONTROLLER://localhost:0\ninter.broker.listener.name=SAFE\n\
          listener.security.protocol.map=SAFE:SASL_SSL,CONTROLLER:SASL_SSL\n\
          ssl.keystore.location={}\nssl.keystore.password=secret\nssl.truststore.type=PEM\nssl.truststore.location={}\n\
@@ -373,7 +373,12 @@ fn settings_that_keep_a_secured_cluster_from_forming_are_reported() {
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:broker",
         golden("tls/kafka.p12"),
         golden("tls/ca.pem")
-    );
+    )
+}
+
+#[test]
+fn settings_that_keep_a_secured_cluster_from_forming_are_reported() {
+    let complete = secured();
     let folder = Folder::new(&complete);
     folder.format(&["--add-scram", "SCRAM-SHA-512=[name=broker,password=hush]"]);
     let (passed, report) = folder.run(&["check", FILE]);
@@ -385,6 +390,8 @@ fn settings_that_keep_a_secured_cluster_from_forming_are_reported() {
             "controller.sasl.enabled.mechanisms: ",
         ),
         ("user_broker=hush", "user_broker=other", "add user_broker="),
+        ("password=hush;", "password=other;", "the password does not match"),
+        ("ssl.truststore", "#", "there is no trust store"),
         (
             "User:broker",
             "User:admin",
@@ -413,4 +420,51 @@ fn settings_that_keep_a_secured_cluster_from_forming_are_reported() {
             "{report}"
         );
     }
+}
+
+#[test]
+fn a_new_broker_reports_what_its_file_shows() {
+    let complete = format!(
+        "{}\nprocess.roles=broker\nnode.id=4\nlisteners=SAFE://localhost:0",
+        secured()
+    );
+    let folder = Folder::new(&complete);
+    let scram = "SCRAM-SHA-512=[name=broker,password=hush]";
+    let (passed, output) = folder.run(&["format", "-c", FILE, "-t", "it-cluster-0000000000w", "-S", scram]);
+    assert!(passed && output.contains("--add-scram has no effect"), "{output}");
+    for (from, to, problems, expected) in [
+        (
+            "password=hush;",
+            "password=other;",
+            0,
+            "password of broker is not verified",
+        ),
+        ("User:broker", "User:admin", 0, "warning  super.users: "),
+        (
+            "password=hush user",
+            "password=other user",
+            1,
+            "differs from user_broker",
+        ),
+        (" user_broker=hush", "", 0, "no problems found"),
+        ("ssl.truststore", "#", 1, "there is no trust store"),
+        ("tls/ca.pem", "tls/missing.pem", 1, "1 of these prevent"),
+    ] {
+        folder.write(FILE, format!("{NODE}\n{}\n", complete.replace(from, to)));
+        let (passed, report) = folder.run(&["check", FILE]);
+        assert!(
+            passed == (problems == 0)
+                && report.matches("problem  ").count() == problems
+                && report.contains(expected),
+            "{report}"
+        );
+    }
+}
+
+#[test]
+fn a_controller_that_joins_a_quorum_needs_no_initial_credentials() {
+    let folder = Folder::new(&secured().replace(THREE_VOTERS, "controller.quorum.bootstrap.servers=a:1,b:1"));
+    folder.format(&["--no-initial-controllers"]);
+    let (passed, report) = folder.run(&["check", FILE]);
+    assert!(passed && report.contains("is not verified"), "{report}");
 }

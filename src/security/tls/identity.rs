@@ -50,6 +50,10 @@ pub enum TrustError {
     Server(rustls::Error),
     #[error("other brokers do not trust this client certificate: {0}")]
     Client(rustls::Error),
+    #[error(
+        "there is no trust store, and the certificate authorities of the operating system do not verify this certificate: {0}; set ssl.truststore.location"
+    )]
+    NoTrustStore(rustls::Error),
 }
 
 /// The distinguished name of a client certificate that has no user name.
@@ -160,6 +164,15 @@ impl Identity {
             }
         }
         Ok(())
+    }
+
+    /// Checks that a node without a trust store accepts this certificate, which [`Self::check_mutual_trust`] skips. Blocks on
+    /// file I/O.
+    pub fn check_default_trust(&self, now: UnixTime) -> Result<(), rustls::Error> {
+        match self.trust {
+            Some(_) => Ok(()),
+            None => Trust::of_system(false).check_chain(&self.chain, Side::Server, now),
+        }
     }
 
     /// Kafka's conditions for replacing a key store at runtime: same aliases and subjects, and no alternative name
