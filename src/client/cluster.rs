@@ -12,8 +12,8 @@ use kafka_protocol::messages::{
 };
 use ottla_base::ErrorCode;
 use ottla_config::Address;
-use ottla_peers::Peer;
 use ottla_peers::brokers::BrokerPeers;
+use ottla_peers::{Peer, PeerError};
 use ottla_wire::{PeerRequest, WireError};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -25,6 +25,8 @@ use crate::{ClientError, ClientSettings, check, millis, text};
 /// Initial and maximum time between two attempts. `retry.backoff.ms`, `retry.backoff.max.ms`
 const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Timeout of the request that shows whether a broker is running.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Endpoint type of controllers in DescribeCluster (KIP-919).
 const CONTROLLER_ENDPOINT: i8 = 2;
 
@@ -57,6 +59,9 @@ pub enum CoordinatorKind {
 pub struct Client {
     settings: ClientSettings,
     peers: BrokerPeers,
+    /// Connections for requests to the controller. Without an active controller, a broker holds such a request, and with it
+    /// all later requests of the connection.
+    controller_peers: BrokerPeers,
     /// Node that answered the last request that every node can serve.
     responsive: Mutex<Option<Arc<Peer>>>,
     cluster: Mutex<Arc<Cluster>>,
@@ -67,19 +72,27 @@ impl Client {
     /// up.
     pub async fn connect(settings: ClientSettings) -> Result<Self, ClientError> {
         let limit = settings.api_timeout;
-        Self::connect_within(settings, limit).await
+        Self::connect_within(settings, limit, |_| {}).await
     }
 
-    /// Like [`Self::connect`], with another time limit for the attempts.
-    pub async fn connect_within(settings: ClientSettings, limit: Duration) -> Result<Self, ClientError> {
-        let client = Self::new(settings);
-        client.retry_for(limit, async || client.refresh().await).await?;
+    /// Like [`Self::connect`], with another time limit for the attempts. Calls `on_failure` after each failed one.
+    pub async fn connect_within(
+        settings: ClientSettings,
+        limit: Duration,
+        mut on_failure: impl FnMut(&ClientError),
+    ) -> Result<Self, ClientError> {
+        let (client, mut retries) = (Self::new(settings), Retries::new(limit));
+        while let Err(error) = client.refresh().await {
+            on_failure(&error);
+            retries.wait(error).await?;
+        }
         Ok(client)
     }
 
     pub(crate) fn new(settings: ClientSettings) -> Self {
         Self {
             peers: BrokerPeers::new(settings.peer.clone()),
+            controller_peers: BrokerPeers::new(settings.peer.clone()),
             responsive: Mutex::default(),
             cluster: Mutex::default(),
             settings,
@@ -206,6 +219,19 @@ impl Client {
 
     /// Sends a request to the controller, or to the broker that forwards it.
     pub async fn controller<R: PeerRequest>(&self, request: &R) -> Result<R::Answer, ClientError> {
+        let (id, peer) = self.controller_peer().await?;
+        // As in Kafka's admin client, a request takes no longer than the whole operation may.
+        let limit = match self.settings.api_timeout {
+            Duration::ZERO => self.settings.request_timeout,
+            limit => limit.min(self.settings.request_timeout),
+        };
+        match peer.call(request, limit).await {
+            Ok(answer) => Ok(answer),
+            Err(error) => Err(self.controller_failed(id, error).await),
+        }
+    }
+
+    async fn controller_peer(&self) -> Result<(i32, Arc<Peer>), ClientError> {
         let known = self.cluster().controller;
         let id = match known {
             Some(id) => id,
@@ -215,12 +241,21 @@ impl Client {
                 .controller
                 .ok_or(ClientError::NoController)?,
         };
-        let answer = self.broker(id, request).await;
-        // The next attempt finds the new controller.
-        if answer.is_err() {
-            let _ = self.refresh().await;
+        Ok((id, self.controller_peers.at(id, self.node(id).await?.address)))
+    }
+
+    /// Refreshes the nodes, so that the next attempt finds the new controller. Returns the cause of the failure.
+    async fn controller_failed(&self, id: i32, error: PeerError) -> ClientError {
+        let is_forwarded = self.settings.endpoints == Endpoints::Brokers;
+        let is_broker_running = is_forwarded
+            && matches!(error, PeerError::TimedOut { .. })
+            && (self.broker_within(id, &no_topics(), PROBE_TIMEOUT).await).is_ok();
+        let _ = self.refresh().await;
+        if is_broker_running {
+            ClientError::NotForwarded(id)
+        } else {
+            error.into()
         }
-        answer
     }
 
     /// Returns the id of the broker that coordinates a group or a transactional id.
@@ -239,9 +274,7 @@ impl Client {
     }
 
     async fn brokers(&self) -> Result<Cluster, ClientError> {
-        let answer = self
-            .any(&MetadataRequest::default().with_topics(Some(Vec::new())))
-            .await?;
+        let answer = self.any(&no_topics()).await?;
         let nodes = answer.brokers.iter().map(|broker| Node {
             id: broker.node_id.0,
             address: Address {
@@ -303,6 +336,11 @@ impl Client {
         check(answer.error_code, answer.error_message.as_ref())?;
         Ok(answer)
     }
+}
+
+/// Returns a request for the brokers alone.
+fn no_topics() -> MetadataRequest {
+    MetadataRequest::default().with_topics(Some(Vec::new()))
 }
 
 fn node(broker: &DescribeClusterBroker) -> Node {

@@ -35,6 +35,9 @@ pub enum ClientError {
     NoBroker(i32),
     #[error("the cluster has no active controller")]
     NoController,
+    /// The broker answers other requests, but not one that it forwards to the active controller.
+    #[error("broker {0} is running, but has received no response from an active controller")]
+    NotForwarded(i32),
     /// A thread could not be started.
     #[error(transparent)]
     Io(#[from] std::io::Error),
@@ -42,8 +45,9 @@ pub enum ClientError {
     #[error(transparent)]
     Pattern(#[from] MatchError),
     /// Fetched records that cannot be decoded.
-    #[error("invalid records in {partition} at offset {offset}: {source}")]
+    #[error("invalid records in {partition} at offset {offset} from broker {broker}: {source}")]
     Records {
+        broker: i32,
         partition: TopicPartition,
         offset: i64,
         source: BatchError,
@@ -149,6 +153,11 @@ impl ClientError {
         )
     }
 
+    /// Returns whether the node accepted the connection and closed it without a response.
+    pub fn is_connection_closed(&self) -> bool {
+        matches!(self, Self::Peer(PeerError::Disconnected { .. }))
+    }
+
     /// Returns whether the same request may succeed later.
     pub fn is_temporary(&self) -> bool {
         match self {
@@ -160,7 +169,7 @@ impl ClientError {
                     )
             }
             Self::Api(error) => is_temporary(error.code),
-            Self::NoBroker(_) | Self::NoController => true,
+            Self::NoBroker(_) | Self::NoController | Self::NotForwarded(_) => true,
             Self::Settings(_)
             | Self::Address(_)
             | Self::TimedOut { .. }

@@ -8,6 +8,7 @@ use ottla_client::quorum::{Endpoint, QuorumReplica};
 use ottla_client::time::now_ms;
 use ottla_client::{Client, ClientError};
 use serde::Serialize;
+use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
 use super::CommandError;
@@ -35,8 +36,10 @@ Examples:
   ottla cluster health --wait 30m                                          until all replicas have caught up
 
 Reported are offline, under-replicated and under-min-ISR partitions, fenced brokers, full or failed log
-directories, and a missing or lagging controller. Nodes that cannot be stopped now without an interruption
-are listed, too; they only affect the exit code with --can-stop."
+directories, damaged replicas, and a missing or lagging controller. Nodes that cannot be stopped now without
+an interruption are listed, too; they only affect the exit code with --can-stop.
+
+The check reads no records: it lists only the damage that a broker has already detected."
     )]
     Health(HealthCheck),
     /// List the brokers.
@@ -47,6 +50,12 @@ are listed, too; they only affect the exit code with --can-stop."
     Quorum,
     /// List the feature levels.
     Features,
+    /// Remove the registration of a broker that is stopped and has no replicas.
+    Unregister {
+        /// Id of the broker.
+        #[arg(value_name = "ID")]
+        id: i32,
+    },
 }
 
 #[derive(Args)]
@@ -112,6 +121,7 @@ impl Verbs for Verb {
             Self::Brokers => brokers(client, output).await,
             Self::Quorum => quorum(client, output).await,
             Self::Features => features(client, output).await,
+            Self::Unregister { id } => unregister(client, output, id).await,
         }
     }
 }
@@ -121,13 +131,14 @@ impl HealthCheck {
         let deadline = Instant::now() + self.wait.unwrap_or_default();
         let mut reported = None;
         loop {
+            let state = State::read(client).await;
             let is_last = Instant::now() >= deadline;
-            let reason = match State::read(client).await {
+            let reason = match state {
                 Ok(state) => {
                     self.check_node(&state)?;
                     let health = Health::of(&state);
                     match self.failure(&health) {
-                        Some(reason) if !is_last => reason,
+                        Some(reason) if !is_last => [vec![reason], health.problems].concat().join("\n  "),
                         failure => {
                             output.print(&health, || self.print(&health))?;
                             return fail_if_any(failure.as_slice());
@@ -288,6 +299,7 @@ async fn quorum(client: &Client, output: Output) -> Result<(), CommandError> {
             .column("CAUGHT UP", move |replica| {
                 replica.caught_up_ms_ago.map(seconds).unwrap_or_default()
             })
+            .column("DIRECTORY ID", |replica| &replica.directory)
             .column("ADDRESS", |replica| replica.endpoints.join(", "))
     })
 }
@@ -309,6 +321,32 @@ async fn features(client: &Client, output: Output) -> Result<(), CommandError> {
                 format!("{} to {}", feature.min, feature.max)
             })
     })
+}
+
+/// The controller would also unregister a broker that is in use, and remove it from all ISRs.
+async fn unregister(client: &Client, output: Output, id: i32) -> Result<(), CommandError> {
+    let nodes = client.describe_nodes(true).await?;
+    if nodes.iter().any(|(node, is_fenced)| node.id == id && !is_fenced) {
+        return Err(CommandError::Failed(format!(
+            "broker {id} is still active. Stop it, and wait until 'ottla cluster brokers' shows it as fenced"
+        )));
+    }
+    let mut topics = client.all_topics().await?;
+    topics.retain(|topic| {
+        topic
+            .partitions
+            .iter()
+            .any(|partition| partition.replicas.contains(&id))
+    });
+    if let Some(topic) = topics.first() {
+        return Err(CommandError::Failed(format!(
+            "broker {id} still has replicas of {}, such as {}. Move them with: ottla reassign plan --to ID,...",
+            count(topics.len(), "topic"),
+            topic.name
+        )));
+    }
+    client.unregister_broker(id).await?;
+    output.print(&json!({ "id": id }), || println!("unregistered broker {id}"))
 }
 
 fn print_health(health: &Health) {

@@ -100,7 +100,7 @@ impl Connection {
             settings.api_timeout = API_TIMEOUT;
             CONNECT_TIMEOUT
         };
-        Client::connect_within(settings, limit.unwrap_or(default_limit))
+        Client::connect_within(settings, limit.unwrap_or(default_limit), |_| {})
             .await
             .map_err(CommandError::Bootstrap)
     }

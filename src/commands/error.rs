@@ -123,19 +123,27 @@ fn is_unreachable(error: &ClientError) -> bool {
         // A broker that refuses the login, or does not support the request, was reached.
         ClientError::Peer(error) if error.is_refusal() => false,
         ClientError::Peer(_) => error.code().is_none() || error.is_from_controller(),
-        ClientError::NoController => true,
+        ClientError::NoController | ClientError::NotForwarded(_) => true,
         ClientError::TimedOut { last, .. } => is_unreachable(last),
         _ => false,
     }
 }
 
-/// Returns what to do about a failed connection.
+/// Returns what to do about a failed connection or invalid records.
 fn advice(error: &ClientError, is_bootstrap: bool) -> Option<&'static str> {
     Some(match error {
         ClientError::TimedOut { last, .. } => return advice(last, is_bootstrap),
         ClientError::Peer(PeerError::Connect { .. }) if !is_bootstrap => {
             "The first connection succeeded, and the cluster advertises this address for a broker. Check that the broker \
              is running, and that this machine can reach the address in its advertised.listeners."
+        }
+        ClientError::NotForwarded(_) => {
+            "A majority of the controllers must be running; check them with: ottla cluster health. A requested change may \
+             still be applied later."
+        }
+        ClientError::Records { .. } => {
+            "The replica on this broker may be damaged, even if the cluster is reported as healthy. Check its segment with \
+             'ottla dump-log --files FILE', and see \"Replace a damaged replica\" in docs/disk-failures.md."
         }
         ClientError::Peer(PeerError::Login { .. }) => {
             "Check the credentials: sasl.mechanism, and sasl.username and sasl.password or sasl.jaas.config."

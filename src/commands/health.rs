@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::quorum::{Quorum, QuorumReplica};
 use ottla_client::{Client, ClientError, Partition, Reassignment, Topic};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
+use super::controller_addresses;
 use super::output::count;
 
 const MIN_INSYNC: &str = "min.insync.replicas";
@@ -62,6 +63,8 @@ pub struct State {
     pub quorum: Option<Quorum>,
     /// Whether the brokers cannot reach an active controller.
     pub has_no_controller: bool,
+    /// Addresses of controllers that this client cannot connect to. Only checked if there is no active controller.
+    pub unreachable_controllers: Vec<String>,
     /// Whether the user may not describe the quorum.
     pub is_quorum_denied: bool,
     /// Voters that have not fetched from the active controller during this check.
@@ -95,12 +98,19 @@ impl State {
             error.and_then(ClientError::code) == Some(ErrorCode::ClusterAuthorizationFailed);
         let quorum = quorum.ok().and_then(Result::ok);
         let brokers = with_state(false);
-        let (unresponsive, silent_voters, reassignments) = tokio::join!(
+        // This request is forwarded as well.
+        let reassignments = (!has_no_controller).then(|| timeout(RESPONSE_TIMEOUT, client.reassignments()));
+        let (unresponsive, silent_voters, reassignments, dirs) = tokio::join!(
             unresponsive_brokers(client, &brokers),
             silent_voters(client, quorum.as_ref()),
-            timeout(RESPONSE_TIMEOUT, client.reassignments()),
+            OptionFuture::from(reassignments),
+            join_all(brokers.iter().map(|id| check_log_dirs(client, *id))),
         );
-        let dirs = join_all(brokers.iter().map(|id| check_log_dirs(client, *id))).await;
+        let reassignments = reassignments.and_then(|result| result.ok()?.ok());
+        let unreachable_controllers = match brokers.iter().find(|id| !unresponsive.contains(id)) {
+            Some(id) if has_no_controller => controller_addresses::unreachable(client, *id).await,
+            _ => Vec::new(),
+        };
         let (dirs, damaged): (Vec<_>, Vec<_>) = dirs.into_iter().unzip();
         Ok(Self {
             damaged_replicas: damaged.concat(),
@@ -108,11 +118,12 @@ impl State {
             brokers,
             fenced: with_state(true),
             has_no_controller,
+            unreachable_controllers,
             is_quorum_denied,
             quorum,
             silent_voters,
             unresponsive,
-            reassignments: reassignments.ok().and_then(Result::ok).unwrap_or_default(),
+            reassignments: reassignments.unwrap_or_default(),
             min_insync,
             topics,
         })
@@ -221,7 +232,8 @@ async fn check_log_dirs(client: &Client, broker: i32) -> (Vec<(i32, String)>, Ve
             let (name, index, offset) = (&topic.name, replica.partition_index, replica.first_damaged_offset);
             if offset >= 0 {
                 damaged.push(format!(
-                    "The replica of {name}-{index} on broker {broker} is damaged at offset {offset}."
+                    "The replica of {name}-{index} on broker {broker} is damaged at offset {offset}. See \
+                     \"Replace a damaged replica\" in docs/disk-failures.md."
                 ));
             }
         }
@@ -251,6 +263,11 @@ impl Health {
         if state.has_no_controller {
             problems.push("There is no active controller: topics and leaders cannot change.".to_owned());
         }
+        for address in &state.unreachable_controllers {
+            problems.push(format!(
+                "Controller {address} is down or cannot be reached from this machine."
+            ));
+        }
         let partitions = check_partitions(state, &mut problems);
         for id in &state.fenced {
             problems.push(if state.has_replicas_on(*id) {
@@ -258,7 +275,7 @@ impl Health {
             } else {
                 format!(
                     "Broker {id} is fenced and has no replicas. If it was removed, unregister it: \
-                     ottla kafka-cluster unregister --bootstrap-server HOST:PORT --id {id}"
+                     ottla cluster unregister {id}"
                 )
             });
         }
@@ -357,11 +374,20 @@ fn check_quorum(
         .filter(|voter| silent.contains(&voter.id) || is_lagging(voter, leader))
         .map(|voter| voter.id)
         .collect();
-    for id in &lagging {
-        problems.push(format!(
-            "Controller {id} is down or lags behind the active controller {}.",
-            leader.id
-        ));
+    for voter in quorum.voters.iter().filter(|voter| lagging.contains(&voter.id)) {
+        let (id, mut observers) = (voter.id, quorum.observers.iter());
+        // After the voter has been replaced, the observer with the same id is the old disk.
+        let has_new_disk = observers.any(|other| other.id == id && other.last_fetch_ms > voter.last_fetch_ms);
+        problems.push(if has_new_disk {
+            format!(
+                "Controller {id} has a new disk and cannot vote. See \"Replace a disk\" in docs/clusters.md."
+            )
+        } else {
+            format!(
+                "Controller {id} is down or lags behind the active controller {}.",
+                leader.id
+            )
+        });
     }
     let majority = quorum.voters.len() / 2 + 1;
     if quorum.voters.len() - lagging.len() <= majority {
@@ -508,6 +534,19 @@ mod tests {
         });
         assert!(!health.healthy);
         assert_eq!(required(&health), [1, 3]);
+    }
+
+    #[test]
+    fn a_voter_with_a_new_disk_is_not_reported_as_down() {
+        for (observer_ms, expected) in [(90_000, "has a new disk"), (5_000, "is down")] {
+            let mut quorum = quorum(&[90_000, 90_000, 10_000]);
+            quorum.voters[2].last_fetch_ms = Some(10_000);
+            quorum.observers.push(quorum.voters[2].clone());
+            quorum.observers[0].last_fetch_ms = Some(observer_ms);
+            let mut problems = Vec::new();
+            check_quorum(&quorum, &BTreeSet::new(), &mut problems, &mut BTreeMap::new());
+            assert!(problems.concat().contains(expected), "{problems:?}");
+        }
     }
 
     #[test]

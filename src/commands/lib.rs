@@ -17,6 +17,7 @@ mod confirm;
 mod connection;
 mod consume;
 mod consume_watch;
+mod controller_addresses;
 mod error;
 mod group;
 mod group_offsets;
@@ -68,7 +69,7 @@ pub enum Command {
     /// Show and change the configs of topics, brokers and groups.
     #[command(alias = "configs", after_help = config::EXAMPLES)]
     Config(Noun<config::Verb>),
-    /// Show the id, the nodes and the health of a cluster.
+    /// Show the id, the nodes and the health of a cluster, and unregister brokers.
     Cluster(Noun<cluster::Verb>),
     /// Show the disk usage of brokers and topics.
     LogDirs(log_dirs::LogDirs),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ottla_client::settings::Endpoints;
 use ottla_client::signals::StopSignal;
-use ottla_client::{Client, ClientSettings, GroupConsumer};
+use ottla_client::{Client, ClientError, ClientSettings, GroupConsumer};
 use ottla_config::ClientConfig;
 use tokio::runtime::Builder;
 
@@ -104,11 +104,25 @@ pub async fn connect_within(options: &Options, limit: Option<Duration>) -> Resul
     let mut settings = ClientSettings::new(bootstrap, &config)?;
     settings.endpoints = endpoints;
     settings.api_timeout = limit.unwrap_or(settings.api_timeout);
-    Ok(Client::connect(settings).await?)
+    connect_client(settings).await
 }
 
 /// Connects to the brokers that `--bootstrap-server` names, with these settings.
 pub async fn connect_with(options: &Options, config: &ClientConfig) -> Result<Arc<Client>, Stop> {
     let settings = ClientSettings::new(options.required(BOOTSTRAP_SERVER)?, config)?;
-    Ok(Arc::new(Client::connect(settings).await?))
+    Ok(Arc::new(connect_client(settings).await?))
+}
+
+/// The attempts take a minute, so the likely cause of a closed connection is printed at once.
+async fn connect_client(settings: ClientSettings) -> Result<Client, Stop> {
+    let (limit, mut has_warned) = (settings.api_timeout, false);
+    let warn = |error: &ClientError| {
+        if error.is_connection_closed() && !std::mem::replace(&mut has_warned, true) {
+            eprintln!(
+                "Warning: {error}; retrying. If this port requires TLS or SASL, set security.protocol and the \
+                 credentials in the file for --{COMMAND_CONFIG}. Kafka's tools do not use profiles."
+            );
+        }
+    };
+    Ok(Client::connect_within(settings, limit, warn).await?)
 }

@@ -235,6 +235,35 @@ fn a_consumer_stops_at_damaged_records() {
     let (code, out, _) = ottla.spawn("cluster health").finish();
     assert_eq!(code, Some(1));
     assert!(out.contains("t-0 on broker 1 is damaged at offset 1"), "{out}");
+    assert!(out.contains("Replace a damaged replica"), "{out}");
+}
+
+#[test]
+fn a_consumer_names_the_broker_that_has_sent_an_invalid_batch() {
+    let (node, ottla) = start();
+    ottla.create("");
+    ottla.ok("produce t a");
+    let segment = node.data().join("t-0/00000000000000000000.log");
+    let file = std::fs::File::options().write(true).open(segment).unwrap();
+    let first_record = ottla_storage::batch::HEADER_BYTES as u64;
+    std::os::unix::fs::FileExt::write_all_at(&file, b"x", first_record + 6).unwrap();
+    let error = ottla.fails("consume t --exit", 1, "t-0 at offset 0 from broker 1: checksum");
+    assert!(error.contains("ottla dump-log"), "{error}");
+}
+
+#[test]
+fn tools_name_the_likely_cause_of_a_closed_connection_at_once() {
+    let node = crate::sasl::start(&[]);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let address = node.address_of("SAFE").to_string();
+    command.args(["kafka-cluster", "cluster-id", "--bootstrap-server", &address]);
+    let mut tool = Running(command.stderr(Stdio::piped()).spawn().unwrap());
+    let mut lines = BufReader::new(tool.0.stderr.as_mut().unwrap()).lines();
+    let warning = lines.next().unwrap().unwrap();
+    assert!(
+        warning.contains("retrying. If this port requires TLS or SASL"),
+        "{warning}"
+    );
 }
 
 #[test]

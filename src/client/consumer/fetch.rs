@@ -14,7 +14,7 @@ use ottla_storage::batch::{AnyBatch, BatchError, Record, Records, records_shared
 use ottla_wire::{PeerRequest, WireError};
 
 use super::ConsumerSettings;
-use crate::{Isolation, OffsetAndEpoch, text};
+use crate::{ClientError, Isolation, OffsetAndEpoch, text};
 
 /// Limit for the decompressed size of one batch.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
@@ -86,6 +86,8 @@ impl PeerRequest for Fetch {
 
 /// Fetched batches of one partition. The records are decoded when they are read.
 pub(super) struct FetchedRecords {
+    /// Broker that has sent the batches.
+    broker: i32,
     pub partition: TopicPartition,
     /// Offset after the last record that was returned. At the end, the offset after the last batch.
     pub position: i64,
@@ -105,6 +107,7 @@ struct OpenBatch {
 impl FetchedRecords {
     /// `position` is the fetch offset. The first batch may begin before it.
     pub fn new(
+        broker: i32,
         partition: TopicPartition,
         position: i64,
         stop: Option<i64>,
@@ -115,6 +118,7 @@ impl FetchedRecords {
             .aborted_transactions
             .filter(|_| isolation == Isolation::ReadCommitted);
         Self {
+            broker,
             partition,
             position,
             leader_epoch: -1,
@@ -122,6 +126,16 @@ impl FetchedRecords {
             batches: data.records.unwrap_or_default(),
             batch: None,
             filter: TransactionFilter::new(aborted.unwrap_or_default()),
+        }
+    }
+
+    /// Returns the error for records at the current position that cannot be decoded.
+    pub fn invalid(&self, source: BatchError) -> ClientError {
+        ClientError::Records {
+            broker: self.broker,
+            partition: self.partition.clone(),
+            offset: self.position,
+            source,
         }
     }
 
@@ -283,7 +297,7 @@ mod tests {
                 .with_records(Some(log.clone().into()))
                 .with_aborted_transactions(Some(vec![aborted]));
             let partition = TopicPartition::new("t", 0);
-            let mut fetched = FetchedRecords::new(partition, position, stop, isolation, data);
+            let mut fetched = FetchedRecords::new(1, partition, position, stop, isolation, data);
             assert_eq!(fetched.next_fetch_offset().map(|next| next.offset), Ok(8));
             let mut values = String::new();
             while let Some((record, _)) = fetched.next_record().expect("valid records") {

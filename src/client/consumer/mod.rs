@@ -275,11 +275,6 @@ impl Consumer {
     pub fn next_ready(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         loop {
             if let Some(current) = &mut self.current {
-                let invalid = |source, fetched: &FetchedRecords| ClientError::Records {
-                    partition: fetched.partition.clone(),
-                    offset: fetched.position,
-                    source,
-                };
                 match current.next_record() {
                     Ok(Some((record, batch))) => {
                         return Ok(Some(ConsumedRecord {
@@ -289,7 +284,7 @@ impl Consumer {
                         }));
                     }
                     Ok(None) => {}
-                    Err(source) => return Err(invalid(source, current)),
+                    Err(source) => return Err(current.invalid(source)),
                 }
                 if let Some(assigned) = self.partitions.get_mut(&current.partition) {
                     assigned.position = current.consumed();
@@ -466,7 +461,7 @@ impl Consumer {
             };
             for data in topic.partitions {
                 let partition = TopicPartition::new(name.clone(), data.partition_index);
-                self.accept_partition(partition, data, fetched.request)?;
+                self.accept_partition(fetched.leader, partition, data, fetched.request)?;
             }
         }
         self.start_fetches();
@@ -475,6 +470,7 @@ impl Consumer {
 
     fn accept_partition(
         &mut self,
+        leader: i32,
         partition: TopicPartition,
         data: PartitionData,
         request: u64,
@@ -482,13 +478,10 @@ impl Consumer {
         let Some(assigned) = self.partitions.get_mut(&partition) else {
             return Ok(());
         };
-        if assigned
-            .in_flight
-            .take_if(|in_flight| *in_flight == request)
-            .is_none()
-        {
+        if assigned.in_flight != Some(request) {
             return Ok(());
         }
+        assigned.in_flight = None;
         match check(data.error_code, None).map_err(ClientError::from) {
             Ok(()) => assigned.is_unavailable = false,
             Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
@@ -498,7 +491,9 @@ impl Consumer {
             }
             Err(error) if error.code() == Some(ErrorCode::CorruptMessage) => {
                 let offset = assigned.fetch_offset;
-                let why = format!("{partition} is damaged at offset {offset}; see the leader's server log");
+                let why = format!(
+                    "{partition} is damaged at offset {offset}; see the server log of broker {leader}"
+                );
                 return Err(ApiError::new(ErrorCode::CorruptMessage, Some(&why)).into());
             }
             Err(error) if error.is_temporary() => {
@@ -523,15 +518,18 @@ impl Consumer {
             assigned.continue_at(OffsetAndEpoch::new(end, epoch));
             return Ok(());
         }
-        let records = FetchedRecords::new(partition, offset, assigned.stop, self.settings.isolation, data);
+        let records = FetchedRecords::new(
+            leader,
+            partition,
+            offset,
+            assigned.stop,
+            self.settings.isolation,
+            data,
+        );
         if records.size_bytes() > 0 {
             let next = records
                 .next_fetch_offset()
-                .map_err(|source| ClientError::Records {
-                    partition: records.partition.clone(),
-                    offset,
-                    source,
-                })?;
+                .map_err(|source| records.invalid(source))?;
             (assigned.fetch_offset, assigned.last_fetched_epoch) =
                 (next.offset, next.leader_epoch.unwrap_or(-1));
             assigned.last_data = request;

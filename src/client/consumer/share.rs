@@ -280,7 +280,7 @@ impl ShareConsumer {
                 Ok(answer) => {
                     self.sessions.entry(leader).or_default().epoch += 1;
                     for data in answer.responses.into_iter().flat_map(|topic| topic.partitions) {
-                        result = result.and(self.accept_partition(data));
+                        result = result.and(self.accept_partition(leader, data));
                     }
                 }
                 // The next request opens a new session.
@@ -345,7 +345,7 @@ impl ShareConsumer {
 
     /// Takes the acquired records out of the batches, which may contain others. Acquired offsets without a record, such
     /// as transaction markers, are acknowledged at once.
-    fn accept_partition(&mut self, data: PartitionData) -> Result<(), ClientError> {
+    fn accept_partition(&mut self, leader: i32, data: PartitionData) -> Result<(), ClientError> {
         check(data.error_code, data.error_message.as_ref())?;
         let (index, acquired) = (data.partition_index, data.acquired_records);
         let Some(first) = acquired.first().map(|range| range.first_offset) else {
@@ -354,20 +354,14 @@ impl ShareConsumer {
         let partition = TopicPartition::new(&*self.topic, index);
         let batches = FetchedData::default().with_records(data.records);
         let mut fetched = FetchedRecords::new(
+            leader,
             partition.clone(),
             first,
             None,
             Isolation::ReadUncommitted,
             batches,
         );
-        let mut next_record = || {
-            let offset = fetched.position;
-            fetched.next_record().map_err(|source| ClientError::Records {
-                partition: partition.clone(),
-                offset,
-                source,
-            })
-        };
+        let mut next_record = || fetched.next_record().map_err(|source| fetched.invalid(source));
         let mut next = next_record()?;
         for range in acquired {
             let mut expected = range.first_offset;

@@ -1,6 +1,6 @@
 //! Commands and the console in a cluster with more brokers than replicas, and with several replication factors.
 
-use std::process::Command;
+use std::io::{BufRead as _, BufReader};
 
 use serde_json::{Value, json};
 
@@ -57,10 +57,13 @@ fn health_depends_on_the_replicas_of_each_partition() {
 
     nodes[4].close();
     ottla.fails("cluster health --can-stop 4 --wait 1s", 1, "problem");
+    wait_until(|| ottla.ok("cluster brokers").contains("fenced"));
+    ottla.fails("cluster unregister 5", 1, "replicas of 1 topic, such as four");
     let mut waiting = ottla.spawn("cluster health --can-stop 4 --wait");
-    let mut first = [0; 8];
-    std::io::Read::read_exact(waiting.0.stderr.as_mut().expect("a pipe"), &mut first).expect("a message");
-    assert_eq!(&first, b"waiting:");
+    let mut lines = BufReader::with_capacity(1, waiting.0.stderr.as_mut().expect("a pipe")).lines();
+    let mut line = || lines.next().expect("a line").expect("text");
+    assert!(line().starts_with("waiting:"));
+    assert_eq!(line(), "  1 partition under-replicated: four-0");
     nodes[4].restart();
     let (code, out, error) = waiting.finish();
     assert!(
@@ -68,6 +71,31 @@ fn health_depends_on_the_replicas_of_each_partition() {
         "{out} {error}"
     );
     stop(nodes);
+}
+
+#[test]
+fn a_missing_controller_is_not_blamed_on_a_broker() {
+    let at = free_address();
+    let mut controller = controller_with(&at, "controller", &SETTINGS);
+    let broker = join_with(&at, "2", &SETTINGS);
+    let ottla = Commands(broker.address());
+    assert!(ottla.ok("cluster quorum").contains("DIRECTORY ID"));
+    controller.close();
+    // The check takes longer than the wait, so it is not repeated.
+    let (code, out, error) = ottla.spawn("cluster health --wait 1s").finish();
+    assert!(code == Some(1) && !error.contains("waiting"), "{error}");
+    assert!(
+        out.contains(&format!("Controller {at} is down")) && !out.contains("Broker 2"),
+        "{out}"
+    );
+    let error = ottla.fails(
+        "cluster quorum -X default.api.timeout.ms=2000",
+        3,
+        "broker 2 is running, but",
+    );
+    assert!(error.contains("majority of the controllers"), "{error}");
+    controller.restart();
+    stop(vec![controller, broker]);
 }
 
 /// The procedure "Remove a broker" of `docs/clusters.md`.
@@ -84,6 +112,7 @@ fn a_broker_is_removed_with_its_replicas_of_internal_topics() {
         "replication factor of __consumer_offsets",
     );
 
+    ottla.fails("cluster unregister 5", 1, "still active");
     let plan = ottla.ok("reassign plan --to 2,3,4");
     let mut apply = ottla.spawn("reassign apply - --yes --throttle 50MB");
     apply.write(&plan);
@@ -96,13 +125,10 @@ fn a_broker_is_removed_with_its_replicas_of_internal_topics() {
             .spawn("cluster health")
             .finish()
             .1
-            .contains("kafka-cluster unregister")
+            .contains("ottla cluster unregister 5")
     });
-    let unregister = format!("kafka-cluster unregister --bootstrap-server {} --id 5", ottla.0);
-    let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
-        .args(unregister.split(' '))
-        .output();
-    assert!(output.expect("the binary runs").status.success());
+    ottla.ok("cluster unregister 5");
+    ottla.fails("cluster unregister 5", 1, "not currently registered");
     ottla.ok("cluster health --wait 50s");
     assert_eq!(ottla.ok("consume t -g g -e"), "");
     stop(nodes);

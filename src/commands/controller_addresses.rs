@@ -1,0 +1,34 @@
+//! Finds the controllers that are down while there is no active controller that could describe the quorum.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use ottla_client::Client;
+use ottla_client::configs::{ConfigResource, ResourceKind};
+use ottla_config::Address;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// Settings of a broker with the addresses of the controllers, in order of precedence.
+const KEYS: [&str; 2] = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"];
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the controllers in the settings of a broker that accept no connection from this machine, as `HOST:PORT` or
+/// `ID@HOST:PORT`. Returns none if the settings cannot be described.
+pub async fn unreachable(client: &Client, broker: i32) -> Vec<String> {
+    let resource = ConfigResource::new(ResourceKind::Broker, broker.to_string());
+    let Ok(Ok(configs)) = timeout(TIMEOUT, client.describe_configs(&resource)).await else {
+        return Vec::new();
+    };
+    let value = |key: &&str| {
+        let config = configs.iter().find(|config| config.name == *key)?;
+        config.value.as_deref().filter(|value| !value.is_empty())
+    };
+    let entries = KEYS.iter().find_map(value).unwrap_or_default().split(',');
+    let checks = entries.map(str::trim).map(|entry| async move {
+        let address: Address = entry.rsplit('@').next()?.parse().ok()?;
+        let connected = timeout(TIMEOUT, TcpStream::connect((address.host.as_str(), address.port))).await;
+        (!matches!(connected, Ok(Ok(_)))).then(|| entry.to_owned())
+    });
+    join_all(checks).await.into_iter().flatten().collect()
+}
