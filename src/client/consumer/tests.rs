@@ -57,7 +57,7 @@ async fn the_position_returns_to_the_offset_at_which_the_logs_diverge() {
     let mut data = PartitionData::default();
     (data.diverging_epoch.epoch, data.diverging_epoch.end_offset) = (2, 5);
     consumer
-        .accept_partition(partition.clone(), data, 1)
+        .accept_partition(1, partition.clone(), data, 1)
         .expect("accepted");
     assert_eq!(consumer.positions()[&partition], OffsetAndEpoch::new(5, 2));
     assert_eq!(consumer.partitions[&partition].fetch_offset, 5);
