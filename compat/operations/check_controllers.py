@@ -65,6 +65,21 @@ def elr_disabled(ctx):
     cluster.expect_values("t", ["v"])
 
 
+@scenario("a replica with a new disk leaves the ELR of an offline partition after ELR was disabled", tags=("full", "ottla"))
+def elr_disabled_and_new_disk(ctx):
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [2, 3], min_insync_replicas=2)
+    cluster.write("t", "v")
+    for broker in (3, 2):
+        cluster[broker].stop()
+    cluster.wait_for("t", leader=-1, isr=[], elr=[2, 3])
+    succeeded(update_feature(cluster, ELR, 0, DOWNGRADE))
+    cluster[3].wipe().format().start()
+    cluster[2].start()
+    cluster.wait_for("t", isr=[2, 3])
+    cluster.expect_values("t", ["v"])
+
+
 @scenario("features are not upgraded until every voter has registered (KIP-919)")
 def unregistered_voter(ctx):
     cluster = Cluster(ctx, 1, 3, start=False)

@@ -18,9 +18,9 @@ def missing_topic_id(ctx):
     cluster.create("other", [1])
     for topic in ("t", "other"):
         cluster.write(topic, "v")
-    cluster[2].stop()
-    cluster.wait_for("t", isr=[1], elr=[2])
     cluster[1].stop()
+    cluster.wait_for("t", via=cluster[2], isr=[2], elr=[1])
+    cluster[2].stop()
     if ctx.suite.kind == "kafka":
         # After a clean shutdown, Apache Kafka would elect the empty replica.
         (cluster[1].data_dir / ".kafka_cleanshutdown").unlink()
@@ -29,6 +29,26 @@ def missing_topic_id(ctx):
     cluster.expect_values("other", ["v"])
     cluster[2].start()
     cluster.wait_for("t", isr=[1, 2])
+    cluster.expect_values("t", ["v"])
+
+
+@scenario("the last leader keeps a log without partition.metadata after a crash of all replicas", tags=("ottla",))
+def missing_topic_id_of_last_leader(ctx):
+    cluster = Cluster(ctx, 2)
+    cluster.create("t", [1, 2], min_insync_replicas=2)
+    cluster.write("t", "v")
+    cluster[2].stop()
+    cluster.wait_for("t", isr=[1], elr=[2])
+    cluster[1].stop()
+    (cluster[2].data_dir / ".kafka_cleanshutdown").unlink()
+    path = cluster[1].replica_dir("t") / "partition.metadata"
+    content = path.read_text()
+    path.unlink()
+    cluster[1].launch()
+    eventually(lambda: not cluster[1].running(), "broker 1 refuses to start")
+    path.write_text(content)
+    cluster[2].start()
+    cluster[1].start()
     cluster.expect_values("t", ["v"])
 
 

@@ -45,7 +45,10 @@ impl DynamicTls {
         };
         let dynamic = effective(&self.file, image);
         let file = dynamic.of_logins().unwrap_or_else(|_| self.file.node().clone());
-        match (self.link)(&file.with_dynamic_tls(&dynamic)) {
+        match file
+            .with_dynamic_tls(&dynamic)
+            .and_then(|config| (self.link)(&config))
+        {
             Ok(link) => link.tls.into_iter().for_each(|tls| security.update_tls(tls)),
             Err(why) => error!(
                 listener = security.listener,
@@ -75,7 +78,8 @@ pub(super) fn open_to_brokers(
     config: &Arc<BrokerConfig>,
     dynamic: &EffectiveConfig,
 ) -> Result<PeerSettingsResult, SettingError> {
-    let opened = peer_settings::to_brokers(&Arc::new(config.with_dynamic_tls(dynamic)));
+    let with_dynamic = config.with_dynamic_tls(dynamic);
+    let opened = with_dynamic.and_then(|config| peer_settings::to_brokers(&Arc::new(config)));
     if matches!(opened, Ok(Ok(_))) {
         return opened;
     }

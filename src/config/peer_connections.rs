@@ -56,12 +56,11 @@ pub(super) fn problems(config: &BrokerConfig) -> impl Iterator<Item = SettingErr
 
 impl BrokerConfig {
     /// Returns this configuration with the dynamic TLS settings of all listeners. They also apply to connections to other
-    /// nodes (KAFKA-8336). Blocks if they refer to a config provider.
-    pub fn with_dynamic_tls(&self, dynamic: &EffectiveConfig) -> Self {
-        // A store whose secret cannot be read fails when it is opened.
-        let values: Vec<_> = dynamic.dynamic_tls("").flatten().collect();
+    /// nodes (KAFKA-8336). Blocks if they refer to a config provider, and fails if that cannot resolve them.
+    pub fn with_dynamic_tls(&self, dynamic: &EffectiveConfig) -> Result<Self, SettingError> {
+        let values: Vec<_> = dynamic.dynamic_tls("").collect::<Result<_, _>>()?;
         let values: Vec<_> = values.iter().map(|(key, value)| (*key, value.as_str())).collect();
-        self.with(&values)
+        Ok(self.with(&values))
     }
 
     /// Returns the address that the settings give other nodes for a listener: its entry in `advertised.listeners`. For
@@ -316,11 +315,26 @@ mod tests {
         let file = load("SSL", &[("ssl.truststore.location", "/old.jks")]).expect("a good file");
         let changed = [("listener.name.safe.ssl.truststore.location", "/new.jks")];
         let dynamic = EffectiveConfig::new(file.clone().into(), [], changed);
-        let paths = links(&file.with_dynamic_tls(&dynamic)).map(|link| {
+        let paths = links(&file.with_dynamic_tls(&dynamic).expect("no providers")).map(|link| {
             let store = link.tls.and_then(|tls| tls.truststore).expect("a trust store");
             store.path().expect("a file").display().to_string()
         });
         assert_eq!(paths, ["/old.jks", "/new.jks"]);
+    }
+
+    #[test]
+    fn a_dynamic_trust_store_that_cannot_be_resolved_is_not_omitted() {
+        let provider = [
+            ("config.providers", "file"),
+            ("config.providers.file.class", "FileConfigProvider"),
+        ];
+        let file = load("SSL", &provider).expect("a good file");
+        let changed = [(
+            "listener.name.safe.ssl.truststore.certificates",
+            "${file:/missing:ca}",
+        )];
+        let dynamic = EffectiveConfig::new(file.clone().into(), [], changed);
+        assert!(file.with_dynamic_tls(&dynamic).is_err());
     }
 
     #[test]

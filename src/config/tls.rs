@@ -163,6 +163,12 @@ impl EffectiveConfig {
         Ok(settings)
     }
 
+    /// Returns the effective `ssl.client.auth` of a listener, even if its other TLS settings are invalid.
+    pub fn tls_client_auth(&self, listener: &Listener) -> ClientAuth {
+        let lookup = &|key: &str| self.text(key);
+        Reader { lookup, listener }.client_auth()
+    }
+
     /// Adds the source of the value to an error in the TLS settings of a listener, and the listener prefix to its key if
     /// the listener has its own value.
     pub fn locate_tls(&self, listener: &Listener, error: SettingError) -> SettingError {

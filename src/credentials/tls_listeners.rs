@@ -102,7 +102,7 @@ impl TlsListeners {
         Self::open_with(config, clock, |listener| {
             load(listener, config).or_else(|why| {
                 // The fallback must not admit clients without a certificate.
-                let client_auth = Loaded::look(listener, config)?.settings.client_auth;
+                let client_auth = config.tls_client_auth(listener);
                 let fallback = load(listener, &of_file).ok();
                 let Some(fallback) =
                     fallback.filter(|(loaded, _)| loaded.settings.client_auth == client_auth)

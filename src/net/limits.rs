@@ -39,7 +39,7 @@ pub struct NetLimits {
     pub local_send_buffer_bytes: Option<usize>,
     /// `socket.listen.backlog.size`
     pub listen_backlog: i32,
-    /// Whether a listener on 0.0.0.0 also accepts IPv6 connections, as in Java.
+    /// Whether a listener on 0.0.0.0 or without a host also accepts IPv6 connections, as in Java.
     pub is_dual_stack: bool,
 }
 

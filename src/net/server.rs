@@ -346,8 +346,9 @@ async fn resolve(host: &str, port: u16, is_dual_stack: bool) -> io::Result<Vec<S
         SocketAddr::from(([0u16; 8], port)),
     );
     match host {
+        "" | "0.0.0.0" if !is_dual_stack => return Ok(vec![ipv4]),
         "" | "::" => return Ok(vec![ipv6, ipv4]),
-        "0.0.0.0" if is_dual_stack => return Ok(vec![ipv4, ipv6]),
+        "0.0.0.0" => return Ok(vec![ipv4, ipv6]),
         _ => {}
     }
     let mut addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
@@ -406,6 +407,8 @@ mod tests {
     async fn the_ipv4_wildcard_includes_ipv6_unless_that_is_disabled() {
         let both: [SocketAddr; 2] = ["0.0.0.0:9092", "[::]:9092"].map(|text| text.parse().unwrap());
         assert_eq!(resolve("0.0.0.0", 9092, true).await.unwrap(), both);
-        assert_eq!(resolve("0.0.0.0", 9092, false).await.unwrap(), both[..1]);
+        for host in ["0.0.0.0", ""] {
+            assert_eq!(resolve(host, 9092, false).await.unwrap(), both[..1]);
+        }
     }
 }

@@ -413,9 +413,9 @@ impl Peer {
         let Some(stores) = &self.settings.security.tls else {
             return opened;
         };
-        match (opened, stores.fallback()) {
+        match (opened, stores.fallback(&self.address)) {
             (Ok(opened), Some(_)) => {
-                stores.confirm();
+                stores.confirm(&self.address);
                 Ok(opened)
             }
             // A node may also reject a client certificate by closing the connection.

@@ -3,7 +3,7 @@
 //! Key stores and trust stores are read at startup. They are read again when a connection is opened after their files
 //! or settings have changed, so expiring certificates can be replaced without a restart. If a store cannot be read, the
 //! previous one remains in use. Replaced files may belong to an authority that the other nodes only trust after their restart, so
-//! the previous stores are kept as a fallback until a connection has succeeded with the new ones (decision 15).
+//! the previous stores are kept as a fallback for each node until a connection has succeeded with the new ones (decision 15).
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use arc_swap::ArcSwapOption;
-use ottla_config::{PeerConnectionSettings, SettingError, TlsClientSettings};
+use ottla_config::{Address, PeerConnectionSettings, SettingError, TlsClientSettings};
 use ottla_security::tls::client;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
@@ -64,8 +64,14 @@ pub(super) struct Stores {
     /// If `None`, the certificate authorities of the operating system are trusted.
     settings: ArcSwapOption<TlsClientSettings>,
     opened: Mutex<Opened>,
-    /// The last working configuration, while that of replaced files is untested.
-    fallback: ArcSwapOption<ClientConfig>,
+    fallback: Mutex<Option<Fallback>>,
+}
+
+/// The configuration from before the store files were replaced.
+struct Fallback {
+    config: Arc<ClientConfig>,
+    /// Nodes that have accepted the new files, and no longer need the fallback.
+    confirmed: Vec<Address>,
 }
 
 struct Opened {
@@ -89,7 +95,7 @@ impl Stores {
         Ok(Self {
             settings: ArcSwapOption::new(settings),
             opened: Mutex::new(opened),
-            fallback: ArcSwapOption::empty(),
+            fallback: Mutex::new(None),
         })
     }
 
@@ -103,9 +109,14 @@ impl Stores {
             match read(settings.as_deref()) {
                 Ok(config) => {
                     let config = Arc::new(config);
-                    let previous = self.fallback().unwrap_or_else(|| opened.config.clone());
-                    self.fallback
-                        .store((opened.settings == settings).then_some(previous));
+                    let mut fallback = self.fallback.lock();
+                    // The key store and the trust store may be replaced one after the other.
+                    let unconfirmed = fallback.take().filter(|last| last.confirmed.is_empty());
+                    let previous = unconfirmed.unwrap_or_else(|| Fallback {
+                        config: opened.config.clone(),
+                        confirmed: Vec::new(),
+                    });
+                    *fallback = (opened.settings == settings).then_some(previous);
                     *opened = Opened {
                         settings,
                         files,
@@ -125,14 +136,20 @@ impl Stores {
         opened.config.clone()
     }
 
-    /// Returns the configuration to use if another node rejects that of [`Self::current`].
-    pub fn fallback(&self) -> Option<Arc<ClientConfig>> {
-        self.fallback.load_full()
+    /// Returns the configuration to use if this node rejects that of [`Self::current`].
+    pub fn fallback(&self, node: &Address) -> Option<Arc<ClientConfig>> {
+        let fallback = self.fallback.lock();
+        let needed = fallback
+            .as_ref()
+            .filter(|fallback| !fallback.confirmed.contains(node));
+        needed.map(|fallback| fallback.config.clone())
     }
 
-    /// Records that another node has accepted the configuration of [`Self::current`].
-    pub fn confirm(&self) {
-        self.fallback.store(None);
+    /// Records that this node has accepted the configuration of [`Self::current`].
+    pub fn confirm(&self, node: &Address) {
+        if let Some(fallback) = &mut *self.fallback.lock() {
+            fallback.confirmed.push(node.clone());
+        }
     }
 }
 
@@ -177,8 +194,12 @@ mod tests {
             file.as_file().set_modified(SystemTime::UNIX_EPOCH).unwrap();
             assert_eq!(!Arc::ptr_eq(&first, &stores.current()), is_reloaded);
         }
-        assert!(Arc::ptr_eq(&first, &stores.fallback().unwrap()));
-        stores.confirm();
-        assert!(stores.fallback().is_none());
+        let [restarted, other] = [1, 2].map(|port| Address {
+            host: "node".to_owned(),
+            port,
+        });
+        stores.confirm(&restarted);
+        assert!(stores.fallback(&restarted).is_none());
+        assert!(Arc::ptr_eq(&first, &stores.fallback(&other).unwrap()));
     }
 }

@@ -33,8 +33,7 @@ pub fn with_load_options<T>(
         irreplaceable_topic_id: &|partition| {
             let topic = image.topics.by_name(&partition.topic)?;
             let state = topic.partitions.get(&partition.partition)?;
-            let is_replaceable = eligible_replicas(state).any(|id| id != node_id);
-            (state.replicas.contains(&node_id) && !is_replaceable).then_some(topic.id)
+            (state.replicas.contains(&node_id) && !is_replaceable(state, node_id)).then_some(topic.id)
         },
         file_delete_delay_ms: config.i64("log.segment.delete.delay.ms"),
     })
@@ -51,6 +50,13 @@ pub fn missing_eligible_replica(dirs: &LogDirs, image: &Image, node_id: i32) -> 
         let mut partitions = shared.map(|(index, _)| TopicPartition::new(&*topic.name, *index));
         partitions.find(|partition| dirs.get(partition).is_none())
     })
+}
+
+/// Returns whether another replica would be elected if this one lost its log. The last leader is elected if all eligible replicas
+/// return from an unclean shutdown.
+fn is_replaceable(state: &Partition, node_id: i32) -> bool {
+    let is_last_leader = state.leader == node_id || state.last_known_elr == [node_id];
+    !is_last_leader && eligible_replicas(state).any(|id| id != node_id)
 }
 
 /// Returns the replicas that the controller elects without an unclean election being enabled.

@@ -25,6 +25,7 @@ use ottla_base::log_limit::LogLimit;
 use ottla_base::{Clock, ErrorCode};
 use ottla_config::AuthorizerSettings;
 use ottla_kraft::ControllerLink;
+use ottla_kraft::controller_client::ANSWER_WAIT_MAX;
 use ottla_metadata::Image;
 use ottla_metadata::controller::unlimited;
 use ottla_peers::PeerError;
@@ -209,6 +210,12 @@ impl DeadLetterWriter {
         let created = if self.has_authorizer {
             let own = self.broker(self.node_id)?;
             own.peer.create_topics(&topics, own.limit).await?
+        } else if let Some(controllers) = self.controller.remote_controllers() {
+            // The shorter limit for the requests of clients would use up the attempts during an outage of the controllers.
+            let created = controllers
+                .requests()
+                .create_topics(&topics, None, ANSWER_WAIT_MAX);
+            created.await.map_err(WriteError::Create)?
         } else {
             let created = self.controller.create_topics(topics, None, unlimited);
             created.await.map_err(WriteError::Create)?

@@ -123,13 +123,15 @@ impl<'a> PartitionChange<'a> {
         self.adding.clear();
     }
 
+    /// A partition whose ISR was empty when ELR was disabled keeps its ELR until it has a leader again.
+    fn tracks_elr(&self) -> bool {
+        self.image.features.is_elr_enabled() || self.partition.isr.is_empty()
+    }
+
     /// Replicas that leave the ISR when it falls below `min_isr` remain eligible leaders: without the minimum nothing
     /// can be committed, so they have all committed records.
-    ///
-    /// A partition whose ISR was empty when ELR was disabled keeps its ELR until it has a leader again.
     fn update_elr(&mut self) {
-        let is_tracked = self.image.features.is_elr_enabled() || self.partition.isr.is_empty();
-        if !is_tracked || self.isr.len() >= self.min_isr {
+        if !self.tracks_elr() || self.isr.len() >= self.min_isr {
             self.elr.clear();
             return;
         }
@@ -207,7 +209,7 @@ impl<'a> PartitionChange<'a> {
     /// of the data.
     fn last_known_leader(&self) -> Option<Elected> {
         match self.partition.last_known_elr.as_slice() {
-            [last] if self.image.features.is_elr_enabled() && self.elr.is_empty() && self.isr.is_empty() => {
+            [last] if self.tracks_elr() && self.elr.is_empty() && self.isr.is_empty() => {
                 // The last known leader may belong to a cancelled reassignment and no longer be a replica.
                 let may_return = self.replicas.contains(last) && self.is_alive(*last);
                 may_return.then_some(unclean(*last))

@@ -62,6 +62,8 @@ fn an_offline_partition_keeps_its_elr_after_elr_was_disabled() {
     let image = cluster(&[(1, false), (2, false)]);
     check(&image, "8,9/-/8,9/8/-1", min_isr, "8,9/-/8,9/8/-1", 0);
     check(&image, "1,9,2/-/2,9/9/-1", min_isr, "1,9,2/2/-/-/2", 1);
+    // Without an eligible replica, the last leader is elected.
+    check(&image, "1,2/-/-/2/-1", min_isr, "1,2/2/-/-/2", 1);
 }
 
 #[test]

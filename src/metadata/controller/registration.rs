@@ -46,8 +46,7 @@ impl Controller {
             } else {
                 // A new process has replaced the old one. Unless the old process shut down cleanly, its unflushed
                 // records are lost.
-                let is_unclean =
-                    image.features.is_elr_enabled() && request.previous_broker_epoch != broker.epoch;
+                let is_unclean = request.previous_broker_epoch != broker.epoch;
                 records = if is_unclean {
                     self.partitions_after_unclean_shutdown(image, broker.id)
                 } else {

@@ -24,7 +24,7 @@ pub struct LoadOptions<'a> {
     /// Returns whether a partition does not exist in the cluster with this topic id (`None` if the directory contains
     /// no id). Stray partitions are renamed to `-stray`.
     pub is_stray: &'a (dyn Fn(&TopicPartition, Option<Uuid>) -> bool + Sync),
-    /// Returns the topic id of a partition, unless this node could fetch its records from another leader.
+    /// Returns the topic id of a partition, unless this node could fetch its records from another replica.
     pub irreplaceable_topic_id: &'a (dyn Fn(&TopicPartition) -> Option<Uuid> + Sync),
     /// Delay before deleted directories are removed.
     pub file_delete_delay_ms: i64,
