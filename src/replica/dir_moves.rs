@@ -2,6 +2,7 @@
 //!
 //! A copy of the log follows the original as a follower replicates its leader. When the copy has almost caught up,
 //! appends are blocked for a short time while the remaining records are copied and the copy replaces the original.
+//! The original is not compacted meanwhile; see [`ottla_storage::cleaner::next_log`].
 
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_storage::batch::AnyBatch;
-use ottla_storage::{AppendError, Log, ReadBound, ReadOptions, StorageError};
+use ottla_storage::{AppendError, Log, ReadBound, ReadError, ReadOptions, StorageError};
 use tokio::time::Instant;
 
 use super::error::ReplicaError;
@@ -19,7 +20,7 @@ use super::partition::Partition;
 /// Maximum number of bytes per copy step.
 const CHUNK_BYTES: usize = 1 << 20;
 /// Maximum number of bytes left to copy when appends are blocked.
-const LAST_CHUNK_BYTES: u64 = 1 << 20;
+const LAST_CHUNK_BYTES: usize = 1 << 20;
 /// Maximum sleep of a throttled move. Afterwards it checks whether it was cancelled or its limit was raised.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Maximum length of a directory name. While a replica is moved, the name of its new directory is the topic name with
@@ -173,21 +174,28 @@ impl Move {
                 self.future
                     .truncate_fully_and_start_at(current.log_start_offset())?;
             }
+            let log_start = current.log_start_offset();
             match self.copy_and_replace(&current, truncations) {
                 Ok(Step::Again) => {}
                 Ok(Step::Done) => return Ok(true),
                 Ok(Step::GivenUp) => return Ok(false),
                 // The original was truncated during the copy. Start again.
                 Err(_) if current.truncations() != truncations => {}
+                // Retention or DeleteRecords has removed the records of a read.
+                Err(ReplicaError::Read(ReadError::OffsetOutOfRange { .. }))
+                    if current.log_start_offset() > log_start => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
     fn copy_and_replace(&self, current: &Arc<Log>, truncations: u64) -> Result<Step, ReplicaError> {
-        while current.size_bytes().saturating_sub(self.future.size_bytes()) > LAST_CHUNK_BYTES {
+        loop {
             if self.future.is_closed() || current.is_closed() {
                 return Ok(Step::GivenUp);
+            }
+            if self.is_almost_copied(current)? {
+                break;
             }
             if let Some(until) = self.manager.cluster.throttles.moved.closed_until() {
                 let pause = until.saturating_duration_since(Instant::now());
@@ -218,6 +226,14 @@ impl Move {
         }
     }
 
+    /// Returns whether the rest can be copied while appends are blocked. The sizes of the logs do not show this, because the
+    /// copy keeps the records that retention has removed from the original.
+    fn is_almost_copied(&self, current: &Log) -> Result<bool, ReplicaError> {
+        let from = self.future.log_end_offset().max(current.log_start_offset());
+        let rest = current.read(&ReadOptions::new(from, LAST_CHUNK_BYTES, ReadBound::LogEnd))?;
+        Ok(!rest.has_more && rest.records_bytes() < LAST_CHUNK_BYTES)
+    }
+
     /// Copies the remaining records and swaps the logs. Appends are blocked meanwhile.
     fn replace_log(&self, current: &Arc<Log>) -> Result<bool, ReplicaError> {
         while self.copy_chunk(current)? {}
@@ -239,6 +255,8 @@ impl Move {
 
     /// Copies the next batches. Returns false if there are none left.
     fn copy_chunk(&self, current: &Log) -> Result<bool, ReplicaError> {
+        // Configuration changes are applied only to the original.
+        self.future.set_config(current.config());
         let copied_to = self.future.log_end_offset();
         // `from` is beyond the end of the copy if the copy is new, or if the original's log start offset has passed
         // everything that was copied.
@@ -328,6 +346,39 @@ mod tests {
             (led.log().dir_id(), led.log().log_end_offset()),
             (node.dirs[1], 30_000)
         );
+    }
+
+    #[test]
+    fn the_copy_gets_the_settings_that_change_during_the_move() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        let led = node.partition(0);
+        let begun = node.manager.start_move(led.name(), node.dirs[1]);
+        node.set_config("t", "retention.ms", "-1");
+        assert!(begun.unwrap().unwrap().run().unwrap());
+        assert_eq!(led.log().config().retention_ms, -1);
+    }
+
+    #[test]
+    fn deleted_records_in_the_copy_do_not_count_as_progress() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        node.set_config("t", "segment.bytes", "1048576");
+        let led = node.partition(0);
+        while led.log().segments().len() < 7 {
+            led.append_blocking(batch(1000), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+        }
+        let begun = node.manager.start_move(led.name(), node.dirs[1]);
+        let (begun, log) = (begun.unwrap().unwrap(), led.log());
+        let start = log.segments()[4].base_offset();
+        while begun.future.log_end_offset() < start {
+            begun.copy_chunk(&log).unwrap();
+        }
+        log.delete_records_before(start).unwrap();
+        assert_eq!(log.apply_retention(0).unwrap(), 4);
+        assert!(!begun.is_almost_copied(&log).unwrap());
+        assert!(begun.run().unwrap());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use ottla_storage::{AppendError, ReadError, StorageError};
 /// Error of a partition operation. [`ReplicaError::code`] returns the error code for the client.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
-    #[error("this node does not host the partition")]
+    #[error("the topic was deleted")]
     UnknownPartition,
     #[error("this node is not the partition's leader")]
     NotLeader,

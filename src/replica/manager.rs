@@ -310,7 +310,7 @@ impl ReplicaManager {
             Ok(leader) => Ok((leader, partition)),
             Err(error) => {
                 // Wake all waiting requests, because they can no longer succeed.
-                partition.retire();
+                partition.retire(false);
                 Err(error)
             }
         });
@@ -388,7 +388,7 @@ impl ReplicaManager {
             Some(Entry::Online(partition)) => {
                 *deleted += partition.traffic_counts();
                 drop(deleted);
-                partition.retire();
+                partition.retire(self.image().topics.by_id(topic.id).is_none());
                 self.cancel_move(partition.name());
                 Some(partition.log())
             }

@@ -73,7 +73,9 @@ enum Role {
         epoch: i32,
     },
     /// The replica was removed from this node, or its topic was deleted.
-    Gone,
+    Gone {
+        is_topic_deleted: bool,
+    },
     Follower {
         epoch: i32,
         leader: i32,
@@ -98,15 +100,17 @@ impl Role {
         match self {
             Self::Idle { epoch } | Self::Follower { epoch, .. } => *epoch,
             Self::Leader(leadership) => leadership.epoch,
-            Self::Gone => i32::MAX,
+            Self::Gone { .. } => i32::MAX,
         }
     }
 
     fn leadership(&self) -> Result<&Leadership, ReplicaError> {
         match self {
             Self::Leader(leadership) => Ok(leadership),
-            Self::Gone => Err(ReplicaError::UnknownPartition),
-            Self::Idle { .. } | Self::Follower { .. } => Err(ReplicaError::NotLeader),
+            Self::Gone {
+                is_topic_deleted: true,
+            } => Err(ReplicaError::UnknownPartition),
+            _ => Err(ReplicaError::NotLeader),
         }
     }
 }
@@ -254,9 +258,9 @@ impl Partition {
     }
 
     /// Marks the partition as removed from this node and wakes all waiting requests, which then fail.
-    pub(super) fn retire(&self) {
+    pub(super) fn retire(&self, is_topic_deleted: bool) {
         let mut role = self.role.write();
-        *role = Role::Gone;
+        *role = Role::Gone { is_topic_deleted };
         self.traffic.resign(self.log.load().log_end_offset());
         drop(role);
         self.waiters.wake();
@@ -579,8 +583,8 @@ impl Leadership {
 }
 
 fn check_epoch(role: &Role, current_leader_epoch: i32) -> Result<(), ReplicaError> {
-    if matches!(role, Role::Gone) {
-        return Err(ReplicaError::UnknownPartition);
+    if matches!(role, Role::Gone { .. }) {
+        return role.leadership().map(drop);
     }
     if current_leader_epoch == NO_EPOCH {
         return Ok(());

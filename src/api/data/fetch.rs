@@ -25,7 +25,7 @@ use ottla_wire::{Body, TopicKey};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-use super::fetch_read::{FetchRead, ReadPlan, Reader};
+use super::fetch_read::{FetchRead, Location, ReadPlan, Reader};
 use super::fetch_response::encode;
 use super::fetch_session::{self, FetchContext, NO_SESSION, SessionResponse};
 use super::fetch_session_cache::FetchSessionCache;
@@ -354,7 +354,10 @@ fn reader(ctx: &Ctx, request: &FetchRequest) -> Reader {
     // Only versions that support a preferred read replica have a rack in the request.
     let is_placed = ctx.node.fetch.is_rack_aware && !request.rack_id.is_empty();
     Reader::Consumer {
-        rack: is_placed.then(|| request.rack_id.to_string()),
+        location: is_placed.then(|| Location {
+            rack: request.rack_id.to_string(),
+            listener: ctx.connection.listener.name.clone(),
+        }),
     }
 }
 

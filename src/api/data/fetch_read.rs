@@ -26,13 +26,20 @@ pub(super) struct ReadPlan {
 #[derive(Clone)]
 pub(super) enum Reader {
     Consumer {
-        /// Rack of the consumer, if it may be redirected to a nearby replica (KIP-392).
-        rack: Option<String>,
+        /// Set if the consumer may be redirected to a nearby replica (KIP-392).
+        location: Option<Location>,
     },
     Follower {
         replica_id: i32,
         broker_epoch: i64,
     },
+}
+
+/// Rack of a consumer, and the listener to which it is connected.
+#[derive(Clone)]
+pub(super) struct Location {
+    pub rack: String,
+    pub listener: String,
 }
 
 impl Reader {
@@ -145,9 +152,11 @@ impl ReadPlan {
         };
         let mut result = replica.read(&request)?;
         match &self.reader {
-            Reader::Consumer { rack: None } => {}
-            Reader::Consumer { rack: Some(rack) } => {
-                result.preferred_replica = replica.preferred_replica(rack, partition.fetch_offset);
+            Reader::Consumer { location: None } => {}
+            Reader::Consumer {
+                location: Some(Location { rack, listener }),
+            } => {
+                result.preferred_replica = replica.preferred_replica(rack, listener, partition.fetch_offset);
                 if result.preferred_replica.is_some() {
                     (result.slice, result.new_batch) = (None, None);
                 }
@@ -214,7 +223,7 @@ mod tests {
                 .iter()
                 .map(|(index, ..)| Ok(node.partition(*index)))
                 .collect(),
-            reader: Reader::Consumer { rack: None },
+            reader: Reader::Consumer { location: None },
             bound: ReadBound::HighWatermark,
             leader_only: true,
             max_bytes,

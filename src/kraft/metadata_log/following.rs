@@ -19,8 +19,13 @@ impl MetadataLog {
         let this = Self::of(log);
         let mut loaded = this.load_snapshot()?;
         let end = loaded.replay.image().offset + 1;
-        if this.log().log_end_offset() < end {
-            // The node stopped after it had completed the snapshot, but before it had truncated the log.
+        let is_of_earlier_epoch = this
+            .log()
+            .latest_epoch()
+            .is_some_and(|epoch| epoch < loaded.epoch);
+        if this.log().log_end_offset() < end || is_of_earlier_epoch {
+            // The node stopped after it had fetched the snapshot, but before it had truncated the log. Records of an earlier
+            // epoch after the end of the snapshot were never committed.
             this.log().truncate_fully_and_start_at(end)?;
         }
         loaded.epoch = loaded.epoch.max(this.log().latest_epoch().unwrap_or(0));
@@ -53,7 +58,7 @@ impl MetadataLog {
 
     /// Returns the epoch of the last record in this log, committed or not.
     pub fn last_epoch(&self, loaded: &Loaded) -> i32 {
-        // After a crash during the installation of a snapshot, the log may still have an older epoch.
+        // After the installation of a snapshot, the log has no epoch.
         let applied = loaded.replay.image().epoch;
         self.log().latest_epoch().unwrap_or(0).max(applied)
     }
@@ -248,6 +253,18 @@ mod tests {
         fs::write(log.snapshot_part(later), golden(&SNAPSHOT.file_name())).unwrap();
         let installed = log.install_snapshot(later).unwrap();
         assert_eq!((log.log().latest_epoch(), log.last_epoch(&installed)), (None, 5));
+    }
+
+    #[test]
+    fn a_snapshot_of_a_later_epoch_replaces_a_longer_log_at_startup() {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, _) = follow(dir.path());
+        log.append_fetched(&golden(LOG), 2, 0).unwrap();
+        let later = SnapshotId { epoch: 5, ..SNAPSHOT };
+        fs::write(log.dir().join(later.file_name()), golden(&SNAPSHOT.file_name())).unwrap();
+        drop(log);
+        let (log, loaded) = follow(dir.path());
+        assert_eq!((log.log().log_end_offset(), log.last_epoch(&loaded)), (49, 5));
     }
 
     #[test]

@@ -279,13 +279,14 @@ impl LeaderLog {
         if offset <= start {
             let mut snapshots = list_snapshots(&self.dir)?;
             snapshots.retain(|(id, _)| id.end_offset > 0);
-            let goes_on_behind = SnapshotId {
+            let position = SnapshotId {
                 end_offset: offset,
                 epoch: last_epoch,
             };
-            let is_behind_oldest = snapshots.first().is_some_and(|(id, _)| *id == goes_on_behind);
+            // After the installation of a snapshot, the older ones end before the log start offset.
+            let is_at_snapshot = snapshots.iter().any(|(id, _)| *id == position);
             return match snapshots.last() {
-                _ if offset == start && is_behind_oldest => Ok(None),
+                _ if offset == start && is_at_snapshot => Ok(None),
                 Some((newest, _)) => Ok(Some(FetchResult::Snapshot(*newest))),
                 None if start == 0 => Ok(None),
                 None => Err(MetadataLogError::NoSnapshot {
@@ -500,6 +501,8 @@ mod tests {
         assert_eq!(fetch(ask(0, 0)).await, FetchResult::Snapshot(id));
         assert!(matches!(fetch(ask(2, 1)).await, FetchResult::Records(_)));
         log.log().delete_records_before(5).unwrap();
+        let older = SnapshotId { end_offset: 1, ..id };
+        std::fs::write(log.dir().join(older.file_name()), b"an older snapshot").unwrap();
         assert_eq!(fetch(ask(2, 1)).await, FetchResult::Snapshot(id));
         assert_eq!(fetch(ask(5, 0)).await, FetchResult::Snapshot(id));
         assert!(matches!(fetch(ask(5, 1)).await, FetchResult::Records(_)));

@@ -9,7 +9,7 @@ use super::configs::{MIN_ISR, config_record};
 use super::{Controller, Outcome, Problem};
 use crate::features::{self, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use crate::image::{ConfigKind, ConfigResource, Image};
-use crate::records::{FeatureLevelRecord, Record};
+use crate::records::{ClearElrRecord, FeatureLevelRecord, Record};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeType {
@@ -53,6 +53,7 @@ impl Controller {
             }));
             if update.name == ELR_VERSION && update.level > 0 {
                 records.extend(self.min_isr_for_elr(image));
+                records.extend(clear_outdated_elrs(image));
             }
         }
         if validate_only {
@@ -97,6 +98,19 @@ impl Controller {
             )),
         }
     }
+}
+
+/// Returns the records that clear the ELRs from before ELR was disabled. Since then, a leader may have committed records with a
+/// lower `min.insync.replicas`. This does not apply to partitions with an empty ISR.
+fn clear_outdated_elrs(image: &Image) -> impl Iterator<Item = Record> {
+    let outdated = image.topics.iter().filter(|topic| {
+        let mut partitions = topic.partitions.values();
+        partitions.any(|partition| !partition.isr.is_empty() && !partition.elr.is_empty())
+    });
+    outdated.map(|topic| {
+        let topic_name = topic.name.to_string();
+        ClearElrRecord { topic_name }.into()
+    })
 }
 
 fn invalid_update(FeatureUpdate { name, level, .. }: &FeatureUpdate, why: &str) -> Problem {
@@ -201,6 +215,7 @@ fn check_metadata_version(image: &Image, update: &FeatureUpdate) -> Result<(), P
 mod tests {
     use super::*;
     use crate::controller::tests::{config, image_of};
+    use crate::records::{PartitionRecord, TopicRecord};
 
     #[test]
     fn eligible_leaders_need_a_version_that_can_name_them() {
@@ -236,6 +251,35 @@ mod tests {
         };
         let outcome = Controller::new(config(), 1).update_features(&draft.image, &[update], false);
         assert!(outcome.unwrap().records.contains(&of_broker(None)));
+    }
+
+    #[test]
+    fn enabling_elr_again_clears_the_elrs_of_topics_with_a_leader() {
+        let image = image_of(&[], &[(METADATA_VERSION, 23)]);
+        let mut draft = crate::controller::Draft::new(&image);
+        for (id, name, isr) in [(7, "online", vec![1]), (8, "offline", vec![])] {
+            let (name, topic_id) = (name.to_owned(), ottla_base::Uuid::from_u128(id));
+            draft.push(TopicRecord { name, topic_id }).unwrap();
+            let partition = PartitionRecord {
+                topic_id,
+                replicas: vec![1, 2],
+                isr,
+                eligible_leader_replicas: Some(vec![2]),
+                ..PartitionRecord::default()
+            };
+            draft.push(partition).unwrap();
+        }
+        let update = FeatureUpdate {
+            name: ELR_VERSION.into(),
+            level: 1,
+            upgrade_type: UpgradeType::Upgrade,
+        };
+        let outcome = Controller::new(config(), 1).update_features(&draft.image, &[update], false);
+        for record in outcome.unwrap().records {
+            draft.push(record).unwrap();
+        }
+        let elr_of = |topic| draft.image.partition(topic, 0).unwrap().elr.clone();
+        assert_eq!((elr_of("online"), elr_of("offline")), (vec![], vec![2]));
     }
 
     #[test]

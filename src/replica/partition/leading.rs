@@ -175,14 +175,17 @@ impl Partition {
         }
     }
 
-    /// Returns the preferred read replica for a consumer in `rack`, or `None` if that is this one (KIP-392).
-    pub fn preferred_replica(&self, rack: &str, offset: i64) -> Option<i32> {
+    /// Returns the preferred read replica for a consumer in `rack`, or `None` if that is this one (KIP-392). The consumer
+    /// can reach only brokers that have its `listener`.
+    pub fn preferred_replica(&self, rack: &str, listener: &str, offset: i64) -> Option<i32> {
         let role = self.look();
         let leadership = role.leadership().ok().filter(|leadership| !leadership.is_alone)?;
         let image = self.cluster.now().image;
         let is_in_rack = |id: i32| {
             let broker = image.active_broker(id);
-            broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
+            broker.is_some_and(|broker| {
+                broker.rack.as_deref() == Some(rack) && broker.endpoint(listener).is_some()
+            })
         };
         if is_in_rack(self.cluster.node_id) {
             return None;

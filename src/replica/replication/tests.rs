@@ -556,7 +556,7 @@ fn partitions_that_move_to_another_fetcher_leave_the_session() {
 fn a_replica_that_is_assigned_again_replaces_the_removed_one() {
     let now = Instant::now();
     let (node, mut schedule) = scheduled(now);
-    node.partition(0).retire();
+    node.partition(0).retire(true);
     let (again, _) = scheduled(now);
     schedule.add(again.partition(0));
     assert_eq!(

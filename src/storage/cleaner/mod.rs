@@ -110,11 +110,18 @@ pub struct Found {
 
 /// Selects the compacted log with the highest priority. A log whose state cannot be read is excluded from compaction
 /// until the next start, unless its files have been removed in the meantime or the error is transient.
+///
+/// Skips logs that are moving to another directory: the copy would miss tombstones and abort markers, but keep the records
+/// that they apply to. A compaction that is already running may finish, because it removes those only if an earlier one has
+/// removed their records.
 pub fn next_log(dirs: &LogDirs, now_ms: i64) -> Found {
     let mut found = Found::default();
     for log in dirs.logs() {
         let config = log.config();
         if !config.cleanup_compact || log.is_closed() || log.is_offline() || !log.cleaning().is_idle() {
+            continue;
+        }
+        if dirs.future_log(log.topic_partition()).is_some() {
             continue;
         }
         match Cleanable::of(&log, now_ms) {
