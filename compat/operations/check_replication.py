@@ -141,7 +141,7 @@ def settings_during_move(ctx):
 def compaction_during_move(ctx):
     cluster = Cluster(ctx, 1, 0, log_dirs=2)
     cluster.create("t", [1], segment_bytes=MIB, **COMPACTED)
-    cluster.write("t", ("deleted", "old"), *[(key, "x" * 900_000) for key in numbered(6)])
+    cluster.write("t", ("deleted", "deleted value"), *[(key, "x" * 900_000) for key in numbered(6)])
     move = DiskMove(cluster[1])
     cluster.write("t", ("deleted", None))
     # The cleaner has time to remove the record, and then the tombstone.
@@ -149,13 +149,10 @@ def compaction_during_move(ctx):
         cluster.write("t", ("other", "v"))
         time.sleep(0.3)
     move.finish()
-    records = _records.visible(_records.decode(contents(cluster[1].replica_dir("t"))), [])
-    expect_eq({record.key: record.value for record in records}.get(b"deleted"), None, "last value of the deleted key")
-    cluster.write("t", ("other", "outdated"))
-    eventually(lambda: cluster.write("t", ("other", "v")) or b"outdated" not in contents(cluster[1].replica_dir("t")), "compaction resumes", 30)
+    eventually(lambda: cluster.write("t", ("other", "v")) or b"deleted value" not in contents(cluster[1].replica_dir("t")), "compaction removes the record", 20)
 
 
-@scenario("a move between disks stays throttled when the start of the log is deleted")
+@scenario("a move between disks continues, and stays throttled when the start of the log is deleted")
 def deletion_during_move(ctx):
     cluster = Cluster(ctx, 1, 0, log_dirs=2)
     cluster.create("t", [1], segment_bytes=MIB)
@@ -163,7 +160,9 @@ def deletion_during_move(ctx):
     move = DiskMove(cluster[1], 500_000)
     eventually(lambda: len(move.copied()) > 6 * MIB, "a part of the log is copied", 40)
     move.throttle(1)
-    delete_records(cluster, 23)
+    # Apache Kafka responds only when the copy has the new log start offset, too.
+    cluster[1].call("DeleteRecords", Topics=[{"Name": "t", "Partitions": [{"Offset": 23}]}], TimeoutMs=100)
+    eventually(lambda: cluster.offsets("t") == (23, 30), "the records are deleted")
     stays(lambda: not move.is_complete(), "the remaining records are throttled", 4)
     move.finish()
     expect_eq(cluster.offsets("t"), (23, 30), "offsets")

@@ -230,8 +230,12 @@ impl Move {
     /// copy keeps the records that retention has removed from the original.
     fn is_almost_copied(&self, current: &Log) -> Result<bool, ReplicaError> {
         let from = self.future.log_end_offset().max(current.log_start_offset());
-        let rest = current.read(&ReadOptions::new(from, LAST_CHUNK_BYTES, ReadBound::LogEnd))?;
-        Ok(!rest.has_more && rest.records_bytes() < LAST_CHUNK_BYTES)
+        // A read ends with its segment.
+        let next = current.read(&ReadOptions::new(from, LAST_CHUNK_BYTES, ReadBound::LogEnd))?;
+        let segments = current.segments();
+        let later = segments.iter().filter(|segment| segment.base_offset() > from);
+        let later_bytes: u64 = later.map(|segment| segment.size_bytes()).sum();
+        Ok(next.records_bytes() as u64 + later_bytes < LAST_CHUNK_BYTES as u64)
     }
 
     /// Copies the remaining records and swaps the logs. Appends are blocked meanwhile.

@@ -262,6 +262,7 @@ mod tests {
             draft.push(TopicRecord { name, topic_id }).unwrap();
             let partition = PartitionRecord {
                 topic_id,
+                partition_id: 0,
                 replicas: vec![1, 2],
                 isr,
                 eligible_leader_replicas: Some(vec![2]),
