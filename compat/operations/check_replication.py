@@ -158,12 +158,13 @@ def deletion_during_move(ctx):
     cluster.create("t", [1], segment_bytes=MIB)
     fill(cluster, 30)
     move = DiskMove(cluster[1], 500_000)
-    eventually(lambda: len(move.copied()) > 6 * MIB, "a part of the log is copied", 40)
+    eventually(lambda: len(move.copied()) > 8 * MIB, "a part of the log is copied", 40)
     move.throttle(1)
     # Apache Kafka responds only when the copy has the new log start offset, too.
     cluster[1].call("DeleteRecords", Topics=[{"Name": "t", "Partitions": [{"Offset": 23}]}], TimeoutMs=100)
     eventually(lambda: cluster.offsets("t") == (23, 30), "the records are deleted")
-    stays(lambda: not move.is_complete(), "the remaining records are throttled", 4)
+    # Each segment has one record.
+    stays(lambda: all(int(segment.stem) < 27 for segment in move.destination.glob("t-0*/*.log")), "the remaining records are throttled", 8)
     move.finish()
     expect_eq(cluster.offsets("t"), (23, 30), "offsets")
 
