@@ -3,6 +3,9 @@
 //! Brokers that are shutting down or whose log directories are all cordoned are excluded. Each partition starts one
 //! broker later than the previous one, so that leaders are distributed evenly. Fenced brokers come last in their rack
 //! and are never the first replica.
+//!
+//! The order is shuffled again after as many partitions as there are unfenced brokers. With a fixed order, all partitions
+//! of a leader would have the same followers, and with several racks only some brokers would lead.
 
 use std::collections::BTreeMap;
 
@@ -27,10 +30,11 @@ pub fn place(
     replication_factor: usize,
     random: &mut Random,
 ) -> Result<Vec<Vec<i32>>, Problem> {
+    // A broker is fenced when its controlled shutdown ends, but keeps the flag until it registers again.
     let usable: Vec<_> = image
         .brokers
         .values()
-        .filter(|broker| !broker.in_controlled_shutdown && !broker.is_cordoned())
+        .filter(|broker| (broker.fenced || !broker.in_controlled_shutdown) && !broker.is_cordoned())
         .collect();
     let refuse = |message: String| Problem::new(ErrorCode::InvalidReplicationFactor, message);
     if usable.len() < replication_factor {
@@ -41,7 +45,8 @@ pub fn place(
             usable.len()
         )));
     }
-    if usable.iter().all(|broker| broker.fenced) {
+    let unfenced = usable.iter().filter(|broker| !broker.fenced).count();
+    if unfenced == 0 {
         return Err(refuse(format!(
             "Unable to replicate the partition {replication_factor} time(s): All brokers are currently fenced or in \
              controlled shutdown."
@@ -57,14 +62,17 @@ pub fn place(
         };
         list.push(broker.id);
     }
-    let mut racks: Vec<Rack> = racks.into_values().collect();
-    for rack in &mut racks {
-        random.shuffle(&mut rack.unfenced);
-        random.shuffle(&mut rack.fenced);
-    }
-    random.shuffle(&mut racks);
-    let mut placer = Placer { racks, next_rack: 0 };
-    Ok((0..count).map(|_| placer.next(replication_factor)).collect())
+    let mut placer = Placer {
+        racks: racks.into_values().collect(),
+        next_rack: 0,
+    };
+    let placed = (0..count).map(|index| {
+        if index % unfenced == 0 {
+            placer.shuffle(random);
+        }
+        placer.next(replication_factor)
+    });
+    Ok(placed.collect())
 }
 
 #[derive(Default)]
@@ -81,6 +89,14 @@ struct Placer {
 }
 
 impl Placer {
+    fn shuffle(&mut self, random: &mut Random) {
+        for rack in &mut self.racks {
+            random.shuffle(&mut rack.unfenced);
+            random.shuffle(&mut rack.fenced);
+        }
+        random.shuffle(&mut self.racks);
+    }
+
     fn next(&mut self, replication_factor: usize) -> Vec<i32> {
         let mut replicas = Vec::with_capacity(replication_factor);
         let first = self.next_leader_rack();
@@ -128,6 +144,8 @@ impl Rack {
 mod tests {
     use super::*;
     use crate::controller::tests::cluster;
+    use crate::delta::Delta;
+    use crate::records::RegisterBrokerRecord;
     use std::collections::BTreeSet;
 
     fn placed(image: &Image, count: usize, factor: usize) -> Vec<Vec<i32>> {
@@ -144,6 +162,44 @@ mod tests {
             assert_eq!(replicas.iter().collect::<BTreeSet<_>>().len(), 2);
         }
         assert_eq!(leads.into_values().collect::<Vec<_>>(), vec![3, 3, 3]);
+    }
+
+    fn registered(brokers: impl IntoIterator<Item = RegisterBrokerRecord>) -> Image {
+        let mut image = cluster(&[]);
+        for broker in brokers {
+            let applied = image.apply(&broker.into(), image.offset + 1, &mut Delta::default());
+            applied.unwrap();
+        }
+        image
+    }
+
+    #[test]
+    fn every_broker_leads_with_followers_on_all_brokers_of_the_other_racks() {
+        let image = registered((0..9).map(|broker_id| RegisterBrokerRecord {
+            broker_id,
+            rack: Some((broker_id % 3).to_string()),
+            fenced: false,
+            ..RegisterBrokerRecord::default()
+        }));
+        let pairs: BTreeSet<Vec<i32>> = placed(&image, 5000, 2).into_iter().collect();
+        assert!(pairs.iter().all(|pair| pair[0] % 3 != pair[1] % 3));
+        assert_eq!(pairs.len(), 9 * 6);
+    }
+
+    #[test]
+    fn a_broker_gets_replicas_again_after_its_controlled_shutdown_has_ended() {
+        let states = [(1, false, false), (2, true, true), (3, false, true)];
+        let image =
+            registered(states.map(
+                |(broker_id, fenced, in_controlled_shutdown)| RegisterBrokerRecord {
+                    broker_id,
+                    fenced,
+                    in_controlled_shutdown,
+                    ..RegisterBrokerRecord::default()
+                },
+            ));
+        assert_eq!(placed(&image, 3, 2), vec![vec![1, 2]; 3]);
+        assert!(place(&image, 1, 3, &mut Random::new(1)).is_err());
     }
 
     #[test]
