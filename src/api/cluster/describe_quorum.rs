@@ -50,7 +50,7 @@ pub fn handle(ctx: &Ctx, request: DescribeQuorumRequest) -> Reply<DescribeQuorum
     });
     let response = DescribeQuorumResponse::default().with_topics(topics.collect());
     Reply::Now(match ctx.api_version {
-        NODES_FROM.. if is_described => response.with_nodes(nodes(&image, &voters(ctx, &image))),
+        NODES_FROM.. if is_described => response.with_nodes(nodes(ctx, &image)),
         _ => response,
     })
 }
@@ -130,25 +130,35 @@ fn voters(ctx: &Ctx, image: &Image) -> Vec<ReplicaKey> {
     ctx.node.config.voters.iter().map(key).collect()
 }
 
-/// Returns the voters with their registered endpoints.
-fn nodes(image: &Image, voters: &[ReplicaKey]) -> Vec<Node> {
-    let votes = |id: i32| voters.iter().any(|voter| voter.id == id);
-    let controllers = image
-        .controllers
-        .values()
-        .filter(|controller| votes(controller.id));
-    let nodes = controllers.map(|controller| {
-        let listeners = controller.endpoints.iter().map(|endpoint| {
+/// Returns the voters with the endpoints at which the quorum connects to them.
+fn nodes(ctx: &Ctx, image: &Image) -> Vec<Node> {
+    let node = |id: i32, endpoints: &[(String, String, u16)]| {
+        let listeners = endpoints.iter().map(|(name, host, port)| {
             Listener::default()
-                .with_name(StrBytes::from_string(endpoint.name.clone()))
-                .with_host(StrBytes::from_string(endpoint.host.clone()))
-                .with_port(endpoint.port)
+                .with_name(StrBytes::from_string(name.clone()))
+                .with_host(StrBytes::from_string(host.clone()))
+                .with_port(*port)
         });
         Node::default()
-            .with_node_id(BrokerId(controller.id))
+            .with_node_id(BrokerId(id))
             .with_listeners(listeners.collect())
-    });
-    nodes.collect()
+    };
+    if image.features.kraft_version > 0 {
+        return image
+            .voters
+            .iter()
+            .map(|voter| node(voter.id, &voter.endpoints))
+            .collect();
+    }
+    let config = &ctx.node.config;
+    let listener = config
+        .listeners
+        .controller_names
+        .first()
+        .cloned()
+        .unwrap_or_default();
+    let of_file = |voter: &Voter| node(voter.id, &[(listener.clone(), voter.host.clone(), voter.port)]);
+    config.voters.iter().map(of_file).collect()
 }
 
 fn unknown(index: i32) -> PartitionData {

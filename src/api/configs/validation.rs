@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 
 use super::{BROKER_LOGGER, authorize, dynamic_configs, effective, forwarded_changes, loggers};
 use crate::authorizer::Operation;
-use crate::{Ctx, Reply};
+use crate::{Ctx, Reply, sasl};
 
 /// A resource of an AlterConfigs or IncrementalAlterConfigs request.
 pub(super) struct RequestedResource {
@@ -264,6 +264,12 @@ fn check(
     authorize(ctx, Operation::AlterConfigs, Some(kind), &resource.name)?;
     let changes = resource.keys.iter().map(change).collect::<Result<Vec<_>, _>>()?;
     let name = ConfigResource::new(kind, resource.name.as_str());
+    if kind == ConfigKind::Broker
+        && ctx.connection.listener.is_controller
+        && !sasl::is_forwarded(&ctx.connection)
+    {
+        check_only_uncordons(image, &name, &changes)?;
+    }
     let to_come = match kind {
         ConfigKind::Broker if is_for_other_broker(ctx, &name) => None,
         ConfigKind::Broker => Some(check_broker(ctx, image, &name, &changes, replaces_all)?),
@@ -306,6 +312,29 @@ fn change(key: &RequestedKey) -> Result<Change, ConfigError> {
         op,
         value: key.value.clone(),
     })
+}
+
+/// A controller does not know the log directories of a broker. Requests that no broker has validated may therefore only
+/// remove entries from `cordoned.log.dirs` (KIP-1066).
+fn check_only_uncordons(
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[Change],
+) -> Result<(), ConfigError> {
+    const KEY: &str = "cordoned.log.dirs";
+    let Some(change) = changes.iter().find(|change| change.key == KEY) else {
+        return Ok(());
+    };
+    let before = image.configs.value(resource, KEY);
+    let after = apply(Scope::Broker, before, change)?.unwrap_or_default();
+    let is_cordoned = |dir: &str| before.unwrap_or_default().split(',').any(|old| old.trim() == dir);
+    let mut dirs = after.split(',').map(str::trim);
+    match dirs.find(|dir| !dir.is_empty() && !is_cordoned(dir)) {
+        None => Ok(()),
+        Some(dir) => Err(ConfigError::invalid(format!(
+            "A controller cannot add {dir} to {KEY}; send the request to the broker."
+        ))),
+    }
 }
 
 /// Returns whether this node is the controller and the request concerns another node, which has already validated it.

@@ -14,6 +14,8 @@ use crate::records::{Record, RemoveAccessControlEntryRecord};
 
 /// Maximum number of records per request, as in Kafka.
 const RECORDS_MAX: usize = 10_000;
+/// Maximum number of ACLs in a DeleteAcls response, which lists an ACL for each filter that matches it.
+const MATCHES_MAX: usize = 100_000;
 /// Maximum number of comparisons between filters and ACLs per request. They take about 100 ms of the controller thread.
 const COMPARISONS_MAX: usize = 20_000_000;
 
@@ -82,8 +84,13 @@ impl Controller {
                 deleted.insert(**id);
                 matches += 1;
             }
-            if matches > RECORDS_MAX {
+            if deleted.len() > RECORDS_MAX {
                 return refuse(format!("One request can delete at most {RECORDS_MAX} ACLs."));
+            }
+            if matches > MATCHES_MAX {
+                return refuse(format!(
+                    "The filters have more than {MATCHES_MAX} matches in total."
+                ));
             }
             response.push(matching.map(|acls| acls.into_iter().map(|(_, acl)| acl.clone()).collect()));
         }
@@ -271,7 +278,8 @@ mod tests {
             (0, refused.clone()),
             "comparisons"
         );
-        assert_eq!(delete(vec![filter(None, 3); 3]), (0, refused), "matches");
+        assert_eq!(delete(vec![filter(None, 3); 20]), (5000, vec![]));
+        assert_eq!(delete(vec![filter(None, 3); 21]), (0, refused), "matches");
     }
 
     #[test]

@@ -171,7 +171,23 @@ pub fn ongoing(image: &Image, of: Option<&[TopicPartition]>) -> Vec<OngoingReass
     reassignments
 }
 
-/// Returns the replication factor without the replicas that a reassignment adds.
+/// Returns the replication factor that the partition has after its current reassignment, if any.
 fn factor_of(partition: &Partition) -> usize {
-    partition.replicas.len() - partition.adding.len()
+    partition.replicas.len() - partition.removing.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_replication_factor_during_a_reassignment_is_that_of_the_target() {
+        let partition = Partition {
+            replicas: vec![2, 3, 1],
+            adding: vec![2, 3],
+            removing: vec![1],
+            ..Partition::default()
+        };
+        assert_eq!(factor_of(&partition), 2);
+    }
 }
