@@ -110,9 +110,9 @@ class Node(Broker):
         connection = Connection(Schemas(KAFKA_HOME / "libs"), f"127.0.0.1:{self.apps_port if user else self.port}")
         return _log_in(connection, user, user) if user else connection
 
-    def call(self, api, user=None, wait_s=30, **fields):
+    def call(self, api, user=None, wait_s=30, version=None, **fields):
         """Sends a request on a new connection. A network error is a CheckFailed, which eventually() retries."""
-        return self._call(lambda: self.connect(user), api, fields, wait_s)
+        return self._call(lambda: self.connect(user), api, fields, wait_s, version)
 
     def call_controller(self, api, **fields):
         def connect():
@@ -176,11 +176,11 @@ class Node(Broker):
                     return segment.write_bytes(data)
         raise CheckFailed(f"node {self.id} has no batch with offset {offset}")
 
-    def _call(self, connect, api, fields, wait_s=30):
+    def _call(self, connect, api, fields, wait_s=30, version=None):
         try:
             with closing(connect()) as connection:
                 connection.socket.settimeout(wait_s)
-                response = connection.call(api, VERSIONS[api], fields)
+                response = connection.call(api, VERSIONS[api] if version is None else version, fields)
         except OSError as error:
             raise CheckFailed(f"{api} request to node {self.id} failed: {error}") from None
         expect(response, f"node {self.id} closed the connection after a {api} request")
