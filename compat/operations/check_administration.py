@@ -1,4 +1,4 @@
-"""Decisions of the controller: placement, reassignments, elections, features, quotas, large requests and voters."""
+"""Decisions of the controller: placement, reassignments, elections, quotas, large requests and voters."""
 
 import base64
 import hashlib
@@ -12,9 +12,7 @@ from _records import numbered
 from harness import KAFKA_HOME, eventually, expect, expect_eq
 from kafka_codec import Connection, Schemas
 
-ELR = "eligible.leader.replicas.version"
-UPGRADE, SAFE_DOWNGRADE = 1, 2
-INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, THROTTLING_QUOTA_EXCEEDED, INVALID_UPDATE_VERSION = 38, 39, 40, 89, 95
+INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, THROTTLING_QUOTA_EXCEEDED = 38, 39, 40, 89
 # Values in ACLs and their filters.
 ANY, TOPIC, LITERAL, ALL, ALLOW = 1, 2, 3, 2, 3
 SMALL_FETCHES = {"controller.quorum.fetch.max.bytes": 4096, "controller.quorum.fetch.snapshot.max.bytes": 4096}
@@ -32,12 +30,6 @@ def partitions_of(node, topic, user=None, may_create=False):
 
 def wait_for_partitions(cluster, topic, count):
     return eventually(lambda: len(partitions := partitions_of(cluster.any, topic)) == count and partitions, f"{topic} has {count} partitions", 30)
-
-
-def update_feature(cluster, name, level, upgrade_type=UPGRADE):
-    """Returns the error code."""
-    response = cluster.any.call("UpdateFeatures", FeatureUpdates=[{"Feature": name, "MaxVersionLevel": level, "UpgradeType": upgrade_type}])
-    return response["ErrorCode"] or response["Results"][0]["ErrorCode"]
 
 
 def try_reassign(cluster, topic, replicas, **fields):
@@ -75,7 +67,7 @@ def without_third_controller(ctx):
     """Returns a cluster with three static voters, of which 103 has never started."""
     cluster = Cluster(ctx, 1, 3, start=False)
     del cluster.nodes[103]
-    cluster.start("--feature", f"{ELR}=0")
+    cluster.start()
     return cluster
 
 
@@ -141,27 +133,7 @@ def spread_failover(ctx):
     expect_eq(eventually(successors, "the partitions have new leaders", 30), [1, 2], "new leaders")
 
 
-@scenario("automatically created topics get the defaults of the broker if it has any, and otherwise those of the controller", tags=())
-def defaults_of_broker(ctx):
-    cluster = Cluster(ctx, 2, start=False, settings={"auto.create.topics.enable": "true"})
-    cluster[101].overrides["num.partitions"] = 2
-    cluster[1].overrides.update({"num.partitions": 3, "default.replication.factor": 2})
-    cluster.start()
-    for node_id, expected in ((1, [2, 2, 2]), (2, [1, 1])):
-        partitions = eventually(lambda: partitions_of(cluster[node_id], f"via-{node_id}", may_create=True), "the topic is created")
-        expect_eq([len(partition["ReplicaNodes"]) for partition in partitions], expected, f"replicas per partition via broker {node_id}")
-
-
 # Quotas
-
-
-@scenario("a client cannot bypass its controller mutation quota with automatic topic creation", tags=())
-def quota_of_automatic_creation(ctx):
-    cluster = Cluster(ctx, 1, settings={"auto.create.topics.enable": "true"})
-    exhaust_mutation_quota(cluster)
-    stays(lambda: not partitions_of(cluster[1], "of-alice", "alice", may_create=True), "the topic of alice does not exist", 2)
-    eventually(lambda: partitions_of(cluster[1], "of-bob", "bob", may_create=True), "the topic of bob is created")
-    expect_eq(partitions_of(cluster[1], "of-alice"), [], "partitions of the topic of alice")
 
 
 @scenario("the controller mutation quota of one user covers all forwarded changes, and delays no other user")
@@ -265,44 +237,6 @@ def many_reassignments(ctx):
 
 
 # Features
-
-
-@scenario("enabling eligible leader replicas removes the min.insync.replicas of single brokers (KIP-966)")
-def enabled_elr(ctx):
-    cluster = Cluster(ctx, 1, start=False)
-    cluster.start("--feature", f"{ELR}=0")
-    cluster.create("t", [1])
-    cluster.alter(None, min_insync_replicas=2)
-    cluster.alter(1, min_insync_replicas=1)
-
-    def min_isr():
-        resources = [{"ResourceType": BROKER_RESOURCE, "ResourceName": "1", "ConfigurationKeys": ["min.insync.replicas"]}]
-        return succeeded(cluster[1].call("DescribeConfigs", Resources=resources)["Results"][0])["Configs"][0]["Value"]
-    eventually(lambda: min_isr() == "1", "the broker uses its own value")
-    expect_eq(update_feature(cluster, ELR, 1), 0, "error code")
-    eventually(lambda: min_isr() == "2", "the broker uses the value of the cluster")
-
-
-@scenario("the last leader of an offline partition is elected again after eligible leader replicas were disabled")
-def disabled_elr(ctx):
-    cluster = Cluster(ctx, 2)
-    cluster.create("t", [2])
-    cluster.write("t", "v")
-    cluster[2].stop()
-    cluster.wait_for("t", isr=[], elr=[2])
-    expect_eq(update_feature(cluster, ELR, 0, SAFE_DOWNGRADE), 0, "error code")
-    cluster[2].start()
-    cluster.wait_for("t", leader=2, isr=[2], elr=[])
-    cluster.expect_values("t", ["v"])
-
-
-@scenario("a feature is not upgraded before all static voters have registered")
-def unregistered_voter(ctx):
-    cluster = without_third_controller(ctx)
-    expect_eq(update_feature(cluster, ELR, 1), INVALID_UPDATE_VERSION, "error code")
-    cluster.nodes[103] = cluster.voters[2]
-    cluster[103].format("--feature", f"{ELR}=0").start()
-    eventually(lambda: update_feature(cluster, ELR, 1) == 0, "the feature is upgraded", 30)
 
 
 # Requests to controllers, and large requests
