@@ -2,6 +2,7 @@
 
 import socket
 import threading
+import time
 from contextlib import suppress
 
 
@@ -11,6 +12,7 @@ class Link:
     def __init__(self, address, target):
         self.address, self.target = address, target
         self.is_dropping = False
+        self.delay_s = 0
         self.accepted = 0
         self._connections = set()
         self.listen()
@@ -66,6 +68,7 @@ class Link:
         with suppress(OSError):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(1 << 16):
+                time.sleep(self.delay_s)
                 if not connection.is_silent:
                     sink.sendall(data)
         if not connection.is_silent:

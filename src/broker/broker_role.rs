@@ -5,6 +5,7 @@
 //! end:   controlled shutdown -> replicate no more -> (connections are drained) -> leave the logs alone
 //! ```
 
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +15,12 @@ use ottla_base::Clock;
 use ottla_config::{BrokerConfig, Settings};
 use ottla_kraft::ControllerLink;
 use ottla_kraft::failed_dirs::FailedDirs;
-use ottla_kraft::lifecycle::BrokerLifecycle;
+use ottla_kraft::lifecycle::{BrokerLifecycle, Identity};
 use ottla_kraft::metadata_publisher::membership::Membership;
 use ottla_replica::log_cleaner::{CleanerSettings, CleanerStats, LogCleaner};
 use ottla_replica::log_manager::{Intervals, LogManager};
 use ottla_replica::replication::Replication;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::{error, info};
@@ -35,6 +37,46 @@ const HEARTBEAT_MAX: Duration = Duration::from_secs(3);
 /// Interval between log messages while startup waits for the controller.
 const UNFENCED_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
+/// A broker that has loaded its logs and does not send heartbeats yet.
+pub(super) struct Joining {
+    pub identity: Identity,
+    pub replication: Option<Replication>,
+    /// Signalled when this node has applied its registration.
+    pub is_known: oneshot::Receiver<()>,
+}
+
+impl Joining {
+    /// Registers the broker and starts its role. After an error or a cancellation, [`Self::end`] must follow.
+    pub async fn register(
+        &mut self,
+        node: &Arc<Node>,
+        log_dirs: &LogDirSet,
+    ) -> Result<BrokerRole, BrokerError> {
+        let lifecycle = BrokerLifecycle::register(node.controller.clone(), self.identity.clone()).await?;
+        self.identity.previous_broker_epoch = lifecycle.epoch();
+        (&mut self.is_known).await.map_err(io::Error::other)?;
+        let membership = Membership {
+            broker_id: self.identity.broker_id,
+            incarnation_id: self.identity.incarnation_id,
+        };
+        Ok(BrokerRole::start_serving(
+            lifecycle,
+            membership,
+            self.replication.take(),
+            node,
+            log_dirs,
+        ))
+    }
+
+    /// Stops replication. Returns the broker epoch for the clean-shutdown marker.
+    pub fn end(self) -> i64 {
+        if let Some(replication) = &self.replication {
+            replication.stop();
+        }
+        self.identity.previous_broker_epoch
+    }
+}
+
 pub(super) struct BrokerRole {
     membership: Membership,
     lifecycle: Arc<BrokerLifecycle>,
@@ -50,15 +92,14 @@ pub(super) struct BrokerRole {
 
 impl BrokerRole {
     /// Starts the heartbeats, with which the controller unfences the broker, and the maintenance of the logs.
-    pub fn start_serving(
+    fn start_serving(
         lifecycle: BrokerLifecycle,
         membership: Membership,
         replication: Option<Replication>,
         node: &Arc<Node>,
         log_dirs: &LogDirSet,
-        clock: Arc<dyn Clock>,
     ) -> Self {
-        let config = &node.config;
+        let (config, clock) = (&node.config, node.clock.clone());
         let unacknowledged_max_ms = config.i64("log.dir.failure.timeout.ms").unsigned_abs();
         let dir_failures = FailedDirs::watch(
             log_dirs.data.clone(),
@@ -88,8 +129,7 @@ impl BrokerRole {
     /// Waits until the controller has unfenced this broker and all modules have applied that metadata change. Clients
     /// that connect earlier would get metadata without this broker, and without any broker if it is the only one.
     ///
-    /// There is no time limit, as by default in Apache Kafka; `server.max.startup.time.ms` has no effect. While no
-    /// controller responds, clients should use other brokers.
+    /// There is no time limit, as by default in Apache Kafka. While no controller responds, clients should use other brokers.
     pub async fn unfenced(&self, controller: &ControllerLink) -> Result<(), BrokerError> {
         let membership = self.membership;
         let mut published = controller.published();
@@ -124,9 +164,12 @@ impl BrokerRole {
         error!("{why}");
     }
 
-    /// Performs the controlled shutdown: serves requests until other brokers have taken over the partitions and
-    /// the clients have moved to them, then stops replication.
+    /// Performs the controlled shutdown, if it is enabled: serves requests until other brokers have taken over the partitions and
+    /// the clients have moved to them. Then stops replication.
     pub async fn leave(&mut self, node: &Node) {
+        if !node.config.bool("controlled.shutdown.enable") {
+            return self.abort().await;
+        }
         let redirects_clients = client_redirection::is_needed(node);
         self.end_heartbeats().await;
         match timeout(CONTROLLED_SHUTDOWN_MAX, self.lifecycle.controlled_shutdown()).await {

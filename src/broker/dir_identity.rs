@@ -1,9 +1,11 @@
 //! Checks that the log directories belong to this node before anything in them is changed. Directories that were
 //! configured by mistake stay unchanged.
 
+use std::collections::BTreeSet;
+
 use ottla_api::Node;
-use ottla_base::TopicPartition;
 use ottla_base::ids::METADATA_TOPIC;
+use ottla_base::{TopicPartition, Uuid};
 use ottla_config::{BrokerConfig, SettingError};
 use ottla_kraft::lifecycle::previous_broker_epoch;
 use ottla_metadata::Image;
@@ -54,7 +56,7 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
     if !config.is_broker {
         return Ok(-1);
     }
-    check_known_to_cluster(config, image)?;
+    check_known_to_cluster(config, image, |ids| node.controller.has_deleted_any(ids))?;
     replicas.load(image)?;
     let dirs = replicas.log_dirs();
     if let Some(partition) = missing_eligible_replica(dirs, image, config.node_id) {
@@ -65,8 +67,13 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
 }
 
 /// Fails if the cluster metadata contains neither this broker nor any of its partitions. The metadata has then been lost,
-/// and all partitions would be renamed as strays (decision 14). Blocks.
-pub(super) fn check_known_to_cluster(config: &BrokerConfig, image: &Image) -> Result<(), BrokerError> {
+/// and all partitions would be renamed as strays (decision 14). `has_deleted_any` returns whether the cluster is
+/// known to have deleted one of the topics. Blocks.
+pub(super) fn check_known_to_cluster(
+    config: &BrokerConfig,
+    image: &Image,
+    has_deleted_any: impl FnOnce(&BTreeSet<Uuid>) -> bool,
+) -> Result<(), BrokerError> {
     if !image.brokers.contains_key(&config.node_id) {
         // Unreadable directories and files are reported when they are loaded.
         let dirs = config.log_dirs.iter().filter_map(|dir| dir.read_dir().ok());
@@ -80,6 +87,7 @@ pub(super) fn check_known_to_cluster(config: &BrokerConfig, image: &Image) -> Re
             .collect();
         if let Some((_, example)) = partitions.first()
             && partitions.iter().all(|(id, _)| image.topics.by_id(*id).is_none())
+            && !has_deleted_any(&partitions.iter().map(|(id, _)| *id).collect())
         {
             return Err(BrokerError::Storage(StorageError::Directory(format!(
                 "the cluster metadata contains neither broker {} nor any of its partitions, such as {}. The controllers have \

@@ -16,12 +16,18 @@ pub(super) struct Endpoints {
 }
 
 /// Returns an endpoint for each listener: the advertised address, or else the bound address. A listener on all interfaces is
-/// registered with the full host name of the machine, as in Kafka. May block on DNS.
+/// registered with the full host name of the machine, as in Kafka. Broker listeners that `advertised.listeners` omits
+/// are not registered. May block on DNS.
 pub(super) fn registered(config: &BrokerConfig, bound: &[(String, SocketAddr)]) -> Endpoints {
+    let advertises_all = config
+        .listeners
+        .broker()
+        .all(|listener| listener.advertised.is_none());
     let of_role = |is_controller: bool| {
         let listeners = config.listeners.all.iter();
         let listeners = listeners.filter(|listener| listener.is_controller == is_controller);
         listeners
+            .filter(|listener| is_controller || advertises_all || listener.advertised.is_some())
             .map(|listener| endpoint(config, listener, bound))
             .collect()
     };
@@ -34,13 +40,11 @@ pub(super) fn registered(config: &BrokerConfig, bound: &[(String, SocketAddr)]) 
 fn endpoint(config: &BrokerConfig, listener: &Listener, bound: &[(String, SocketAddr)]) -> Endpoint {
     let at = bound.iter().find(|(name, _)| *name == listener.name);
     // With port 0, the actual port is known only after binding.
-    let listened = (
-        listener.host.clone(),
-        at.map_or(listener.port, |(_, address)| address.port()),
-    );
+    let bound_port = at.map_or(listener.port, |(_, address)| address.port());
     let (host, port) = match config.advertised_address(listener) {
+        Some(advertised) if advertised.port == 0 => (advertised.host, bound_port),
         Some(advertised) => (advertised.host, advertised.port),
-        None => listened,
+        None => (listener.host.clone(), bound_port),
     };
     let is_everywhere = matches!(host.as_str(), "" | "0.0.0.0" | "::");
     Endpoint {

@@ -43,9 +43,8 @@ use ottla_base::{Clock, Uuid, process};
 use ottla_config::{BrokerConfig, EffectiveConfig, Listener, SettingError, Settings};
 use ottla_console::Console;
 use ottla_credentials::TlsListeners;
-use ottla_kraft::ControllerLink;
 use ottla_kraft::controller_loop;
-use ottla_kraft::lifecycle::{BrokerLifecycle, Identity};
+use ottla_kraft::lifecycle::Identity;
 use ottla_kraft::metadata_publisher::membership::{Membership, subscribe_after_registration};
 use ottla_kraft::metadata_publisher::{Publisher, Subscriber};
 use ottla_kraft::observer::ObserverError;
@@ -63,7 +62,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tracing::{error, info};
 
 use self::assembly::{ListenerSecurity, assemble, replicate};
-use self::broker_role::BrokerRole;
+use self::broker_role::{BrokerRole, Joining};
 use self::dynamic_tls::{DynamicTls, open_to_brokers};
 pub use self::environment::{Environment, ServiceWrapper};
 use self::ip_quotas::IpQuotas;
@@ -109,7 +108,9 @@ pub struct Broker {
     /// Reloads key stores whose files have changed.
     key_watch: JoinHandle<()>,
     metadata_thread: std::thread::JoinHandle<()>,
-    /// `None` on a controller-only node.
+    /// Set until the broker has registered and applied the metadata; `None` on a controller-only node.
+    joining: Option<Joining>,
+    /// `None` on a controller-only node, and while the broker is joining.
     broker_role: Option<BrokerRole>,
     /// Opened last, because nothing depends on it.
     console: Option<Console>,
@@ -150,7 +151,7 @@ impl Broker {
         }
     }
 
-    /// Starts a node on sockets that are already bound, up to the point where it sends heartbeats and serves other controllers.
+    /// Starts a node on sockets that are already bound, up to the point where it has loaded its logs and follows the metadata log.
     /// [`Self::serve_clients`] must follow.
     pub async fn open_on(
         listening: Listening,
@@ -183,10 +184,8 @@ impl Broker {
         );
         let service = environment.service(Arc::new(Dispatch::new(node.clone())));
         let runtime = tokio::runtime::Handle::current();
-        let serve_controllers = |server: &mut Server| serve(server, &node, &service, |l| l.is_controller);
-        let source = source
-            .join(runtime.clone(), || serve_controllers(&mut server))
-            .await?;
+        let serve_controllers = || serve(&mut server, &node, &service, |l| l.is_controller);
+        let source = source.join(runtime.clone(), serve_controllers).await?;
         let (loading, image) = (node.clone(), source.image());
         let previous_epoch = blocking(move || dir_identity::load_partitions(&loading, &image)).await?;
         let replication = replicate(&node, &config, &controller, &brokers);
@@ -198,15 +197,17 @@ impl Broker {
         let tls = [opened.controller_tls, DynamicTls::to_brokers(&config, &brokers)];
         let publisher = publisher(&node, membership, server.admission(), tls, known);
         let metadata_thread = source.start(publisher, runtime).await?;
-        let identity = membership.map(|own| identify(&config, endpoints, &log_dirs, own, previous_epoch));
-        let lifecycle = register(controller, identity).await?;
-        // Open the controller listener only when the metadata is known. Before that, no principal has any permissions,
-        // and other nodes would stop because their requests are denied.
-        is_known.await.map_err(io::Error::other)?;
-        serve_controllers(&mut server)?;
-        let role = lifecycle.zip(membership).map(|(lifecycle, membership)| {
-            BrokerRole::start_serving(lifecycle, membership, replication, &node, &log_dirs, clock)
-        });
+        let joining = match membership {
+            Some(own) => Some(Joining {
+                identity: identify(&config, endpoints, &log_dirs, own, previous_epoch),
+                replication,
+                is_known,
+            }),
+            None => {
+                is_known.await.map_err(io::Error::other)?;
+                None
+            }
+        };
         Ok(Self {
             key_watch: watch_keys(&node),
             node,
@@ -215,16 +216,23 @@ impl Broker {
             bound,
             log_dirs,
             metadata_thread,
-            broker_role: role,
+            joining,
+            broker_role: None,
             console: None,
         })
     }
 
-    /// Waits until the controller has unfenced the broker, and then opens the client ports and the console.
+    /// Registers the broker, waits until the controller has unfenced it, and then opens the client ports and the console.
     ///
     /// The wait has no time limit. It can be cancelled; [`Self::close`] then stops the node cleanly.
     pub async fn serve_clients(&mut self) -> Result<(), BrokerError> {
-        if let Some(role) = &self.broker_role {
+        if let Some(joining) = &mut self.joining {
+            let role = joining.register(&self.node, &self.log_dirs).await?;
+            self.joining = None;
+            let role = self.broker_role.insert(role);
+            // Open the controller listener only when the metadata is known. Before that, no principal has any permissions,
+            // and other nodes would stop because their requests are denied.
+            serve(&mut self.server, &self.node, &self.service, |l| l.is_controller)?;
             role.unfenced(&self.node.controller).await?;
             tokio::spawn(resume_moves(self.node.clone()));
         }
@@ -282,7 +290,7 @@ impl Broker {
         }
         let epoch = match self.broker_role {
             Some(role) => Some(role.end().await),
-            None => None,
+            None => self.joining.map(Joining::end),
         };
         self.node.transactions.close();
         self.node.share_persister.local.close();
@@ -528,17 +536,6 @@ fn coordinators(node: &Arc<Node>) -> impl Subscriber + use<> {
 fn watch_keys(node: &Node) -> JoinHandle<()> {
     let replicas = node.replicas.clone();
     tokio::spawn(node.tls.clone().watch(move || replicas.config()))
-}
-
-/// Registers the broker with the controller. `identity` is `None` on a controller-only node.
-async fn register(
-    controller: ControllerLink,
-    identity: Option<Identity>,
-) -> Result<Option<BrokerLifecycle>, BrokerError> {
-    match identity {
-        Some(identity) => Ok(Some(BrokerLifecycle::register(controller, identity).await?)),
-        None => Ok(None),
-    }
 }
 
 /// Builds the identity that this process registers with.

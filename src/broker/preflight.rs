@@ -107,7 +107,7 @@ impl Preflight {
         if config.is_broker {
             // With other voters, the start uses the metadata of their leader.
             if voters(config, image).collect::<BTreeSet<_>>() == [config.node_id].into() {
-                self.passed(dir_identity::check_known_to_cluster(config, image));
+                self.passed(dir_identity::check_known_to_cluster(config, image, |_| false));
             }
             let config = effective(&EffectiveConfig::of_file(config.clone()), image);
             self.passed(startup::with_load_options(&config, image, 0, |options| {

@@ -1,18 +1,21 @@
 //! `ottla serve`: runs a node until it receives a signal.
 //!
-//! The first SIGTERM or SIGINT starts a clean shutdown: the node flushes its logs, writes the clean-shutdown markers
-//! and notifies clients. A second signal terminates the process immediately.
+//! SIGTERM, SIGINT and SIGHUP start a clean shutdown: the node flushes its logs, writes the clean-shutdown markers
+//! and notifies clients. Only SIGINT interrupts it, because stop scripts and supervisors repeat SIGTERM.
 
 use std::io::{Write as _, stdout};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail, ensure};
+use nix::sys::signal::{self as action, SigHandler};
 use ottla_broker::{Broker, Environment, Listening};
-use ottla_config::{BrokerConfig, StartError};
+use ottla_config::{BrokerConfig, Settings as _, StartError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use super::banner::Banner;
@@ -137,7 +140,11 @@ async fn open(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<Bro
 async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()> {
     let mut stop =
         StopSignals::listen().map_err(|error| anyhow!("failed to register signal handlers: {error}"))?;
+    let limit_ms = config.i64("server.max.startup.time.ms").unsigned_abs();
+    let mut startup_limit = pin!(sleep(Duration::from_millis(limit_ms)));
+    let too_slow = || anyhow!("the node was not ready within {limit_ms} ms (server.max.startup.time.ms)");
     let mut broker = tokio::select! {
+        () = &mut startup_limit => return Err(too_slow()),
         opened = open(config.clone(), source) => opened?,
         name = stop.next() => {
             // Exit without dropping the runtime, because threads that wait for other nodes would panic.
@@ -148,8 +155,9 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
     // The logs are open from here on, so a signal must trigger a clean shutdown that closes them.
     let ready = tokio::select! {
         ready = broker.serve_clients() => ready.map_err(explain),
+        () = startup_limit => Err(too_slow()),
         name = stop.next() => {
-            info!(signal = name, "shutting down; a second signal stops immediately");
+            info!(signal = name, "shutting down; SIGINT stops immediately");
             close(broker, &mut stop).await;
             std::process::exit(EXIT_STOPPED_AT_ONCE);
         }
@@ -173,7 +181,7 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
     startup_code::release_pages();
     let failed = tokio::select! {
         name = stop.next() => {
-            info!(signal = name, "shutting down; a second signal stops immediately");
+            info!(signal = name, "shutting down; SIGINT stops immediately");
             false
         }
         () = broker.failed() => {
@@ -190,14 +198,14 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
     Ok(())
 }
 
-/// Closes the node cleanly. A further signal ends the process immediately.
+/// Closes the node cleanly. A further SIGINT ends the process immediately.
 async fn close(broker: Broker, stop: &mut StopSignals) {
     systemd::notify(systemd::STOPPING);
     let first_signal = Instant::now();
     tokio::select! {
         () = broker.close() => info!("stopped"),
-        name = stop.next_signal(first_signal) => {
-            error!(signal = name, "stopped immediately; logs will be recovered at the next start");
+        () = stop.interrupted(first_signal) => {
+            error!("stopped immediately; logs will be recovered at the next start");
             std::process::exit(EXIT_STOPPED_AT_ONCE);
         }
     }
@@ -214,34 +222,44 @@ const SAME_SIGNAL: Duration = Duration::from_secs(1);
 /// Exit code that shells report for a process terminated by SIGTERM.
 const EXIT_STOPPED_AT_ONCE: i32 = 143;
 
+/// The signals that a JVM handles.
 struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
+    /// `None` if the process was started with `nohup`.
+    hangup: Option<Signal>,
+    /// Operators send SIGQUIT to Apache Kafka for a thread dump. By default, it would end the process.
+    quit: Signal,
 }
 
 impl StopSignals {
+    #[allow(unsafe_code)]
     fn listen() -> std::io::Result<Self> {
+        // SAFETY: no handler is installed, and the previous one is not called.
+        let inherited = unsafe { action::signal(action::SIGHUP, SigHandler::SigIgn) }?;
+        let is_ignored = matches!(inherited, SigHandler::SigIgn);
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
+            hangup: (!is_ignored).then(|| signal(SignalKind::hangup())).transpose()?,
+            quit: signal(SignalKind::quit())?,
         })
     }
 
-    /// Waits for a signal that is not a duplicate of the first one, and returns its name.
-    async fn next_signal(&mut self, first: Instant) -> &'static str {
-        loop {
-            let name = self.next().await;
-            if first.elapsed() >= SAME_SIGNAL {
-                return name;
-            }
-        }
+    /// Waits for a SIGINT that is not a duplicate of the first signal.
+    async fn interrupted(&mut self, first: Instant) {
+        while self.next().await != "SIGINT" || first.elapsed() < SAME_SIGNAL {}
     }
 
-    /// Waits for the next signal and returns its name.
+    /// Waits for the next signal that stops the node, and returns its name.
     async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
+        loop {
+            tokio::select! {
+                _ = self.terminate.recv() => return "SIGTERM",
+                _ = self.interrupt.recv() => return "SIGINT",
+                Some(()) = async { self.hangup.as_mut()?.recv().await } => return "SIGHUP",
+                _ = self.quit.recv() => info!("ignored SIGQUIT: Ottla has no thread dump"),
+            }
         }
     }
 }

@@ -12,6 +12,7 @@ use super::broker::BrokerConfig;
 use super::check::value_rules;
 use super::def::UpdateMode;
 use super::defs::{self, Scope};
+use super::group_rules;
 use super::settings::{Settings, group_default, topic_default, value_or_default};
 use super::synonyms::{broker_synonyms, broker_synonyms_without_listeners, listener_base};
 use super::value::{Value, parse_value};
@@ -52,11 +53,25 @@ impl EffectiveConfig {
         broker: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Self {
         let all = Self::unchecked(node, cluster, broker);
-        if all.cluster.is_empty() && all.broker.is_empty() || value_rules(&all).is_empty() {
+        if all.cluster.is_empty() && all.broker.is_empty() || all.is_valid() {
             all
         } else {
             all.valid_part()
         }
+    }
+
+    /// Returns whether the values keep the rules that involve several keys, and let clients connect.
+    fn is_valid(&self) -> bool {
+        let closes_listener = |(key, value): (&str, &str)| {
+            let key = listener_base(key).unwrap_or(key);
+            matches!(key, "max.connections" | "max.connection.creation.rate") && value.trim().parse() == Ok(0)
+        };
+        value_rules(self).is_empty()
+            && group_rules::problems(self).is_empty()
+            && !self
+                .cluster_pairs()
+                .chain(self.broker_pairs())
+                .any(closes_listener)
     }
 
     /// Adds the dynamic values to the file one by one, and leaves out those that break a rule. Unlike Kafka, it keeps the
@@ -76,7 +91,7 @@ impl EffectiveConfig {
                     valid.broker_pairs().chain(*broker),
                 );
                 let next = Self::unchecked(self.node.clone(), cluster, broker);
-                let is_valid = value_rules(&next).is_empty();
+                let is_valid = next.is_valid();
                 if is_valid {
                     valid = next;
                 }
@@ -344,6 +359,20 @@ mod tests {
         assert_eq!(effective.ignored_keys(), ["log.retention.ms"]);
         assert_eq!(effective.log_retention_ms(), -1);
         assert_eq!(effective.i32("max.connections.per.ip"), 0);
+    }
+
+    #[test]
+    fn dynamic_values_that_close_a_listener_or_break_a_group_rule_are_ignored() {
+        for (key, value) in [
+            ("max.connections", "0"),
+            ("listener.name.plaintext.max.connection.creation.rate", "0"),
+            ("group.consumer.assignment.interval.ms", "999999"),
+        ] {
+            assert_eq!(
+                EffectiveConfig::new(node(&[]), [], [(key, value)]).ignored_keys(),
+                [key]
+            );
+        }
     }
 
     #[test]

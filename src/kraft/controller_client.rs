@@ -4,6 +4,7 @@
 //! operations run as closures on a controller in this process ([`ControllerLink::write`]). If the controller is on
 //! another node, `api` forwards the requests to it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -230,6 +231,11 @@ impl ControllerLink {
     /// not updated.
     pub fn is_metadata_blocked(&self) -> bool {
         self.metadata_log().is_blocked()
+    }
+
+    /// Returns whether the metadata log of this node still contains the deletion of one of these topics. Blocks.
+    pub fn has_deleted_any(&self, topic_ids: &BTreeSet<Uuid>) -> bool {
+        self.metadata_log().has_deleted_any(topic_ids)
     }
 
     pub(crate) fn metadata_log(&self) -> &MetadataLog {

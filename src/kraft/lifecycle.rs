@@ -3,8 +3,8 @@
 //!
 //! It sends registrations and heartbeats to the controller, in this process or on another node. A broker can lose its
 //! registration while it runs: it was unregistered by an administrator, or another process with the same `node.id`
-//! registered while this one sent no heartbeats. It then registers again. If the other process is still running, this
-//! one must stop, because clients might confuse the two.
+//! registered while this one sent no heartbeats. As in Kafka, an unregistered broker returns only with a restart. A
+//! replaced broker stops, because clients might confuse the two processes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,7 +17,7 @@ use ottla_metadata::{Image, Problem};
 use ottla_storage::dirs::LogDir;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
-use tracing::{debug, error, info, warn};
+use tracing::{debug, info, warn};
 
 use super::controller_client::{ANSWER_WAIT_MAX, ControllerLink};
 use super::controller_loop::supported_features;
@@ -41,7 +41,7 @@ pub struct Identity {
     /// See [`previous_broker_epoch`].
     pub previous_broker_epoch: i64,
     pub heartbeat_interval_ms: u64,
-    /// How long the start waits for the session of a previous incarnation to expire.
+    /// How long a refused registration is retried.
     pub registration_timeout_ms: u64,
 }
 
@@ -91,10 +91,13 @@ pub struct BrokerLifecycle {
 
 impl BrokerLifecycle {
     /// Registers the broker. The controller keeps it fenced until the first heartbeat of [`Self::send_heartbeats`].
+    ///
+    /// All errors are retried, because their causes can end: the session of a previous incarnation expires, or an operator
+    /// unregisters another broker or adds an ACL.
     pub async fn register(controller: ControllerLink, identity: Identity) -> Result<Self, Problem> {
         let request = identity.registration();
         let deadline = Instant::now() + Duration::from_millis(identity.registration_timeout_ms);
-        let mut has_warned = false;
+        let mut logged = None;
         loop {
             match controller.register_broker(request.clone()).await {
                 Ok(epoch) => {
@@ -108,16 +111,9 @@ impl BrokerLifecycle {
                     };
                     return Ok(this);
                 }
-                // The session of the previous incarnation has not expired yet.
-                Err(problem)
-                    if problem.code == ErrorCode::DuplicateBrokerRegistration
-                        && Instant::now() < deadline =>
-                {
-                    if !std::mem::replace(&mut has_warned, true) {
-                        warn!(
-                            broker_id = identity.broker_id,
-                            "waiting for registration: another process is registered with this node.id, or its session has not expired yet"
-                        );
+                Err(problem) if Instant::now() < deadline => {
+                    if logged.replace(problem.code) != Some(problem.code) {
+                        warn!(broker_id = identity.broker_id, %problem, "registration failed; retrying");
                     }
                     sleep(Duration::from_millis(identity.heartbeat_interval_ms)).await;
                 }
@@ -202,10 +198,7 @@ impl BrokerLifecycle {
                     }
                 }
                 Ok(Err(problem)) if problem.code == ErrorCode::StaleBrokerEpoch => {
-                    if self.register_again(&dir_failures.ids()).await {
-                        was_fenced = true;
-                        interval.reset_immediately();
-                    }
+                    self.handle_lost_registration()
                 }
                 Ok(Err(problem)) if problem.code == ErrorCode::NotController => {
                     warn!(error = problem.message, "heartbeat failed");
@@ -258,7 +251,8 @@ impl BrokerLifecycle {
     /// Registers this process again, now with its log directories. The broker keeps its epoch and is not fenced. After
     /// a failure, the next heartbeat triggers another attempt.
     async fn register_log_dirs(&self, failed_dirs: &[Uuid], limit: Duration) {
-        let request = self.registration_without(failed_dirs);
+        let mut request = self.identity.registration();
+        request.log_dirs.retain(|dir| !failed_dirs.contains(dir));
         match timeout(limit, self.controller.register_broker(request)).await {
             Ok(Ok(epoch)) => {
                 self.epoch.store(epoch, Ordering::Release);
@@ -272,31 +266,15 @@ impl BrokerLifecycle {
         }
     }
 
-    fn registration_without(&self, failed_dirs: &[Uuid]) -> RegisterBroker {
-        let mut request = self.identity.registration();
-        request.log_dirs.retain(|dir| !failed_dirs.contains(dir));
-        request
-    }
-
-    /// Registers the broker again. Returns false if the controller rejects the registration; the next heartbeat then
-    /// triggers another attempt.
-    async fn register_again(&self, failed_dirs: &[Uuid]) -> bool {
-        let mut request = self.registration_without(failed_dirs);
-        // Other brokers have taken over the partitions of this broker, or will do so, so this does not count as a clean
-        // shutdown.
-        request.previous_broker_epoch = -1;
-        match self.controller.register_broker(request).await {
-            Ok(epoch) => {
-                self.epoch.store(epoch, Ordering::Release);
-                warn!(epoch, "broker re-registered");
-                return true;
-            }
-            Err(problem) if problem.code == ErrorCode::DuplicateBrokerRegistration => {
-                self.is_replaced.send_replace(true);
-            }
-            Err(problem) => error!(%problem, "broker registration lost"),
+    /// Handles STALE_BROKER_EPOCH. The metadata may show the cause only at a later heartbeat.
+    fn handle_lost_registration(&self) {
+        let image = self.controller.image();
+        let registered = image.brokers.get(&self.identity.broker_id);
+        if registered.is_some_and(|broker| broker.epoch > self.epoch()) {
+            self.is_replaced.send_replace(true);
+        } else {
+            warn!("this broker is no longer registered; stop it, or restart it to join the cluster again");
         }
-        false
     }
 
     /// Hands over all partitions that this broker leads. Returns when the controller allows the broker to stop, or when there is no controller

@@ -45,6 +45,8 @@ pub struct ConnectionInfo {
     pub client_software: OnceLock<(String, String)>,
     /// Whether another broker uses the connection for replica fetches. These have separate metrics.
     pub is_replica: AtomicBool,
+    /// Whether the request arrived in an Envelope request. The other fields then describe the client of the broker.
+    pub is_forwarded: bool,
     pub next_request: NextRequest,
     pub state: ConnectionState,
 }
@@ -135,6 +137,7 @@ impl ConnectionInfo {
             peer_addr,
             client_software: OnceLock::new(),
             is_replica: AtomicBool::new(false),
+            is_forwarded: false,
             next_request: NextRequest::default(),
             state: ConnectionState::default(),
         }

@@ -1,5 +1,4 @@
-//! Tests for a broker that is unregistered while it runs. It registers again, unless another process has registered
-//! with the same id meanwhile.
+//! Tests for a broker that loses its registration while it runs.
 
 use kafka_protocol::messages::{BrokerId, UnregisterBrokerRequest};
 use ottla_base::ErrorCode;
@@ -18,26 +17,29 @@ fn unregister(node: &Node, broker_id: i32) {
 }
 
 #[test]
-fn unregistered_running_brokers_register_again() {
+fn unregistered_running_brokers_return_after_a_restart() {
     let at = free_address();
     let first = controller_with(&at, BOTH, &[]);
-    let second = join_with(&at, "2", &[]);
+    let mut second = join_with(&at, "2", &[]);
     let topic = create_with(&mut second.client(), "t", &[2, 1], 1);
     wait_until_led(&[&first, &second], &topic, 2, &[1, 2]);
     write(&second, &topic, "before");
     unregister(&first, 2);
-    // Broker 2 was the leader. The election of a new leader shows that broker 2 has been unregistered.
+    wait_until_led(&[&first], &topic, 1, &[1]);
+    assert!(!second.has_failed());
+    second.restart();
     wait_until_led(&[&first, &second], &topic, 1, &[1, 2]);
     write(&first, &topic, "after");
     assert_eq!(read(&first, &topic), ["before", "after"]);
 }
 
 #[test]
-fn nodes_continue_after_unregistering_themselves() {
-    let node = Node::start_with(&[("broker.heartbeat.interval.ms", "100")]);
+fn nodes_that_unregister_themselves_keep_their_records() {
+    let mut node = Node::start_with(&[("broker.heartbeat.interval.ms", "100")]);
     let topic = create_with(&mut node.client(), "t", &[1], 1);
     write(&node, &topic, "before");
     unregister(&node, 1);
+    node.restart();
     write(&node, &topic, "after");
     assert_eq!(read(&node, &topic), ["before", "after"]);
 }

@@ -55,7 +55,8 @@ fn open(outer: &ConnectionInfo, request: &EnvelopeRequest) -> Result<Arc<Connect
         outer.local_addr,
         SocketAddr::new(client, 0),
     );
-    let inner = inner.certified(&format!("{}:{}", &*principal._type, &*principal.name));
+    let mut inner = inner.certified(&format!("{}:{}", &*principal._type, &*principal.name));
+    inner.is_forwarded = true;
     sasl::mark_authenticated(&inner, principal.token_authenticated);
     Ok(Arc::new(inner))
 }

@@ -264,6 +264,9 @@ fn check(
     authorize(ctx, Operation::AlterConfigs, Some(kind), &resource.name)?;
     let changes = resource.keys.iter().map(change).collect::<Result<Vec<_>, _>>()?;
     let name = ConfigResource::new(kind, resource.name.as_str());
+    if kind == ConfigKind::Broker && ctx.connection.listener.is_controller && !ctx.connection.is_forwarded {
+        check_only_uncordons(image, &name, &changes)?;
+    }
     let to_come = match kind {
         ConfigKind::Broker if is_for_other_broker(ctx, &name) => None,
         ConfigKind::Broker => Some(check_broker(ctx, image, &name, &changes, replaces_all)?),
@@ -308,10 +311,43 @@ fn change(key: &RequestedKey) -> Result<Change, ConfigError> {
     })
 }
 
-/// Returns whether this node is the controller and the request concerns another node, which has already validated it.
+/// Returns whether this node is the controller and cannot validate the change, because it depends on the configuration file
+/// of another node. A broker that forwards a change has already validated it.
 fn is_for_other_broker(ctx: &Ctx, resource: &ConfigResource) -> bool {
-    let id = resource.name.parse::<i32>();
-    ctx.connection.listener.is_controller && id.is_ok_and(|id| id != ctx.node.config.node_id)
+    let config = &ctx.node.config;
+    let is_for_other = match resource.name.parse::<i32>() {
+        Ok(id) => id != config.node_id,
+        Err(_) => resource.name.is_empty() && !config.is_broker,
+    };
+    ctx.connection.is_forwarded || ctx.connection.listener.is_controller && is_for_other
+}
+
+/// Rejects additions to `cordoned.log.dirs`, because a controller does not know the paths of a broker (KIP-1066).
+fn check_only_uncordons(
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[Change],
+) -> Result<(), ConfigError> {
+    const KEY: &str = "cordoned.log.dirs";
+    let Some(change) = changes.iter().find(|change| change.key == KEY) else {
+        return Ok(());
+    };
+    let before = dynamic_configs(image, resource).get(KEY).copied();
+    let after = apply(Scope::Broker, before, change)?.unwrap_or_default();
+    let cordoned: Vec<&str> = before.unwrap_or_default().split(',').map(str::trim).collect();
+    if after
+        .split(',')
+        .map(str::trim)
+        .all(|dir| dir.is_empty() || cordoned.contains(&dir))
+    {
+        return Ok(());
+    }
+    Err(ConfigError {
+        code: ErrorCode::InvalidConfig,
+        message: format!(
+            "A controller can only remove directories from {KEY}. To add one, send the request to the broker."
+        ),
+    })
 }
 
 /// Validates a change of broker configurations. Only the broker itself knows its configuration file, so it computes the

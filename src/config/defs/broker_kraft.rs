@@ -9,8 +9,8 @@ config_defs! { KRAFT:
         "Interval between two heartbeats of a broker to the controller.";
     "broker.session.timeout.ms" Int = "9000", Any, Medium ReadOnly Used,
         "Time without a heartbeat after which the controller fences a broker.";
-    "controlled.shutdown.enable" Boolean = "true", Any, Medium ReadOnly Accepted,
-        "Move leadership to other brokers before stopping. Ottla always does.";
+    "controlled.shutdown.enable" Boolean = "true", Any, Medium ReadOnly Used,
+        "Move leadership to other brokers before stopping.";
     "controller.listener.names" List = required, DistinctSome, High ReadOnly Used,
         "Names of the controller listeners. Brokers connect to the first one.";
     "controller.performance.always.log.threshold.ms" Long = "2000",
@@ -70,6 +70,6 @@ config_defs! { KRAFT:
         "Roles of this node: `broker`, `controller` or both.";
     "sasl.mechanism.controller.protocol" String = "GSSAPI", Any, High ReadOnly Used,
         "SASL mechanism for connections to the controller: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI.";
-    "server.max.startup.time.ms" Long = "9223372036854775807", AtLeast(0), Medium ReadOnly Accepted internal,
+    "server.max.startup.time.ms" Long = "9223372036854775807", AtLeast(0), Medium ReadOnly Used internal,
         "Maximum startup time; the process exits if it takes longer.";
 }

@@ -5,16 +5,19 @@
 //! it would lose its metadata, and then its partitions. The new log reuses epochs and offsets, so the divergence check of
 //! the Fetch request is not sufficient.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 
+use ottla_base::Uuid;
 use ottla_metadata::{Image, Record};
 use ottla_peers::fetch::FetchedPartition;
 use ottla_storage::batch::{BatchHeader, crc_is_valid};
 use ottla_storage::{ReadBound, ReadOptions};
 
+use super::batches::Entry;
 use super::committed::CommittedMetadata;
-use super::store::{MetadataLog, MetadataLogError, read_slice};
+use super::store::{MetadataLog, MetadataLogError, batches, read_slice};
 
 /// File next to the log with the end offset of the committed records and the epoch of the last one. Apache Kafka ignores
 /// it. It is overwritten in place and contains the same line twice, so that a torn or damaged file is detected.
@@ -40,6 +43,30 @@ impl MetadataLog {
         // After a power failure, the file may be ahead of the log.
         let (found, end_of_epoch) = self.log().end_offset_for_epoch(epoch)?;
         (found == epoch).then_some(end_offset.min(end_of_epoch))
+    }
+
+    /// Returns whether this log contains the deletion of one of these topics, which proves that they belong to its history.
+    /// Snapshots contain no deletions, and the search ends at a damaged batch. Blocks.
+    pub(crate) fn has_deleted_any(&self, topic_ids: &BTreeSet<Uuid>) -> bool {
+        let is_deletion = |entry: &Entry| matches!(entry, Entry::Record(Record::RemoveTopic(removed)) if topic_ids.contains(&removed.topic_id));
+        let mut offset = self.log().log_start_offset();
+        loop {
+            let slice = self
+                .read_at(offset, ReadBound::LogEnd)
+                .ok()
+                .and_then(|read| read.slice);
+            let bytes = slice.and_then(|slice| read_slice(&slice, self.dir()).ok());
+            let start = offset;
+            for (header, entries) in batches(&bytes.unwrap_or_default()).flatten() {
+                if entries.iter().any(is_deletion) {
+                    return true;
+                }
+                offset = header.next_offset();
+            }
+            if offset <= start {
+                return false;
+            }
+        }
     }
 
     /// Returns the header of the batch that contains `offset`; `None` if it is deleted or unreadable.

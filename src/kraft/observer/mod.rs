@@ -29,6 +29,7 @@ use ottla_storage::Log;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 use tracing::{error, info};
 
 use self::quorum::Quorum;
@@ -131,6 +132,8 @@ impl Observer {
     }
 
     /// Finds the leader, and fetches until this node has everything that was committed by then. Blocks.
+    ///
+    /// The time limit applies only while nothing is received, because a large log or snapshot can take longer.
     pub fn catch_up(&mut self, runtime: &Handle) -> Result<(), ObserverError> {
         let follower = &mut self.follower;
         let limit_ms = follower
@@ -138,12 +141,7 @@ impl Observer {
             .config
             .i32("initial.broker.registration.timeout.ms");
         let limit = Duration::from_millis(u64::try_from(limit_ms).unwrap_or(0));
-        let caught_up = runtime.block_on(async { tokio::time::timeout(limit, follower.catch_up()).await });
-        caught_up.map_err(|_| ObserverError::NoLeader {
-            limit,
-            controllers: names(&bootstrap(&follower.fetcher.config)),
-            why: follower.last_error.clone(),
-        })?
+        runtime.block_on(follower.catch_up(limit))
     }
 
     /// Returns the cluster metadata at startup.
@@ -192,9 +190,21 @@ impl Follower {
         })
     }
 
-    async fn catch_up(&mut self) -> Result<(), ObserverError> {
+    async fn catch_up(&mut self, limit: Duration) -> Result<(), ObserverError> {
+        let mut last_progress = Instant::now();
         while !self.is_caught_up {
+            if last_progress.elapsed() > limit {
+                return Err(ObserverError::NoLeader {
+                    limit,
+                    controllers: names(&bootstrap(&self.fetcher.config)),
+                    why: self.last_error.clone(),
+                });
+            }
+            let end_offset = self.metadata.log.log().log_end_offset();
             self.round().await?;
+            if self.metadata.log.log().log_end_offset() > end_offset {
+                last_progress = Instant::now();
+            }
         }
         let leader_id = self.quorum.leader().map(|leader| leader.id);
         info!(
