@@ -46,7 +46,7 @@ def metadata_bytes(node):
 
 
 def with_default_signals(ctx):
-    """Returns a cluster of one node that ignores no signal, even if the suite runs with nohup or in the background."""
+    """Returns a cluster of one node that inherits no ignored signal, even if the suite runs with nohup or in the background."""
     cluster = Cluster(ctx, 1, 0, start=False)
     command = cluster[1]._command
     cluster[1]._command = lambda: ["env", "--default-signal", *command()]

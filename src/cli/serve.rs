@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail, ensure};
-use nix::sys::signal::{self as action, SigHandler};
 use ottla_broker::{Broker, Environment, Listening};
 use ottla_config::{BrokerConfig, Settings as _, StartError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -233,11 +232,8 @@ struct StopSignals {
 }
 
 impl StopSignals {
-    #[allow(unsafe_code)]
     fn listen() -> std::io::Result<Self> {
-        // SAFETY: no handler is installed, and the previous one is not called.
-        let inherited = unsafe { action::signal(action::SIGHUP, SigHandler::SigIgn) }?;
-        let is_ignored = matches!(inherited, SigHandler::SigIgn);
+        let is_ignored = ignores_hangup(&std::fs::read_to_string("/proc/self/status").unwrap_or_default());
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
@@ -262,4 +258,10 @@ impl StopSignals {
             }
         }
     }
+}
+
+/// Returns whether a process with this `/proc/PID/status` ignores SIGHUP, which is the lowest bit of the mask.
+fn ignores_hangup(status: &str) -> bool {
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.is_some_and(|mask| u128::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1))
 }

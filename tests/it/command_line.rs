@@ -147,6 +147,24 @@ fn a_node_without_a_file_formats_itself_and_stops_cleanly() {
 }
 
 #[test]
+fn a_node_that_was_started_with_nohup_ignores_sighup() {
+    let folder = folder();
+    let mut command = Command::new("nohup");
+    command.arg(env!("CARGO_BIN_EXE_ottla")).args(FREE_PORTS);
+    command
+        .current_dir(folder.path())
+        .env_remove("OTTLA_LOG")
+        .env_remove("RUST_LOG");
+    let mut running = Running::begin(command);
+    running.signal(Signal::SIGHUP);
+    running.client().call(12, &MetadataRequest::default());
+    running.signal(Signal::SIGTERM);
+    let log = running.complaint();
+    assert!(!log.contains("SIGHUP"), "{log}");
+    assert_eq!(running.wait().0, Some(0));
+}
+
+#[test]
 fn duplicate_signals_are_ignored() {
     let folder = folder();
     let running = Running::start(folder.path(), &FREE_PORTS);
