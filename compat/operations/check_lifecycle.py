@@ -2,7 +2,6 @@
 
 import re
 import signal
-import subprocess
 import time
 from contextlib import suppress
 
@@ -73,8 +72,9 @@ def refused_registration(ctx):
     cluster.wait_for_brokers([2])
 
 
-@scenario("a broker that is stopped while it waits for its registration needs no log recovery", tags=())
+@scenario("a broker that is stopped while it waits for its registration needs no log recovery", tags=("ottla",))
 def stopped_before_registration(ctx):
+    # Apache Kafka has removed its clean-shutdown marker by then.
     cluster = two_brokers(ctx)
     cluster.create("t", [2])
     cluster.write("t", "v")
@@ -86,10 +86,6 @@ def stopped_before_registration(ctx):
     eventually(lambda: metadata_bytes(old) > before, "the broker fetches metadata", 40)
     stays(old.running, "the broker waits", 3)
     old.process.send_signal(signal.SIGTERM)
-    # Apache Kafka may wait for the end of its start.
-    with suppress(subprocess.TimeoutExpired):
-        old.process.wait(10)
-    old.kill9()
     expect_clean_stop(old)
 
 
