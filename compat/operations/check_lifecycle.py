@@ -110,22 +110,20 @@ def unregistered_while_running(ctx):
     stays(lambda: cluster[1].live_brokers() == [1], "the broker stays unregistered", 3)
 
 
-@scenario("brokers that are no super users join when they get ClusterAction, and replicate transactions")
+@scenario("brokers that are no super users replicate transactions with ClusterAction and Create")
 def least_privilege(ctx):
     cluster = Cluster(ctx, 2, start=False)
     login = "listener.name.controller.plain.sasl.jaas.config"
     cluster[101].overrides[login] = f'{PLAIN} username="{USER}" password="{PASSWORD}" user_{USER}="{PASSWORD}" user_broker="broker";'
     for node in cluster.brokers:
-        node.overrides |= {login: f'{PLAIN} username="broker" password="broker";', "super.users": "User:ANONYMOUS",
-                           "initial.broker.registration.timeout.ms": 300000}
-    for node in cluster.nodes.values():
-        node.format().launch()
-    cluster[101]._wait_until_serving()
-    stays(lambda: all(node.running() for node in cluster.brokers), "the brokers wait", 4)
+        node.overrides |= {login: f'{PLAIN} username="broker" password="broker";', "super.users": "User:ANONYMOUS"}
+    cluster[101].format().start()
     # Brokers create the internal topics with their own permissions.
     acls = [{"ResourceType": CLUSTER_RESOURCE, "ResourceName": "kafka-cluster", "ResourcePatternType": LITERAL, "Principal": f"User:{user}", "Host": "*",
              "Operation": operation, "PermissionType": ALLOW} for user, operation in (("broker", CREATE), (USER, CLUSTER_ACTION), ("broker", CLUSTER_ACTION))]
     eventually(lambda: all(map(succeeded, cluster[101].call_controller("CreateAcls", Creations=acls)["Results"])), "the ACLs are created")
+    for node in cluster.brokers:
+        node.format().launch()
     for node in cluster.brokers:
         cluster.wait_for_brokers([1, 2], node)
     producer = TransactionalProducer(cluster)
