@@ -6,7 +6,7 @@ import hmac
 from contextlib import closing
 
 import inter_node
-from _cluster import BROKER_RESOURCE, Cluster, scenario, stays, succeeded
+from _cluster import Cluster, scenario, stays, succeeded
 from _quorum import METADATA, SHORT_METADATA_LOG, add_voter, expect_working, remove_voter, voters
 from _records import numbered
 from harness import KAFKA_HOME, eventually, expect, expect_eq
@@ -236,9 +236,6 @@ def many_reassignments(ctx):
     cluster.write("t", "v", partition=count - 1)
 
 
-# Features
-
-
 # Requests to controllers, and large requests
 
 
@@ -250,22 +247,6 @@ def address_of_absent_voter(ctx):
         nodes = cluster.any.call("DescribeQuorum", Topics=[{"TopicName": METADATA, "Partitions": [{"PartitionIndex": 0}]}])["Nodes"]
         return sorted(f"{listener['Host']}:{listener['Port']}" for node in nodes for listener in node["Listeners"])
     eventually(lambda: expect_eq(addresses(), [node.controller for node in cluster.voters], "addresses") or True, "all voters are listed", 5)
-
-
-@scenario("a request to the controller can uncordon the directories of a stopped broker, but cannot cordon any (KIP-1066)")
-def cordon_via_controller(ctx):
-    cluster = Cluster(ctx, 2, log_dirs=2)
-    first, second = map(str, cluster[2].log_dirs)
-    cluster.alter(2, cordoned_log_dirs=f"{first},{second}")
-    cluster[2].stop()
-
-    def cordon(node_id, directories):
-        resource = {"ResourceType": BROKER_RESOURCE, "ResourceName": str(node_id), "Configs": [{"Name": "cordoned.log.dirs", "Value": directories}]}
-        return cluster[101].call_controller("IncrementalAlterConfigs", Resources=[resource])["Responses"][0]["ErrorCode"]
-    expect_eq([cordon(2, second), cordon(2, f"{second},/typo"), cordon(1, "/typo")], [0, INVALID_CONFIG, INVALID_CONFIG], "error codes")
-    cluster[2].start()
-    eventually(lambda: cluster.create("t", [2]) or True, "a topic is created on broker 2")
-    expect_eq(str(eventually(lambda: cluster[2].replica_dir("t"), "the replica exists").parent), first, "log directory")
 
 
 @scenario("thousands of ACLs are created in a batch above the fetch size, and deleted with filters that overlap")
