@@ -12,7 +12,7 @@ from _records import numbered
 from harness import KAFKA_HOME, eventually, expect, expect_eq
 from kafka_codec import Connection, Schemas
 
-INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, THROTTLING_QUOTA_EXCEEDED = 38, 39, 40, 89
+INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, THROTTLING_QUOTA_EXCEEDED = 38, 39, 89
 # Values in ACLs and their filters.
 ANY, TOPIC, LITERAL, ALL, ALLOW = 1, 2, 3, 2, 3
 SMALL_FETCHES = {"controller.quorum.fetch.max.bytes": 4096, "controller.quorum.fetch.snapshot.max.bytes": 4096}

@@ -257,6 +257,13 @@ def no_connections(ctx):
     stays(lambda: cluster[1].call("Metadata", wait_s=10, Topics=[]), "the broker accepts connections", 3)
 
 
+@scenario("the controller does not replace a default of the cluster with an invalid value", tags=("ottla",))
+def invalid_default(ctx):
+    cluster = Cluster(ctx, 1)
+    for key, value in (("min.insync.replicas", 0), ("log.retention.ms", "7d")):
+        expect(set_config(cluster[101].call_controller, "", key, value)["ErrorCode"], f"the controller accepted {key}={value}")
+
+
 @scenario("the controller uncordons directories of a stopped broker, but cordons none (KIP-1066)", tags=())
 def cordoning_at_controller(ctx):
     cluster = Cluster(ctx, 1, log_dirs=3)

@@ -1,7 +1,7 @@
 //! Endpoints of brokers in responses to clients.
 //!
-//! Every broker registers one endpoint per listener in the metadata log. Clients get the endpoints for the listener
-//! that they are connected to.
+//! Every broker registers one endpoint per advertised listener in the metadata log. Clients get the endpoints for the
+//! listener that they are connected to.
 //!
 //! If a listener has no `advertised.listeners`, this node makes an exception for its own endpoint: clients get the
 //! address that they have connected to, so that localhost, container networks and LANs work without configuration. With

@@ -19,10 +19,12 @@ pub(super) struct Endpoints {
 /// registered with the full host name of the machine, as in Kafka. Broker listeners that `advertised.listeners` omits
 /// are not registered. May block on DNS.
 pub(super) fn registered(config: &BrokerConfig, bound: &[(String, SocketAddr)]) -> Endpoints {
-    let advertises_all = config
-        .listeners
-        .broker()
-        .all(|listener| listener.advertised.is_none());
+    // The default of a container must not hide listeners that the user has added.
+    let advertises_all = !config.is_set("advertised.listeners")
+        || config
+            .listeners
+            .broker()
+            .all(|listener| listener.advertised.is_none());
     let of_role = |is_controller: bool| {
         let listeners = config.listeners.all.iter();
         let listeners = listeners.filter(|listener| listener.is_controller == is_controller);

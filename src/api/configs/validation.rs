@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
-use ottla_config::alter::{Change, Op, apply, validate_broker, validate_broker_op};
+use ottla_config::alter::{Change, Op, apply, validate_broker, validate_broker_op, validate_broker_values};
 use ottla_config::{ConfigError, EffectiveConfig, Scope};
 use ottla_metadata::Image;
 use ottla_metadata::controller::Problem;
@@ -266,6 +266,10 @@ fn check(
     let name = ConfigResource::new(kind, resource.name.as_str());
     if kind == ConfigKind::Broker && ctx.connection.listener.is_controller && !ctx.connection.is_forwarded {
         check_only_uncordons(image, &name, &changes)?;
+        // Brokers would ignore an invalid value, and use that of their file instead of the previous one.
+        let set = changes.iter().filter(|change| change.op == Op::Set);
+        let values = set.filter_map(|change| Some((change.key.as_str(), change.value.as_deref()?)));
+        validate_broker_values(&values.collect(), !name.name.is_empty())?;
     }
     let to_come = match kind {
         ConfigKind::Broker if is_for_other_broker(ctx, &name) => None,

@@ -42,13 +42,8 @@ pub fn validate_broker_op(change: &Change) -> Result<(), ConfigError> {
     }
 }
 
-/// Validates the complete set of dynamic values of one broker, or of the cluster-wide default, and returns the
-/// resulting effective configuration. `layers` is the current effective configuration.
-pub fn validate_broker(
-    own: &BTreeMap<&str, &str>,
-    is_per_broker: bool,
-    layers: &EffectiveConfig,
-) -> Result<EffectiveConfig, ConfigError> {
+/// Validates each dynamic value on its own. Unlike [`validate_broker`], this does not depend on the configuration file.
+pub fn validate_broker_values(own: &BTreeMap<&str, &str>, is_per_broker: bool) -> Result<(), ConfigError> {
     refuse(own, is_read_only, "Cannot update these configs dynamically")?;
     refuse(
         own,
@@ -72,6 +67,17 @@ pub fn validate_broker(
         let why = "Cannot update these configs at default cluster level, broker id must be specified";
         refuse(own, is_per_broker_key, why)?;
     }
+    Ok(())
+}
+
+/// Validates the complete set of dynamic values of one broker, or of the cluster-wide default, and returns the
+/// resulting effective configuration. `layers` is the current effective configuration.
+pub fn validate_broker(
+    own: &BTreeMap<&str, &str>,
+    is_per_broker: bool,
+    layers: &EffectiveConfig,
+) -> Result<EffectiveConfig, ConfigError> {
+    validate_broker_values(own, is_per_broker)?;
     let pairs = || own.iter().map(|(name, text)| (*name, *text));
     let file = Arc::clone(layers.node());
     let after = if is_per_broker {

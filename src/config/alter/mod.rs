@@ -17,7 +17,7 @@ use super::defs::{self, Scope};
 use super::error::ConfigError;
 
 pub(super) use broker::{is_cluster_listener_key, is_security_key};
-pub use broker::{validate_broker, validate_broker_op};
+pub use broker::{validate_broker, validate_broker_op, validate_broker_values};
 pub use client_metrics::validate_client_metrics;
 pub use group::validate_group;
 pub use topic::validate_topic;

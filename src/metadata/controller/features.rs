@@ -101,11 +101,13 @@ impl Controller {
 }
 
 /// Returns the records that clear the ELRs from before ELR was disabled. Since then, a leader may have committed records with a
-/// lower `min.insync.replicas`. This does not apply to partitions with an empty ISR.
+/// lower `min.insync.replicas`. A record applies to a whole topic, so topics are skipped if a partition needs its ELR
+/// to get a leader.
 fn clear_outdated_elrs(image: &Image) -> impl Iterator<Item = Record> {
     let outdated = image.topics.iter().filter(|topic| {
-        let mut partitions = topic.partitions.values();
-        partitions.any(|partition| !partition.isr.is_empty() && !partition.elr.is_empty())
+        let partitions = || topic.partitions.values();
+        partitions().all(|partition| !partition.isr.is_empty())
+            && partitions().any(|partition| !partition.elr.is_empty())
     });
     outdated.map(|topic| {
         let topic_name = topic.name.to_string();
@@ -257,18 +259,20 @@ mod tests {
     fn enabling_elr_again_clears_the_elrs_of_topics_with_a_leader() {
         let image = image_of(&[], &[(METADATA_VERSION, 23)]);
         let mut draft = crate::controller::Draft::new(&image);
-        for (id, name, isr) in [(7, "online", vec![1]), (8, "offline", vec![])] {
+        for (id, name, last_isr) in [(7, "online", vec![1]), (8, "offline", vec![])] {
             let (name, topic_id) = (name.to_owned(), ottla_base::Uuid::from_u128(id));
             draft.push(TopicRecord { name, topic_id }).unwrap();
-            let partition = PartitionRecord {
-                topic_id,
-                partition_id: 0,
-                replicas: vec![1, 2],
-                isr,
-                eligible_leader_replicas: Some(vec![2]),
-                ..PartitionRecord::default()
-            };
-            draft.push(partition).unwrap();
+            for (partition_id, isr) in [(0, vec![1]), (1, last_isr)] {
+                let partition = PartitionRecord {
+                    topic_id,
+                    partition_id,
+                    replicas: vec![1, 2],
+                    isr,
+                    eligible_leader_replicas: Some(vec![2]),
+                    ..PartitionRecord::default()
+                };
+                draft.push(partition).unwrap();
+            }
         }
         let update = FeatureUpdate {
             name: ELR_VERSION.into(),
@@ -279,7 +283,7 @@ mod tests {
         for record in outcome.unwrap().records {
             draft.push(record).unwrap();
         }
-        let elr_of = |topic| draft.image.partition(topic, 0).unwrap().elr.clone();
+        let elr_of = |topic| draft.image.partition(topic, 1).unwrap().elr.clone();
         assert_eq!((elr_of("online"), elr_of("offline")), (vec![], vec![2]));
     }
 
