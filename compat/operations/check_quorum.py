@@ -147,10 +147,13 @@ def snapshot(ctx):
     cluster.write("limited", "x" * 1000)
     cluster.expect_values("recreated", ["new"])
     expect_eq(error_for_alice(), 29, "error code without the ACL")
-    expect_eq([broker.replica_dir(topic) for topic in ("deleted", "moved")], [None, None], "directories of removed replicas")
+    # Apache Kafka keeps the directory of the moved replica.
+    for topic in ("deleted",) if ctx.peer else ("deleted", "moved"):
+        expect_eq(broker.replica_dir(topic), None, f"directory of {topic}")
 
 
-@scenario("a second process with the id of a running broker does not disturb it")
+# In Apache Kafka 4.4, the second process assigns the replicas to its own directory, which takes them offline.
+@scenario("a second process with the id of a running broker does not disturb it", tags=("full", "ottla"))
 def duplicate_id(ctx):
     cluster = Cluster(ctx, 2)
     cluster.create("t", [1, 2])
