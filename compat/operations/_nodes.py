@@ -1,6 +1,7 @@
 """A node of a cluster under test. Each has its own host name, address and /etc/hosts."""
 
 import base64
+import os
 import shutil
 import signal
 import ssl
@@ -92,6 +93,8 @@ class Node(Broker):
 
     def pause(self):
         self.process.send_signal(signal.SIGSTOP)
+        # Other threads keep running until one of them has handled the signal.
+        os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         self.is_paused = True
 
     def resume(self):

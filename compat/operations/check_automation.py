@@ -75,7 +75,7 @@ def invalid_settings(ctx):
 @scenario("a dynamic key store refers to its secrets through a config provider (KIP-421)")
 def dynamic_provider(ctx):
     cluster = Cluster(ctx, 2, settings=PROVIDERS)
-    key, certificate = issue(cluster.authority, "/CN=node", f"DNS:*.{DOMAIN}")
+    key, certificate = issue(cluster.authority, "/CN=node", f"DNS:*.{DOMAIN},DNS:localhost")
     prefix = "listener.name.internal.ssl.keystore"
     encrypted = ctx.work_dir / "encrypted.p12"
     openssl("pkcs12", "-export", "-inkey", key, "-in", certificate, "-passout", "pass:store-secret", "-name", "kafka", "-out", encrypted)

@@ -206,6 +206,9 @@ def separate_roles(ctx):
     cluster.write("t", "v")
     controller = cluster.add(CONTROLLER, 101).format().start()
     add_voter(cluster, controller)
+    # A removed voter of Apache Kafka looks for the new leader only among its bootstrap servers.
+    cluster.voters.append(controller)
+    cluster[1].restart()
     remove_voter(cluster, 1)
     eventually(lambda: cluster.active_controller() is controller, "the dedicated controller is active", 30)
     expect_working(cluster, [1])
