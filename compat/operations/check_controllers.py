@@ -50,8 +50,8 @@ def elr_and_broker_min_isr(ctx):
     expect_eq(cluster[1].produce("t", _records.encode(["v"]))["ErrorCode"], NOT_ENOUGH_REPLICAS, "error code")
 
 
-@scenario("an offline partition gets its eligible replica as leader after ELR was disabled (KIP-966)")
-def elr_disabled(ctx):
+def disable_elr_while_offline(ctx):
+    """Returns a cluster in which ELR was disabled while both replicas of `t` were stopped."""
     cluster = Cluster(ctx, 3)
     cluster.create("t", [2, 3], min_insync_replicas=2)
     cluster.write("t", "v")
@@ -59,6 +59,12 @@ def elr_disabled(ctx):
         cluster[broker].stop()
     cluster.wait_for("t", leader=-1, isr=[], elr=[2, 3])
     succeeded(update_feature(cluster, ELR, 0, DOWNGRADE))
+    return cluster
+
+
+@scenario("an offline partition gets its eligible replica as leader after ELR was disabled (KIP-966)")
+def elr_disabled(ctx):
+    cluster = disable_elr_while_offline(ctx)
     cluster[3].start()
     cluster.wait_for("t", leader=3, isr=[3], elr=[])
     cluster[2].start()
@@ -67,13 +73,7 @@ def elr_disabled(ctx):
 
 @scenario("a replica with a new disk leaves the ELR of an offline partition after ELR was disabled", tags=("full", "ottla"))
 def elr_disabled_and_new_disk(ctx):
-    cluster = Cluster(ctx, 3)
-    cluster.create("t", [2, 3], min_insync_replicas=2)
-    cluster.write("t", "v")
-    for broker in (3, 2):
-        cluster[broker].stop()
-    cluster.wait_for("t", leader=-1, isr=[], elr=[2, 3])
-    succeeded(update_feature(cluster, ELR, 0, DOWNGRADE))
+    cluster = disable_elr_while_offline(ctx)
     cluster[3].wipe().format().start()
     cluster[2].start()
     cluster.wait_for("t", isr=[2, 3])

@@ -50,10 +50,24 @@ def expect_no_loss_if_broker_1_starts_first(cluster):
 
 @scenario("an eligible replica whose directory was deleted to free space is not elected", tags=("ottla",))
 def deleted_replica(ctx):
-    cluster = Cluster(ctx, 2)
+    cluster = Cluster(ctx, 3)
     with_two_eligible_replicas(cluster)
     shutil.rmtree(cluster[1].replica_dir("t"))
     expect_no_loss_if_broker_1_starts_first(cluster)
+
+
+@scenario("a broker with a missing log also leaves the ELR of an intact partition, which waits for its other replica", tags=ONLY_OTTLA)
+def intact_partition_waits(ctx):
+    cluster = Cluster(ctx, 3)
+    cluster.create("intact", [1, 2], min_insync_replicas=2)
+    cluster.write("intact", "v")
+    with_two_eligible_replicas(cluster)
+    shutil.rmtree(cluster[1].replica_dir("t"))
+    cluster[1].start()
+    cluster.wait_for("intact", via=cluster[1], leader=-1, elr=[2])
+    cluster[2].start()
+    cluster.wait_for("intact", isr=[1, 2])
+    cluster.expect_values("intact", ["v"])
 
 
 @scenario("an eligible replica whose disk was removed from log.dirs is not elected", tags=ONLY_OTTLA)

@@ -148,7 +148,7 @@ def slow_catch_up(ctx):
     for number in range(200):
         succeeded(set_config(cluster[1].call, "t", "retention.bytes", 1000000 + number, TOPIC_RESOURCE))
     node = cluster.add(BROKER, 2)
-    # One batch per round trip stands in for a large log.
+    # With one batch per Fetch response, the download takes as long as that of a large log.
     node.overrides |= {"controller.quorum.fetch.max.bytes": 1, "initial.broker.registration.timeout.ms": 15000}
     cluster.update_dns()
     for link in cluster.links(2, 1):

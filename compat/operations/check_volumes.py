@@ -34,7 +34,7 @@ def missing_topic_id(ctx):
 
 @scenario("the last leader keeps a log without partition.metadata after a crash of all replicas", tags=("ottla",))
 def missing_topic_id_of_last_leader(ctx):
-    cluster = Cluster(ctx, 2)
+    cluster = Cluster(ctx, 3)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", "v")
     cluster[2].stop()

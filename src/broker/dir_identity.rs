@@ -60,7 +60,7 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
     replicas.load(image)?;
     let dirs = replicas.log_dirs();
     if let Some(partition) = missing_eligible_replica(dirs, image, config.node_id) {
-        warn!(%partition, "an eligible replica is missing; registering as after an unclean shutdown");
+        warn!(%partition, "log of an eligible replica is missing; reporting an unclean shutdown");
         return Ok(-1);
     }
     Ok(previous_broker_epoch(dirs.dirs()))

@@ -220,7 +220,7 @@ impl Client {
     /// Sends a request to the controller, or to the broker that forwards it.
     pub async fn controller<R: PeerRequest>(&self, request: &R) -> Result<R::Answer, ClientError> {
         let (id, peer) = self.controller_peer().await?;
-        // As in Kafka's admin client, a request takes no longer than the whole operation may.
+        // As in Kafka's admin client, the API timeout also limits each request.
         let limit = match self.settings.api_timeout {
             Duration::ZERO => self.settings.request_timeout,
             limit => limit.min(self.settings.request_timeout),

@@ -378,7 +378,7 @@ fn check_quorum(
         .collect();
     for voter in quorum.voters.iter().filter(|voter| lagging.contains(&voter.id)) {
         let (id, mut observers) = (voter.id, quorum.observers.iter());
-        // After the voter has been replaced, the observer with the same id is the old disk.
+        // After the voter has been replaced, the observer with the same id has the old directory id.
         let has_new_disk = observers.any(|other| other.id == id && other.last_fetch_ms > voter.last_fetch_ms);
         problems.push(if has_new_disk {
             format!(
