@@ -232,6 +232,14 @@ impl Disk {
         self.rename(&temporary, path)
     }
 
+    /// Calls [`Disk::replace`] or [`Disk::replace_unsynced`].
+    pub(crate) fn replace_with(&self, path: &Path, bytes: &[u8], durability: Durability) -> Result<()> {
+        match durability {
+            Durability::Synced => self.replace(path, bytes),
+            Durability::Unsynced => self.replace_unsynced(path, bytes),
+        }
+    }
+
     fn write_temporary(&self, path: &Path, bytes: &[u8]) -> Result<(File, PathBuf)> {
         let temporary = with_suffix(path, ".tmp");
         let file = self.create(&temporary)?;
@@ -289,6 +297,13 @@ impl Disk {
         }
         error
     }
+}
+
+/// Whether a change is synced before the call returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Durability {
+    Synced,
+    Unsynced,
 }
 
 /// Appends `suffix` to the last component of `path`.

@@ -35,15 +35,19 @@ pub(crate) struct EpochCache {
 }
 
 impl EpochCache {
-    /// Reads the file. A missing file has no entries; a damaged one is an error.
-    pub fn load(partition_dir: Arc<PartitionDir>) -> Result<Self> {
-        let path = partition_dir.path().join(FILE_NAME);
-        let mut cache = Self {
+    /// Returns a cache without entries. Does not read the file.
+    pub fn empty(partition_dir: Arc<PartitionDir>) -> Self {
+        Self {
             dir: partition_dir,
             entries: Arc::default(),
             persisted: 0,
-        };
-        for [epoch, start_offset] in checkpoints::read_lines::<2>(&path)? {
+        }
+    }
+
+    /// Reads the file. A missing file has no entries; a damaged one is an error.
+    pub fn load(partition_dir: Arc<PartitionDir>) -> Result<Self> {
+        let mut cache = Self::empty(partition_dir);
+        for [epoch, start_offset] in checkpoints::read_lines::<2>(&cache.path())? {
             if let (Ok(epoch), Ok(start_offset)) = (epoch.parse(), start_offset.parse()) {
                 cache.insert(EpochStart { epoch, start_offset });
             }
@@ -157,7 +161,8 @@ impl EpochCache {
         entries.push(new);
     }
 
-    fn write(&mut self) -> Result<()> {
+    /// Writes and syncs all epochs.
+    pub fn write(&mut self) -> Result<()> {
         self.dir.disk.replace(&self.path(), self.text().as_bytes())?;
         self.persisted = self.entries.len();
         Ok(())

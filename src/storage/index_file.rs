@@ -25,7 +25,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use memmap2::{Mmap, MmapOptions};
 use parking_lot::Mutex;
 
-use crate::disk::with_suffix;
+use crate::disk::Durability;
 use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
@@ -239,19 +239,13 @@ impl<const N: usize> Entries<N> {
         for index in 0..count {
             kept.push(reader.get(index, self)?.unwrap_or([0; N]));
         }
-        self.replace(&kept)
+        self.replace(&kept, Durability::Unsynced)
     }
 
     /// Replaces the file by a new one with these entries.
-    fn replace(&self, entries: &[[u8; N]]) -> Result<()> {
-        let path = self.path();
+    fn replace(&self, entries: &[[u8; N]], durability: Durability) -> Result<()> {
         let disk = &self.dir.disk;
-        let temporary = with_suffix(&path, ".tmp");
-        disk.remove(&temporary)?;
-        let file = disk.create(&temporary)?;
-        let parts = &mut [IoSlice::new(entries.as_flattened())];
-        disk.write_at(&file, &|| temporary.clone(), 0, parts)?;
-        disk.rename(&temporary, &path)?;
+        disk.replace_with(&self.path(), entries.as_flattened(), durability)?;
         self.exists.store(true, Ordering::Release);
         self.generation.store(Arc::new(Generation::new(entries.len())));
         Ok(())
@@ -265,10 +259,12 @@ impl<const N: usize> Entries<N> {
 
     /// Updates the file if it differs from the rebuilt entries. After most crashes it is correct, so thousands of logs
     /// can be recovered without writing their indexes.
-    pub fn finish_rebuild(&self) -> Result<()> {
+    pub fn finish_rebuild(&self, durability: Durability) -> Result<()> {
         let (_, entries) = self.generation.load().parts();
-        let Some(written) = self.matching_entries(&entries)? else {
-            return self.replace(&entries);
+        // Missing entries are appended, unless the change has to survive a power failure.
+        let is_kept = |written: &usize| *written == entries.len() || durability == Durability::Unsynced;
+        let Some(written) = self.matching_entries(&entries)?.filter(is_kept) else {
+            return self.replace(&entries, durability);
         };
         let missing = entries.get(written..).unwrap_or_default().to_vec();
         let finished = Generation::with_buffered(entries.len(), missing);

@@ -202,7 +202,7 @@ fn a_rebuild_replaces_only_a_file_that_is_wrong() {
             found,
             "it waits for the end"
         );
-        entries.finish_rebuild().unwrap();
+        entries.finish_rebuild(Durability::Unsynced).unwrap();
         assert_eq!(inode() == before, is_right, "{found:?}");
         assert_eq!(std::fs::read(entries.path()).unwrap(), bytes(0..5));
         append(&entries, 5..100);

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, BatchIterError, DamagedRange, PositionedBatch};
+use crate::disk::Durability;
 use crate::disk::with_suffix;
 use crate::error::{Result, StorageError};
 use crate::log::first_record_offset;
@@ -27,7 +28,7 @@ use crate::offset_index::OffsetIndex;
 use crate::partition_dir::{Indexes, LazyFile, PartitionDir};
 use crate::reads::Blocking;
 use crate::time_index::{TimeIndex, TimestampOffset};
-use crate::txn_index::TxnIndex;
+use crate::txn_index::{AbortedTxn, TxnIndex};
 use integrity::Integrity;
 
 /// Log settings that affect segments.
@@ -257,15 +258,13 @@ impl Segment {
     }
 
     /// Starts a rebuild of the indexes. [`Segment::reindex`] then adds the batches, and [`Segment::finish_rebuild`]
-    /// completes it.
-    pub(crate) fn start_rebuild(&self) -> Result<()> {
+    /// completes it. No file changes until then.
+    pub(crate) fn start_rebuild(&self) {
         self.offset_index.entries().start_rebuild();
         self.time_index.entries().start_rebuild();
-        self.txn_index.reset()?;
         let mut tail = self.tail.lock();
         tail.bytes_since_index_entry = 0;
         tail.largest = None;
-        Ok(())
     }
 
     pub(crate) fn reindex(&self, positioned: &PositionedBatch, limits: SegmentLimits) -> Result<()> {
@@ -274,12 +273,19 @@ impl Segment {
     }
 
     /// Updates the index files after a rebuild, for a completed or an active segment.
-    pub(crate) fn finish_rebuild(&self, is_closed: bool) -> Result<()> {
+    pub(crate) fn finish_rebuild(
+        &self,
+        aborts: &[AbortedTxn],
+        is_closed: bool,
+        durability: Durability,
+    ) -> Result<()> {
+        // The transaction index comes first: startup trusts a segment as soon as the other two exist.
+        self.txn_index.replace(aborts, durability)?;
         if is_closed {
             self.store_largest_timestamp()?;
         }
-        self.offset_index.entries().finish_rebuild()?;
-        self.time_index.entries().finish_rebuild()?;
+        self.offset_index.entries().finish_rebuild(durability)?;
+        self.time_index.entries().finish_rebuild(durability)?;
         if is_closed { self.seal() } else { Ok(()) }
     }
 
@@ -313,9 +319,8 @@ impl Segment {
         if indexes {
             self.offset_index.entries().sync()?;
             self.time_index.entries().sync()?;
-            if !self.txn_index.is_empty() {
-                self.txn_index.file().sync()?;
-            }
+            // An empty file is synced too, because a truncation may have removed its entries.
+            self.txn_index.file().sync()?;
         }
         Ok(())
     }

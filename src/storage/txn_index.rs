@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use thiserror::Error;
 
+use crate::disk::Durability;
 use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::partition_dir::{LazyFile, PartitionDir};
@@ -216,21 +217,26 @@ impl TxnIndex {
             .iter()
             .filter(|txn| txn.last_offset < offset)
             .count();
-        self.set_size((kept * ENTRY_BYTES) as u64)
-    }
-
-    /// Empties the file before a rebuild.
-    pub(crate) fn reset(&self) -> Result<()> {
-        if self.is_empty() {
-            return Ok(());
-        }
-        self.set_size(0)
-    }
-
-    fn set_size(&self, size: u64) -> Result<()> {
+        let size = (kept * ENTRY_BYTES) as u64;
         let file = self.file.open(Blocking::Allowed)?;
         self.size_bytes.store(size, Ordering::Release);
         self.file.dir.disk.truncate(&file, &self.file.path(), size)
+    }
+
+    /// Replaces the file atomically if it differs from the rebuilt entries. Recovery never empties it, because an empty index
+    /// is valid: after a crash, the aborted records would be served as committed.
+    pub(crate) fn replace(&self, rebuilt: &[AbortedTxn], durability: Durability) -> Result<()> {
+        if self.entries().is_ok_and(|entries| entries == rebuilt) {
+            return Ok(());
+        }
+        let bytes: Vec<u8> = rebuilt.iter().flat_map(AbortedTxn::encode).collect();
+        self.file
+            .dir
+            .disk
+            .replace_with(&self.file.path(), &bytes, durability)?;
+        self.file.close();
+        self.size_bytes.store(bytes.len() as u64, Ordering::Release);
+        Ok(())
     }
 }
 

@@ -23,7 +23,7 @@ use crate::batch_iter::DamagedRange;
 use crate::cleaner::CompactionState;
 use crate::config::LogConfig;
 use crate::deferred_io::DeferredIo;
-use crate::epoch_cache::{self, EpochCache};
+use crate::epoch_cache::EpochCache;
 use crate::error::{Result, StorageError};
 use crate::names::{CLEANED_SUFFIX, DELETED_SUFFIX, FileKind, SWAP_SUFFIX};
 use crate::partition_dir::{Indexes, PartitionDir};
@@ -117,7 +117,9 @@ impl UnrecoveredLog {
         now_ms: i64,
     ) -> Result<Arc<Log>> {
         let mut marked = integrity::marked_segments(&self.dir)?;
-        let mut epochs = self.load_epochs(&mut marked)?;
+        let loaded_epochs = self.load_epochs(&mut marked)?;
+        let has_invalid_epochs = loaded_epochs.is_none();
+        let mut epochs = loaded_epochs.unwrap_or_else(|| EpochCache::empty(Arc::clone(&self.dir)));
         let limits = limits_of(&self.config);
         let was_compacted = self.config.cleanup_compact || known.cleaned_to.is_some();
         let mut recovery = Recovery::new(&self.dir, limits, &mut epochs, was_compacted, known);
@@ -139,10 +141,7 @@ impl UnrecoveredLog {
             finish_interrupted_changes(&self.dir)?;
             is_as_found = false;
         }
-        if segments
-            .last()
-            .is_some_and(|last| ends_with_damage(last, &gaps, end_offset))
-        {
+        if ends_with_damage(&segments, &gaps, end_offset) {
             // Batches after a damaged header could be mistaken for its records, so they go to a new segment.
             segments.push(Arc::new(Segment::create(&self.dir, end_offset, limits, now_ms)?));
         }
@@ -156,6 +155,9 @@ impl UnrecoveredLog {
         let first_base = segments.first().map_or(0, |first| first.base_offset());
         let log_start = known.log_start.max(first_base);
         epochs.confine(log_start, end_offset);
+        if has_invalid_epochs {
+            epochs.write()?;
+        }
         let recovered = Recovered {
             segments,
             gaps,
@@ -181,22 +183,20 @@ impl UnrecoveredLog {
         Ok(log)
     }
 
-    /// Loads the leader epochs. If the file is damaged, adds all segments to `marked`, so that recovery restores the epochs from the
-    /// batches. A follower without epochs would truncate its log at the high watermark.
-    fn load_epochs(&self, marked: &mut MarkedSegments) -> Result<EpochCache> {
-        let load = || EpochCache::load(Arc::clone(&self.dir));
-        match load() {
+    /// Loads the leader epochs. If the file is damaged, returns `None` and adds all segments to `marked`, so that recovery restores
+    /// the epochs from the batches. The file stays until then, because a missing file is valid, and a follower without epochs would
+    /// truncate its log at the high watermark.
+    fn load_epochs(&self, marked: &mut MarkedSegments) -> Result<Option<EpochCache>> {
+        match EpochCache::load(Arc::clone(&self.dir)) {
             Err(error @ StorageError::Corrupt { .. }) => {
                 let partition = &self.identity.topic_partition;
                 tracing::warn!(%partition, %error, "discarded invalid leader epoch checkpoint");
-                let path = self.dir.path().join(epoch_cache::FILE_NAME);
-                self.dir.disk.remove(&path)?;
                 for segment in &self.segments {
                     marked.entry(segment.base_offset()).or_insert(Mark::Damaged);
                 }
-                load()
+                Ok(None)
             }
-            loaded => loaded,
+            loaded => loaded.map(Some),
         }
     }
 
@@ -298,9 +298,11 @@ impl Recovered {
     }
 }
 
-fn ends_with_damage(segment: &Segment, gaps: &[DamagedRange], end_offset: i64) -> bool {
-    gaps.last()
-        .is_some_and(|gap| gap.segment_base == segment.base_offset() && gap.next_offset == end_offset)
+fn ends_with_damage(segments: &Segments, gaps: &[DamagedRange], end_offset: i64) -> bool {
+    let last = segments.last().zip(gaps.last());
+    last.is_some_and(|(segment, gap)| {
+        gap.segment_base == segment.base_offset() && gap.next_offset == end_offset
+    })
 }
 
 /// Returns the base offsets of all files of one type.

@@ -23,6 +23,7 @@ use super::load::Checkpointed;
 use super::producers::{self, apply_batch};
 use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, BatchIterError, DamagedRange, PositionedBatch};
+use crate::disk::Durability;
 use crate::epoch_cache::EpochCache;
 use crate::error::{Result, StorageError};
 use crate::partition_dir::PartitionDir;
@@ -132,15 +133,11 @@ impl<'a> Recovery<'a> {
         next_base: Option<i64>,
     ) -> Result<bool> {
         tracing::debug!(segment = %segment.log().path().display(), "recovering segment");
-        let txn_index = segment.txn_index();
-        let old_aborts = txn_index
-            .sanity_check()
-            .and_then(|()| txn_index.entries())
-            .unwrap_or_default();
-        segment.start_rebuild()?;
+        let old_aborts = valid_aborts(segment).unwrap_or_default();
+        segment.start_rebuild();
+        let is_synced = segment.base_offset() < self.unclean_from;
         if self.producers.end_offset() != segment.base_offset() {
             self.may_have_removed = true;
-            let is_synced = segment.base_offset() < self.unclean_from;
             self.producers = producers::at_segment_start(self.dir, kept, &self.gaps, segment, is_synced)?;
         }
         let search = BatchSearch {
@@ -153,9 +150,8 @@ impl<'a> Recovery<'a> {
             invalid_bytes: Cell::new(0),
         };
         let mut progress = Progress {
-            position: 0,
             next_offset: segment.base_offset(),
-            batches: 0,
+            ..Progress::default()
         };
         let (mut gaps, mut is_cut) =
             self.rebuild_around_damage(segment, &search, &old_aborts, &mut progress)?;
@@ -182,13 +178,20 @@ impl<'a> Recovery<'a> {
             cut_tail(segment, progress.position)?;
         }
         if !gaps.is_empty() || next_base.is_some_and(|next| progress.next_offset < next) {
-            self.keep_aborts(segment, &old_aborts)?;
+            self.keep_aborts(&mut progress.aborts, &old_aborts);
         }
         self.record_gap(segment, kept);
         self.gaps.append(&mut gaps);
         // Do not create missing index files of the last segment: with thousands of small logs, this would take most of
         // the recovery time. The next roll or clean shutdown creates them.
-        segment.finish_rebuild(next_base.is_some() || segment.has_some_index())?;
+        let is_closed = next_base.is_some() || segment.has_some_index();
+        // No flush syncs a segment below the recovery point again, and the next start trusts its indexes.
+        let durability = if is_synced {
+            Durability::Synced
+        } else {
+            Durability::Unsynced
+        };
+        segment.finish_rebuild(&progress.aborts, is_closed, durability)?;
         (self.tail_was_cut, self.undecided_at_end) = (is_cut, undecided_at_end);
         self.end_was_recovered = true;
         self.end_offset = progress.next_offset;
@@ -247,18 +250,12 @@ impl<'a> Recovery<'a> {
 
     /// Restores the entries that the transaction index had before the rebuild. Otherwise, the records of an aborted
     /// transaction whose marker is damaged would count as committed.
-    fn keep_aborts(&mut self, segment: &Segment, old: &[AbortedTxn]) -> Result<()> {
-        let txn_index = segment.txn_index();
-        let rebuilt = txn_index.entries()?;
-        let Some(last_old) = old.last().filter(|_| !rebuilt.starts_with(old)) else {
-            return Ok(());
-        };
-        self.has_kept_aborts = true;
-        txn_index.reset()?;
-        let later = rebuilt
-            .iter()
-            .filter(|txn| txn.last_offset > last_old.last_offset);
-        old.iter().chain(later).try_for_each(|txn| txn_index.append(txn))
+    fn keep_aborts(&mut self, rebuilt: &mut Vec<AbortedTxn>, old: &[AbortedTxn]) {
+        if let Some(last_old) = old.last().filter(|_| !rebuilt.starts_with(old)) {
+            self.has_kept_aborts = true;
+            rebuilt.retain(|txn| txn.last_offset > last_old.last_offset);
+            rebuilt.splice(..0, old.iter().copied());
+        }
     }
 
     /// Returns whether an offset gap after the previous segment means that the end of that segment was lost.
@@ -315,15 +312,23 @@ impl<'a> Recovery<'a> {
                 return Ok(Some(progress.position));
             }
             segment.reindex(&positioned, self.limits)?;
-            self.record_batch(segment, &positioned, bytes)?;
+            progress
+                .aborts
+                .extend(self.record_batch(segment, &positioned, bytes));
             progress.next_offset = positioned.batch.next_offset();
             progress.batches += 1;
         }
     }
 
-    fn record_batch(&mut self, segment: &Segment, positioned: &PositionedBatch, bytes: &[u8]) -> Result<()> {
+    /// Applies a batch to the leader epochs and the producer state. Returns the transaction that it aborts.
+    fn record_batch(
+        &mut self,
+        segment: &Segment,
+        positioned: &PositionedBatch,
+        bytes: &[u8],
+    ) -> Option<AbortedTxn> {
         let AnyBatch::Current(header) = positioned.batch else {
-            return Ok(());
+            return None;
         };
         if self
             .epochs
@@ -333,19 +338,24 @@ impl<'a> Recovery<'a> {
             self.epochs.assign(header.leader_epoch, header.base_offset);
         }
         match apply_batch(&mut self.producers, &header, bytes) {
-            Ok(Some((txn, last_stable_offset))) if txn.aborted => segment.txn_index().append(&AbortedTxn {
+            Ok(Some((txn, last_stable_offset))) if txn.aborted => Some(AbortedTxn {
                 producer_id: txn.producer_id,
                 first_offset: txn.first_offset,
                 last_offset: txn.last_offset,
                 last_stable_offset,
             }),
-            Ok(_) => Ok(()),
+            Ok(_) => None,
             Err(error) => {
                 tracing::warn!(segment = %segment.log().path().display(), %error, "skipped invalid control batch");
-                Ok(())
+                None
             }
         }
     }
+}
+
+fn valid_aborts(segment: &Segment) -> Result<Vec<AbortedTxn>> {
+    segment.txn_index().sanity_check()?;
+    segment.txn_index().entries()
 }
 
 fn has_usable_indexes(segment: &Segment) -> bool {
@@ -363,10 +373,13 @@ fn verified_log_end(segment: &Segment, known: &Checkpointed) -> Result<Option<i6
 }
 
 /// Progress of rebuilding a segment.
+#[derive(Default)]
 struct Progress {
     position: u64,
     next_offset: i64,
     batches: u64,
+    /// Entries of the transaction index.
+    aborts: Vec<AbortedTxn>,
 }
 
 fn gap(segment: &Segment, positions: Range<u64>, offsets: Range<i64>) -> DamagedRange {

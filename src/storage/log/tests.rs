@@ -7,6 +7,7 @@ mod faults;
 mod full_disk;
 mod golden;
 mod hostile;
+mod index_rebuild;
 mod indexes;
 mod integrity;
 mod last_batches;

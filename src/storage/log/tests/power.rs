@@ -16,7 +16,7 @@ use crate::disk::{DiskOp, Faults};
 
 /// Data that survives a power failure.
 #[derive(Default)]
-struct Twin {
+pub(super) struct Twin {
     /// File content by inode.
     files: Mutex<HashMap<u64, Vec<u8>>>,
     /// File names and inodes of the directory.
@@ -47,7 +47,7 @@ impl Faults for Twin {
 
 impl Twin {
     /// Returns a copy of the directory as after a power failure, with `kept`/256 of the unsynced data of each file.
-    fn remains(&self, live: &Path, kept: usize) -> tempfile::TempDir {
+    pub(super) fn remains(&self, live: &Path, kept: usize) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let files = self.files.lock();
         for (name, inode) in self.names.lock().iter() {

@@ -13,7 +13,7 @@ use crate::producer_state::{ProducerEntry, ProducerState};
 use crate::txn_index::AbortedTxn;
 
 /// Allows this number of disk operations. All later ones have no effect.
-struct DiesAfter(AtomicI64);
+pub(super) struct DiesAfter(pub AtomicI64);
 
 impl Faults for DiesAfter {
     fn before(&self, _: DiskOp, _: &Path) -> io::Result<()> {
@@ -31,21 +31,22 @@ fn config() -> Arc<LogConfig> {
     })
 }
 
-fn open_with(dir: &Path, faults: Arc<dyn Faults>) -> Result<Arc<Log>> {
+pub(super) fn open_with(dir: &Path, faults: Arc<dyn Faults>, known: Checkpointed) -> Result<Arc<Log>> {
     let identity = LogIdentity {
         topic_partition: TopicPartition::new("t", 0),
         topic_id: Uuid::from_u128(7),
         dir_id: Uuid::from_u128(8),
     };
     let partition_dir = PartitionDir::new(Arc::new(Disk::with_faults(dir, faults)), dir);
-    UnrecoveredLog::open(partition_dir, identity, config(), 0)?.recover(
-        Checkpointed::NOTHING,
-        Arc::default(),
-        0,
-    )
+    UnrecoveredLog::open(partition_dir, identity, config(), 0)?.recover(known, Arc::default(), 0)
 }
 
-fn data(log: &Log, producer_id: i64, epoch: i16, sequence: i32) -> Result<AppendInfo, AppendError> {
+pub(super) fn data(
+    log: &Log,
+    producer_id: i64,
+    epoch: i16,
+    sequence: i32,
+) -> Result<AppendInfo, AppendError> {
     let options = BatchOptions {
         producer_id,
         producer_epoch: epoch,
@@ -57,7 +58,7 @@ fn data(log: &Log, producer_id: i64, epoch: i16, sequence: i32) -> Result<Append
     log.append_as_leader(batch, 0, AppendOrigin::Client, 1000)
 }
 
-fn end(log: &Log, producer_id: i64, epoch: i16, kind: EndTxn) -> Result<AppendInfo, AppendError> {
+pub(super) fn end(log: &Log, producer_id: i64, epoch: i16, kind: EndTxn) -> Result<AppendInfo, AppendError> {
     let bytes = control::end_txn_marker(kind, producer_id, epoch, 3, 1000);
     let origin = AppendOrigin::TxnMarker {
         transaction_version: 2,
@@ -67,7 +68,7 @@ fn end(log: &Log, producer_id: i64, epoch: i16, kind: EndTxn) -> Result<AppendIn
 
 /// Writes transactions until the disk fails: in each round one per producer, which end in a different order than they
 /// began, and a longer one that spans several rounds.
-fn live(log: &Log) -> Result<(), AppendError> {
+pub(super) fn live(log: &Log) -> Result<(), AppendError> {
     for round in 0..5i16 {
         for producer_id in 0..4i64 {
             data(log, producer_id, round, 0)?;
@@ -129,7 +130,7 @@ fn state_from_batches(log: &Log) -> (ProducerState, Vec<AbortedTxn>) {
     (state, aborted)
 }
 
-fn in_the_indexes(log: &Log) -> Vec<AbortedTxn> {
+pub(super) fn in_the_indexes(log: &Log) -> Vec<AbortedTxn> {
     let segments = log.segments();
     let entries = segments
         .iter()
@@ -175,7 +176,7 @@ fn transactions_survive_a_crash_at_any_disk_operation() {
     for n in 0.. {
         let dir = tempfile::tempdir().unwrap();
         let faults = Arc::new(DiesAfter(AtomicI64::new(n)));
-        let lived = match open_with(dir.path(), faults.clone()) {
+        let lived = match open_with(dir.path(), faults.clone(), Checkpointed::NOTHING) {
             Ok(log) => live(&log).is_ok(),
             Err(_) => false,
         };

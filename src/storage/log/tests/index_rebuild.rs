@@ -1,0 +1,139 @@
+//! Rebuilds the indexes of segments below the recovery point, and fails during or after the rebuild. The next start trusts
+//! these segments, so it must find either the complete indexes or the reason to rebuild them again.
+
+use std::sync::atomic::AtomicI64;
+
+use super::power::Twin;
+use super::txn_faults::{DiesAfter, data, end, in_the_indexes, live, open_with};
+use super::*;
+use crate::batch::control::EndTxn;
+use crate::disk::{DiskOp, Faults};
+use crate::txn_index::AbortedTxn;
+
+/// Changes of the files that make startup rebuild trusted segments.
+const CAUSES: [(&str, fn(&Path)); 5] = [
+    ("marked as damaged", |dir| {
+        let bases = files(dir, ".log").into_iter();
+        let lines = bases.map(|path| format!("{}\n", path.file_stem().unwrap().display()));
+        std::fs::write(dir.join("damaged-segments"), lines.collect::<String>()).unwrap();
+    }),
+    ("no offset indexes", |dir| remove(dir, ".index")),
+    ("no indexes", |dir| remove(dir, "index")),
+    ("incomplete transaction indexes", |dir| {
+        for path in files(dir, ".txnindex") {
+            std::fs::write(path, [0; 5]).unwrap();
+        }
+    }),
+    ("invalid leader epochs", |dir| {
+        std::fs::write(dir.join("leader-epoch-checkpoint"), "x").unwrap();
+    }),
+];
+
+fn files(dir: &Path, suffix: &str) -> Vec<std::path::PathBuf> {
+    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| path.to_string_lossy().ends_with(suffix))
+        .collect()
+}
+
+fn remove(dir: &Path, suffix: &str) {
+    for path in files(dir, suffix) {
+        std::fs::remove_file(path).unwrap();
+    }
+}
+
+/// What a log answers from its indexes and its leader epochs.
+#[derive(Debug, PartialEq)]
+struct Indexed {
+    aborts: Vec<AbortedTxn>,
+    largest_timestamps: Vec<i64>,
+    first_epoch: Option<i32>,
+}
+
+fn indexed(log: &Log) -> Indexed {
+    let segments = log.segments();
+    let largest = segments
+        .iter()
+        .map(|segment| segment.largest_timestamp(Blocking::Allowed));
+    Indexed {
+        aborts: in_the_indexes(log),
+        largest_timestamps: largest.map(|found| found.unwrap().timestamp).collect(),
+        first_epoch: log.epoch_of(0),
+    }
+}
+
+/// Returns a closed log with aborted transactions, as files that are all synced.
+fn closed_log() -> (Arc<Twin>, tempfile::TempDir, Checkpointed, Indexed) {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), Arc::new(Twin::default()));
+    let log = open_with(dir.path(), disk.clone(), Checkpointed::NOTHING).unwrap();
+    live(&log).unwrap();
+    log.close().unwrap();
+    let known = Checkpointed {
+        recovery_point: log.log_end_offset(),
+        ..Checkpointed::NOTHING
+    };
+    let expected = indexed(&log);
+    assert!(expected.aborts.len() > 5 && expected.largest_timestamps.len() > 5);
+    (disk, dir, known, expected)
+}
+
+fn reopened(dir: &Path, known: Checkpointed) -> Indexed {
+    indexed(&open_with(dir, Arc::new(Twin::default()), known).unwrap())
+}
+
+#[test]
+fn a_crash_at_any_disk_operation_of_a_rebuild_loses_no_index_entry() {
+    let (disk, original, known, expected) = closed_log();
+    for (cause, apply) in CAUSES {
+        for operations in 0.. {
+            let dir = disk.remains(original.path(), 0);
+            apply(dir.path());
+            let faults = Arc::new(DiesAfter(AtomicI64::new(operations)));
+            let is_complete = open_with(dir.path(), faults, known).is_ok();
+            assert_eq!(
+                reopened(dir.path(), known),
+                expected,
+                "{cause}, {operations} operations"
+            );
+            if is_complete {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_power_failure_after_a_rebuild_loses_no_index_entry() {
+    for (cause, apply) in CAUSES {
+        let (disk, dir, known, expected) = closed_log();
+        apply(dir.path());
+        disk.before(DiskOp::SyncDir, dir.path()).unwrap();
+        for path in files(dir.path(), "") {
+            disk.before(DiskOp::Sync, &path).unwrap();
+        }
+        let _log = open_with(dir.path(), disk.clone(), known).unwrap();
+        // A journal commit makes names and truncations durable, but not the data that was written since.
+        disk.before(DiskOp::SyncDir, dir.path()).unwrap();
+        let remains = disk.remains(dir.path(), 0);
+        assert_eq!(reopened(remains.path(), known), expected, "{cause}");
+    }
+}
+
+/// The entry of a truncated abort would hide the committed records that the producer wrote in its place.
+#[test]
+fn a_truncated_abort_does_not_return_after_a_power_failure() {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), Arc::new(Twin::default()));
+    let log = open_with(dir.path(), disk.clone(), Checkpointed::NOTHING).unwrap();
+    data(&log, 1, 0, 0).unwrap();
+    end(&log, 1, 1, EndTxn::Abort).unwrap();
+    log.active().unwrap().sync(true).unwrap();
+    log.truncate_to(2).unwrap();
+    end(&log, 1, 1, EndTxn::Commit).unwrap();
+    log.close().unwrap();
+    let known = Checkpointed {
+        clean_shutdown: true,
+        recovery_point: log.log_end_offset(),
+        ..Checkpointed::NOTHING
+    };
+    assert_eq!(reopened(disk.remains(dir.path(), 0).path(), known).aborts, []);
+}
