@@ -57,7 +57,7 @@ fn open(outer: &ConnectionInfo, request: &EnvelopeRequest) -> Result<Arc<Connect
     );
     let mut inner = inner.certified(&format!("{}:{}", &*principal._type, &*principal.name));
     inner.is_forwarded = true;
-    sasl::mark_authenticated(&inner, principal.token_authenticated);
+    sasl::set_token_authenticated(&inner, principal.token_authenticated);
     Ok(Arc::new(inner))
 }
 

@@ -28,8 +28,6 @@ pub struct Login {
     renewed: Option<Instant>,
     /// Whether the client used a delegation token.
     pub is_by_token: bool,
-    /// Whether another broker authenticated the client and forwards its requests.
-    pub is_forwarded: bool,
 }
 
 #[derive(Default)]

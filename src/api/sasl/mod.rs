@@ -126,16 +126,11 @@ pub fn is_by_token(connection: &ConnectionInfo) -> bool {
     connection.state.with(|login: &mut Login| login.is_by_token)
 }
 
-/// Marks the connection as authenticated by another broker, which forwards the client's request.
-pub fn mark_authenticated(connection: &ConnectionInfo, is_by_token: bool) {
-    connection.state.with(|login: &mut Login| {
-        login.is_forwarded = true;
-        login.is_by_token = is_by_token;
-    });
-}
-
-pub fn is_forwarded(connection: &ConnectionInfo) -> bool {
-    connection.state.with(|login: &mut Login| login.is_forwarded)
+/// Records whether the client of a forwarded request has authenticated with a delegation token.
+pub fn set_token_authenticated(connection: &ConnectionInfo, is_by_token: bool) {
+    connection
+        .state
+        .with(|login: &mut Login| login.is_by_token = is_by_token);
 }
 
 /// Checks a frame of a SASL listener. Returns `None` if it is a request that may be handled now.

@@ -35,7 +35,7 @@ fn check_requester(ctx: &Ctx) -> Result<(), ErrorCode> {
 pub(super) fn may_manage_tokens(connection: &ConnectionInfo) -> bool {
     let protocol = connection.listener.protocol;
     let has_certificate = || protocol.has_tls() && **connection.principal != *ANONYMOUS;
-    let is_known = protocol.has_sasl() || has_certificate() || sasl::is_forwarded(connection);
+    let is_known = protocol.has_sasl() || has_certificate() || connection.is_forwarded;
     is_known && !sasl::is_by_token(connection)
 }
 
