@@ -80,6 +80,23 @@ def elr_disabled_and_new_disk(ctx):
     cluster.expect_values("t", ["v"])
 
 
+@scenario("after ELR was enabled again, a partition waits for its leader although an earlier eligible replica is running", tags=("full", "ottla"))
+def elr_enabled_again(ctx):
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [2, 3], min_insync_replicas=2)
+    cluster.write("t", "v")
+    cluster[3].stop()
+    cluster.wait_for("t", isr=[2], elr=[3])
+    succeeded(update_feature(cluster, ELR, 0, DOWNGRADE))
+    succeeded(update_feature(cluster, ELR, 1))
+    cluster[2].stop()
+    cluster[3].start()
+    cluster.wait_for("t", via=cluster[3], leader=-1, elr=[2])
+    cluster[2].start()
+    cluster.wait_for("t", isr=[2, 3])
+    cluster.expect_values("t", ["v"])
+
+
 @scenario("features are not upgraded until every voter has registered (KIP-919)")
 def unregistered_voter(ctx):
     cluster = Cluster(ctx, 1, 3, start=False)

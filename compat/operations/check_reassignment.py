@@ -233,23 +233,44 @@ def moving_coordinator(ctx):
         succeeded(cluster.coordinate(GROUP, "g", "Heartbeat", **member))
 
 
-@scenario("a transaction completes if one of its topics is deleted or has no leader for a while")
-def markers_without_partition(ctx):
-    cluster = Cluster(ctx, 3)
+def start_transaction(cluster, topic, replicas):
+    """Returns a producer that has written to `topic` and to `t`."""
     producer = TransactionalProducer(cluster)
     cluster.move("__transaction_state", [1, 2])
-    for topic, replicas in (("deleted", [2]), ("offline", [3]), ("t", [1, 2])):
-        cluster.create(topic, replicas)
-        producer.write(topic, "first")
-    cluster.delete("deleted")
-    cluster[3].stop()
-    producer.end(commit=True)
-    cluster.move("__transaction_state", [2, 1])
-    cluster[3].start()
+    for name, assignment in ((topic, replicas), ("t", [1, 2])):
+        cluster.create(name, assignment)
+        producer.write(name, "first")
+    return producer
+
+
+def expect_next_transaction(cluster, producer):
     producer.write("t", "second")
     producer.end(commit=True)
-    cluster.expect_values("offline", ["first"])
     cluster.expect_values("t", ["first", "second"])
+
+
+@scenario("a transaction completes if one of its topics is deleted")
+def markers_without_partition(ctx):
+    cluster = Cluster(ctx, 2)
+    producer = start_transaction(cluster, "deleted", [2])
+    cluster.delete("deleted")
+    producer.end(commit=True)
+    cluster.move("__transaction_state", [2, 1])
+    expect_next_transaction(cluster, producer)
+
+
+# Apache Kafka 4.4.0 treats a partition without a leader as deleted and skips its marker, so the transaction stays open there.
+@scenario("a transaction completes when one of its partitions has a leader again", tags=("full", "ottla"))
+def markers_without_leader(ctx):
+    cluster = Cluster(ctx, 3)
+    producer = start_transaction(cluster, "offline", [3])
+    cluster[3].stop()
+    producer.end(commit=True)
+    cluster.expect_values("t", ["first"])
+    cluster.move("__transaction_state", [2, 1])
+    cluster[3].start()
+    expect_next_transaction(cluster, producer)
+    cluster.expect_values("offline", ["first"])
 
 
 @scenario("the new coordinator aborts a transaction that has timed out, on replicas that have moved since")

@@ -10,8 +10,10 @@ use crate::batch::control::EndTxn;
 use crate::disk::{DiskOp, Faults};
 use crate::txn_index::AbortedTxn;
 
-/// Changes of the files that make startup rebuild trusted segments.
-const CAUSES: [(&str, fn(&Path)); 5] = [
+/// A change of the files that makes startup rebuild trusted segments, with its description.
+type Cause = (&'static str, fn(&Path));
+
+const CAUSES: [Cause; 5] = [
     ("marked as damaged", |dir| {
         let bases = files(dir, ".log").into_iter();
         let lines = bases.map(|path| format!("{}\n", path.file_stem().unwrap().display()));
