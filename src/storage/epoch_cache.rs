@@ -115,9 +115,14 @@ impl EpochCache {
 
     /// Removes epochs outside the log, in memory only, so that a start with many logs does not sync a file for each.
     /// The file is corrected when it is next written; until then, each load must call this again.
-    pub fn confine(&mut self, log_start: i64, log_end: i64) {
-        self.drop_from_end(log_end);
+    ///
+    /// Returns the largest epoch that was removed from the end. The file must be written before records of an earlier epoch are
+    /// appended, because the next load would assign them to the removed one.
+    pub fn confine(&mut self, log_start: i64, log_end: i64) -> Option<i32> {
+        let latest = self.latest();
+        let is_removed = self.drop_from_end(log_end);
         self.drop_to_start(log_start);
+        latest.filter(|_| is_removed).map(|entry| entry.epoch)
     }
 
     fn drop_from_end(&mut self, offset: i64) -> bool {

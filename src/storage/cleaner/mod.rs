@@ -207,6 +207,8 @@ impl Log {
             let what = format!("offsets {} to {} are damaged", gap.first_offset, gap.next_offset);
             return Err(StorageError::corrupt(&self.path(), what).into());
         }
+        // Otherwise, a power failure could lose the new value of a key after compaction has removed the old one.
+        self.flush_rolled()?;
         let cleaned = log_compaction::LogCompaction::new(self, cleanable, memory, pace, now_ms).run();
         if let Err(CleanError::Storage(StorageError::Corrupt { .. })) = cleaned {
             // Records the damaged range, so that it is reported and not served.

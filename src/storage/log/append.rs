@@ -152,6 +152,13 @@ impl Log {
         let Some(first) = headers.first() else {
             return Ok(self.nothing_appended());
         };
+        if writer
+            .removed_epoch
+            .is_some_and(|removed| first.leader_epoch < removed)
+        {
+            self.epochs.lock().write()?;
+            writer.removed_epoch = None;
+        }
         let mut rest = (headers.as_slice(), batches);
         while !rest.0.is_empty() {
             match self.append_with_offsets(&mut writer, &config, rest, now_ms) {

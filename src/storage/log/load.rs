@@ -30,6 +30,9 @@ use crate::partition_dir::{Indexes, PartitionDir};
 use crate::producer_state::{ProducerState, Verifications};
 use crate::segment::Segment;
 
+/// End of the name of a file that was meant to replace an index of any type.
+const UNFINISHED_INDEX_SUFFIX: &str = "index.tmp";
+
 /// Partition, topic id and directory of a log.
 #[derive(Clone)]
 pub struct LogIdentity {
@@ -131,6 +134,7 @@ impl UnrecoveredLog {
         if end_offset < known.recovery_point {
             tracing::warn!(%partition, end_offset, recovery_point = known.recovery_point,
                 "log ends before its recovery point; synced records may be lost");
+            deferred_io.checkpoint_later(&self.dir.disk);
         }
         if end_offset < known.log_start {
             tracing::warn!(%partition, end_offset, log_start = known.log_start,
@@ -141,27 +145,28 @@ impl UnrecoveredLog {
             finish_interrupted_changes(&self.dir)?;
             is_as_found = false;
         }
-        if ends_with_damage(&segments, &gaps, end_offset) {
-            // Batches after a damaged header could be mistaken for its records, so they go to a new segment.
-            segments.push(Arc::new(Segment::create(&self.dir, end_offset, limits, now_ms)?));
-        }
         if segments.is_empty() {
             end_offset = known.log_start;
-            segments.push(Arc::new(match end_offset {
-                0 => Segment::unwritten(&self.dir, limits, now_ms),
-                _ => Segment::create(&self.dir, end_offset, limits, now_ms)?,
-            }));
         }
+        segments.extend(
+            self.new_active_segment(&segments, &gaps, end_offset, now_ms)?
+                .map(Arc::new),
+        );
         let first_base = segments.first().map_or(0, |first| first.base_offset());
         let log_start = known.log_start.max(first_base);
-        epochs.confine(log_start, end_offset);
+        let removed_epoch = epochs.confine(log_start, end_offset);
         if has_invalid_epochs {
-            epochs.write()?;
+            match epochs.write() {
+                // The next flush writes the file, or the next start restores the epochs again.
+                Err(error) if error.is_disk_full() => {}
+                written => written?,
+            }
         }
         let recovered = Recovered {
             segments,
             gaps,
             epochs,
+            removed_epoch,
             log_start,
             end_offset,
             unclean_from,
@@ -181,6 +186,25 @@ impl UnrecoveredLog {
         }
         log.release();
         Ok(log)
+    }
+
+    /// Returns a new segment at `end_offset` if the log has none, or if its last one ends with damage: batches after a damaged header
+    /// could be mistaken for its records.
+    fn new_active_segment(
+        &self,
+        segments: &Segments,
+        gaps: &[DamagedRange],
+        end_offset: i64,
+        now_ms: i64,
+    ) -> Result<Option<Segment>> {
+        let limits = limits_of(&self.config);
+        if segments.is_empty() && end_offset == 0 {
+            Ok(Some(Segment::unwritten(&self.dir, limits, now_ms)))
+        } else if segments.is_empty() || ends_with_damage(segments, gaps, end_offset) {
+            Segment::create(&self.dir, end_offset, limits, now_ms).map(Some)
+        } else {
+            Ok(None)
+        }
     }
 
     /// Loads the leader epochs. If the file is damaged, returns `None` and adds all segments to `marked`, so that recovery restores
@@ -257,6 +281,7 @@ impl UnrecoveredLog {
             latest_epoch: AtomicI64::new(latest_epoch),
             flushing: Mutex::new(()),
             writer: Mutex::new(Writer {
+                removed_epoch: parts.removed_epoch,
                 producers: ProducerState::default(),
                 verifications: Verifications::new(seeds.1),
                 snapshot_offset: 0,
@@ -274,6 +299,8 @@ struct Recovered {
     segments: Segments,
     gaps: Vec<DamagedRange>,
     epochs: EpochCache,
+    /// See [`EpochCache::confine`].
+    removed_epoch: Option<i32>,
     log_start: i64,
     end_offset: i64,
     /// See [`Recovery::unclean_from`].
@@ -343,9 +370,14 @@ fn finish_interrupted_changes(partition_dir: &PartitionDir) -> Result<Vec<(FileK
     let dir = partition_dir.path();
     let names = file_names(&dir)?;
     let is_remnant = |name: &&String| {
-        [DELETED_SUFFIX, CLEANED_SUFFIX, SWAP_SUFFIX]
-            .iter()
-            .any(|s| name.ends_with(s))
+        [
+            DELETED_SUFFIX,
+            CLEANED_SUFFIX,
+            SWAP_SUFFIX,
+            UNFINISHED_INDEX_SUFFIX,
+        ]
+        .iter()
+        .any(|s| name.ends_with(s))
     };
     // Usually there is nothing to complete. Return early then, because a start with ten thousand logs must not sync ten
     // thousand directories.
@@ -383,7 +415,8 @@ fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<(
         .filter_map(|name| base_of(name, CLEANED_SUFFIX))
         .min();
     for name in names {
-        let is_unfinished = base_of(name, CLEANED_SUFFIX).is_some()
+        let is_unfinished = name.ends_with(UNFINISHED_INDEX_SUFFIX)
+            || base_of(name, CLEANED_SUFFIX).is_some()
             || base_of(name, SWAP_SUFFIX).is_some_and(|base| first_unfinished.is_some_and(|min| base >= min));
         let is_deleted = name.ends_with(DELETED_SUFFIX) && !name.ends_with(".checkpoint.deleted");
         if is_unfinished || is_deleted {

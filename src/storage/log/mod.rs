@@ -106,6 +106,8 @@ pub struct Log {
 
 /// State protected by the lock of the log.
 struct Writer {
+    /// Largest leader epoch that is in the checkpoint file although it was removed at startup. See [`EpochCache::confine`].
+    removed_epoch: Option<i32>,
     producers: ProducerState,
     verifications: Verifications,
     /// Offset of the latest producer snapshot on disk.

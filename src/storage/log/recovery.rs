@@ -186,7 +186,7 @@ impl<'a> Recovery<'a> {
         // the recovery time. The next roll or clean shutdown creates them.
         let is_closed = next_base.is_some() || segment.has_some_index();
         // No flush syncs a segment below the recovery point again, and the next start trusts its indexes.
-        let durability = if is_synced {
+        let durability = if is_synced || progress.next_offset <= self.known.recovery_point {
             Durability::Synced
         } else {
             Durability::Unsynced

@@ -43,6 +43,8 @@ impl Log {
             return Ok(());
         };
         self.check_unchanged(old, truncations)?;
+        // All names must be durable before the first rename, because a segment without a transaction index is valid.
+        self.disk().sync_dir(&self.dir.path())?;
         self.rename_files(base_offset, CLEANED_SUFFIX, SWAP_SUFFIX)?;
         let synced = self.disk().sync_dir(&self.dir.path());
         let writer = self.writer.lock();
@@ -51,8 +53,10 @@ impl Log {
             .check_unchanged(old, truncations)
             .and_then(|()| Ok(synced.and_then(|()| pin())?));
         if let Err(error) = is_ready {
-            // Remove the `.swap` files. Otherwise, the next start would replace newer segments by them.
-            self.remove_files(base_offset, SWAP_SUFFIX)?;
+            // The next start must not use any of the `.swap` files. The first rename ensures that, whereas a removal could leave
+            // the new indexes without their `.log` file. The caller removes the `.cleaned` files.
+            self.rename_files(base_offset, SWAP_SUFFIX, CLEANED_SUFFIX)?;
+            self.disk().sync_dir(&self.dir.path())?;
             return Err(error);
         }
         let set_aside = self.swap(&writer, old, base_offset, now_ms)?;
@@ -140,14 +144,6 @@ impl Log {
             if old.exists() {
                 self.disk().rename(&old, &with_suffix(&plain, to))?;
             }
-        }
-        Ok(())
-    }
-
-    fn remove_files(&self, base_offset: i64, suffix: &str) -> Result<()> {
-        for kind in FILES {
-            self.disk()
-                .remove(&with_suffix(&self.dir.file(kind, base_offset), suffix))?;
         }
         Ok(())
     }

@@ -473,6 +473,21 @@ fn leader_epochs_follow_the_batches() {
     assert_eq!((bench.log.latest_epoch(), bench.log.truncations()), (Some(4), 0));
 }
 
+/// The replica was the leader of epoch 5 without records. The next leader has further records of epoch 4.
+#[test]
+fn an_epoch_that_startup_has_removed_does_not_return() {
+    let (dir, config) = (tempfile::tempdir().unwrap(), Arc::new(small()));
+    let reopen = || open(dir.path(), &config, Checkpointed::NOTHING);
+    let log = reopen();
+    log.append_as_follower(&replicated(0, 4, &["a"]), 4, 0).unwrap();
+    log.assign_epoch(5, 1);
+    log.close().unwrap();
+    reopen()
+        .append_as_follower(&replicated(1, 4, &["b"]), 6, 0)
+        .unwrap();
+    assert_eq!(reopen().epoch_of(1), Some(4));
+}
+
 #[test]
 fn flush_messages_requests_a_flush() {
     let bench = Bench::new(LogConfig {

@@ -79,6 +79,10 @@ impl Log {
         self.lower_bounds(offset);
         self.segments.store(Arc::new(kept.to_vec()));
         self.unlink_now(cut)?;
+        if !cut.is_empty() {
+            // If these segments returned after a power failure, recovery would trust the truncated segment before them.
+            self.disk().sync_dir(&self.dir.path())?;
+        }
         let end = last.truncate_to(offset, &self.gaps.load())?;
         self.lower_bounds(end);
         self.remove_gaps_from(end);

@@ -191,6 +191,79 @@ fn unused_replacements_are_deleted() {
     assert_eq!(remnants(bench.dir.path()), [""; 0]);
 }
 
+/// Closes the log when the replacement is ready, and then lets a number of disk operations succeed.
+struct CloseBeforeSwap {
+    log: std::sync::OnceLock<std::sync::Weak<Log>>,
+    after_close: FailFrom,
+}
+
+impl Faults for CloseBeforeSwap {
+    fn before(&self, op: DiskOp, path: &Path) -> io::Result<()> {
+        let Some(log) = self.log.get().and_then(std::sync::Weak::upgrade) else {
+            return Ok(());
+        };
+        if log.is_closed() {
+            return self.after_close.before(op, path);
+        }
+        if op == DiskOp::SyncDir && files(path).iter().any(|name| name.ends_with(".swap")) {
+            log.close_for_appends();
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn a_crash_while_a_replacement_is_cancelled_keeps_the_old_indexes() {
+    let config = Arc::new(compacted());
+    for n in 0..10 {
+        let dir = tempfile::tempdir().unwrap();
+        let faults = Arc::new(CloseBeforeSwap {
+            log: std::sync::OnceLock::new(),
+            after_close: FailFrom(AtomicI64::new(n)),
+        });
+        let log = open(
+            Disk::with_faults(dir.path(), faults.clone()),
+            &config,
+            Checkpointed::NOTHING,
+        )
+        .unwrap();
+        fill(&log);
+        log.flush().unwrap();
+        let indexes = || {
+            let names = files(dir.path())
+                .into_iter()
+                .filter(|name| name.ends_with("index"));
+            let first = names.filter(|name| name.starts_with(&format!("{:020}", 0)));
+            first
+                .map(|name| std::fs::read(dir.path().join(name)).unwrap())
+                .collect::<Vec<_>>()
+        };
+        let before = indexes();
+        faults.log.set(Arc::downgrade(&log)).unwrap();
+        log.clean(&Cleanable::of(&log, 5000).unwrap(), &MEMORY, &AtOnce, 5000)
+            .unwrap_err();
+        let known = Checkpointed {
+            recovery_point: log.recovery_point(),
+            ..Checkpointed::NOTHING
+        };
+        open(Disk::new(dir.path()), &config, known).unwrap();
+        // Without any further operation, the next start completes the replacement.
+        assert!(n == 0 || indexes() == before, "fault {n}");
+    }
+}
+
+#[test]
+fn compaction_syncs_the_new_values_before_it_removes_the_old_ones() {
+    let bench = Bench::new(compacted());
+    fill(&bench.log);
+    let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
+    let is_synced = || assert!(bench.log.recovery_point() >= cleanable.first_uncleanable);
+    bench
+        .log
+        .clean(&cleanable, &MEMORY, &Interrupt(&is_synced), 5000)
+        .unwrap();
+}
+
 #[test]
 fn truncated_or_closed_logs_are_not_replaced() {
     let retain = |log: &Log| {

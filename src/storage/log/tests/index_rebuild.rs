@@ -97,6 +97,7 @@ fn a_crash_at_any_disk_operation_of_a_rebuild_loses_no_index_entry() {
                 expected,
                 "{cause}, {operations} operations"
             );
+            assert_eq!(files(dir.path(), "index.tmp").len(), 0, "{cause}");
             if is_complete {
                 break;
             }
@@ -138,4 +139,27 @@ fn a_truncated_abort_does_not_return_after_a_power_failure() {
         ..Checkpointed::NOTHING
     };
     assert_eq!(reopened(disk.remains(dir.path(), 0).path(), known).aborts, []);
+}
+
+/// The last segment is recovered after a crash even if it was synced. A clean shutdown then finds nothing to sync.
+#[test]
+fn a_rebuild_of_a_synced_last_segment_survives_a_power_failure_after_a_clean_shutdown() {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), Arc::new(Twin::default()));
+    let log = open_with(dir.path(), disk.clone(), Checkpointed::NOTHING).unwrap();
+    data(&log, 1, 0, 0).unwrap();
+    end(&log, 1, 1, EndTxn::Abort).unwrap();
+    log.close().unwrap();
+    let expected = indexed(&log);
+    let mut known = Checkpointed {
+        recovery_point: log.log_end_offset(),
+        ..Checkpointed::NOTHING
+    };
+    std::fs::write(&files(dir.path(), ".txnindex")[0], [0; 5]).unwrap();
+    open_with(dir.path(), disk.clone(), known)
+        .unwrap()
+        .close()
+        .unwrap();
+    disk.before(DiskOp::SyncDir, dir.path()).unwrap();
+    known.clean_shutdown = true;
+    assert_eq!(reopened(disk.remains(dir.path(), 0).path(), known), expected);
 }
