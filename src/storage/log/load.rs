@@ -156,11 +156,7 @@ impl UnrecoveredLog {
         let log_start = known.log_start.max(first_base);
         let removed_epoch = epochs.confine(log_start, end_offset);
         if has_invalid_epochs {
-            match epochs.write() {
-                // The next flush writes the file, or the next start restores the epochs again.
-                Err(error) if error.is_disk_full() => {}
-                written => written?,
-            }
+            replace_invalid_file(&mut epochs)?;
         }
         let recovered = Recovered {
             segments,
@@ -322,6 +318,14 @@ impl Recovered {
         let is_replaceable =
             |gap: &&DamagedRange| gap.segment_base >= self.unclean_from || gap.next_offset == self.end_offset;
         first_damaged_offset(self.gaps.iter().filter(is_replaceable), self.log_start)
+    }
+}
+
+fn replace_invalid_file(epochs: &mut EpochCache) -> Result<()> {
+    match epochs.write() {
+        // The next flush writes the file, or the next start restores the epochs again.
+        Err(error) if error.is_disk_full() => Ok(()),
+        written => written,
     }
 }
 

@@ -135,9 +135,9 @@ impl<'a> Recovery<'a> {
         tracing::debug!(segment = %segment.log().path().display(), "recovering segment");
         let old_aborts = valid_aborts(segment).unwrap_or_default();
         segment.start_rebuild();
-        let is_synced = segment.base_offset() < self.unclean_from;
         if self.producers.end_offset() != segment.base_offset() {
             self.may_have_removed = true;
+            let is_synced = segment.base_offset() < self.unclean_from;
             self.producers = producers::at_segment_start(self.dir, kept, &self.gaps, segment, is_synced)?;
         }
         let search = BatchSearch {
@@ -182,20 +182,26 @@ impl<'a> Recovery<'a> {
         }
         self.record_gap(segment, kept);
         self.gaps.append(&mut gaps);
-        // Do not create missing index files of the last segment: with thousands of small logs, this would take most of
-        // the recovery time. The next roll or clean shutdown creates them.
-        let is_closed = next_base.is_some() || segment.has_some_index();
-        // No flush syncs a segment below the recovery point again, and the next start trusts its indexes.
-        let durability = if is_synced || progress.next_offset <= self.known.recovery_point {
-            Durability::Synced
-        } else {
-            Durability::Unsynced
-        };
-        segment.finish_rebuild(&progress.aborts, is_closed, durability)?;
+        self.write_indexes(segment, &progress, next_base)?;
         (self.tail_was_cut, self.undecided_at_end) = (is_cut, undecided_at_end);
         self.end_was_recovered = true;
         self.end_offset = progress.next_offset;
         Ok(true)
+    }
+
+    fn write_indexes(&self, segment: &Segment, progress: &Progress, next_base: Option<i64>) -> Result<()> {
+        // Do not create missing index files of the last segment: with thousands of small logs, this would take most of
+        // the recovery time. The next roll or clean shutdown creates them.
+        let is_closed = next_base.is_some() || segment.has_some_index();
+        // No flush syncs a segment below the recovery point again, and the next start trusts its indexes.
+        let is_synced =
+            segment.base_offset() < self.unclean_from || progress.next_offset <= self.known.recovery_point;
+        let durability = if is_synced {
+            Durability::Synced
+        } else {
+            Durability::Unsynced
+        };
+        segment.finish_rebuild(&progress.aborts, is_closed, durability)
     }
 
     /// Returns the end offset of a segment if all of it was synced. Its invalid end is then damage, not an interrupted write:
