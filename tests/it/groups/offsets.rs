@@ -47,6 +47,10 @@ pub fn fetch(client: &mut Client, version: i16, group_id: &str, name: &str) -> (
             .with_group_id(group(group_id))
             .with_topics(Some(vec![topic]));
         let response = client.call(version, &request);
+        // While the coordinator is loading, the response has no topics.
+        if response.topics.is_empty() {
+            return (-1, response.error_code);
+        }
         let partition = &response.topics[0].partitions[0];
         return (
             partition.committed_offset,
