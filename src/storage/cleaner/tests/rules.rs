@@ -302,17 +302,16 @@ fn unreadable_logs_are_marked_uncleanable() {
     let mut bytes = std::fs::read(&first).unwrap();
     bytes[70] ^= 1;
     std::fs::write(&first, bytes).unwrap();
-    let before = bench.files();
+    bench.log.flush().unwrap();
+    let mut expected = [bench.files(), vec!["damaged-segments".to_owned()]].concat();
+    expected.sort();
     let cleanable = Cleanable::of(&bench.log, 1000).unwrap();
     let failed = bench.log.clean(&cleanable, &MEMORY, &AtOnce, 1000);
     assert!(
         matches!(failed, Err(CleanError::Storage(StorageError::Corrupt { .. }))),
         "{failed:?}"
     );
-    assert_eq!(
-        bench.files(),
-        [before, vec!["damaged-segments".to_owned()]].concat()
-    );
+    assert_eq!(bench.files(), expected);
     assert_eq!(bench.log.first_damaged_offset(), Some(0));
 }
 
