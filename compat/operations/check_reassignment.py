@@ -6,6 +6,8 @@ from _nodes import BROKER
 from _records import numbered
 from harness import eventually, expect, expect_eq
 
+CONCURRENT_TRANSACTIONS = 51
+
 
 def delete_records(cluster, topic, offset):
     """Returns the response for the partition."""
@@ -267,6 +269,9 @@ def markers_without_leader(ctx):
     cluster[3].stop()
     producer.end(commit=True)
     cluster.expect_values("t", ["first"])
+    # The producer cannot start its next transaction while a marker is pending.
+    response = cluster.leader("__transaction_state").call("AddOffsetsToTxn", GroupId="g", **producer.identity)
+    expect_eq(response["ErrorCode"], CONCURRENT_TRANSACTIONS, "error code")
     cluster.move("__transaction_state", [2, 1])
     cluster[3].start()
     expect_next_transaction(cluster, producer)

@@ -232,7 +232,7 @@ impl Disk {
         self.rename(&temporary, path)
     }
 
-    /// Calls [`Disk::replace`] or [`Disk::replace_unsynced`].
+    /// Replaces a file atomically, with or without an fsync.
     pub(crate) fn replace_with(&self, path: &Path, bytes: &[u8], durability: Durability) -> Result<()> {
         match durability {
             Durability::Synced => self.replace(path, bytes),

@@ -30,7 +30,7 @@ use crate::partition_dir::{Indexes, PartitionDir};
 use crate::producer_state::{ProducerState, Verifications};
 use crate::segment::Segment;
 
-/// End of the name of a file that was meant to replace an index of any type.
+/// Suffix of the temporary file that an interrupted index replacement leaves, for all index types.
 const UNFINISHED_INDEX_SUFFIX: &str = "index.tmp";
 
 /// Partition, topic id and directory of a log.

@@ -53,8 +53,8 @@ impl Log {
             .check_unchanged(old, truncations)
             .and_then(|()| Ok(synced.and_then(|()| pin())?));
         if let Err(error) = is_ready {
-            // The next start must not use any of the `.swap` files. The first rename ensures that, whereas a removal could leave
-            // the new indexes without their `.log` file. The caller removes the `.cleaned` files.
+            // Startup discards all `.swap` files once a `.cleaned` file exists. If they were removed one by one instead, a crash
+            // could leave the compacted indexes beside the old `.log` file. The caller removes the `.cleaned` files.
             self.rename_files(base_offset, SWAP_SUFFIX, CLEANED_SUFFIX)?;
             self.disk().sync_dir(&self.dir.path())?;
             return Err(error);

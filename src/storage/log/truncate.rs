@@ -80,7 +80,7 @@ impl Log {
         self.segments.store(Arc::new(kept.to_vec()));
         self.unlink_now(cut)?;
         if !cut.is_empty() {
-            // If these segments returned after a power failure, recovery would trust the truncated segment before them.
+            // Otherwise, a power failure could restore the deleted segments, and recovery would skip the truncated one.
             self.disk().sync_dir(&self.dir.path())?;
         }
         let end = last.truncate_to(offset, &self.gaps.load())?;
