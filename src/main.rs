@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    ottla_cli::main()
+    ottla_program::main()
 }

@@ -268,9 +268,9 @@ fn unsafe_blocks_have_a_safety_comment() {
 /// Files with unsafe code: system calls and memory maps that no dependency offers as a safe function.
 const UNSAFE_FILES: &[&str] = &[
     "src/base/page_cache.rs",
-    "src/cli/startup_code.rs",
-    "src/cli/write_errors.rs",
-    "src/commands/top/screen.rs",
+    "src/program/startup_code.rs",
+    "src/program/write_errors.rs",
+    "src/client_commands/top/screen.rs",
     "src/net/page_residency.rs",
     "src/storage/index_file.rs",
     "src/storage/reads.rs",

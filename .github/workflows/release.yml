@@ -1,4 +1,4 @@
-# Builds the packages with docker/release. A tag such as v0.1.0 also creates a draft of a release, which a maintainer publishes.
+# Builds the packages with packaging/release. A tag such as v0.1.0 also creates a draft of a release, which a maintainer publishes.
 name: release
 
 on:
@@ -27,7 +27,7 @@ jobs:
           persist-credentials: false
       # The checkout belongs to another user than that of the container.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: docker/release
+      - run: packaging/release
       - name: Install the package and start the broker
         timeout-minutes: 2
         run: |

@@ -1,4 +1,4 @@
-"""The files of docker/release, built from $OTTLA_BIN and installed in a clean Debian. Requires root."""
+"""The files of packaging/release, built from $OTTLA_BIN and installed in a clean Debian. Requires root."""
 
 import hashlib
 import json
@@ -14,7 +14,7 @@ from pathlib import Path
 from _machine import machine
 from harness import COMPAT, check, eventually, expect, expect_eq, expect_in, expect_not_in
 
-RELEASE = COMPAT.parent / "docker" / "release"
+RELEASE = COMPAT.parent / "packaging" / "release"
 CONFIG = "/etc/ottla/server.properties"
 INSTALL = "dpkg --install /packages/*.deb"
 # Installs the same files with a higher version and another default configuration.

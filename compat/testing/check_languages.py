@@ -1,4 +1,4 @@
-"""`ottla test-cluster`, and the packages for test suites in docker/test-brokers: each is built, installed, and runs the tests of its example."""
+"""`ottla test-cluster`, and the packages for test suites in packaging/test-brokers: each is built, installed, and runs the tests of its example."""
 
 import json
 import os
@@ -14,7 +14,7 @@ from build import locked, maven_jars, need
 from harness import check, expect, expect_eq, expect_in
 from jvm import COMPAT
 
-PACKAGES = COMPAT.parent / "docker" / "test-brokers"
+PACKAGES = COMPAT.parent / "packaging" / "test-brokers"
 
 
 def build_package(ctx, language, *options):

@@ -1,4 +1,4 @@
-//! The HTTP control endpoint. The example projects in `docker/test-brokers` use its commands with real clients.
+//! The HTTP control endpoint. The example projects in `packaging/test-brokers` use its commands with real clients.
 
 use std::sync::Arc;
 

@@ -55,7 +55,7 @@ pub(super) fn run(arguments: &Ready) -> ExitCode {
             select_listener(container.file.as_deref(), &container.settings)
         }
         (None, false) => Ok(Endpoint {
-            server: ottla_commands::with_default_port(&arguments.bootstrap_server),
+            server: ottla_client_commands::with_default_port(&arguments.bootstrap_server),
             has_tls: false,
         }),
     };

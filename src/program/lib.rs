@@ -86,7 +86,7 @@ pub fn main() -> ExitCode {
         Command::Cluster(command) => {
             write_errors::report_without_stack_trace();
             // A consumer leaves its group first.
-            if !matches!(command, ottla_commands::Command::Consume(_)) {
+            if !matches!(command, ottla_client_commands::Command::Consume(_)) {
                 write_errors::end_at_closed_pipe();
             }
             command.run()
@@ -198,7 +198,7 @@ enum Command {
     /// Print the version.
     Version,
     #[command(flatten)]
-    Cluster(ottla_commands::Command),
+    Cluster(ottla_client_commands::Command),
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use clap::{Arg, CommandFactory as _, ValueEnum};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete as find_candidates};
-use ottla_commands::{NameKind, names};
+use ottla_client_commands::{NameKind, names};
 
 use super::Cli;
 

@@ -1,7 +1,7 @@
 //! Runs one of the tools without the broker, which builds much faster than the whole program:
 //!
 //! ```text
-//! cargo run -p ottla-tools --example tool -- kafka-topics --bootstrap-server localhost:9092 --list
+//! cargo run -p ottla-client-tools --example tool -- kafka-topics --bootstrap-server localhost:9092 --list
 //! ```
 
 use std::process::ExitCode;
@@ -11,10 +11,10 @@ fn main() -> ExitCode {
     let name = arguments.next().unwrap_or_default();
     let arguments: Vec<String> = arguments.collect();
     if name == "install-tools" {
-        ottla_tools::names().for_each(|name| println!("{name}"));
+        ottla_client_tools::names().for_each(|name| println!("{name}"));
         return ExitCode::SUCCESS;
     }
-    ottla_tools::run(&name, &arguments).unwrap_or_else(|| {
+    ottla_client_tools::run(&name, &arguments).unwrap_or_else(|| {
         eprintln!("unknown tool {name}");
         ExitCode::FAILURE
     })

@@ -1,6 +1,6 @@
 //! Apache Kafka's names for the tools: `kafka-topics.sh ...` as a link to this program, or `ottla kafka-topics ...`.
 //!
-//! Most tools are clients and are implemented in `ottla_tools`. The ones here start, stop and prepare a node, or read its
+//! Most tools are clients and are implemented in `ottla_client_tools`. The ones here start, stop and prepare a node, or read its
 //! files, and correspond to Ottla's own commands.
 
 use std::fs;
@@ -60,7 +60,7 @@ pub(super) fn run(arguments: Vec<String>) -> Called {
     if !CONSUMERS.contains(&tool) {
         write_errors::end_at_closed_pipe();
     }
-    let code = ottla_tools::run(tool, rest);
+    let code = ottla_client_tools::run(tool, rest);
     Called::Tool(code.unwrap_or_else(|| {
         eprintln!(
             "{tool}: Ottla does not have this tool; `ottla install-tools --list` prints those that it has"
@@ -98,7 +98,7 @@ fn tool_name(text: &str) -> &str {
 
 fn names() -> Vec<&'static str> {
     let commands = COMMANDS.iter().map(|(name, _)| *name);
-    let mut names: Vec<_> = ottla_tools::names()
+    let mut names: Vec<_> = ottla_client_tools::names()
         .chain(commands)
         .chain([SERVER_STOP])
         .collect();

@@ -1,7 +1,7 @@
 //! Runs a command without the broker, which builds much faster than the whole program:
 //!
 //! ```text
-//! cargo run -p ottla-commands --example command -- topic list
+//! cargo run -p ottla-client-commands --example command -- topic list
 //! ```
 
 use std::process::ExitCode;
@@ -11,7 +11,7 @@ use clap::Parser;
 #[derive(Parser)]
 struct Program {
     #[command(subcommand)]
-    command: ottla_commands::Command,
+    command: ottla_client_commands::Command,
 }
 
 fn main() -> ExitCode {
