@@ -270,7 +270,6 @@ const UNSAFE_FILES: &[&str] = &[
     "src/base/page_cache.rs",
     "src/program/startup_code.rs",
     "src/program/write_errors.rs",
-    "src/client_commands/top/screen.rs",
     "src/net/page_residency.rs",
     "src/storage/index_file.rs",
     "src/storage/reads.rs",

@@ -14,7 +14,7 @@
 //! - [`producer`], [`consumer`], [`groups`], [`transactions`]
 //! - [`acls`], [`quotas`], [`scram`], [`delegation_tokens`]
 //! - [`quorum`], [`features`]
-//! - [`time`]: dates in UTC
+//! - [`time`]: the current time
 //! - [`signals`]: SIGINT and SIGTERM in commands and tools
 //! - [`terminal`]: control characters in the output of commands and tools
 //! - `versions`: requests that old brokers do not support

@@ -69,8 +69,8 @@ struct Produce {
     /// Replication factor of the created topic. Default: that of the cluster.
     #[arg(long, conflicts_with = "topic")]
     replicas: Option<i16>,
-    /// Duration in seconds.
-    #[arg(short = 'd', long, default_value = "10", value_name = "SECONDS", value_parser = parse_seconds)]
+    /// Duration of the measurement, such as 30s or 5m.
+    #[arg(short = 'd', long, default_value = "10s", value_name = "DURATION", value_parser = parse_seconds)]
     duration: Duration,
     /// Size of each value in bytes.
     #[arg(short = 's', long, default_value_t = 100, value_name = "BYTES",

@@ -16,7 +16,7 @@ use super::connection::Verbs;
 use super::error::fail_if_any;
 use super::health::{Health, State};
 use super::output::{Output, count, ids, or_dash};
-use super::times::duration_ms;
+use super::times::duration_or_number;
 
 /// Time between two health checks with `--wait`.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -202,9 +202,8 @@ fn may_recover(error: &ClientError) -> bool {
 
 /// Parses a duration such as `90s` or `10m`, or a number of seconds.
 fn wait_time(text: &str) -> Result<Duration, &'static str> {
-    let millis = duration_ms(text).or_else(|| duration_ms(&format!("{text}s")));
-    let time = millis.map(|millis| Duration::from_millis(millis.unsigned_abs()));
-    time.filter(|time| *time <= WAIT_MAX)
+    duration_or_number(text, "s")
+        .filter(|time| *time <= WAIT_MAX)
         .ok_or("expected a duration such as 90s or 10m, at most 30d")
 }
 

@@ -61,7 +61,7 @@ pub struct Consume {
         value_delimiter = ','
     )]
     partitions: Vec<i32>,
-    /// Where to start: start, end, an offset, a time (2026-12-01T10:00, UTC, or @MILLIS since 1970), or how long ago
+    /// Where to start: start, end, an offset, a time (now, 2026-12-01T10:00 in UTC, or @MILLIS since 1970), or how long ago
     /// (2h). With --group, this is only used if the group has no committed offset.
     #[arg(long, visible_alias = "offset", value_name = "WHERE", default_value = "start", value_parser = position,
         allow_hyphen_values = true)]

@@ -4,11 +4,10 @@ use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use jiff::Timestamp;
 use ottla_client::ConsumedRecord;
-use ottla_client::time::utc_fields;
+use ottla_client_serdes::{DecodedRecord, Decoding};
 use ottla_storage::batch::{AnyBatch, RecordHeader};
-
-use super::schema_registry::{DecodedRecord, Decoding};
 
 /// Description for the help text.
 pub const HELP: &str = "\
@@ -312,10 +311,10 @@ fn write_headers(consumed: &ConsumedRecord, out: &mut Vec<u8>) {
     }
 }
 
-/// Formats a timestamp in UTC, such as `2026-12-01T10:00:00.000Z`.
+/// Formats a timestamp in UTC, such as `2026-12-01T10:00:00.000Z`. A timestamp outside the calendar remains a number.
 fn date(timestamp_ms: i64) -> String {
-    let [year, month, day, hour, minute, second, ms] = utc_fields(timestamp_ms);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
+    Timestamp::from_millisecond(timestamp_ms)
+        .map_or_else(|_| timestamp_ms.to_string(), |time| format!("{time:.3}"))
 }
 
 #[cfg(test)]

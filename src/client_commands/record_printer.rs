@@ -11,6 +11,7 @@ use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Args, Command, ValueEnum};
 use ottla_client::terminal;
+use ottla_client_serdes::{DecodedRecord, Decoding, SchemaDecoder};
 use ottla_pattern::{JavaPattern, Limits, PatternError};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -20,7 +21,6 @@ use tokio::net::unix::pipe::Sender;
 use super::CommandError;
 use super::output::count;
 use super::record_format::RecordFormat;
-use super::schema_registry::{DecodedRecord, Decoding, SchemaDecoder};
 
 const BYTES_PER_LINE: usize = 16;
 

@@ -1,8 +1,12 @@
-//! Times that people enter: `2h` for two hours ago, or `2026-12-01T10:00`.
+//! Times that people enter: `now`, `2h` for two hours ago, or `2026-12-01T10:00`.
 
 use std::time::Duration;
 
-use ottla_client::time::{now_ms, utc_ms};
+use jiff::SpanRelativeTo;
+use jiff::fmt::friendly::SpanParser;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::TimeZone;
+use ottla_client::time::now_ms;
 
 use super::CommandError;
 
@@ -13,10 +17,13 @@ const MILLISECONDS_MIN: i64 = SECONDS_MIN * 1000;
 /// Parses a time, and returns milliseconds since the epoch. Without a time zone, it is in UTC. `@`
 /// precedes a time in milliseconds.
 pub fn parse_time(text: &str) -> Result<i64, String> {
+    if text == "now" {
+        return Ok(now_ms());
+    }
     let ago = duration_ms(text).map(|duration_ms| now_ms() - duration_ms);
     let timestamp = || text.strip_prefix('@')?.parse().ok();
     ago.or_else(|| date_ms(text)).or_else(timestamp).ok_or_else(|| {
-        format!("'{text}' is not a time. Examples: 2h, 1d12h, 2026-12-01, 2026-12-01T10:00, 2026-12-01T10:00+02:00, @MILLIS")
+        format!("'{text}' is not a time. Examples: now, 2h, 1d12h, 2026-12-01, 2026-12-01T10:00, 2026-12-01T10:00+02:00, @MILLIS")
     })
 }
 
@@ -38,79 +45,51 @@ pub fn offset_after_end(offset: i64) -> CommandError {
     CommandError::Usage(format!("all partitions end before offset {offset}. {advice}"))
 }
 
-/// Parses the duration of a measurement.
-pub fn parse_seconds(text: &str) -> Result<Duration, String> {
-    let seconds = text
-        .parse()
-        .ok()
-        .filter(|seconds| (0.1..=3600.0).contains(seconds));
-    let seconds = seconds.ok_or("expected a number of seconds from 0.1 to 3600")?;
-    Ok(Duration::from_secs_f64(seconds))
+/// Parses the duration of a measurement. A number is in seconds.
+pub fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
+    let range = Duration::from_millis(100)..=Duration::from_secs(3600);
+    let duration = duration_or_number(text, "s").filter(|duration| range.contains(duration));
+    duration.ok_or("expected a duration from 100ms to 1h, such as 3s")
+}
+
+/// Parses a duration. A number is in minutes.
+pub fn parse_minutes(text: &str) -> Result<Duration, &'static str> {
+    duration_or_number(text, "m").ok_or("expected a duration such as 90s or 15m")
+}
+
+/// Parses a duration, or a number that is in `unit`.
+pub fn duration_or_number(text: &str, unit: &str) -> Option<Duration> {
+    let millis = duration_ms(text).or_else(|| duration_ms(&format!("{text}{unit}")))?;
+    Some(Duration::from_millis(millis.unsigned_abs()))
 }
 
 /// Parses a duration of days, hours, minutes and seconds, such as `1d12h`.
 pub fn duration_ms(text: &str) -> Option<i64> {
-    let mut rest = text;
-    let mut total = 0_i64;
-    while !rest.is_empty() {
-        let (count, tail) = rest.split_at_checked(rest.find(|c: char| !c.is_ascii_digit())?)?;
-        let (unit_ms, after) = [
-            ("ms", 1),
-            ("d", 86_400_000),
-            ("h", 3_600_000),
-            ("m", 60_000),
-            ("s", 1000),
-        ]
-        .iter()
-        .find_map(|(unit, unit_ms)| Some((*unit_ms, tail.strip_prefix(unit)?)))?;
-        total = total.checked_add(count.parse::<i64>().ok()?.checked_mul(unit_ms)?)?;
-        rest = after;
+    // jiff also accepts signs, and `10:00:00`, which looks like a time of day.
+    if !text.chars().all(|c| c.is_ascii_alphanumeric() || c == '.') {
+        return None;
     }
-    (!text.is_empty()).then_some(total)
+    let span = SpanParser::new()
+        .parse_span(text)
+        .ok()
+        .filter(|span| span.get_weeks() == 0)?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    duration.as_millis().try_into().ok()
 }
 
 /// Parses a date with an optional time and an optional time zone.
 fn date_ms(text: &str) -> Option<i64> {
-    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
-    let (time, zone_minutes) = match time.rfind(['+', '-', 'Z']) {
-        Some(at) => (time.get(..at)?, zone_minutes(time.get(at..)?)?),
-        None => (time, 0),
-    };
-    let (time, fraction) = time.split_once('.').unwrap_or((time, "0"));
-    let millisecond = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
-    let mut fields = [0; 7];
-    let parts = date.split('-').chain(time.split(':'));
-    let mut count = 0;
-    for (field, part) in fields.iter_mut().zip(parts) {
-        *field = part.parse().ok()?;
-        count += 1;
+    let pieces = Pieces::parse(text).ok()?;
+    // A time needs minutes.
+    if pieces.time().is_some() && !text.contains(':') {
+        return None;
     }
-    fields[6] = millisecond;
-    let is_complete = date.split('-').count() == 3 && (5..=6).contains(&count);
-    is_complete
-        .then(|| utc_ms(fields))?
-        .map(|time_ms| time_ms - zone_minutes * 60_000)
-}
-
-/// Parses `Z`, `+02:00`, `+0200` or `+02`.
-fn zone_minutes(text: &str) -> Option<i64> {
-    let digits = text.get(1..)?.replace(':', "");
-    let minutes = |digits: &str| {
-        let hours: i64 = digits.get(..2)?.parse().ok()?;
-        let minutes: i64 = digits
-            .get(2..)
-            .filter(|minutes| !minutes.is_empty())
-            .unwrap_or("0")
-            .parse()
-            .ok()?;
-        Some(hours * 60 + minutes)
+    let zone = match pieces.to_numeric_offset() {
+        Some(offset) => TimeZone::fixed(offset),
+        None => pieces.to_time_zone().ok()?.unwrap_or(TimeZone::UTC),
     };
-    match text.chars().next()? {
-        'Z' if digits.is_empty() => Some(0),
-        '+' => minutes(&digits),
-        '-' => minutes(&digits).map(|minutes| -minutes),
-        _ => None,
-    }
+    let time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    Some(zone.to_timestamp(time).ok()?.as_millisecond())
 }
 
 #[cfg(test)]
@@ -129,7 +108,8 @@ mod tests {
     #[test]
     fn measurements_have_a_limited_duration() {
         assert_eq!(parse_seconds("0.5"), Ok(Duration::from_millis(500)));
-        for text in ["-1", "0", "NaN", "1e30", "10s"] {
+        assert_eq!(parse_seconds("3s"), Ok(Duration::from_secs(3)));
+        for text in ["-1", "0", "NaN", "1e30", "2h", "10x"] {
             assert!(parse_seconds(text).is_err(), "{text}");
         }
     }
@@ -139,8 +119,12 @@ mod tests {
         assert_eq!(duration_ms("1d12h"), Some(129_600_000));
         assert_eq!(duration_ms("90s"), Some(90_000));
         assert_eq!(duration_ms("250ms"), Some(250));
-        assert_eq!(duration_ms("2 hours"), None);
-        let ten = utc_ms([2026, 12, 1, 10, 0, 0, 0]);
+        for text in ["", "2 hours", "1w", "1mo", "-1h", "10:00:00"] {
+            assert_eq!(duration_ms(text), None, "{text}");
+        }
+        assert_eq!(parse_minutes("15"), parse_minutes("900s"));
+        assert!(parse_time("now").is_ok());
+        let ten = Some(1_796_119_200_000_i64);
         for text in [
             "2026-12-01T10:00",
             "2026-12-01 10:00:00.0",

@@ -35,7 +35,7 @@ Write rates are measured between two updates, the trend of the lag over 15 secon
 terminal, or with -o json, the command prints one update and exits.")]
 pub struct Top {
     /// Time between two updates.
-    #[arg(short, long, default_value = "2", value_name = "SECONDS", value_parser = parse_seconds)]
+    #[arg(short, long, default_value = "2s", value_name = "DURATION", value_parser = parse_seconds)]
     interval: Duration,
     #[command(flatten)]
     connection: Connection,

@@ -31,9 +31,9 @@ pub enum Verb {
         /// List transactions that no coordinator will end.
         #[arg(long)]
         hanging: bool,
-        /// With --hanging: ignore transactions that have been open for less.
-        #[arg(long, value_name = "MINUTES", default_value_t = 15, requires = "hanging")]
-        min_age: u64,
+        /// With --hanging: ignore transactions that have been open for less. A number is in minutes.
+        #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = super::times::parse_minutes, requires = "hanging")]
+        min_age: Duration,
     },
     /// Show the latest transaction of a transactional id.
     #[command(after_help = EXAMPLES)]
@@ -128,9 +128,8 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     })
 }
 
-async fn list_hanging(client: &Client, output: Output, min_age: u64) -> Result<(), CommandError> {
+async fn list_hanging(client: &Client, output: Output, min_age: Duration) -> Result<(), CommandError> {
     let topics = client.all_topics().await?;
-    let min_age = Duration::from_secs(min_age.saturating_mul(60));
     let found = client.hanging_transactions(&topics, None, min_age).await?;
     let rows: Vec<Hanging> = found.into_iter().map(hanging).collect();
     output.list(&rows, |table| {

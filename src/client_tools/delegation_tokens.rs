@@ -138,7 +138,7 @@ fn print_tokens(tokens: &[DelegationToken]) {
     println!("\n{}", table.to_string().replace('\n', "\n\n"));
 }
 
-/// Formats a time in UTC, such as `2026-12-24T10:30`.
+/// Formats a local time, such as `2026-12-24T10:30`.
 fn date(timestamp_ms: i64) -> String {
     format_date("yyyy-MM-dd'T'HH:mm", timestamp_ms)
 }

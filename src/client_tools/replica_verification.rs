@@ -192,7 +192,7 @@ fn next_batch(records: &mut ReplicaRecords) -> Option<Batch> {
     })
 }
 
-/// Formats the time in UTC, as `2026-12-01 10:00:00,000`.
+/// Formats the local time as `2026-12-01 10:00:00,000`.
 fn now() -> String {
     format_date("yyyy-MM-dd HH:mm:ss,SSS", now_ms())
 }

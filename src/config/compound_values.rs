@@ -86,7 +86,9 @@ impl ShareOffsetReset {
     pub fn parse(text: &str) -> Option<Self> {
         let lower = text.to_ascii_lowercase();
         match lower.strip_prefix("by_duration:") {
-            Some(duration) => duration_ms(duration).map(|duration_ms| Self::ByDuration { duration_ms }),
+            Some(duration) => java_duration_ms(duration)
+                .filter(|duration_ms| *duration_ms >= 0)
+                .map(|duration_ms| Self::ByDuration { duration_ms }),
             None if lower == "earliest" => Some(Self::Earliest),
             None if lower == "latest" => Some(Self::Latest),
             None => None,
@@ -94,54 +96,44 @@ impl ShareOffsetReset {
     }
 }
 
-/// Parses a non-negative ISO 8601 duration (`PnDTnHnMn.nS`) as Java does. The caller must have converted the text to
-/// lower case.
-fn duration_ms(text: &str) -> Option<i64> {
-    let rest = text.strip_prefix('p')?;
-    let (days, time) = match rest.split_once('t') {
-        Some((days, time)) => (days, Some(time)),
-        None => (rest, None),
-    };
-    let days = match days {
-        "" if time.is_none() => return None,
-        "" => 0,
-        days => parse_whole_number(days.strip_suffix('d')?)?,
-    };
-    let time_ms = time.map_or(Some(0), time_ms)?;
-    days.checked_mul(24 * 60 * 60 * 1000)?.checked_add(time_ms)
-}
-
-fn time_ms(text: &str) -> Option<i64> {
-    let mut rest = text;
-    let mut total_ms = 0_i64;
-    for (unit, unit_ms) in [('h', 60 * 60 * 1000), ('m', 60 * 1000), ('s', 1000)] {
-        if let Some((number, after)) = rest.split_once(unit) {
-            let part_ms = match unit {
-                's' => decimal_ms(number),
-                _ => parse_whole_number(number)?.checked_mul(unit_ms),
-            };
-            total_ms = total_ms.checked_add(part_ms?)?;
-            rest = after;
-        }
+/// Parses `PnDTnHnMn.nS` to milliseconds, with the grammar of Java's `Duration.parse`. Unlike in ISO 8601, each number
+/// can have a sign, only seconds can have a fraction, and there are no weeks, months or years.
+pub fn java_duration_ms(text: &str) -> Option<i64> {
+    let text = text.to_ascii_uppercase();
+    let sign = if text.starts_with('-') { -1 } else { 1 };
+    let text = text.strip_prefix(['-', '+']).unwrap_or(&text).strip_prefix('P')?;
+    if text.is_empty() || text.ends_with('T') {
+        return None;
     }
-    (rest.is_empty() && !text.is_empty()).then_some(total_ms)
+    let (mut days, mut time) = text.split_once('T').unwrap_or((text, ""));
+    let seconds = take_count(&mut days, 'D')? * 86_400
+        + take_count(&mut time, 'H')? * 3600
+        + take_count(&mut time, 'M')? * 60;
+    let nanos = seconds * 1_000_000_000
+        + if time.is_empty() {
+            0
+        } else {
+            seconds_to_nanos(time.strip_suffix('S')?)?
+        };
+    i64::try_from(sign * nanos / 1_000_000)
+        .ok()
+        .filter(|_| days.is_empty())
 }
 
-fn parse_whole_number(text: &str) -> Option<i64> {
-    let is_number = text.bytes().all(|b| b.is_ascii_digit());
-    is_number.then(|| text.parse().ok()).flatten()
+/// Removes a number and its unit from the start of the text. Returns 0 if the text does not have the unit.
+fn take_count(text: &mut &str, unit: char) -> Option<i128> {
+    let (count, rest) = text.split_once(unit).unwrap_or(("0", *text));
+    *text = rest;
+    count.parse::<i64>().ok().map(i128::from)
 }
 
 /// Parses seconds with up to nine decimal places.
-fn decimal_ms(text: &str) -> Option<i64> {
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    if fraction.len() > 9 || !fraction.bytes().all(|b| b.is_ascii_digit()) {
+fn seconds_to_nanos(text: &str) -> Option<i128> {
+    let (seconds, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
+    if seconds.parse::<i64>().is_err() || fraction.len() > 9 {
         return None;
     }
-    let fraction_ms = parse_whole_number(format!("{fraction:0<3}").get(..3)?)?;
-    parse_whole_number(seconds)?
-        .checked_mul(1000)?
-        .checked_add(fraction_ms)
+    format!("{seconds}{fraction:0<9}").parse().ok()
 }
 
 #[cfg(test)]
@@ -163,6 +155,27 @@ mod tests {
         let fits = |text: &str| is_throttled_replicas(&super::super::value::split_list(text));
         assert!(fits("") && fits("*") && fits("0:1,2:3") && fits("0:1,"));
         assert!(!fits("0") && !fits("a:b") && !fits("0:1,*"));
+    }
+
+    #[test]
+    fn durations_are_parsed_as_by_java() {
+        for (text, expected) in [
+            ("P1D", 86_400_000),
+            ("PT1H30M", 5_400_000),
+            ("-PT1H", -3_600_000),
+            ("P2DT0.5S", 172_800_500),
+            ("pt0s", 0),
+            ("+PT+1,5S", 1500),
+            ("PT1.S", 1000),
+            ("PT-0.5S", -500),
+            ("-PT-6H+3M", 21_420_000),
+        ] {
+            assert_eq!(java_duration_ms(text), Some(expected), "{text}");
+        }
+        let invalid = "1h P PT P1DT P1H P1W P1M P1Y PT1.5H PT1M1H PT.5S PT1.-5S PT0.1234567890S PTinfS P106751991167DT24H";
+        for text in invalid.split(' ') {
+            assert_eq!(java_duration_ms(text), None, "{text}");
+        }
     }
 
     #[test]

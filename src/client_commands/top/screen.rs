@@ -1,11 +1,9 @@
 //! The terminal as a screen that is redrawn, and its keys.
 
 use std::io::{self, Read as _, Write as _, stdin, stdout};
-use std::os::fd::AsRawFd as _;
 use std::thread;
 
-use nix::libc;
-use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
+use crossterm::terminal::{disable_raw_mode, enable_raw_mode, window_size};
 use ottla_client::terminal::escape_line;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -23,7 +21,6 @@ const DEFAULT_SIZE: (usize, usize) = (80, 24);
 
 /// The settings of the terminal are restored when this is dropped.
 pub struct Screen {
-    before: Termios,
     keys: Receiver<Event>,
     resized: Signal,
     terminated: Signal,
@@ -40,19 +37,14 @@ pub enum Event {
 
 impl Screen {
     pub fn open() -> io::Result<Self> {
-        let before = tcgetattr(stdin())?;
         let (sender, keys) = channel(1);
         let screen = Self {
-            before: before.clone(),
             keys,
             resized: signal(SignalKind::window_change())?,
             terminated: signal(SignalKind::terminate())?,
             hung_up: signal(SignalKind::hangup())?,
         };
-        let mut raw = before;
-        raw.local_flags
-            .remove(LocalFlags::ICANON | LocalFlags::ECHO | LocalFlags::ISIG);
-        tcsetattr(stdin(), SetArg::TCSAFLUSH, &raw)?;
+        enable_raw_mode()?;
         write(OPEN)?;
         // Ends with the process, because a read from the terminal cannot be cancelled.
         thread::spawn(move || read_keys(&sender));
@@ -81,7 +73,7 @@ impl Screen {
 impl Drop for Screen {
     fn drop(&mut self) {
         let _ = write(CLOSE);
-        let _ = tcsetattr(stdin(), SetArg::TCSAFLUSH, &self.before);
+        let _ = disable_raw_mode();
     }
 }
 
@@ -120,19 +112,9 @@ pub fn fit(line: &str, width: usize) -> String {
 }
 
 /// Returns the width and the height of the terminal.
-#[allow(unsafe_code)]
 pub fn size() -> (usize, usize) {
-    let mut size = libc::winsize {
-        ws_row: 0,
-        ws_col: 0,
-        ws_xpixel: 0,
-        ws_ypixel: 0,
-    };
-    // SAFETY: the request writes a `winsize` to the address.
-    let result = unsafe { libc::ioctl(stdout().as_raw_fd(), libc::TIOCGWINSZ, &raw mut size) };
-    if result == 0 && size.ws_col > 0 && size.ws_row > 0 {
-        (usize::from(size.ws_col), usize::from(size.ws_row))
-    } else {
-        DEFAULT_SIZE
+    match window_size() {
+        Ok(size) if size.columns > 0 && size.rows > 0 => (size.columns.into(), size.rows.into()),
+        _ => DEFAULT_SIZE,
     }
 }

@@ -8,9 +8,10 @@ use ottla_client::{
     Adjustment, Client, ClientError, CommittedOffsets, GroupKind, GroupPosition, NewOffsets, Topic,
     TopicResults, join, topic_names,
 };
+use ottla_config::compound_values::java_duration_ms;
 
 use crate::groups::csv;
-use crate::groups::times::{duration_ms, timestamp_ms};
+use crate::groups::times::timestamp_ms;
 use crate::groups::{exception, number, print_error, rethrown};
 use crate::table::Table;
 use crate::{Options, Stop, bail};
@@ -126,7 +127,7 @@ pub fn position(options: &Options) -> Result<Option<GroupPosition>, Stop> {
         GroupPosition::Time(timestamp_ms(time).map_err(invalid)?)
     } else if let Some(duration) = options.value("by-duration") {
         let invalid = || Stop::failed("Text cannot be parsed to a Duration");
-        let duration_ms = duration_ms(duration).ok_or_else(invalid)?;
+        let duration_ms = java_duration_ms(duration).ok_or_else(invalid)?;
         GroupPosition::Time(now_ms().saturating_sub(duration_ms))
     } else if options.has("to-current") {
         GroupPosition::Current

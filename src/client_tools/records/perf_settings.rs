@@ -13,7 +13,7 @@ pub const OPTIONS: &str = "\
 --messages <COUNT>            Deprecated name of --num-records.
 --timeout [MS]                Exit if no record arrives for this time. Default: 10000.
 --reporting-interval <MS>     Interval of --show-detailed-stats. Default: 5000.
---date-format <FORMAT>        Format of times, as in Java's SimpleDateFormat. Times are in UTC.
+--date-format <FORMAT>        Format of times, as in Java's SimpleDateFormat.
 --hide-header                 Do not print the heading.
 --print-metrics               Has no effect: this client has no metrics.
 --socket-buffer-size <BYTES>  Has no effect: the operating system chooses the size.

@@ -1,10 +1,9 @@
 //! Writes decoded values as JSON text, with limits for size and depth: a few bytes can stand for much text.
 
-use std::fmt::Write as _;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use ottla_client::time::utc_fields;
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 use serde::Serialize;
 
 use super::input::Invalid;
@@ -99,28 +98,14 @@ impl JsonWriter {
     }
 }
 
-/// Formats a number of days since 1970.
-pub fn date(days: i64) -> String {
-    let [year, month, day, ..] = utc_fields(days.saturating_mul(86_400_000));
-    format!("{year:04}-{month:02}-{day:02}")
-}
-
-/// Formats a time of day, which is a number with `digits` decimal places of a second.
-pub fn time(units: i64, digits: u32) -> String {
-    let per_second = 10_i64.pow(digits);
-    let [.., hour, minute, second, _] = utc_fields(units.div_euclid(per_second).saturating_mul(1000));
-    let mut text = format!("{hour:02}:{minute:02}:{second:02}");
-    if digits > 0 {
-        let width = digits as usize;
-        let _ = write!(text, ".{:0width$}", units.rem_euclid(per_second));
-    }
-    text
-}
-
-/// Formats a time since 1970 without the time zone.
-pub fn date_time(units: i64, digits: u32) -> String {
-    let days = units.div_euclid(10_i64.pow(digits)).div_euclid(86_400);
-    format!("{}T{}", date(days), time(units, digits))
+/// Converts a time since 1970 that has `digits` decimal places of a second. Returns `None` beyond the year 9999.
+pub fn date_time(units: i64, digits: u32) -> Option<DateTime> {
+    const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+    let nanos = i128::from(units) * 10_i128.pow(9 - digits);
+    // `jiff::Timestamp` ends before 9999-12-31, which databases use for "never".
+    EPOCH
+        .checked_add(SignedDuration::try_from_nanos_i128(nanos)?)
+        .ok()
 }
 
 /// Formats a big-endian number in two's complement with `scale` decimal places.
@@ -157,18 +142,6 @@ pub fn decimal(bytes: &[u8], scale: usize) -> Result<String, Invalid> {
     Ok(format!("{sign}{whole}{point}{fraction}"))
 }
 
-/// Formats the 16 bytes of a UUID.
-pub fn uuid(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for (index, byte) in bytes.iter().enumerate() {
-        if matches!(index, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
-}
-
 /// Removes the white space between the tokens of valid JSON.
 pub fn compact(json: &[u8]) -> Vec<u8> {
     let (mut is_string, mut is_escaped) = (false, false);
@@ -199,17 +172,6 @@ mod tests {
         assert_eq!(
             format(&[0x80, 0, 0, 0, 0, 0, 0, 0, 0], 3),
             "-2361183241434822606.848"
-        );
-    }
-
-    #[test]
-    fn times_before_1970_are_formatted() {
-        assert_eq!(date_time(-1, 3), "1969-12-31T23:59:59.999");
-        assert_eq!(date_time(1_796_119_200_000_001, 6), "2026-12-01T10:00:00.000001");
-        assert_eq!(date_time(i64::MIN, 9), "1677-09-21T00:12:43.145224192");
-        assert_eq!(
-            (date(-1), time(3_600_000, 3)),
-            ("1969-12-31".into(), "01:00:00.000".into())
         );
     }
 

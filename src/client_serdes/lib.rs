@@ -18,43 +18,25 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use clap::Args;
 use ottla_client::ConsumedRecord;
-use ottla_config::ClientConfig;
 use serde::de::IgnoredAny;
 
 use avro::AvroSchema;
-use input::{Input, Invalid};
+use input::Input;
+pub use input::Invalid;
 use protobuf::ProtobufSchema;
-use registry::{Registry, RegistryError, SchemaId, SchemaText};
-
-use super::CommandError;
+pub use registry::{OpenError, Registry, RegistryUnavailable};
+use registry::{RegistryError, SchemaId, SchemaText};
 
 /// The cache is cleared if it has more schemas, or more bytes of text.
-const CACHED_SCHEMAS_MAX: usize = 10_000;
+const CACHED_SCHEMAS_MAX: usize = 1000;
 const CACHED_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of message indexes, which is the depth of a Protobuf message inside others.
 const INDEXES_MAX: i64 = 100;
 
-#[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Schema registry")]
-pub struct SchemaOptions {
-    /// Decode keys or values with the schema registry, and print them as JSON: Avro, Protobuf and JSON Schema. Without
-    /// a value, both are decoded if they were written with a schema registry.
-    #[arg(long, value_name = "key,value", num_args = 0..=1, require_equals = true, default_missing_value = "auto",
-        value_parser = parts)]
-    use_schema_registry: Option<Parts>,
-    /// The same with kcat's option, such as -s value=avro.
-    #[arg(short = 's', long = "decode", value_name = "[key=|value=]avro", value_parser = kcat_parts)]
-    kcat_parts: Vec<Parts>,
-    /// URL of the schema registry. Default: the setting schema.registry.url.
-    #[arg(long, value_name = "URL")]
-    schema_registry: Option<String>,
-}
-
 /// Which keys or values are decoded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Mode {
+pub enum Mode {
     #[default]
     Never,
     /// Those that begin like the data of a serializer.
@@ -62,73 +44,11 @@ enum Mode {
     Always,
 }
 
+/// The [`Mode`] for keys and that for values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Parts {
-    key: Mode,
-    value: Mode,
-}
-
-impl Parts {
-    const ENCODED: Self = Self {
-        key: Mode::IfEncoded,
-        value: Mode::IfEncoded,
-    };
-
-    fn and(self, other: Self) -> Self {
-        Self {
-            key: self.key.max(other.key),
-            value: self.value.max(other.value),
-        }
-    }
-
-    fn only(name: &str) -> Option<Self> {
-        let mut parts = Self::default();
-        match name {
-            "key" => parts.key = Mode::Always,
-            "value" => parts.value = Mode::Always,
-            _ => return None,
-        }
-        Some(parts)
-    }
-}
-
-fn parts(text: &str) -> Result<Parts, String> {
-    if text == "auto" {
-        return Ok(Parts::ENCODED);
-    }
-    let parts = text.split(',').map(Parts::only);
-    let parts = parts.reduce(|all, parts| Some(all?.and(parts?)));
-    parts
-        .flatten()
-        .ok_or_else(|| "expected key, value, or key,value".to_owned())
-}
-
-fn kcat_parts(text: &str) -> Result<Parts, String> {
-    let (parts, format) = match text.split_once('=') {
-        Some((part, format)) => (Parts::only(part), format),
-        None => (Some(Parts::ENCODED), text),
-    };
-    // The registry knows the format.
-    let parts = parts.filter(|_| ["avro", "protobuf", "json"].contains(&format));
-    parts.ok_or_else(|| {
-        "expected avro, protobuf or json, after key= or value= if only one is decoded".to_owned()
-    })
-}
-
-impl SchemaOptions {
-    pub fn decoder(&self, config: &ClientConfig) -> Result<SchemaDecoder, CommandError> {
-        let parts = self.use_schema_registry.iter().chain(&self.kcat_parts);
-        let parts = parts.copied().reduce(Parts::and);
-        let parts = parts.or(self.schema_registry.as_ref().map(|_| Parts::ENCODED));
-        Ok(SchemaDecoder {
-            registry: match parts {
-                Some(_) => Some(Registry::open(self.schema_registry.as_deref(), config)?),
-                None => None,
-            },
-            parts: parts.unwrap_or_default(),
-            ..SchemaDecoder::default()
-        })
-    }
+pub struct Parts {
+    pub key: Mode,
+    pub value: Mode,
 }
 
 /// Whether a key or value has been decoded.
@@ -264,8 +184,16 @@ pub struct SchemaDecoder {
 }
 
 impl SchemaDecoder {
+    pub fn new(registry: Registry, parts: Parts) -> Self {
+        Self {
+            registry: Some(registry),
+            parts,
+            ..Self::default()
+        }
+    }
+
     /// Decodes the key and the value. Fails only if the registry is not available: later records would fail, too.
-    pub async fn decode(&mut self, record: ConsumedRecord) -> Result<DecodedRecord, CommandError> {
+    pub async fn decode(&mut self, record: ConsumedRecord) -> Result<DecodedRecord, RegistryUnavailable> {
         let mut decoded = DecodedRecord::from(record);
         if self.registry.is_none() {
             return Ok(decoded);
@@ -294,7 +222,7 @@ impl SchemaDecoder {
         is_key: bool,
         part: &mut Option<Bytes>,
         header: Option<Bytes>,
-    ) -> Result<Decoding, CommandError> {
+    ) -> Result<Decoding, RegistryUnavailable> {
         let Some(data) = part.as_deref().filter(|_| mode != Mode::Never) else {
             return Ok(Decoding::None);
         };
@@ -330,7 +258,7 @@ impl SchemaDecoder {
         })
     }
 
-    async fn schema(&mut self, id: &SchemaId) -> Result<Lookup, CommandError> {
+    async fn schema(&mut self, id: &SchemaId) -> Result<Lookup, RegistryUnavailable> {
         if let Some(schema) = self.schemas.get(id) {
             return Ok(schema.clone());
         }
@@ -347,7 +275,7 @@ impl SchemaDecoder {
                     .map_err(|Invalid(reason)| format!("schema {id}: {reason}").into())
             }
             Err(RegistryError::Schema(reason)) => Err(reason),
-            Err(RegistryError::Unavailable(reason)) => return Err(CommandError::Failed(reason)),
+            Err(RegistryError::Unavailable(error)) => return Err(error),
         };
         if self.schemas.len() >= CACHED_SCHEMAS_MAX || self.cached_bytes > CACHED_BYTES_MAX {
             self.schemas.clear();
@@ -362,21 +290,11 @@ impl SchemaDecoder {
 mod tests {
     use super::*;
 
-    #[test]
-    fn options_of_rpk_and_kcat_are_parsed() {
-        let only = |key, value| Ok(Parts { key, value });
-        assert_eq!(parts("value"), only(Mode::Never, Mode::Always));
-        assert_eq!(parts("key,value"), only(Mode::Always, Mode::Always));
-        assert_eq!(kcat_parts("key=avro"), only(Mode::Always, Mode::Never));
-        assert_eq!(kcat_parts("avro"), Ok(Parts::ENCODED));
-        assert!(parts("key,").is_err() && kcat_parts("value=i").is_err());
-    }
-
     /// Changes bytes of valid schemas and data. The seed is fixed, so a failure can be repeated.
     #[test]
     fn damaged_schemas_and_data_do_not_panic() {
         let avro = r#"{"type":"record","name":"R","fields":[{"name":"a","type":["null","R",{"type":"map","values":"int"}]},
-            {"name":"b","type":{"type":"array","items":{"type":"bytes","logicalType":"decimal","scale":3}}},
+            {"name":"b","type":{"type":"array","items":{"type":"bytes","logicalType":"decimal","precision":9,"scale":3}}},
             {"name":"c","type":{"type":"long","logicalType":"timestamp-micros"}}]}"#;
         let protobuf = "syntax = \"proto3\"; message M { M m = 1; map<int64, M> x = 2; repeated sint32 n = 3 [packed = true];
             google.protobuf.Any any = 4; google.protobuf.Timestamp t = 5; enum E { A = 0; } optional E e = 6; }";
@@ -415,6 +333,12 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn decoding_can_run_on_any_thread() {
+        fn assert_send<F: Future + Send>(_: impl FnOnce(SchemaDecoder, ConsumedRecord) -> F) {}
+        assert_send(|mut decoder, record| async move { decoder.decode(record).await });
     }
 
     #[test]

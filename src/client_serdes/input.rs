@@ -4,7 +4,8 @@
 const NAME_LENGTH_MAX: usize = 500;
 
 /// Reason why data or a schema cannot be decoded.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct Invalid(pub String);
 
 impl From<&str> for Invalid {
@@ -48,7 +49,7 @@ impl<'a> Input<'a> {
         Ok(*taken)
     }
 
-    pub fn varint(&mut self) -> Result<u64, Invalid> {
+    fn varint(&mut self) -> Result<u64, Invalid> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
             let [byte] = self.array()?;
@@ -65,7 +66,7 @@ impl<'a> Input<'a> {
     }
 }
 
-pub fn unzigzag(value: u64) -> i64 {
+fn unzigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
 

@@ -1,6 +1,6 @@
 //! Reads schemas from a registry with Confluent's HTTP API.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -8,12 +8,12 @@ use ottla_config::sasl::oauth::WebLocation;
 use ottla_config::{ClientConfig, Proof, SettingError, StartError};
 use ottla_peers::http_client::{HttpClient, HttpError};
 use serde::Deserialize;
+use thiserror::Error;
+use uuid::Uuid;
 
-use super::input::Invalid;
-use super::json::uuid;
-use crate::CommandError;
+use crate::input::Invalid;
 
-pub const URL: &str = "schema.registry.url";
+const URL: &str = "schema.registry.url";
 const PREFIX: &str = "schema.registry.";
 /// Maximum size of a schema with its references, and their number.
 const SCHEMA_BYTES_MAX: usize = 8 << 20;
@@ -30,7 +30,7 @@ impl std::fmt::Display for SchemaId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Number(id) => write!(f, "{id}"),
-            Self::Guid(guid) => f.write_str(&uuid(guid)),
+            Self::Guid(guid) => write!(f, "{}", Uuid::from_bytes(*guid)),
         }
     }
 }
@@ -39,13 +39,38 @@ impl std::fmt::Display for SchemaId {
 pub struct SchemaText {
     pub kind: String,
     pub text: String,
+    /// Each schema follows those that it refers to.
     pub references: Vec<String>,
 }
 
 pub enum RegistryError {
     /// The schema is too large, or a schema that it refers to is missing.
     Schema(Invalid),
-    Unavailable(String),
+    Unavailable(RegistryUnavailable),
+}
+
+/// Reason why the settings do not select a usable registry.
+#[derive(Debug, Error)]
+pub enum OpenError {
+    #[error("schema.registry.url is not set")]
+    MissingUrl,
+    /// The message does not repeat the URL, in which a password could be anywhere.
+    #[error(
+        "invalid URL of the schema registry: expected http[s]://[USER:PASSWORD@]HOST[:PORT], with %2C for a comma"
+    )]
+    InvalidUrl,
+    #[error(transparent)]
+    Settings(#[from] StartError),
+}
+
+/// No node of the registry has answered a request successfully.
+#[derive(Debug, Error)]
+#[error("failed to read {schema} from the schema registry: {}", failures.join("; "))]
+pub struct RegistryUnavailable {
+    /// Description of the requested schema.
+    pub schema: String,
+    /// Address and failure of each node.
+    pub failures: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -62,6 +87,7 @@ struct Reference {
     version: i32,
 }
 
+/// Client for a schema registry.
 pub struct Registry {
     /// Nodes of the registry. Each has all schemas.
     nodes: Vec<Node>,
@@ -75,19 +101,12 @@ struct Node {
 
 impl Registry {
     /// Reads the settings of Confluent's clients. `url` takes precedence over that of the configuration.
-    pub fn open(url: Option<&str>, config: &ClientConfig) -> Result<Self, CommandError> {
-        let urls = url.or_else(|| config.get(URL)).ok_or_else(|| {
-            let missing =
-                format!("select the schema registry with --schema-registry URL or the setting {URL}");
-            CommandError::Usage(missing)
-        })?;
+    pub fn open(url: Option<&str>, config: &ClientConfig) -> Result<Self, OpenError> {
+        let urls = url.or_else(|| config.get(URL)).ok_or(OpenError::MissingUrl)?;
         let tls = config.tls_with_prefix(PREFIX)?;
         let mut nodes = Vec::new();
         for url in urls.split(',').map(str::trim) {
-            // The message does not repeat the URL, in which a password could be anywhere.
-            let invalid = "invalid URL of the schema registry: expected http[s]://[USER:PASSWORD@]HOST[:PORT], with %2C for a comma";
-            let (url, url_user) =
-                split_credentials(url).ok_or_else(|| CommandError::Usage(invalid.to_owned()))?;
+            let (url, url_user) = split_credentials(url).ok_or(OpenError::InvalidUrl)?;
             let location = WebLocation {
                 url,
                 tls: tls.clone().map(Box::new),
@@ -104,7 +123,7 @@ impl Registry {
     }
 
     /// Reads a schema, and all schemas that it refers to. Returns `None` if the registry does not have the id.
-    pub async fn schema(&self, id: &SchemaId) -> Result<Option<SchemaText>, RegistryError> {
+    pub(crate) async fn schema(&self, id: &SchemaId) -> Result<Option<SchemaText>, RegistryError> {
         let kind = match id {
             SchemaId::Number(_) => "ids",
             SchemaId::Guid(_) => "guids",
@@ -118,13 +137,16 @@ impl Registry {
         let kind = found.kind.unwrap_or_else(|| "AVRO".to_owned());
         let mut references = Vec::new();
         let mut size = found.schema.len();
-        let mut queue = VecDeque::from(found.references.unwrap_or_default());
-        // The payload of JSON Schema is JSON, so its schema is not needed.
-        if kind == "JSON" {
-            queue.clear();
-        }
+        // The payload of JSON Schema is JSON, so its references are not needed.
+        let direct = found.references.filter(|_| kind != "JSON").unwrap_or_default();
+        // Depth-first search: the schemas on the current path, each with the references that remain to be read.
+        let mut stack = vec![(found.schema, direct)];
         let mut known = BTreeSet::new();
-        while let Some(reference) = queue.pop_front() {
+        while let Some((_, remaining)) = stack.last_mut() {
+            let Some(reference) = remaining.pop() else {
+                references.extend(stack.pop().map(|(text, _)| text));
+                continue;
+            };
             if !known.insert(reference.clone()) {
                 continue;
             }
@@ -139,12 +161,12 @@ impl Registry {
                 let reason = format!("schema {id} is too large or has too many references");
                 return Err(RegistryError::Schema(reason.into()));
             }
-            references.push(found.schema);
-            queue.extend(found.references.unwrap_or_default());
+            stack.push((found.schema, found.references.unwrap_or_default()));
         }
+        let text = references.pop().unwrap_or_default();
         Ok(Some(SchemaText {
             kind,
-            text: found.schema,
+            text,
             references,
         }))
     }
@@ -175,9 +197,11 @@ impl Registry {
             };
             failures.push(format!("{host}: {failure}"));
         }
-        let failures = failures.join("; ");
-        let reason = format!("failed to read {what} from the schema registry: {failures}");
-        Err(RegistryError::Unavailable(reason))
+        let schema = what.to_owned();
+        Err(RegistryError::Unavailable(RegistryUnavailable {
+            schema,
+            failures,
+        }))
     }
 }
 
@@ -211,12 +235,12 @@ fn decoded(text: &str) -> String {
 }
 
 /// Returns the value of the `Authorization` header. `url_user` is the user with the password from the URL.
-fn authorization(config: &ClientConfig, url_user: Option<String>) -> Result<Option<String>, CommandError> {
+fn authorization(config: &ClientConfig, url_user: Option<String>) -> Result<Option<String>, StartError> {
     // Confluent's clients accept these keys with and without the prefix.
     let get = |key: &str| config.get(&format!("{PREFIX}{key}")).or_else(|| config.get(key));
     let refuse = |key: &str, source: &str, supported: &str| {
         let problem = format!("{source} is not supported; supported are {supported}");
-        Err(StartError::from(config.locate(SettingError::new(key, problem))).into())
+        Err(StartError::from(config.locate(SettingError::new(key, problem))))
     };
     const BEARER_SOURCE: &str = "bearer.auth.credentials.source";
     const BASIC_SOURCE: &str = "basic.auth.credentials.source";

@@ -1,0 +1,232 @@
+//! Parses Avro schemas with apache-avro.
+//!
+//! The library refuses schemas that registries accept, such as those with invalid defaults, and it copies a type for
+//! each alias and each enclosing record. So it gets a schema of limited size with only the attributes that values need.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Once;
+
+use apache_avro::schema::{Name, Schema};
+use apache_avro::{AvroResult, validator};
+use serde_json::{Map, Value, json};
+
+use crate::input::{Invalid, full_name};
+
+/// Maximum depth of types inside others. The library's parser is recursive.
+const DEPTH_MAX: usize = 64;
+/// Maximum for the estimated memory of a parsed schema, and the estimate for a type, field or symbol without its name.
+const MEMORY_MAX: usize = 128 << 20;
+const ELEMENT_BYTES: usize = 200;
+
+pub struct AvroSchema {
+    pub(super) root: Schema,
+    /// Records, enums and fixed types.
+    pub(super) names: HashMap<Name, Schema>,
+}
+
+impl AvroSchema {
+    /// Parses a schema with the schemas that it refers to. Each of those must follow its own references.
+    pub fn parse(text: &str, references: &[String]) -> Result<Self, Invalid> {
+        accept_all_names();
+        let mut reducer = Reducer::default();
+        let mut fields = Vec::new();
+        for (index, text) in references.iter().map(String::as_str).chain([text]).enumerate() {
+            // The text of a primitive type can be without quotes.
+            let json = serde_json::from_str(text).unwrap_or_else(|_| Value::from(text.trim()));
+            fields.push(json!({"name": index.to_string(), "type": reducer.reduce(&json, "", 1)?}));
+        }
+        // As the fields of one record, the schemas can use all types that earlier ones define, also nested types.
+        let all = Schema::parse(json!({"type": "record", "name": "all schemas", "fields": fields}));
+        let fields = match all.map_err(|error| format!("the Avro schema is invalid: {error}"))? {
+            Schema::Record(all) => all.fields,
+            _ => Vec::new(),
+        };
+        let mut names = HashMap::new();
+        for field in &fields {
+            collect_names(&field.schema, &mut names);
+        }
+        let root = fields
+            .into_iter()
+            .next_back()
+            .ok_or("the Avro schema is invalid")?
+            .schema;
+        Ok(Self { root, names })
+    }
+}
+
+fn collect_names(schema: &Schema, names: &mut HashMap<Name, Schema>) {
+    match schema {
+        Schema::Ref { .. } => return,
+        Schema::Array(array) => collect_names(&array.items, names),
+        Schema::Map(map) => collect_names(&map.types, names),
+        Schema::Union(union) => union
+            .variants()
+            .iter()
+            .for_each(|branch| collect_names(branch, names)),
+        Schema::Record(record) => record
+            .fields
+            .iter()
+            .for_each(|field| collect_names(&field.schema, names)),
+        _ => {}
+    }
+    if let Some(name) = schema.name() {
+        names.insert(name.clone(), schema.clone());
+    }
+}
+
+/// Reduces schemas to the attributes that values need, and replaces names by full names.
+#[derive(Default)]
+struct Reducer {
+    defined: HashSet<String>,
+    memory: usize,
+}
+
+impl Reducer {
+    fn reduce(&mut self, json: &Value, namespace: &str, depth: usize) -> Result<Value, Invalid> {
+        self.count("", depth)?;
+        if let Some(branches) = json.as_array() {
+            return branches
+                .iter()
+                .map(|branch| self.reduce(branch, namespace, depth + 1))
+                .collect();
+        }
+        let kind = match json.get("type").unwrap_or(json) {
+            Value::String(kind) => kind.as_str(),
+            nested if json.get("type").is_some() => return self.reduce(nested, namespace, depth + 1),
+            _ => return Err("the Avro schema has an invalid type".into()),
+        };
+        Ok(match kind {
+            "array" => json!({"type": kind, "items": self.reduce(&json["items"], namespace, depth + 1)?}),
+            "map" => json!({"type": kind, "values": self.reduce(&json["values"], namespace, depth + 1)?}),
+            "record" | "error" | "enum" | "fixed" => self.definition(kind, json, namespace, depth)?,
+            "null" | "boolean" | "int" | "long" | "float" | "double" | "bytes" | "string" => {
+                scalar(kind, json).into()
+            }
+            name => {
+                // Like in Java, a name that is not defined in the namespace is that of a type without a namespace.
+                let full_name = avro_name(name, namespace)?;
+                let name = if self.defined.contains(&full_name) {
+                    full_name
+                } else {
+                    avro_name(name, "")?
+                };
+                self.count(&name, depth)?;
+                name.into()
+            }
+        })
+    }
+
+    fn definition(
+        &mut self,
+        kind: &str,
+        json: &Value,
+        namespace: &str,
+        depth: usize,
+    ) -> Result<Value, Invalid> {
+        let missing = |key: &str| format!("the Avro schema has a type or a field without '{key}'");
+        let list = |key: &str| json[key].as_array().ok_or_else(|| missing(key));
+        let name = json["name"].as_str().ok_or_else(|| missing("name"))?;
+        let name = avro_name(name, json["namespace"].as_str().unwrap_or(namespace))?;
+        self.count(&name, depth)?;
+        self.defined.insert(name.clone());
+        let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace);
+        let mut elements = Vec::new();
+        match kind {
+            "fixed" => {
+                let mut fixed = scalar(kind, json);
+                fixed.insert("name".to_owned(), name.into());
+                Ok(fixed.into())
+            }
+            "enum" => {
+                for symbol in list("symbols")?.iter().filter_map(Value::as_str) {
+                    self.count(symbol, depth)?;
+                    elements.push(Value::from(symbol));
+                }
+                Ok(json!({"type": kind, "name": name, "symbols": elements}))
+            }
+            _ => {
+                for field in list("fields")? {
+                    let name = field["name"].as_str().ok_or_else(|| missing("name"))?;
+                    self.count(name, depth)?;
+                    elements.push(
+                        json!({"name": name, "type": self.reduce(&field["type"], namespace, depth + 1)?}),
+                    );
+                }
+                Ok(json!({"type": "record", "name": name, "fields": elements}))
+            }
+        }
+    }
+
+    /// Counts the memory of an element, of which each enclosing type can have a copy.
+    fn count(&mut self, name: &str, depth: usize) -> Result<(), Invalid> {
+        self.memory += (ELEMENT_BYTES + name.len()) * depth;
+        if depth > DEPTH_MAX || self.memory > MEMORY_MAX {
+            return Err("the Avro schema is too large or nested too deeply".into());
+        }
+        Ok(())
+    }
+}
+
+/// Returns a primitive or fixed type with its logical type.
+fn scalar(kind: &str, json: &Value) -> Map<String, Value> {
+    let mut reduced = Map::from_iter([("type".to_owned(), Value::from(kind))]);
+    for key in ["size", "precision", "scale"] {
+        reduced.extend(
+            json[key]
+                .as_u64()
+                .map(|number| (key.to_owned(), Value::from(number))),
+        );
+    }
+    // The library keeps the names of unknown logical types. All known ones are short.
+    let logical_type = json["logicalType"].as_str().filter(|name| name.len() < 32);
+    reduced.extend(logical_type.map(|name| ("logicalType".to_owned(), Value::from(name))));
+    reduced
+}
+
+/// Returns the full name of a type. A name with a dot is one already. Without a namespace, it begins with a dot.
+fn avro_name(name: &str, namespace: &str) -> Result<String, Invalid> {
+    let name = full_name(if name.contains('.') { "" } else { namespace }, name)?;
+    Ok(if name.contains('.') {
+        name
+    } else {
+        format!(".{name}")
+    })
+}
+
+/// Turns off the library's validation of names for the process. Registries accept names such as `my-topic.Value`.
+fn accept_all_names() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let _ = validator::set_schema_name_validator(Box::new(AnyName));
+        let _ = validator::set_schema_namespace_validator(Box::new(AnyName));
+        let _ = validator::set_enum_symbol_name_validator(Box::new(AnyName));
+        let _ = validator::set_record_field_name_validator(Box::new(AnyName));
+    });
+}
+
+struct AnyName;
+
+impl validator::SchemaNameValidator for AnyName {
+    /// Returns the position of the name after its namespace.
+    fn validate(&self, name: &str) -> AvroResult<usize> {
+        Ok(name.rfind('.').map_or(0, |dot| dot + 1))
+    }
+}
+
+impl validator::SchemaNamespaceValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl validator::EnumSymbolNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl validator::RecordFieldNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,270 @@
+//! Converts Avro values to JSON. Unions are written without the name of the type.
+//!
+//! The decoder of apache-avro allocates the lengths that the data announces, and loses the order of maps (decision 21).
+
+use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Schema, UuidSchema};
+use uuid::Uuid;
+
+use super::schema::AvroSchema;
+use crate::input::{Input, Invalid, text};
+use crate::json::{DECIMAL_SCALE_MAX, JsonWriter, date_time, decimal};
+
+impl AvroSchema {
+    pub fn to_json(&self, data: &[u8]) -> Result<Vec<u8>, Invalid> {
+        let mut out = JsonWriter::new(data.len());
+        if is_bytes(&self.root) {
+            // Confluent's Java serializer writes plain bytes without their length.
+            write_bytes(&self.root, data, &mut out)?;
+            return Ok(out.into_text());
+        }
+        let mut input = Input(data);
+        self.write(&self.root, &mut input, &mut out)?;
+        if !input.is_empty() {
+            return Err(format!("{} bytes follow the value", input.0.len()).into());
+        }
+        Ok(out.into_text())
+    }
+
+    fn write(&self, schema: &Schema, input: &mut Input<'_>, out: &mut JsonWriter) -> Result<(), Invalid> {
+        let schema = match schema {
+            Schema::Ref { name } => {
+                let missing = || format!("the schema does not define the type {name}");
+                self.names.get(name).ok_or_else(missing)?
+            }
+            schema => schema,
+        };
+        out.nested(|out| match schema {
+            Schema::Union(union) => self.write(choice(input, union.variants())?, input, out),
+            Schema::Array(array) => {
+                out.raw("[")?;
+                blocks(input, |input| {
+                    out.separate()?;
+                    self.write(&array.items, input, out)
+                })?;
+                out.raw("]")
+            }
+            Schema::Map(map) => {
+                out.raw("{")?;
+                blocks(input, |input| {
+                    out.name(text(sized(input)?)?)?;
+                    self.write(&map.types, input, out)
+                })?;
+                out.raw("}")
+            }
+            Schema::Record(record) => {
+                out.raw("{")?;
+                for field in &record.fields {
+                    out.name(&field.name)?;
+                    self.write(&field.schema, input, out)?;
+                }
+                out.raw("}")
+            }
+            scalar => write_scalar(scalar, input, out),
+        })
+    }
+}
+
+fn write_scalar(schema: &Schema, input: &mut Input<'_>, out: &mut JsonWriter) -> Result<(), Invalid> {
+    match schema {
+        Schema::Null => out.raw("null"),
+        Schema::Boolean => {
+            let [byte] = input.array()?;
+            out.value(byte != 0)
+        }
+        Schema::Float => {
+            let number = f32::from_le_bytes(input.array()?);
+            out.float(number.into(), number)
+        }
+        Schema::Double => {
+            let number = f64::from_le_bytes(input.array()?);
+            out.float(number, number)
+        }
+        Schema::String | Schema::Uuid(UuidSchema::String) => out.value(text(sized(input)?)?),
+        Schema::Enum(enumeration) => out.value(choice(input, &enumeration.symbols)?),
+        Schema::Fixed(fixed)
+        | Schema::Duration(fixed)
+        | Schema::Uuid(UuidSchema::Fixed(fixed))
+        | Schema::Decimal(DecimalSchema {
+            inner: InnerDecimalSchema::Fixed(fixed),
+            ..
+        }) => write_bytes(schema, input.take(fixed.size)?, out),
+        _ if is_bytes(schema) => write_bytes(schema, sized(input)?, out),
+        // `int`, `long` and their logical types have the same encoding.
+        _ => {
+            let number = input.zigzag()?;
+            match format_time(schema, number) {
+                Some(time) => out.value(time),
+                None => out.value(number),
+            }
+        }
+    }
+}
+
+/// Returns whether the type is `bytes`, with or without a logical type.
+fn is_bytes(schema: &Schema) -> bool {
+    matches!(
+        schema,
+        Schema::Bytes
+            | Schema::BigDecimal
+            | Schema::Uuid(UuidSchema::Bytes)
+            | Schema::Decimal(DecimalSchema {
+                inner: InnerDecimalSchema::Bytes,
+                ..
+            })
+    )
+}
+
+/// Reads bytes after their length.
+fn sized<'a>(input: &mut Input<'a>) -> Result<&'a [u8], Invalid> {
+    let length = u64::try_from(input.zigzag()?);
+    input.take_long(length.map_err(|_| "a length is negative")?)
+}
+
+/// Reads the index of an element.
+fn choice<'a, T>(input: &mut Input<'_>, elements: &'a [T]) -> Result<&'a T, Invalid> {
+    let index = input.zigzag()?;
+    let element = usize::try_from(index).ok().and_then(|index| elements.get(index));
+    element.ok_or_else(|| format!("a union or an enum has no element {index}").into())
+}
+
+/// Reads the elements of an array or a map. A negative number of elements is followed by their size in bytes.
+fn blocks<'a>(
+    input: &mut Input<'a>,
+    mut element: impl FnMut(&mut Input<'a>) -> Result<(), Invalid>,
+) -> Result<(), Invalid> {
+    loop {
+        let count = input.zigzag()?;
+        if count < 0 {
+            input.zigzag()?;
+        }
+        if count == 0 {
+            return Ok(());
+        }
+        for _ in 0..count.unsigned_abs() {
+            element(input)?;
+        }
+    }
+}
+
+/// Formats a date or a time. Returns `None` for other types, and for numbers outside the calendar.
+fn format_time(schema: &Schema, number: i64) -> Option<String> {
+    Some(match schema {
+        Schema::Date => date_time(number.checked_mul(86_400)?, 0)?.date().to_string(),
+        Schema::TimeMillis => format!("{:.3}", date_time(number, 3)?.time()),
+        Schema::TimeMicros => format!("{:.6}", date_time(number, 6)?.time()),
+        Schema::TimestampMillis => format!("{:.3}Z", date_time(number, 3)?),
+        Schema::TimestampMicros => format!("{:.6}Z", date_time(number, 6)?),
+        Schema::TimestampNanos => format!("{:.9}Z", date_time(number, 9)?),
+        Schema::LocalTimestampMillis => format!("{:.3}", date_time(number, 3)?),
+        Schema::LocalTimestampMicros => format!("{:.6}", date_time(number, 6)?),
+        Schema::LocalTimestampNanos => format!("{:.9}", date_time(number, 9)?),
+        _ => return None,
+    })
+}
+
+fn write_bytes(schema: &Schema, bytes: &[u8], out: &mut JsonWriter) -> Result<(), Invalid> {
+    match (schema, Uuid::from_slice(bytes)) {
+        (Schema::Decimal(DecimalSchema { scale, .. }), _) if *scale <= DECIMAL_SCALE_MAX => {
+            out.raw(&decimal(bytes, *scale)?)
+        }
+        (Schema::Uuid(_), Ok(uuid)) => out.value(uuid.to_string()),
+        _ => out.base64(bytes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn decode(schema: &str, data: &[u8]) -> Result<String, Invalid> {
+        let json = AvroSchema::parse(schema, &[])?.to_json(data)?;
+        Ok(String::from_utf8(json).expect("UTF-8"))
+    }
+
+    #[test]
+    fn types_are_found_in_their_namespace() {
+        let schema = r#"{"type":"record","name":"a.Node","fields":[
+            {"name":"next","type":["null","Node"]},
+            {"name":"color","type":{"type":"enum","name":"Color","symbols":["RED","BLUE"]}},
+            {"name":"other","type":"a.Color"}]}"#;
+        let json = r#"{"next":{"next":null,"color":"BLUE","other":"RED"},"color":"RED","other":"BLUE"}"#;
+        assert_eq!(decode(schema, &[2, 0, 2, 0, 0, 2]).as_deref(), Ok(json));
+    }
+
+    #[test]
+    fn times_are_formatted() {
+        for (schema, number, expected) in [
+            (Schema::LocalTimestampMillis, -1, "1969-12-31T23:59:59.999"),
+            (
+                Schema::LocalTimestampMicros,
+                1_796_119_200_000_001,
+                "2026-12-01T10:00:00.000001",
+            ),
+            (
+                Schema::LocalTimestampNanos,
+                i64::MIN,
+                "1677-09-21T00:12:43.145224192",
+            ),
+            (
+                Schema::TimestampMillis,
+                253_402_300_799_000,
+                "9999-12-31T23:59:59.000Z",
+            ),
+            (Schema::Date, -1, "1969-12-31"),
+            (Schema::TimeMillis, 3_600_000, "01:00:00.000"),
+        ] {
+            assert_eq!(format_time(&schema, number).as_deref(), Some(expected));
+        }
+        assert_eq!(format_time(&Schema::TimestampMillis, i64::MAX), None);
+    }
+
+    #[test]
+    fn schemas_that_registries_accept_are_parsed() {
+        let reference =
+            r#"{"type":"array","items":{"type":"enum","name":"Plain","symbols":["a-b"],"default":"x"}}"#;
+        let schema = r#"{"type":"error","name":"Value","namespace":"my-topic.1","doc":null,"fields":[
+            {"name":"größe $","type":["int","null"],"default":null},
+            {"name":"plain","type":"Plain"},
+            {"name":"tax","type":{"type":"fixed","name":"Tax","size":1,"logicalType":"decimal","precision":2,"scale":1}},
+            {"name":"other","type":"Tax"},
+            {"name":"id","type":{"type":"string","logicalType":"uuid"}}]}"#;
+        let schema = AvroSchema::parse(schema, &[reference.to_owned()]).expect("valid");
+        let json = r#"{"größe $":1,"plain":"a-b","tax":0.5,"other":0.6,"id":""}"#;
+        assert_eq!(schema.to_json(&[0, 2, 0, 5, 6, 0]), Ok(json.as_bytes().to_vec()));
+    }
+
+    #[test]
+    fn the_depth_and_the_size_of_schemas_are_limited() {
+        let nested = |depth: usize, inner: &str| {
+            let schema = r#"{"type":"array","items":"#.repeat(depth) + inner + &"}".repeat(depth);
+            AvroSchema::parse(&schema, &[])
+        };
+        assert!(nested(63, r#""int""#).is_ok());
+        assert!(nested(64, r#""int""#).is_err());
+        assert!(nested(100_000, r#""int""#).is_err());
+        let symbols: Vec<String> = (0..20_000).map(|number| format!("S{number}")).collect();
+        let large = serde_json::json!({"type": "enum", "name": "E", "symbols": symbols}).to_string();
+        assert!(nested(0, &large).is_ok());
+        assert!(nested(60, &large).is_err());
+    }
+
+    #[test]
+    fn invalid_data_is_refused() {
+        let nulls = r#"{"type":"array","items":"null"}"#;
+        // 2^62 elements without data.
+        let many = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01, 0];
+        let endless = r#"{"type":"record","name":"R","fields":[{"name":"r","type":"R"}]}"#;
+        for (schema, data) in [
+            (nulls, &many[..]),
+            (endless, &[]),
+            (r#""string""#, &[200, 1, 65]),
+            (r#""string""#, &[1]),
+            (r#"["null"]"#, &[2]),
+            (r#""int""#, &[2, 2]),
+            (r#""Unknown""#, &[]),
+        ] {
+            assert!(decode(schema, data).is_err(), "{schema}");
+        }
+        assert_eq!(decode("int", &[3]).as_deref(), Ok("-2"));
+    }
+}

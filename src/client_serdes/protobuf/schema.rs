@@ -1,0 +1,275 @@
+//! Parses Protobuf schemas with protox, and links them with prost-reflect.
+//!
+//! Registries accept files that `protoc` refuses, and do not have the files that only options use. So files are reduced
+//! to their messages and enums, and each file can use the types of all others.
+
+use std::collections::HashSet;
+use std::sync::LazyLock;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use prost_reflect::prost::Message as _;
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+};
+use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
+use regex::Regex;
+
+use crate::input::{Invalid, full_name};
+
+/// Maximum size of a file. In memory, it can be a hundred times larger.
+const FILE_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of messages, fields and enum values in all files.
+const DEFINITIONS_MAX: usize = 100_000;
+/// Replaces the types that no file defines. They are an error only when a value has them.
+pub const UNDEFINED: &str = "ottla.Undefined";
+/// Name of the file that imports all others publicly.
+const ALL_FILES: &str = "all";
+
+/// Files that every program with Protobuf has, and that therefore are in no registry.
+const WELL_KNOWN: &[&str] = &[
+    "syntax = 'proto3'; package google.protobuf;
+    message Any { string type_url = 1; bytes value = 2; }
+    message Duration { int64 seconds = 1; int32 nanos = 2; }
+    message Timestamp { int64 seconds = 1; int32 nanos = 2; }
+    message Empty {}
+    message FieldMask { repeated string paths = 1; }
+    enum NullValue { NULL_VALUE = 0; }
+    message Struct { map<string, Value> fields = 1; }
+    message Value { oneof kind { NullValue null_value = 1; double number_value = 2; string string_value = 3;
+        bool bool_value = 4; Struct struct_value = 5; ListValue list_value = 6; } }
+    message ListValue { repeated Value values = 1; }
+    message DoubleValue { double value = 1; }
+    message FloatValue { float value = 1; }
+    message Int64Value { int64 value = 1; }
+    message UInt64Value { uint64 value = 1; }
+    message Int32Value { int32 value = 1; }
+    message UInt32Value { uint32 value = 1; }
+    message BoolValue { bool value = 1; }
+    message StringValue { string value = 1; }
+    message BytesValue { bytes value = 1; }",
+    "syntax = 'proto3'; package google.type;
+    message Date { int32 year = 1; int32 month = 2; int32 day = 3; }
+    message Decimal { string value = 1; }
+    message LatLng { double latitude = 1; double longitude = 2; }
+    message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }
+    message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }",
+    "syntax = 'proto3'; package confluent.type;
+    message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
+    "package ottla; message Undefined {}",
+];
+
+pub struct ProtobufSchema {
+    file: FileDescriptor,
+}
+
+impl ProtobufSchema {
+    /// Parses a schema with the files that it imports.
+    pub fn parse(text: &str, references: &[String]) -> Result<Self, Invalid> {
+        let imports = references
+            .iter()
+            .map(String::as_str)
+            .chain(WELL_KNOWN.iter().copied());
+        let mut reducer = Reducer::default();
+        let mut files = Vec::new();
+        for (index, text) in [text].into_iter().chain(imports).enumerate() {
+            files.push(reducer.file(index.to_string(), parse_file(text)?)?);
+        }
+        for file in &mut files {
+            reducer.replace_undefined_types(&mut file.message_type);
+        }
+        let all = FileDescriptorProto {
+            name: Some(ALL_FILES.to_owned()),
+            dependency: files.iter().map(|file| file.name().to_owned()).collect(),
+            public_dependency: (0..).take(files.len()).collect(),
+            ..FileDescriptorProto::default()
+        };
+        files.push(all);
+        let mut pool = DescriptorPool::new();
+        pool.add_file_descriptor_protos(files).map_err(invalid)?;
+        let file = pool.files().next().ok_or("the Protobuf schema is invalid")?;
+        Ok(Self { file })
+    }
+
+    /// Finds a message by its indexes: that of the outermost message in the file, and then of the one inside it.
+    pub fn message_at(&self, indexes: &[i64]) -> Result<MessageDescriptor, Invalid> {
+        let mut positions = indexes
+            .iter()
+            .map(|index| usize::try_from(*index).unwrap_or(usize::MAX));
+        let mut found = positions
+            .next()
+            .and_then(|position| self.file.messages().nth(position));
+        for position in positions {
+            let Some(outer) = found.take() else { break };
+            found = outer.child_messages().nth(position);
+        }
+        found.ok_or_else(|| format!("the schema has no message with the indexes {indexes:?}").into())
+    }
+}
+
+fn invalid(error: impl std::fmt::Display) -> Invalid {
+    format!("the Protobuf schema is invalid: {error}").into()
+}
+
+fn parse_file(text: &str) -> Result<FileDescriptorProto, Invalid> {
+    if text.len() > FILE_BYTES_MAX {
+        return Err(format!("the Protobuf schema has a file with more than {FILE_BYTES_MAX} bytes").into());
+    }
+    // Some registries return what the serializer has registered, which can be a descriptor in base64.
+    if let Ok(descriptor) = BASE64.decode(text.trim()) {
+        return FileDescriptorProto::decode(descriptor.as_slice()).map_err(invalid);
+    }
+    let text = without_range_lists(text)?;
+    let mut file = protox_parse::parse("", &text).or_else(|error| {
+        // protox has no editions. Their fields have no labels, like those of proto3.
+        let edition = text
+            .trim_start()
+            .strip_prefix("edition")
+            .and_then(|rest| rest.split_once(';'));
+        let body = edition.map_or(text.as_str(), |(_, body)| body);
+        protox_parse::parse("", &format!("syntax = 'proto3'; {body}")).map_err(|_| invalid(error))
+    })?;
+    move_map_entries_last(&mut file.message_type);
+    Ok(file)
+}
+
+/// Replaces lists of extension ranges that have options by one range. protox copies the options for each range, which
+/// takes quadratic memory. Comments are removed, because they could hide such a list.
+fn without_range_lists(text: &str) -> Result<String, Invalid> {
+    static PATTERNS: LazyLock<Result<[Regex; 2], regex::Error>> = LazyLock::new(|| {
+        let string_or_comment =
+            r#"("(?:\\.|[^"\\\n])*"?|'(?:\\.|[^'\\\n])*'?)|(?://|#)[^\n]*|/\*(?s:.*?)(?:\*/|\z)"#;
+        let range_list = r"extensions\s+[-+0-9][-+,0-9A-Za-z\s]*\[";
+        Ok([Regex::new(string_or_comment)?, Regex::new(range_list)?])
+    });
+    let [string_or_comment, range_list] = PATTERNS.as_ref().map_err(invalid)?;
+    let text = string_or_comment.replace_all(text, "${1} ");
+    Ok(range_list.replace_all(&text, "extensions 1 [").into_owned())
+}
+
+/// The message indexes of a schema in text form do not count the messages that the parser generates for maps.
+fn move_map_entries_last(messages: &mut [DescriptorProto]) {
+    messages.sort_by_key(|message| {
+        message
+            .options
+            .as_ref()
+            .is_some_and(|options| options.map_entry())
+    });
+    for message in messages {
+        move_map_entries_last(&mut message.nested_type);
+    }
+}
+
+/// Reduces files to the parts that values need. The parsers have limited the depth of the messages.
+#[derive(Default)]
+struct Reducer {
+    /// Full names of the types at the top level of the previous files.
+    outer_types: HashSet<String>,
+    /// Names of all types, without their package or enclosing message.
+    type_names: HashSet<String>,
+    definitions: usize,
+}
+
+impl Reducer {
+    /// The result has the syntax proto2, so a value has exactly the fields that are in the data.
+    fn file(&mut self, name: String, mut file: FileDescriptorProto) -> Result<FileDescriptorProto, Invalid> {
+        let package = full_name("", file.package())?;
+        // A registry can have its own copy of a well-known file, or several versions of a file.
+        let qualified = |name: &str| format!("{package}.{name}");
+        file.message_type
+            .retain(|message| !self.outer_types.contains(&qualified(message.name())));
+        file.enum_type
+            .retain(|enumeration| !self.outer_types.contains(&qualified(enumeration.name())));
+        self.types(&package, &mut file.message_type, &mut file.enum_type)?;
+        let messages = file.message_type.iter().map(DescriptorProto::name);
+        let enums = file.enum_type.iter().map(EnumDescriptorProto::name);
+        self.outer_types.extend(messages.chain(enums).map(qualified));
+        Ok(FileDescriptorProto {
+            name: Some(name),
+            package: file.package,
+            dependency: vec![ALL_FILES.to_owned()],
+            message_type: file.message_type,
+            enum_type: file.enum_type,
+            ..FileDescriptorProto::default()
+        })
+    }
+
+    fn types(
+        &mut self,
+        scope: &str,
+        messages: &mut [DescriptorProto],
+        enums: &mut [EnumDescriptorProto],
+    ) -> Result<(), Invalid> {
+        for message in messages {
+            let scope = self.define(scope, message.name())?;
+            self.type_names.insert(message.name().to_owned());
+            // Without its options, a map is a list of entries. It keeps its order, and prost-reflect cannot panic on
+            // an entry with invalid fields.
+            *message = DescriptorProto {
+                name: message.name.take(),
+                field: std::mem::take(&mut message.field),
+                nested_type: std::mem::take(&mut message.nested_type),
+                enum_type: std::mem::take(&mut message.enum_type),
+                ..DescriptorProto::default()
+            };
+            for field in &mut message.field {
+                self.define(&scope, field.name())?;
+                *field = FieldDescriptorProto {
+                    extendee: None,
+                    default_value: None,
+                    oneof_index: None,
+                    options: None,
+                    proto3_optional: None,
+                    ..std::mem::take(field)
+                };
+            }
+            self.types(&scope, &mut message.nested_type, &mut message.enum_type)?;
+        }
+        enums
+            .iter_mut()
+            .try_for_each(|enumeration| self.enumeration(scope, enumeration))
+    }
+
+    fn enumeration(&mut self, scope: &str, enumeration: &mut EnumDescriptorProto) -> Result<(), Invalid> {
+        let name = enumeration.name().to_owned();
+        let scope = self.define(scope, &name)?;
+        enumeration.options = None;
+        enumeration.reserved_range.clear();
+        enumeration.reserved_name.clear();
+        // Further names of the same number are aliases.
+        let mut numbers = HashSet::new();
+        enumeration.value.retain(|value| numbers.insert(value.number()));
+        for value in &mut enumeration.value {
+            self.define(&scope, value.name())?;
+            // Unlike `protoc`, some registries allow the same value name in two enums of a scope.
+            value.name = Some(format!("{name}.{}", value.name()));
+            value.options = None;
+        }
+        self.type_names.insert(name);
+        Ok(())
+    }
+
+    /// Counts a definition, and returns its full name.
+    fn define(&mut self, scope: &str, name: &str) -> Result<String, Invalid> {
+        self.definitions += 1;
+        if self.definitions > DEFINITIONS_MAX {
+            return Err(format!("the Protobuf schema has more than {DEFINITIONS_MAX} definitions").into());
+        }
+        if name.is_empty() {
+            return Err("the Protobuf schema has a definition without a name".into());
+        }
+        full_name(scope, name)
+    }
+
+    fn replace_undefined_types(&self, messages: &mut [DescriptorProto]) {
+        for message in messages {
+            for field in &mut message.field {
+                let name = field.type_name().rsplit('.').next().unwrap_or_default();
+                if !name.is_empty() && !self.type_names.contains(name) {
+                    field.type_name = Some(format!(".{UNDEFINED}"));
+                }
+            }
+            self.replace_undefined_types(&mut message.nested_type);
+        }
+    }
+}

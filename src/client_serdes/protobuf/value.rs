@@ -1,0 +1,412 @@
+//! Converts Protobuf messages to JSON, with Protobuf's own mapping: names in lower camel case, 64-bit integers as
+//! strings, and short forms of well-known types such as `Timestamp`.
+//!
+//! prost-reflect decodes the messages. Its JSON serializer has no limit for the depth of `Any` (decision 21).
+
+use bytes::Bytes;
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage as _, Value};
+
+use super::schema::{ProtobufSchema, UNDEFINED};
+use crate::input::{Invalid, text};
+use crate::json::{JsonWriter, date_time, decimal};
+
+/// Maximum size of a message. In memory, many small messages are more than a hundred times larger.
+const DATA_BYTES_MAX: usize = 4 << 20;
+
+impl ProtobufSchema {
+    /// Converts the message that the indexes select.
+    pub fn to_json(&self, indexes: &[i64], data: &[u8]) -> Result<Vec<u8>, Invalid> {
+        if data.len() > DATA_BYTES_MAX {
+            return Err(format!("the message has more than {DATA_BYTES_MAX} bytes").into());
+        }
+        let mut out = JsonWriter::new(data.len());
+        let message = decode_message(self.message_at(indexes)?, Bytes::copy_from_slice(data))?;
+        write_message(&message, &mut out)?;
+        Ok(out.into_text())
+    }
+}
+
+fn decode_message(descriptor: MessageDescriptor, data: Bytes) -> Result<DynamicMessage, Invalid> {
+    DynamicMessage::decode(descriptor, data).map_err(|error| error.to_string().into())
+}
+
+fn write_message(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
+    out.nested(|out| match message.descriptor().full_name() {
+        UNDEFINED => Err("the schema does not define the type of a field".into()),
+        name if has_short_form(name) => write_short_form(name, message, out),
+        _ => {
+            out.raw("{")?;
+            write_fields(message, out)?;
+            out.raw("}")
+        }
+    })
+}
+
+/// Writes the fields in the order of the schema. Unknown fields are left out.
+fn write_fields(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
+    let mut fields: Vec<_> = message.fields().collect();
+    fields.sort_by_key(|(field, _)| field.path().last().copied());
+    for (field, value) in fields {
+        out.name(field.json_name())?;
+        write_value(&field, value, out)?;
+    }
+    Ok(())
+}
+
+/// Writes the value of a field, or its default.
+fn write_field(message: &DynamicMessage, number: u32, out: &mut JsonWriter) -> Result<(), Invalid> {
+    match message.descriptor().get_field(number) {
+        Some(field) => write_value(&field, &message.get_field(&field), out),
+        None => out.raw("null"),
+    }
+}
+
+fn write_value(field: &FieldDescriptor, value: &Value, out: &mut JsonWriter) -> Result<(), Invalid> {
+    match value {
+        Value::Bool(value) => out.value(value),
+        Value::I32(number) => out.value(number),
+        Value::U32(number) => out.value(number),
+        Value::I64(number) => out.value(number.to_string()),
+        Value::U64(number) => out.value(number.to_string()),
+        Value::F32(number) => out.float(f64::from(*number), number),
+        Value::F64(number) => out.float(*number, number),
+        Value::String(string) => out.value(string),
+        Value::Bytes(bytes) => out.base64(bytes),
+        Value::EnumNumber(number) => match field
+            .kind()
+            .as_enum()
+            .and_then(|values| values.get_value(*number))
+        {
+            // The name begins with that of the enum.
+            Some(value) => out.value(value.full_name().rsplit('.').next()),
+            None => out.value(number),
+        },
+        Value::Message(message) => write_message(message, out),
+        Value::List(entries) if is_map(field) => write_map(entries, out),
+        Value::List(values) => {
+            out.raw("[")?;
+            for value in values {
+                out.separate()?;
+                write_value(field, value, out)?;
+            }
+            out.raw("]")
+        }
+        // The descriptors have no map options.
+        Value::Map(_) => Err("the data does not match the schema".into()),
+    }
+}
+
+/// Recognizes a map by the name and the fields that Protobuf gives its entries. Karapace keeps nothing else of it.
+fn is_map(field: &FieldDescriptor) -> bool {
+    let Kind::Message(entry) = field.kind() else {
+        return false;
+    };
+    let single = |number, name: &str| {
+        entry
+            .get_field(number)
+            .filter(|field| field.name() == name && !field.is_list())
+    };
+    let entry_name = format!("{}Entry", field.name().replace('_', ""));
+    entry.name().eq_ignore_ascii_case(&entry_name)
+        && entry.parent_message().as_ref() == Some(field.parent_message())
+        && entry.fields().len() == 2
+        && single(1, "key").is_some_and(|key| key.kind().as_message().is_none())
+        && single(2, "value").is_some()
+}
+
+fn write_map(entries: &[Value], out: &mut JsonWriter) -> Result<(), Invalid> {
+    out.raw("{")?;
+    for entry in entries.iter().filter_map(Value::as_message) {
+        let mut key = JsonWriter::new(0);
+        write_field(entry, 1, &mut key)?;
+        let key = key.into_text();
+        let key = text(&key)?;
+        out.separate()?;
+        // Names are strings in JSON.
+        let quote = if key.starts_with('"') { "" } else { "\"" };
+        out.raw(&format!("{quote}{key}{quote}:"))?;
+        write_field(entry, 2, out)?;
+    }
+    out.raw("}")
+}
+
+fn write_short_form(name: &str, message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
+    let integer = |number| {
+        let value = message.get_field_by_number(number);
+        value
+            .and_then(|value| value.as_i64().or(value.as_i32().map(i64::from)))
+            .unwrap_or(0)
+    };
+    match name {
+        "google.protobuf.Timestamp" => {
+            let time = date_time(integer(1), 0).ok_or("a timestamp is out of range")?;
+            out.value(format!("{time}{}Z", fraction(integer(2))?))
+        }
+        "google.protobuf.Duration" => {
+            let (seconds, nanos) = (integer(1), integer(2));
+            let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
+            let fraction = fraction(nanos.saturating_abs())?;
+            out.value(format!("{sign}{}{fraction}s", seconds.unsigned_abs()))
+        }
+        "google.protobuf.FieldMask" => {
+            let paths = message.get_field_by_number(1);
+            let paths = paths.as_deref().and_then(Value::as_list).unwrap_or_default();
+            let paths: Vec<_> = paths.iter().filter_map(Value::as_str).map(camel_case).collect();
+            out.value(paths.join(","))
+        }
+        "google.protobuf.Any" => write_any(message, out),
+        "google.protobuf.Value" => match message.fields().last() {
+            Some((field, value)) if field.number() > 1 => write_value(&field, value, out),
+            _ => out.raw("null"),
+        },
+        "confluent.type.Decimal" => {
+            let scale = usize::try_from(integer(3)).map_err(|_| "a decimal has a negative scale")?;
+            out.raw(&decimal(&bytes_field(message, 1), scale)?)
+        }
+        // Messages whose JSON is that of their only field.
+        _ => write_field(message, 1, out),
+    }
+}
+
+/// Writes a message with the name of its type.
+fn write_any(any: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
+    let url = any.get_field_by_number(1);
+    let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
+    let data = bytes_field(any, 2);
+    out.raw("{")?;
+    out.name("@type")?;
+    out.value(url)?;
+    let name = url.rsplit('/').next().unwrap_or_default();
+    match any.descriptor().parent_pool().get_message_by_name(name) {
+        Some(descriptor) if has_short_form(name) => {
+            out.name("value")?;
+            write_message(&decode_message(descriptor, data)?, out)?;
+        }
+        Some(descriptor) => write_fields(&decode_message(descriptor, data)?, out)?,
+        None => {
+            out.name("value")?;
+            out.base64(&data)?;
+        }
+    }
+    out.raw("}")
+}
+
+fn bytes_field(message: &DynamicMessage, number: u32) -> Bytes {
+    let value = message.get_field_by_number(number);
+    value
+        .as_deref()
+        .and_then(Value::as_bytes)
+        .cloned()
+        .unwrap_or_default()
+}
+
+/// Converts `unit_price` to `unitPrice`.
+fn camel_case(path: &str) -> String {
+    let mut words = path.split('_').map(str::chars);
+    let mut converted: String = words.next().into_iter().flatten().collect();
+    for mut word in words {
+        converted.extend(word.next().map(|first| first.to_ascii_uppercase()));
+        converted.extend(word);
+    }
+    converted
+}
+
+/// Returns whether the JSON of a message is not an object with its fields.
+fn has_short_form(name: &str) -> bool {
+    if name == "confluent.type.Decimal" {
+        return true;
+    }
+    let name = name.strip_prefix("google.protobuf.");
+    name.is_some_and(|name| {
+        matches!(name, "Timestamp" | "Duration" | "FieldMask" | "Any" | "Struct")
+            || (name.ends_with("Value") && name != "EnumValue")
+    })
+}
+
+/// Formats the nanoseconds of a second with 0, 3, 6 or 9 digits.
+fn fraction(nanos: i64) -> Result<String, Invalid> {
+    Ok(match nanos {
+        0 => String::new(),
+        1..1_000_000_000 if nanos % 1_000_000 == 0 => format!(".{:03}", nanos / 1_000_000),
+        1..1_000_000_000 if nanos % 1000 == 0 => format!(".{:06}", nanos / 1000),
+        1..1_000_000_000 => format!(".{nanos:09}"),
+        _ => return Err("a time has an invalid number of nanoseconds".into()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn decode(schema: &str, indexes: &[i64], data: &[u8]) -> Result<String, Invalid> {
+        let json = ProtobufSchema::parse(schema, &[])?.to_json(indexes, data)?;
+        Ok(String::from_utf8(json).expect("UTF-8"))
+    }
+
+    #[test]
+    fn the_parser_skips_what_values_do_not_need() {
+        let schema = r#"
+            syntax = "proto2"; // comment
+            package a.b; import "x.proto";
+            option (extra) = { list: [1, 2] text: "}\"" };
+            message First { extensions 100 to 199 [declaration = { number: 100 }, declaration = { number: 101 }]; }
+            message Order {
+              reserved 4, 5; /* message Unused {} */
+              message Line { optional int32 unit_count = 1 [deprecated = true, json_name = "units"]; }
+              enum State { option allow_alias = true; NEW = 0; OPEN = 0; LOST = -1 [(note) = "x"]; }
+              repeated Line lines = 1;
+              oneof choice { .a.b.Order.State state = 2; group Part = 3 { optional string name = 1; } }
+              map<int32, Order.Line> by_id = 0x6;
+            }
+            service Orders { rpc Get(Order) returns (Order) { option x = 1; } }"#;
+        let data = [
+            &[0x0a, 2, 0x08, 7, 0x0a, 0][..],
+            &[0x10, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1],
+            &[0x1b, 0x0a, 1, b'x', 0x1c],
+            &[0x32, 6, 0x08, 5, 0x12, 2, 0x08, 9],
+        ];
+        let json =
+            r#"{"lines":[{"units":7},{}],"state":"LOST","part":{"name":"x"},"byId":{"5":{"units":9}}}"#;
+        assert_eq!(decode(schema, &[1], &data.concat()).as_deref(), Ok(json));
+        assert_eq!(
+            decode(schema, &[1, 0], &[0x08, 1]).as_deref(),
+            Ok(r#"{"units":1}"#)
+        );
+        assert!(decode(schema, &[1, 9], &[]).is_err());
+    }
+
+    #[test]
+    fn maps_can_be_repeated_messages() {
+        let schema = "message M { repeated .M.ByIdEntry by_id = 1;
+            message ByIdEntry { int32 key = 1; bool value = 2; } }";
+        let json = r#"{"byId":{"7":true,"0":false}}"#;
+        assert_eq!(
+            decode(schema, &[0], &[0x0a, 4, 0x08, 7, 0x10, 1, 0x0a, 0]).as_deref(),
+            Ok(json)
+        );
+    }
+
+    #[test]
+    fn other_messages_named_entry_are_not_maps() {
+        for (fields, entry, json) in [
+            (
+                "int32 key = 3; bool value = 4;",
+                [0x18, 7],
+                r#"{"x":[{"key":7}]}"#,
+            ),
+            ("M key = 1; bool value = 2;", [0x0a, 0], r#"{"x":[{"key":{}}]}"#),
+            (
+                "repeated string key = 1; bool value = 2;",
+                [0x0a, 0],
+                r#"{"x":[{"key":[""]}]}"#,
+            ),
+        ] {
+            let schema = format!("message M {{ repeated XEntry x = 1; message XEntry {{ {fields} }} }}");
+            assert_eq!(
+                decode(&schema, &[0], &[[0x0a, 2], entry].concat()).as_deref(),
+                Ok(json)
+            );
+        }
+    }
+
+    #[test]
+    fn maps_do_not_bypass_the_depth_limit() {
+        assert!(ProtobufSchema::parse("message M { map<M, bool> x = 1; }", &[]).is_err());
+        for (schema, tag) in [
+            ("message M { map<int32, M> x = 2; }", 0x12),
+            (
+                "message M { option map_entry = true; int32 key = 1; repeated M value = 2; }",
+                0x12,
+            ),
+        ] {
+            let mut nested = Vec::new();
+            for _ in 0..300 {
+                let length = nested.len();
+                nested.splice(0..0, [tag, length as u8 | 0x80, (length >> 7) as u8]);
+            }
+            let Invalid(reason) = decode(schema, &[0], &nested).expect_err(schema);
+            assert!(reason.contains("recursion limit"), "{reason}");
+        }
+    }
+
+    #[test]
+    fn any_does_not_bypass_the_depth_limit() {
+        let mut nested = Vec::new();
+        for _ in 0..300 {
+            let length = nested.len();
+            let value = [0x12, length as u8 | 0x80, (length >> 7) as u8];
+            nested = [&b"\x0a\x02/M"[..], &value, &nested].concat();
+            let length = nested.len();
+            nested.splice(0..0, [0x0a, length as u8 | 0x80, (length >> 7) as u8]);
+        }
+        let schema = "message M { google.protobuf.Any any = 1; }";
+        let Invalid(reason) = decode(schema, &[0], &nested).expect_err("too deep");
+        assert!(reason.contains("levels"), "{reason}");
+    }
+
+    #[test]
+    fn options_are_not_copied_for_each_extension_range() {
+        let (ranges, option) = ("1,/*[*/".repeat(50_000), "x".repeat(500_000));
+        let schema = format!("message M {{ extensions {ranges} 2 [(a) = '{option}']; }}");
+        assert_eq!(decode(&schema, &[0], &[]).as_deref(), Ok("{}"));
+    }
+
+    #[test]
+    fn schemas_that_registries_accept_are_parsed() {
+        let schema = r#"// comment
+            edition = "2023"; import "confluent/meta.proto";
+            message M {
+              map<string, int32> counts = 9; message Inner { bool b = 1; }
+              B b = 2 [(confluent.field_meta) = { doc: "http://x" }];
+              confluent.type.Decimal price = 1;
+              google.type.Color unused = 3;
+              google.protobuf.Empty empty = 4;
+            }
+            enum A { NONE = 0; } enum B { NONE = 0; }"#;
+        let copy = "package google.protobuf; message Empty {}".to_owned();
+        let schema = ProtobufSchema::parse(schema, &[copy]).expect("valid");
+        let json = schema.to_json(&[0], &[0x0a, 5, 0x0a, 1, 15, 0x18, 1, 0x10, 0]);
+        assert_eq!(json, Ok(br#"{"b":"NONE","price":1.5}"#.to_vec()));
+        assert_eq!(schema.to_json(&[0, 0], &[0x08, 1]), Ok(br#"{"b":true}"#.to_vec()));
+    }
+
+    #[test]
+    fn well_known_types_have_short_forms() {
+        let schema = "import \"google/protobuf/struct.proto\"; message M { google.protobuf.Value v = 1;
+            google.protobuf.Duration d = 2; google.protobuf.Int64Value i = 3; google.protobuf.Timestamp t = 4; }";
+        let data = [
+            &[0x0a, 4, 0x32, 2, 0x0a, 0][..],
+            &[0x12, 4, 0x08, 1, 0x10, 100],
+            &[0x1a, 0],
+            &[0x22, 0],
+        ];
+        let json = r#"{"v":[null],"d":"1.000000100s","i":"0","t":"1970-01-01T00:00:00Z"}"#;
+        assert_eq!(decode(schema, &[0], &data.concat()).as_deref(), Ok(json));
+    }
+
+    #[test]
+    fn invalid_data_is_refused() {
+        let schema = "message M { M m = 1; repeated Missing x = 2; }";
+        let mut nested = Vec::new();
+        for _ in 0..200 {
+            let length = nested.len();
+            nested.splice(0..0, [0x0a, length as u8 | 0x80, (length >> 7) as u8]);
+        }
+        for data in [
+            &nested[..],
+            &[0x0a],
+            &[0x0a, 5, 1],
+            &[0x12, 0],
+            &[0x08, 1],
+            &[0x0b],
+            &[0x0c],
+            &[0xff; 11],
+        ] {
+            assert!(decode(schema, &[0], data).is_err(), "{data:?}");
+        }
+        for depth in [10_000, 100_000] {
+            assert!(ProtobufSchema::parse(&"message M {".repeat(depth), &[]).is_err());
+        }
+        assert!(ProtobufSchema::parse("message M { int32 x = 1 [", &[]).is_err());
+    }
+}
