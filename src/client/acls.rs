@@ -284,7 +284,7 @@ impl Client {
     /// Returns the ACLs that match the filter, ordered by resource.
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let request = filter_message!(DescribeAclsRequest, filter);
-        let answer = self.retry(async || {
+        let answer = self.retry(|| async {
             let answer = self.any(&request).await?;
             check(answer.error_code, answer.error_message.as_ref())?;
             Ok(answer)
@@ -323,7 +323,7 @@ impl Client {
                 .with_permission_type(entry.permission as i8)
         });
         let request = CreateAclsRequest::default().with_creations(creations.collect());
-        self.retry(async || {
+        self.retry(|| async {
             for result in self.controller(&request).await?.results {
                 check(result.error_code, result.error_message.as_ref())?;
             }
@@ -338,7 +338,7 @@ impl Client {
             .iter()
             .map(|filter| filter_message!(DeleteAclsFilter, filter));
         let request = DeleteAclsRequest::default().with_filters(filters.collect());
-        self.retry(async || {
+        self.retry(|| async {
             for result in self.controller(&request).await?.filter_results {
                 check(result.error_code, result.error_message.as_ref())?;
                 for acl in result.matching_acls {

@@ -65,6 +65,8 @@ pub struct Client {
     /// Node that answered the last request that every node can serve.
     responsive: Mutex<Option<Arc<Peer>>>,
     cluster: Mutex<Arc<Cluster>>,
+    /// Time of the last refresh of `cluster`. `None` if a node has been unreachable since then.
+    refreshed_at: Mutex<Option<Instant>>,
 }
 
 impl Client {
@@ -95,6 +97,7 @@ impl Client {
             controller_peers: BrokerPeers::new(settings.peer.clone()),
             responsive: Mutex::default(),
             cluster: Mutex::default(),
+            refreshed_at: Mutex::default(),
             settings,
         }
     }
@@ -113,6 +116,24 @@ impl Client {
         self.cluster.lock().clone()
     }
 
+    /// Returns the nodes. Requests them again after `metadata.max.age.ms`, or if one has been unreachable. If that fails,
+    /// the result is that of [`Self::cluster`].
+    pub async fn current_cluster(&self) -> Arc<Cluster> {
+        let refreshed_at = *self.refreshed_at.lock();
+        if refreshed_at.is_none_or(|at| at.elapsed() >= self.settings.metadata_age) {
+            let _ = self.refresh().await;
+        }
+        self.cluster()
+    }
+
+    /// Converts the error of a request to a node. An unreachable node may have a new address, so the nodes expire.
+    pub(crate) fn node_failed(&self, error: PeerError) -> ClientError {
+        if error.is_unreachable() {
+            *self.refreshed_at.lock() = None;
+        }
+        error.into()
+    }
+
     /// Requests the nodes again.
     pub async fn refresh(&self) -> Result<Arc<Cluster>, ClientError> {
         let cluster = Arc::new(match self.settings.endpoints {
@@ -120,34 +141,36 @@ impl Client {
             Endpoints::Controllers => self.controllers().await?,
         });
         *self.cluster.lock() = cluster.clone();
+        *self.refreshed_at.lock() = Some(Instant::now());
         Ok(cluster)
     }
 
     /// Repeats an operation while its error is temporary and the time for an operation is not up.
-    pub async fn retry<T>(
+    ///
+    /// Pass `|| async { .. }`. The compiler cannot prove that the future of an `async ||` closure is `Send`.
+    pub async fn retry<T, F: Future<Output = Result<T, ClientError>>>(
         &self,
-        attempt: impl AsyncFnMut() -> Result<T, ClientError>,
+        attempt: impl FnMut() -> F,
     ) -> Result<T, ClientError> {
         self.retry_for(self.settings.api_timeout, attempt).await
     }
 
     /// Like [`Self::retry`], with another time limit.
-    pub async fn retry_for<T>(
+    pub async fn retry_for<T, F: Future<Output = Result<T, ClientError>>>(
         &self,
         limit: Duration,
-        mut attempt: impl AsyncFnMut() -> Result<T, ClientError>,
+        mut attempt: impl FnMut() -> F,
     ) -> Result<T, ClientError> {
         let mut retries = Retries::new(limit);
         loop {
-            match attempt().await {
+            let error = match attempt().await {
                 Ok(value) => return Ok(value),
-                Err(error) => {
-                    let has_moved = error.code() == Some(ErrorCode::NotController);
-                    retries.wait(error).await?;
-                    if has_moved {
-                        let _ = self.refresh().await;
-                    }
-                }
+                Err(error) => error,
+            };
+            let has_moved = error.code() == Some(ErrorCode::NotController);
+            retries.wait(error).await?;
+            if has_moved {
+                let _ = self.refresh().await;
             }
         }
     }
@@ -197,7 +220,10 @@ impl Client {
         request: &R,
         limit: Duration,
     ) -> Result<R::Answer, ClientError> {
-        Ok(self.broker_peer(id).await?.call(request, limit).await?)
+        let peer = self.broker_peer(id).await?;
+        peer.call(request, limit)
+            .await
+            .map_err(|error| self.node_failed(error))
     }
 
     /// Returns the connection to one broker.
@@ -207,7 +233,7 @@ impl Client {
 
     /// Returns a node, also if it has joined the cluster since the last refresh.
     pub(crate) async fn node(&self, id: i32) -> Result<Node, ClientError> {
-        let known = self.cluster().nodes.get(&id).cloned();
+        let known = self.current_cluster().await.nodes.get(&id).cloned();
         match known {
             Some(node) => Ok(node),
             None => {
@@ -302,9 +328,7 @@ impl Client {
 
     /// Returns the nodes, optionally with those that the controller has fenced, in the order of the response.
     pub async fn describe_nodes(&self, with_fenced: bool) -> Result<Vec<(Node, bool)>, ClientError> {
-        let answer = self
-            .retry(async || self.describe_cluster(with_fenced).await)
-            .await?;
+        let answer = self.retry(|| self.describe_cluster(with_fenced)).await?;
         Ok(answer
             .brokers
             .into_iter()
@@ -315,7 +339,7 @@ impl Client {
     /// Removes the registration of a broker that will not be started again.
     pub async fn unregister_broker(&self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.controller(&request).await?;
             Ok(check(answer.error_code, answer.error_message.as_ref())?)
         })

@@ -137,9 +137,11 @@ impl Client {
         let request = DescribeConfigsRequest::default()
             .with_resources(vec![described(resource)])
             .with_include_synonyms(true);
-        let answer = self.retry(async || match resource.broker() {
-            Some(id) => self.broker(id, &request).await,
-            None => self.any_or_controller(&request).await,
+        let answer = self.retry(|| async {
+            match resource.broker() {
+                Some(id) => self.broker(id, &request).await,
+                None => self.any_or_controller(&request).await,
+            }
         });
         let result = answer.await?.results.pop().ok_or_else(no_result)?;
         Ok(entries(result).map_err(|error| resource.explain(error))?)
@@ -158,7 +160,7 @@ impl Client {
             described(&resource).with_configuration_keys(names.clone())
         };
         let request = DescribeConfigsRequest::default().with_resources(topics.iter().map(resource).collect());
-        let answer = self.retry(async || self.any_or_controller(&request).await);
+        let answer = self.retry(|| self.any_or_controller(&request));
         let results = answer.await?.results.into_iter();
         Ok(results
             .map(|result| (result.resource_name.to_string(), entries(result)))
@@ -186,11 +188,13 @@ impl Client {
             .with_resources(vec![altered])
             .with_validate_only(validate_only);
         let is_logger = resource.kind == ResourceKind::BrokerLogger;
-        let answer = self.retry(async || match resource.broker() {
-            Some(id) if is_logger || self.settings().endpoints == Endpoints::Brokers => {
-                self.broker(id, &request).await
+        let answer = self.retry(|| async {
+            match resource.broker() {
+                Some(id) if is_logger || self.settings().endpoints == Endpoints::Brokers => {
+                    self.broker(id, &request).await
+                }
+                _ => self.any_or_controller(&request).await,
             }
-            _ => self.any_or_controller(&request).await,
         });
         let result = answer.await?.responses.pop().ok_or_else(no_result)?;
         let outcome = check(result.error_code, result.error_message.as_ref());
@@ -201,7 +205,7 @@ impl Client {
     /// Kafka lists client metrics since 3.7, and other resources since 4.1.
     pub async fn config_resources(&self, kind: ResourceKind) -> Result<Option<Vec<String>>, ClientError> {
         let request = ListConfigResources { kind };
-        let answer = match self.retry(async || self.any(&request).await).await {
+        let answer = match self.retry(|| self.any(&request)).await {
             Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => return Ok(None),
             answer => answer?,
         };

@@ -92,7 +92,7 @@ impl Client {
                 lifetime_ms,
             },
         };
-        let answer = self.retry(async || self.any(&request).await).await?;
+        let answer = self.retry(|| self.any(&request)).await?;
         check_token(answer.error_code)?;
         let owner = Principal::new(&answer.principal_type, &answer.principal_name);
         Ok(DelegationToken {
@@ -120,7 +120,7 @@ impl Client {
         let owners: Vec<_> = owners.iter().map(owner).collect();
         let request =
             DescribeDelegationTokenRequest::default().with_owners(Some(owners).filter(|all| !all.is_empty()));
-        let answer = self.retry(async || self.any(&request).await).await?;
+        let answer = self.retry(|| self.any(&request)).await?;
         check_token(answer.error_code)?;
         let tokens = answer.tokens.into_iter().map(|token| DelegationToken {
             id: token.token_id.to_string(),
@@ -148,7 +148,7 @@ impl Client {
         let request = RenewDelegationTokenRequest::default()
             .with_hmac(Bytes::copy_from_slice(hmac))
             .with_renew_period_ms(period_ms);
-        let answer = self.retry(async || self.any(&request).await).await?;
+        let answer = self.retry(|| self.any(&request)).await?;
         check_token(answer.error_code)?;
         Ok(answer.expiry_timestamp_ms)
     }
@@ -159,7 +159,7 @@ impl Client {
         let request = ExpireDelegationTokenRequest::default()
             .with_hmac(Bytes::copy_from_slice(hmac))
             .with_expiry_time_period_ms(period_ms);
-        let answer = self.retry(async || self.any(&request).await).await?;
+        let answer = self.retry(|| self.any(&request)).await?;
         check_token(answer.error_code)?;
         Ok(answer.expiry_timestamp_ms)
     }

@@ -38,9 +38,6 @@ pub enum ClientError {
     /// The broker answers other requests, but not one that it forwards to the active controller.
     #[error("broker {0} is running, but has received no response from an active controller")]
     NotForwarded(i32),
-    /// A thread could not be started.
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
     /// It is unknown whether a topic matches the pattern of a subscription.
     #[error(transparent)]
     Pattern(#[from] MatchError),
@@ -173,7 +170,6 @@ impl ClientError {
             Self::Settings(_)
             | Self::Address(_)
             | Self::TimedOut { .. }
-            | Self::Io(_)
             | Self::Pattern(_)
             | Self::Records { .. } => false,
         }

@@ -44,7 +44,7 @@ impl Client {
 
     /// Returns the features of a node, or of any one if there is no id.
     pub async fn features(&self, node: Option<i32>) -> Result<Features, ClientError> {
-        let answer = self.retry(async || self.api_versions(node).await).await?;
+        let answer = self.retry(|| self.api_versions(node)).await?;
         let supported = answer.supported_features.iter();
         let finalized = answer.finalized_features.iter();
         Ok(Features {
@@ -80,7 +80,7 @@ impl Client {
             .with_timeout_ms(self.request_timeout_ms())
             .with_feature_updates(updates.collect())
             .with_validate_only(dry_run);
-        let answer = self.retry(async || {
+        let answer = self.retry(|| async {
             let answer = self.controller(&request).await?;
             match check(answer.error_code, answer.error_message.as_ref()) {
                 Err(error) if ClientError::from(error.clone()).is_temporary() => Err(error.into()),

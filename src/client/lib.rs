@@ -1,4 +1,4 @@
-//! Client for any Kafka cluster, for the command line.
+//! Client for any Kafka cluster. It prints nothing, and its futures are `Send`.
 //!
 //! ```text
 //! ClientSettings -> Client::connect -> any | broker | controller | coordinator -> response
@@ -70,6 +70,12 @@ pub fn text(text: impl Into<String>) -> StrBytes {
 /// Converts a duration to milliseconds for a request.
 pub(crate) fn millis(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
+}
+
+/// Formats a number of things, such as `1 partition` or `2 partitions`.
+pub fn count(count: usize, what: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {what}{plural}")
 }
 
 /// Formats the items with a separator between them.

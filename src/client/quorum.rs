@@ -64,7 +64,7 @@ impl Client {
             .with_topic_name(TopicName(text(METADATA_TOPIC)))
             .with_partitions(vec![PartitionData::default()]);
         let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.controller(&request).await?;
             check(answer.error_code, answer.error_message.as_ref())?;
             let partition = answer
@@ -119,7 +119,7 @@ impl Client {
             listeners: endpoints.iter().map(listener).collect(),
             ack_when_committed: true,
         };
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.controller(&request).await?;
             Ok(check(answer.error_code, answer.error_message.as_ref())?)
         })
@@ -132,7 +132,7 @@ impl Client {
             .with_cluster_id(None)
             .with_voter_id(id)
             .with_voter_directory_id(directory);
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.controller(&request).await?;
             Ok(check(answer.error_code, answer.error_message.as_ref())?)
         })
@@ -142,7 +142,7 @@ impl Client {
     /// Removes the registration of a controller (KIP-1312). A controller that is still running registers again.
     pub async fn unregister_controller(&self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterControllerRequest { controller_id: id };
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.controller(&request).await?;
             Ok(check(answer.error_code, answer.error_message.map(text).as_ref())?)
         })

@@ -64,7 +64,7 @@ impl Client {
         let request = DescribeClientQuotasRequest::default()
             .with_components(filter.iter().map(component).collect())
             .with_strict(!filter.is_empty());
-        let answer = self.retry(async || {
+        let answer = self.retry(|| async {
             let answer = self.any_or_controller(&request).await?;
             check(answer.error_code, answer.error_message.as_ref())?;
             Ok(answer)
@@ -94,7 +94,7 @@ impl Client {
             .with_entity(entity.iter().map(part).collect())
             .with_ops(changes.iter().map(change).collect());
         let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
-        self.retry(async || {
+        self.retry(|| async {
             for entry in self.any_or_controller(&request).await?.entries {
                 check(entry.error_code, entry.error_message.as_ref())?;
             }

@@ -37,7 +37,7 @@ impl Client {
         let users: Vec<UserName> = users.collect();
         let request = DescribeUserScramCredentialsRequest::default()
             .with_users(Some(users).filter(|users| !users.is_empty()));
-        let answer = self.retry(async || self.any(&request).await).await?;
+        let answer = self.retry(|| self.any(&request)).await?;
         check(answer.error_code, answer.error_message.as_ref())?;
         let users = answer.results.into_iter().map(|user| {
             let credentials = check(user.error_code, user.error_message.as_ref()).map(|()| {
@@ -85,7 +85,7 @@ impl Client {
                 ),
             }
         }
-        self.retry(async || {
+        self.retry(|| async {
             for result in self.controller(&request).await?.results {
                 check(result.error_code, result.error_message.as_ref())?;
             }

@@ -28,6 +28,8 @@ pub struct ClientSettings {
     pub request_timeout: Duration,
     /// Time for an operation with all its retries. `default.api.timeout.ms`
     pub api_timeout: Duration,
+    /// Time after which the metadata is requested again. `metadata.max.age.ms`
+    pub metadata_age: Duration,
     pub(crate) peer: PeerSettings,
 }
 
@@ -53,6 +55,7 @@ impl ClientSettings {
             endpoints: Endpoints::Brokers,
             request_timeout: timeout("request.timeout.ms", 30_000)?,
             api_timeout: timeout("default.api.timeout.ms", 60_000)?,
+            metadata_age: timeout("metadata.max.age.ms", 300_000)?,
             peer: PeerSettings {
                 client_id: config.get("client.id").unwrap_or(CLIENT_ID).to_owned(),
                 security: Arc::new(security),

@@ -103,8 +103,9 @@ impl Client {
         };
         let request = AtLeast { version, request };
         let mut found = Vec::new();
-        for coordinator in self.cluster().nodes.keys().copied() {
-            let answer = self.retry(async || {
+        let coordinators: Vec<i32> = self.current_cluster().await.nodes.keys().copied().collect();
+        for coordinator in coordinators {
+            let answer = self.retry(|| async {
                 let answer = self.broker(coordinator, &request).await?;
                 check(answer.error_code, None)?;
                 Ok(answer.transaction_states)
@@ -122,7 +123,7 @@ impl Client {
     pub async fn describe_transaction(&self, transactional_id: &str) -> Result<Transaction, ClientError> {
         let request = DescribeTransactionsRequest::default()
             .with_transactional_ids(vec![TransactionalId(text(transactional_id))]);
-        self.retry(async || {
+        self.retry(|| async {
             let coordinator = self
                 .coordinator(CoordinatorKind::Transaction, transactional_id)
                 .await?;
@@ -149,7 +150,7 @@ impl Client {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(TransactionalId(text(transactional_id))))
             .with_transaction_timeout_ms(self.request_timeout_ms());
-        self.retry(async || {
+        self.retry(|| async {
             let coordinator = self
                 .coordinator(CoordinatorKind::Transaction, transactional_id)
                 .await?;
@@ -274,7 +275,7 @@ impl Client {
         let mut open = Vec::new();
         for (id, partitions) in &by_broker {
             for batch in partitions.chunks(PARTITIONS_MAX) {
-                let found = self.retry(async || self.producers_on(*id, batch).await).await?;
+                let found = self.retry(|| self.producers_on(*id, batch)).await?;
                 let now = now_ms();
                 for (partition, producers) in found {
                     let is_old =

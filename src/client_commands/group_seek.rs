@@ -168,7 +168,7 @@ impl Seek {
             _ => {
                 // Partitions without a committed offset, such as new ones, are moved as well.
                 let names = topic_names(committed.keys());
-                for (_, topic) in client.retry(async || client.topics(&names).await).await? {
+                for (_, topic) in client.retry(|| client.topics(&names)).await? {
                     partitions.extend(topic?.topic_partitions());
                 }
             }

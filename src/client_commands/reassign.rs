@@ -176,7 +176,7 @@ impl Apply {
         let mut targets = read(&self.plan)?.replicas();
         let names = topic_names(targets.keys());
         let mut current = BTreeMap::new();
-        for (_, topic) in client.retry(async || client.topics(&names).await).await? {
+        for (_, topic) in client.retry(|| client.topics(&names)).await? {
             let topic = topic?;
             let partitions = topic.named_partitions();
             current.extend(partitions.map(|(name, partition)| (name, partition.replicas.clone())));

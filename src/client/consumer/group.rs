@@ -48,10 +48,10 @@ impl GroupConsumer {
             .map_err(StartError::from)?;
         let interval = Duration::from_millis(number("auto.commit.interval.ms", 5_000)?);
         let membership = match group {
-            Some(id) => Membership::join(client.clone(), GroupSettings::new(id, config)?, subscription)?,
+            Some(id) => Membership::join(client.clone(), GroupSettings::new(id, config)?, subscription),
             None => {
                 let age = Duration::from_millis(number("metadata.max.age.ms", 300_000)?);
-                Membership::standalone(client.clone(), age, subscription)?
+                Membership::standalone(client.clone(), age, subscription)
             }
         };
         Ok(Self {

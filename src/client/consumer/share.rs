@@ -26,7 +26,8 @@ use tokio::time::{Instant, sleep};
 
 use super::ConsumedRecord;
 use super::fetch::FetchedRecords;
-use crate::{Client, ClientError, Isolation, check, millis, text};
+use crate::partitions::api_error;
+use crate::{ApiError, Client, ClientError, Isolation, check, millis, text};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Maximum number of records in a response.
@@ -78,6 +79,8 @@ pub struct ShareConsumer {
     /// Share session with each leader.
     sessions: BTreeMap<i32, Session>,
     acknowledged: BTreeMap<i32, Acknowledged>,
+    /// First error of each partition since the last call of [`Self::take_acknowledgement_errors`].
+    acknowledgement_errors: BTreeMap<i32, ApiError>,
     ready: VecDeque<SharedRecord>,
     /// Maximum size of a response.
     response_bytes: i32,
@@ -97,6 +100,7 @@ impl ShareConsumer {
             partitions: BTreeMap::new(),
             sessions: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
+            acknowledgement_errors: BTreeMap::new(),
             ready: VecDeque::new(),
             response_bytes: 50 << 20,
         }
@@ -146,21 +150,33 @@ impl ShareConsumer {
     }
 
     fn add(&mut self, partition: i32, first: i64, last: i64, how: Acknowledgement) {
-        let acknowledged = self.acknowledged.entry(partition).or_default();
-        match acknowledged.last_mut() {
-            Some((_, end, same)) if *same == how && *end + 1 == first => *end = last,
-            _ => acknowledged.push((first, last, how)),
-        }
+        self.acknowledged
+            .entry(partition)
+            .or_default()
+            .push((first, last, how));
     }
 
-    /// Sends the last acknowledgements and leaves the group. Records without an acknowledgement are released.
+    /// Returns the partitions whose acknowledgements have failed since the last call, for example because the acquisition
+    /// lock had expired. The broker may deliver their records again.
+    pub fn take_acknowledgement_errors(&mut self) -> BTreeMap<i32, ApiError> {
+        std::mem::take(&mut self.acknowledgement_errors)
+    }
+
+    fn fail_acknowledgements(&mut self, partition: i32, error: ApiError) {
+        self.acknowledgement_errors.entry(partition).or_insert(error);
+    }
+
+    /// Sends the last acknowledgements and leaves the group. Records without an acknowledgement are released. Also
+    /// fails for acknowledgement errors that the caller has not taken.
     pub async fn close(mut self) -> Result<(), ClientError> {
         let mut result = Ok(());
         for leader in std::mem::take(&mut self.sessions).into_keys() {
             result = result.and(self.close_session(leader).await);
         }
         self.member_epoch = LEAVE;
-        result.and(self.send_heartbeat().await)
+        result.and(self.send_heartbeat().await)?;
+        let failed = self.acknowledgement_errors.pop_first();
+        failed.map_or(Ok(()), |(_, error)| Err(error.into()))
     }
 
     async fn close_session(&mut self, leader: i32) -> Result<(), ClientError> {
@@ -189,7 +205,11 @@ impl ShareConsumer {
             .with_share_session_epoch(LEAVE)
             .with_topics(topics);
         let answer = self.client.broker(leader, &request).await?;
-        Ok(check(answer.error_code, answer.error_message.as_ref())?)
+        check(answer.error_code, answer.error_message.as_ref())?;
+        for data in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+            check(data.error_code, data.error_message.as_ref())?;
+        }
+        Ok(())
     }
 
     async fn send_heartbeat(&mut self) -> Result<(), ClientError> {
@@ -246,10 +266,11 @@ impl ShareConsumer {
 
     fn take_acknowledged(&mut self, leader: i32) -> BTreeMap<i32, Acknowledged> {
         let is_led = |partition: &i32| self.partitions.get(partition) == Some(&leader);
-        let (taken, left) = std::mem::take(&mut self.acknowledged)
+        let (mut taken, left): (BTreeMap<i32, Acknowledged>, _) = std::mem::take(&mut self.acknowledged)
             .into_iter()
             .partition(|(partition, _)| is_led(partition));
         self.acknowledged = left;
+        taken.values_mut().for_each(sort_and_merge);
         taken
     }
 
@@ -266,12 +287,14 @@ impl ShareConsumer {
             .collect();
         let limit = self.client.settings().request_timeout + wait;
         let client = self.client.clone();
-        let answers = requests
-            .iter()
-            .map(async |(leader, request)| (*leader, client.broker_within(*leader, request, limit).await));
+        let mut calls = Vec::new();
+        for (leader, request) in &requests {
+            calls.push(client.broker_within(*leader, request, limit));
+        }
+        let answers = join_all(calls).await;
         // After an error, the other responses are still accepted.
         let mut result = Ok(());
-        for (leader, answer) in join_all(answers).await {
+        for (&(leader, ref request), answer) in requests.iter().zip(answers) {
             let checked = answer.and_then(|answer| {
                 check(answer.error_code, answer.error_message.as_ref())?;
                 Ok(answer)
@@ -286,6 +309,10 @@ impl ShareConsumer {
                 // The next request opens a new session.
                 Err(error) => {
                     self.sessions.remove(&leader);
+                    let sent = request.topics.iter().flat_map(|topic| &topic.partitions);
+                    for partition in sent.filter(|partition| !partition.acknowledgement_batches.is_empty()) {
+                        self.fail_acknowledgements(partition.partition_index, api_error(&error));
+                    }
                     let is_session = matches!(
                         error.code(),
                         Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch)
@@ -307,12 +334,14 @@ impl ShareConsumer {
         let epoch = session.epoch;
         let forgotten: Vec<i32> = session.partitions.difference(&led).copied().collect();
         session.partitions.clone_from(&led);
+        // A new session cannot acknowledge records of an earlier one.
+        if epoch == JOIN {
+            for index in std::mem::take(&mut acknowledged).into_keys() {
+                self.fail_acknowledgements(index, ApiError::new(ErrorCode::ShareSessionNotFound, None));
+            }
+        }
         let partitions = led.iter().map(|index| {
-            // A new session cannot acknowledge records of an earlier one.
-            let batches = acknowledged
-                .remove(index)
-                .filter(|_| epoch != JOIN)
-                .unwrap_or_default();
+            let batches = acknowledged.remove(index).unwrap_or_default();
             let batches = batches.into_iter().map(|(first, last, how)| {
                 AcknowledgementBatch::default()
                     .with_first_offset(first)
@@ -346,6 +375,12 @@ impl ShareConsumer {
     /// Takes the acquired records out of the batches, which may contain others. Acquired offsets without a record, such
     /// as transaction markers, are acknowledged at once.
     fn accept_partition(&mut self, leader: i32, data: PartitionData) -> Result<(), ClientError> {
+        if let Err(error) = check(
+            data.acknowledge_error_code,
+            data.acknowledge_error_message.as_ref(),
+        ) {
+            self.fail_acknowledgements(data.partition_index, error);
+        }
         check(data.error_code, data.error_message.as_ref())?;
         let (index, acquired) = (data.partition_index, data.acquired_records);
         let Some(first) = acquired.first().map(|range| range.first_offset) else {
@@ -390,5 +425,58 @@ impl ShareConsumer {
         if first <= last {
             self.add(partition, first, last, Acknowledgement::Gap);
         }
+    }
+}
+
+/// Sorts ranges by offset, as brokers require, and merges those that touch or overlap. If a record was acknowledged twice,
+/// the first acknowledgement applies.
+fn sort_and_merge(ranges: &mut Acknowledged) {
+    ranges.sort_by_key(|(first, _, _)| *first);
+    ranges.dedup_by(|(first, last, how), (_, end, previous)| {
+        *first = (*first).max(*end + 1);
+        if how == previous && *first == *end + 1 {
+            *end = (*end).max(*last);
+        }
+        *last <= *end
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_config::ClientConfig;
+
+    use super::Acknowledgement::{Accept, Gap, Reject};
+    use super::*;
+    use crate::ClientSettings;
+
+    fn consumer() -> ShareConsumer {
+        let settings = ClientSettings::new("localhost:1", &ClientConfig::default()).expect("settings");
+        ShareConsumer::new(Arc::new(Client::new(settings)), "g", "t")
+    }
+
+    #[test]
+    fn acknowledgements_are_sorted_by_offset() {
+        let mut consumer = consumer();
+        consumer.partitions.insert(0, 1);
+        for (offset, how) in [(2, Gap), (3, Accept), (1, Accept), (0, Accept), (3, Reject)] {
+            consumer.add(0, offset, offset, how);
+        }
+        assert_eq!(
+            consumer.take_acknowledged(1)[&0],
+            [(0, 1, Accept), (2, 2, Gap), (3, 3, Accept)]
+        );
+    }
+
+    #[test]
+    fn acknowledgement_errors_reach_the_caller() {
+        let mut consumer = consumer();
+        let data = PartitionData::default().with_acknowledge_error_code(ErrorCode::InvalidRecordState.code());
+        consumer
+            .accept_partition(1, data)
+            .expect("the fetch has succeeded");
+        assert_eq!(
+            consumer.take_acknowledgement_errors()[&0].code,
+            ErrorCode::InvalidRecordState
+        );
     }
 }

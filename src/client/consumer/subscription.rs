@@ -37,7 +37,7 @@ impl Subscription {
             }
         };
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let described = client.retry(async || client.topics(&names).await).await?;
+        let described = client.retry(|| client.topics(&names)).await?;
         let mut topics = Vec::new();
         for (name, topic) in described {
             match topic {

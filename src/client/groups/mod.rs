@@ -149,7 +149,7 @@ impl GroupState {
 impl Client {
     /// Returns the groups of all coordinators in order of their ids.
     pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, ClientError> {
-        self.retry(async || {
+        self.retry(|| async {
             let cluster = self.refresh().await?;
             let request = ListGroupsRequest::default();
             let answers = try_join_all(cluster.nodes.keys().map(|id| self.broker(*id, &request))).await?;
@@ -175,7 +175,7 @@ impl Client {
 
     /// Describes classic groups and consumer groups, or returns an error for each group that cannot be described.
     pub async fn describe_groups(&self, ids: &[&str]) -> Result<GroupResults<Group>, ClientError> {
-        self.retry(async || {
+        self.retry(|| async {
             let mut groups = BTreeMap::new();
             for (node, ids) in self.coordinators(ids).await? {
                 let mut described = self.describe_consumer_groups(&node, &ids).await?;
@@ -239,7 +239,7 @@ impl Client {
 
     /// Deletes groups of any type with their offsets. Returns the result for each group.
     pub async fn delete_groups(&self, ids: &[&str]) -> Result<GroupResults<()>, ClientError> {
-        self.retry(async || {
+        self.retry(|| async {
             let mut results = BTreeMap::new();
             for (node, ids) in self.coordinators(ids).await? {
                 let request = DeleteGroupsRequest::default().with_groups_names(group_ids(&ids));
@@ -270,7 +270,7 @@ impl Client {
         let request = LeaveGroupRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_members(members.collect());
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.group_coordinator(group, &request).await?;
             check(answer.error_code, None)?;
             for member in answer.members {

@@ -58,7 +58,7 @@ impl Client {
         &self,
         groups: &[&str],
     ) -> Result<BTreeMap<String, CommittedOffsets>, ClientError> {
-        self.retry(async || {
+        self.retry(|| async {
             let mut fetched = Vec::new();
             for (node, ids) in self.coordinators(groups).await? {
                 match self.broker(node.id, &FetchOffsets::all(&ids)).await {
@@ -97,7 +97,7 @@ impl Client {
             group,
             offsets.map(|(partition, offset)| (partition, OffsetAndEpoch::new(*offset, -1))),
         );
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.group_coordinator(group, &request).await?;
             for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
                 check(partition.error_code, None)?;
@@ -125,7 +125,7 @@ impl Client {
         let request = OffsetDeleteRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.collect());
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.group_coordinator(group, &request).await?;
             check(answer.error_code, None)?;
             let results = answer.topics.into_iter().flat_map(|topic| {

@@ -49,12 +49,13 @@ impl Client {
         committed: &CommittedOffsets,
     ) -> Result<NewOffsets, ClientError> {
         let current = |partition: &TopicPartition| Some(committed.get(partition)?.offset);
-        let each = |offset: &dyn Fn(&TopicPartition) -> Option<i64>| -> BTreeMap<TopicPartition, i64> {
-            let offsets = partitions.iter();
-            offsets
-                .filter_map(|partition| Some((partition.clone(), offset(partition)?)))
-                .collect()
-        };
+        let each =
+            |offset: &(dyn Fn(&TopicPartition) -> Option<i64> + Sync)| -> BTreeMap<TopicPartition, i64> {
+                let offsets = partitions.iter();
+                offsets
+                    .filter_map(|partition| Some((partition.clone(), offset(partition)?)))
+                    .collect()
+            };
         let mut adjustment = None;
         let found = match position {
             GroupPosition::Earliest => self.log_offsets(partitions, OffsetSpec::Earliest).await?,
@@ -113,7 +114,7 @@ impl Client {
             return Ok(BTreeMap::new());
         }
         let names = topic_names(partitions);
-        let topics = self.retry(async || self.topics(&names).await).await?;
+        let topics = self.retry(|| self.topics(&names)).await?;
         let topics: BTreeMap<_, _> = topics.into_iter().collect();
         let has_leader = |partition: &&TopicPartition| match topics.get(&*partition.topic) {
             Some(Ok(topic)) => topic.leader(partition.partition).is_ok(),

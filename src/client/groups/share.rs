@@ -34,7 +34,7 @@ pub struct ShareOffset {
 impl Client {
     /// Describes share groups, or returns an error for each group that cannot be described.
     pub async fn describe_share_groups(&self, ids: &[&str]) -> Result<GroupResults<Group>, ClientError> {
-        self.retry(async || {
+        self.retry(|| async {
             let mut groups = BTreeMap::new();
             for (node, ids) in self.coordinators(ids).await? {
                 let request = ShareGroupDescribeRequest::default().with_group_ids(group_ids(&ids));
@@ -51,7 +51,7 @@ impl Client {
 
     /// Returns the positions of a share group in all its partitions.
     pub async fn share_offsets(&self, group: &str) -> Result<PartitionResults<ShareOffset>, ClientError> {
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.group_coordinator(group, &DescribeOffsets { group }).await?;
             let mut offsets = BTreeMap::new();
             for group in answer.groups {
@@ -93,7 +93,7 @@ impl Client {
         let request = AlterShareGroupOffsetsRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.collect());
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.group_coordinator(group, &request).await?;
             check(answer.error_code, answer.error_message.as_ref())?;
             for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
@@ -116,7 +116,7 @@ impl Client {
         let request = DeleteShareGroupOffsetsRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.iter().map(topic).collect());
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.group_coordinator(group, &request).await?;
             check(answer.error_code, answer.error_message.as_ref())?;
             let results = answer.responses.into_iter().map(|topic| {

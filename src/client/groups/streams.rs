@@ -61,7 +61,7 @@ impl Client {
                 ..Default::default()
             },
         };
-        self.retry(async || {
+        self.retry(|| async {
             let coordinator = self.coordinator(CoordinatorKind::Group, id).await?;
             let coordinator = self.node(coordinator).await?;
             let mut answer = self.broker(coordinator.id, &request).await?;

@@ -35,7 +35,7 @@ impl Client {
             .with_election_type(election as i8)
             .with_topic_partitions(topics)
             .with_timeout_ms(self.request_timeout_ms());
-        let answer = self.retry(async || {
+        let answer = self.retry(|| async {
             let answer = self.controller(&request).await?;
             check(answer.error_code, None)?;
             Ok(answer)

@@ -24,7 +24,7 @@ pub struct ReplicaDirs {
 impl Client {
     /// Returns the log directories of a broker with all replicas. A directory that failed has an error code.
     pub async fn log_dirs(&self, broker: i32) -> Result<Vec<DescribeLogDirsResult>, ClientError> {
-        self.retry(async || {
+        self.retry(|| async {
             let answer = self.broker(broker, &AllLogDirs).await?;
             check(answer.error_code, None)?;
             Ok(answer.results)
@@ -81,7 +81,7 @@ impl Client {
                     .with_topics(topics.collect())
             });
             let request = AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect());
-            let answer = self.retry(async || self.broker(broker, &request).await).await?;
+            let answer = self.retry(|| self.broker(broker, &request)).await?;
             for topic in answer.results {
                 for result in topic.partitions {
                     let partition = TopicPartition::new(&**topic.topic_name, result.partition_index);

@@ -16,6 +16,7 @@ use kafka_protocol::messages::TopicName;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_wire::PeerRequest;
 
+use crate::cluster::Retries;
 use crate::{ApiError, Client, ClientError, check, text};
 
 /// Result for each partition of a request.
@@ -90,21 +91,31 @@ impl Client {
         if pending.is_empty() {
             return done;
         }
-        let outcome = self.retry(async || {
+        let mut retries = Retries::new(self.settings().api_timeout);
+        let error = loop {
             let mut temporary = None;
-            for (partition, result) in self.send_to_leaders_once(&pending, &request, &results).await? {
-                match result {
-                    Err(error) if is_temporary(&error) => temporary = Some(error),
-                    result => {
-                        pending.remove(&partition);
-                        done.insert(partition, result);
+            let round = self.send_to_leaders_once(&pending, &request, &results).await;
+            match round {
+                Ok(round) => {
+                    for (partition, result) in round {
+                        match result {
+                            Err(error) if is_temporary(&error) => temporary = Some(error.into()),
+                            result => {
+                                pending.remove(&partition);
+                                done.insert(partition, result);
+                            }
+                        }
                     }
                 }
+                Err(error) => temporary = Some(error),
             }
-            temporary.map_or(Ok(()), |error| Err(error.into()))
-        });
-        let error = outcome.await.err().map(api_error);
-        let error = error.unwrap_or_else(|| ApiError::new(ErrorCode::UnknownServerError, None));
+            let Some(error) = temporary else {
+                break ApiError::new(ErrorCode::UnknownServerError, None);
+            };
+            if let Err(error) = retries.wait(error).await {
+                break api_error(&error);
+            }
+        };
         done.extend(
             pending
                 .into_iter()
@@ -120,14 +131,14 @@ impl Client {
         results: &impl Fn(R::Answer) -> Vec<(TopicPartition, (i16, T))>,
     ) -> Result<Vec<(TopicPartition, Result<T, ApiError>)>, ClientError> {
         let (leaders, without_leader) = self.leaders(partitions).await?;
-        let answers = join_all(leaders.into_iter().map(async |(leader, partitions)| {
+        let answers = join_all(leaders.into_iter().map(|(leader, partitions)| async move {
             match self.broker(leader, &request(&partitions)).await {
                 Ok(answer) => results(answer)
                     .into_iter()
                     .map(|(partition, (code, value))| (partition, check_leader(code).map(|()| value)))
                     .collect::<Vec<_>>(),
                 Err(error) => {
-                    let error = api_error(error);
+                    let error = api_error(&error);
                     let failed = partitions
                         .into_iter()
                         .map(|partition| (partition, Err(error.clone())));
@@ -187,10 +198,10 @@ fn is_temporary(error: &ApiError) -> bool {
 }
 
 /// Converts an error that concerns all partitions of a request to one of a single partition.
-fn api_error(error: ClientError) -> ApiError {
+pub(crate) fn api_error(error: &ClientError) -> ApiError {
     match error {
-        ClientError::Api(error) => error,
-        ClientError::TimedOut { last, .. } => api_error(*last),
+        ClientError::Api(error) => error.clone(),
+        ClientError::TimedOut { last, .. } => api_error(last),
         error if error.is_temporary() => ApiError::new(ErrorCode::NetworkException, Some(&error.to_string())),
         error => {
             let code = error.code().unwrap_or(ErrorCode::UnknownServerError);

@@ -28,7 +28,7 @@ impl Client {
         let request = ListPartitionReassignmentsRequest::default()
             .with_topics(None)
             .with_timeout_ms(self.request_timeout_ms());
-        let answer = self.retry(async || {
+        let answer = self.retry(|| async {
             let answer = self.controller(&request).await?;
             check(answer.error_code, answer.error_message.as_ref())?;
             Ok(answer)
@@ -71,7 +71,7 @@ impl Client {
             version: i16::from(!allow_replication_factor_change),
             request,
         };
-        let answer = self.retry(async || {
+        let answer = self.retry(|| async {
             let answer = self.controller(&request).await?;
             check(answer.error_code, answer.error_message.as_ref())?;
             Ok(answer)

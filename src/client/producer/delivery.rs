@@ -1,28 +1,27 @@
-//! Sends the batches of one partition: one at a time, until the leader has acknowledged it or its time is up.
+//! Sends the batches of one partition in order, until the leader has acknowledged each or its time is up.
+//!
+//! The first batch is sent alone, because a leader without state for the producer accepts any sequence. After that, the
+//! leader rejects gaps, so several batches can be in flight. If one of them fails, the task waits for the other responses
+//! and repeats the unacknowledged batches one at a time.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TopicName, TransactionalId};
-use ottla_base::ErrorCode;
-use ottla_storage::batch::{self, BatchBuilder, Codec};
-use ottla_wire::{PeerRequest, WireError};
+use bytes::Bytes;
+use ottla_base::{ErrorCode, TopicPartition};
+use ottla_storage::batch::{self, Codec};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use super::queue::{Batch, Partition};
+use super::sender::Response;
 use super::transactions::ProducerIdentity;
 use super::{Completed, Core, Destination};
 use crate::cluster::Retries;
-use crate::{ApiError, ClientError, check, text};
+use crate::{ApiError, ClientError};
 
-/// Latest Produce version that names topics, and the latest one before KIP-890, which adds partitions to transactions
-/// implicitly.
-const VERSION_MAX: i16 = 12;
-const VERSION_MAX_EXPLICIT: i16 = 11;
-/// Space for the fields of a Produce request besides the records.
-const REQUEST_BYTES: usize = 512;
+/// Number of batches of a producer that a partition leader keeps to detect duplicates.
+const BATCHES_IN_FLIGHT_MAX: usize = 5;
 
 /// Sequence of the next batch of a partition.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +56,20 @@ impl Progress {
     }
 }
 
+/// An encoded batch with its producer id and sequence.
+struct Built<T> {
+    /// Empty if the compression has failed.
+    records: Bytes,
+    /// Size before compression.
+    size_bytes: usize,
+    contexts: Vec<T>,
+    created: Instant,
+    memory_bytes: usize,
+}
+
+/// Batches that wait for the response to their first attempt, oldest first.
+type InFlight<T> = VecDeque<(Built<T>, Response)>;
+
 /// Task that sends the batches of a partition.
 pub(super) struct Delivery<T> {
     pub core: Arc<Core<T>>,
@@ -69,7 +82,7 @@ impl<T: Send + 'static> Delivery<T> {
     pub async fn run(self, mut progress: Progress) {
         loop {
             self.linger().await;
-            let Some((batch, state)) = self.partition.pop(progress) else {
+            let Some((batch, state)) = self.partition.pop_or_idle(progress) else {
                 return;
             };
             progress = state;
@@ -92,74 +105,199 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
+    /// Sends a batch alone, and then the following ones while they are acknowledged.
     async fn deliver(&self, batch: Batch<T>, progress: &mut Progress) {
+        let identified = match self.check_sendable(batch.created) {
+            Ok(()) => self.identify(progress).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = identified {
+            progress.fail(self.core.is_transactional());
+            let error = self.core.transactions.explain(error);
+            return self.complete(batch.contexts, batch.memory_bytes, Err(&error));
+        }
+        let batch = self.build(batch, *progress).await;
+        let result = self.write(&batch.records, batch.created, progress).await;
+        match result {
+            Ok(offset) => self.pipeline(batch, offset, progress).await,
+            Err(error) => {
+                let mut repeated = Vec::new();
+                self.reject(batch, error, progress, &mut repeated);
+                self.partition.push_front(repeated);
+            }
+        }
+    }
+
+    /// Completes an acknowledged batch, and sends further ones after each acknowledgement until none is in flight.
+    async fn pipeline(&self, mut acknowledged: Built<T>, mut offset: i64, progress: &mut Progress) {
+        let mut in_flight = InFlight::new();
+        loop {
+            progress.advance(acknowledged.contexts.len());
+            // The transaction cannot end before the batch is completed, so the next batches have the same epoch.
+            self.send_ready(&mut in_flight, *progress).await;
+            self.complete(acknowledged.contexts, acknowledged.memory_bytes, Ok(offset));
+            let Some((batch, response)) = in_flight.pop_front() else {
+                return;
+            };
+            let Ok(next) = response.offset().await else {
+                return self.recover(batch, in_flight, progress).await;
+            };
+            (acknowledged, offset) = (batch, next);
+        }
+    }
+
+    /// Sends the batches that need not wait for `linger.ms`. `next` has the sequence of the oldest batch in flight.
+    async fn send_ready(&self, in_flight: &mut InFlight<T>, mut next: Progress) {
+        let settings = &self.core.settings;
+        let may_repeat = settings.is_idempotent && !settings.delivery_timeout.is_zero();
+        let Some(leader) = self.partition.leader().filter(|_| may_repeat) else {
+            return;
+        };
+        next.advance(in_flight.iter().map(|(batch, _)| batch.contexts.len()).sum());
+        while in_flight.len() < settings.in_flight_max.min(BATCHES_IN_FLIGHT_MAX)
+            && (settings.linger.is_zero() || self.core.is_flushing() || self.partition.open_since().is_none())
+        {
+            let Some(batch) = self.partition.pop() else {
+                return;
+            };
+            if self.check_sendable(batch.created).is_err() {
+                return self.partition.push_front(vec![batch]);
+            }
+            let batch = self.build(batch, next).await;
+            next.advance(batch.contexts.len());
+            let response = self.submit(leader, &batch.records).await;
+            in_flight.push_back((batch, response));
+        }
+    }
+
+    /// Repeats a failed batch and the later ones in flight with their sequences. The leader acknowledges those that it has
+    /// already written.
+    async fn recover(&self, failed: Built<T>, in_flight: InFlight<T>, progress: &mut Progress) {
+        self.partition.set_leader(None);
+        let mut batches = vec![(failed, None)];
+        for (batch, response) in in_flight {
+            let offset = response.offset().await.ok();
+            batches.push((batch, offset));
+        }
+        let mut repeated = Vec::new();
+        for (batch, offset) in batches {
+            let result = match (offset, self.check_sendable(batch.created)) {
+                (Some(offset), _) => Ok(offset),
+                (None, Ok(())) => self.write(&batch.records, batch.created, progress).await,
+                (None, Err(error)) => Err(error),
+            };
+            match result {
+                Ok(offset) => {
+                    progress.advance(batch.contexts.len());
+                    self.complete(batch.contexts, batch.memory_bytes, Ok(offset));
+                }
+                Err(error) => self.reject(batch, error, progress, &mut repeated),
+            }
+        }
+        self.partition.push_front(repeated);
+    }
+
+    /// Fails a batch, or adds its records to `repeated` if new batches can succeed.
+    fn reject(
+        &self,
+        batch: Built<T>,
+        error: ClientError,
+        progress: &mut Progress,
+        repeated: &mut Vec<Batch<T>>,
+    ) {
+        let core = &self.core;
+        let error = core.transactions.explain(error);
+        progress.fail(core.is_transactional());
+        // In a transaction, only the division of an earlier batch is a harmless reason for a gap in the sequences.
+        let may_repeat = (!core.is_transactional() || !repeated.is_empty())
+            && batch.created.elapsed() < core.settings.delivery_timeout;
+        let parts = recovery(error.code(), batch.contexts.len());
+        if let Some(parts) = parts.filter(|parts| *parts > 1 || may_repeat)
+            && let Some(decoded) = decode(&batch.records)
+        {
+            if parts > 1 {
+                self.partition.limit_batches(batch.size_bytes / parts);
+            }
+            repeated.extend(self.rebuild(
+                &decoded,
+                batch.contexts,
+                parts,
+                (batch.created, batch.memory_bytes),
+            ));
+        } else {
+            self.complete(batch.contexts, batch.memory_bytes, Err(&error));
+        }
+    }
+
+    fn complete(&self, contexts: Vec<T>, memory_bytes: usize, result: Result<i64, &ClientError>) {
+        if let Err(error) = result {
+            self.core.transactions.fail(error);
+        }
+        let completed = Completed {
+            topic: &self.topic.name,
+            partition: self.partition.index,
+            result,
+            contexts,
+        };
+        self.core.complete(completed, memory_bytes);
+    }
+
+    /// Fails if the batch has expired or its transaction has failed.
+    fn check_sendable(&self, created: Instant) -> Result<(), ClientError> {
+        let limit = self.core.settings.delivery_timeout;
+        // Without this check, all batches in the queue would wait for an unreachable leader, one after another.
+        if !limit.is_zero() && created.elapsed() >= limit {
+            let why = "The records were not sent within delivery.timeout.ms.";
+            return Err(ApiError::new(ErrorCode::RequestTimedOut, Some(why)).into());
+        }
+        if self.core.is_transactional() {
+            self.core.transactions.identity_for_batch()?;
+        }
+        Ok(())
+    }
+
+    async fn build(&self, batch: Batch<T>, progress: Progress) -> Built<T> {
         let Batch {
-            builder,
+            mut builder,
             contexts,
             created,
             memory_bytes,
         } = batch;
-        let core = &self.core;
         let size_bytes = builder.size_bytes();
-        let deadline = created + core.settings.delivery_timeout;
-        let mut records = Bytes::new();
-        let written = self.write(builder, &mut records, deadline, progress).await;
-        let result = written.map_err(|error| core.transactions.explain(error));
-        match &result {
-            Ok(_) => progress.advance(contexts.len()),
-            Err(error) => {
-                progress.fail(core.is_transactional());
-                let may_repeat = !core.is_transactional() && Instant::now() < deadline;
-                let parts = recovery(error.code(), contexts.len());
-                if let Some(parts) = parts.filter(|parts| *parts > 1 || may_repeat)
-                    && let Some(decoded) = decode(&records)
-                {
-                    let batches = self.rebuild(&decoded, contexts, parts, (created, memory_bytes));
-                    let bytes_max = (parts > 1).then_some(size_bytes / parts);
-                    return self.partition.push_front(batches, bytes_max);
-                }
-                core.transactions.fail(error);
-            }
-        }
-        core.complete(
-            Completed {
-                topic: &self.topic.name,
-                partition: self.partition.index,
-                result: result.as_ref().copied(),
-                contexts,
-            },
-            memory_bytes,
-        );
-    }
-
-    /// Builds the batch into `records` and sends it until the leader acknowledges it. Returns its base offset.
-    async fn write(
-        &self,
-        mut builder: BatchBuilder,
-        records: &mut Bytes,
-        deadline: Instant,
-        progress: &mut Progress,
-    ) -> Result<i64, ClientError> {
-        // Without this check, all batches in the queue would wait for an unreachable leader, one after another.
-        if Instant::now() >= deadline && !self.core.settings.delivery_timeout.is_zero() {
-            let why = "The records were not sent within delivery.timeout.ms.";
-            return Err(ApiError::new(ErrorCode::RequestTimedOut, Some(why)).into());
-        }
-        self.identify(progress).await?;
         let options = builder.options_mut();
         options.producer_id = progress.producer.id;
         options.producer_epoch = progress.producer.epoch;
         if self.core.settings.is_idempotent {
             options.base_sequence = progress.next_sequence;
         }
-        *records = if options.codec == Codec::None {
+        let records = if options.codec == Codec::None {
             builder.build()
         } else {
             // Compression would delay the other tasks of this thread.
-            let built = spawn_blocking(move || builder.build()).await;
-            built.map_err(|_| ApiError::new(ErrorCode::UnknownServerError, Some("compression failed")))?
+            spawn_blocking(move || builder.build()).await.unwrap_or_default()
         };
-        let mut retries = Retries::new(deadline.saturating_duration_since(Instant::now()));
+        Built {
+            records,
+            size_bytes,
+            contexts,
+            created,
+            memory_bytes,
+        }
+    }
+
+    /// Sends a batch until the leader acknowledges it. Returns its base offset.
+    async fn write(
+        &self,
+        records: &Bytes,
+        created: Instant,
+        progress: &mut Progress,
+    ) -> Result<i64, ClientError> {
+        let mut retries = Retries::new(
+            self.core
+                .settings
+                .delivery_timeout
+                .saturating_sub(created.elapsed()),
+        );
         loop {
             let result = self.attempt(records, progress).await;
             *self.core.retry_reason.lock() = match &result {
@@ -207,7 +345,7 @@ impl<T: Send + 'static> Delivery<T> {
             Some(leader) => leader,
             None => self.find_leader().await?,
         };
-        let result = self.produce(leader, records).await;
+        let result = self.submit(leader, records).await.offset().await;
         if result.is_err() {
             self.partition.set_leader(None);
         }
@@ -223,38 +361,18 @@ impl<T: Send + 'static> Delivery<T> {
         Ok(self.partition.leader().ok_or_else(none)?)
     }
 
-    async fn produce(&self, leader: i32, records: &Bytes) -> Result<i64, ClientError> {
-        let core = &self.core;
-        let limit = core.client.settings().request_timeout;
-        let data = PartitionProduceData::default()
-            .with_index(self.partition.index)
-            .with_records(Some(records.clone()));
-        let topic = TopicProduceData::default()
-            .with_name(TopicName(text(self.topic.name.as_str())))
-            .with_partition_data(vec![data]);
-        let transactional_id = core.settings.transactional_id.as_deref();
-        let request = ProduceRequest::default()
-            .with_transactional_id(transactional_id.map(|id| TransactionalId(text(id))))
-            .with_acks(core.settings.acks)
-            .with_timeout_ms(core.client.request_timeout_ms())
-            .with_topic_data(vec![topic]);
-        let request = Produce {
-            request,
-            size_bytes: records.len() + self.topic.name.len() + REQUEST_BYTES,
-        };
-        let version_max = if core.is_transactional() && !core.transactions.is_implicit() {
-            VERSION_MAX_EXPLICIT
-        } else {
-            VERSION_MAX
-        };
-        let peer = core.client.broker_peer(leader).await?;
-        if core.settings.acks == 0 {
-            peer.send(version_max, &request, limit).await?;
-            return Ok(-1);
+    /// Passes a batch to the sender of its leader.
+    async fn submit(&self, leader: i32, records: &Bytes) -> Response {
+        if records.is_empty() {
+            return Response::Failed(
+                ApiError::new(ErrorCode::UnknownServerError, Some("compression failed")).into(),
+            );
         }
-        let result = offset(&peer.call_up_to(version_max, &request, limit).await?);
-        peer.reconnect_if_misrouted(result.as_ref().err().and_then(ClientError::code));
-        result
+        let partition = TopicPartition::new(self.topic.name.as_str(), self.partition.index);
+        match self.core.client.broker_peer(leader).await {
+            Ok(peer) => self.core.submit(leader, peer, partition, records.clone()),
+            Err(error) => Response::Failed(error),
+        }
     }
 
     /// Creates batches with the same records, which are sent again.
@@ -305,44 +423,6 @@ fn decode(records: &Bytes) -> Option<Vec<batch::Record>> {
         .ok()?
         .collect::<Result<_, _>>()
         .ok()
-}
-
-/// Returns the base offset of a written batch.
-fn offset(answer: &ProduceResponse) -> Result<i64, ClientError> {
-    let topic = answer.responses.first();
-    let partition = topic.and_then(|topic| topic.partition_responses.first());
-    let missing = || {
-        ApiError::new(
-            ErrorCode::UnknownServerError,
-            Some("the response has no partition"),
-        )
-    };
-    let partition = partition.ok_or_else(missing)?;
-    // An earlier attempt has written the batch.
-    if partition.error_code != ErrorCode::DuplicateSequenceNumber.code() {
-        // The message of the partition only counts the record errors (KIP-467).
-        let mut record_errors = partition.record_errors.iter();
-        let reason = record_errors.find_map(|error| error.batch_index_error_message.as_ref());
-        check(partition.error_code, reason.or(partition.error_message.as_ref()))?;
-    }
-    Ok(partition.base_offset)
-}
-
-/// Produce request that is encoded into a buffer of the right size.
-struct Produce {
-    request: ProduceRequest,
-    size_bytes: usize,
-}
-
-impl PeerRequest for Produce {
-    const KEY: i16 = <ProduceRequest as PeerRequest>::KEY;
-    const VERSION_MAX: i16 = VERSION_MAX;
-    type Answer = ProduceResponse;
-
-    fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
-        frame.reserve(self.size_bytes);
-        self.request.write_body(version, frame)
-    }
 }
 
 #[cfg(test)]

@@ -1,21 +1,24 @@
 //! Producer: writes records to topics.
 //!
 //! ```text
-//! TopicWriter::send -> queue of a partition -> task per busy partition: build batch, Produce -> Completed
+//! TopicWriter::send -> queue of a partition -> task per busy partition: builds and retries batches -> Completed
+//!                                              -> task per broker: Produce requests with batches of all partitions
 //! ```
 //!
-//! A partition has one batch in flight. Records that arrive meanwhile form the next batch, so the order is kept,
-//! batches grow with the load, and no timer delays a record. A batch is sent again, with the same sequence, until the
-//! leader acknowledges it or `delivery.timeout.ms` is over.
+//! Records that arrive while a partition waits for a response form its next batches, so batches grow with the load and no
+//! timer delays a record. An idempotent producer has up to five batches of a partition in flight. Other producers have one,
+//! so that retries keep the order. A batch is sent again, with the same sequence, until the leader acknowledges it or
+//! `delivery.timeout.ms` is over.
 //!
 //! The batches are sent by tasks of the Tokio runtime, so it needs a worker thread if the caller does not wait often.
 //!
-//! Reading order: [`settings`], [`destination`], [`partitioner`], [`queue`], [`delivery`], [`transactions`].
+//! Reading order: [`settings`], [`destination`], [`partitioner`], [`queue`], [`delivery`], [`sender`], [`transactions`].
 
 mod delivery;
 mod destination;
 pub mod partitioner;
 mod queue;
+mod sender;
 mod settings;
 mod transactions;
 
@@ -33,6 +36,7 @@ use delivery::Delivery;
 use destination::{Destination, keep_current};
 use partitioner::{StickyPartition, partition_of_key};
 use queue::Partition;
+use sender::Senders;
 pub use settings::ProducerSettings;
 use transactions::Transactions;
 
@@ -86,6 +90,7 @@ struct Core<T> {
     client: Arc<Client>,
     settings: ProducerSettings,
     transactions: Transactions,
+    senders: Senders,
     on_completed: Box<OnCompleted<T>>,
     /// Size of all records that are not completed.
     buffered_bytes: AtomicUsize,
@@ -125,6 +130,7 @@ impl<T: Send + 'static> Producer<T> {
         let core = Arc::new(Core {
             client,
             transactions: Transactions::new(settings.transaction_timeout_ms),
+            senders: Senders::default(),
             settings,
             on_completed: Box::new(on_completed),
             buffered_bytes: AtomicUsize::new(0),
@@ -140,7 +146,7 @@ impl<T: Send + 'static> Producer<T> {
     /// Finds the partitions of a topic. Brokers create the topic if `auto.create.topics.enable` is set.
     pub async fn topic(&self, name: &str) -> Result<TopicWriter<T>, ClientError> {
         let core = &self.core;
-        let find = async || core.client.topic_or_create(name).await;
+        let find = || core.client.topic_or_create(name);
         let found = core.client.retry_for(core.settings.max_block, find).await?;
         let topic = Arc::new(Destination::new(core, &found));
         let age = core.settings.metadata_age;

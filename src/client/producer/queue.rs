@@ -95,7 +95,7 @@ impl<T> Partition<T> {
     }
 
     /// Removes the first batch. If there is none, the sending task has to end, and its state is kept for the next one.
-    pub fn pop(&self, progress: Progress) -> Option<(Batch<T>, Progress)> {
+    pub fn pop_or_idle(&self, progress: Progress) -> Option<(Batch<T>, Progress)> {
         let mut queue = self.queue.lock();
         let batch = queue.batches.pop_front();
         if batch.is_none() {
@@ -104,10 +104,20 @@ impl<T> Partition<T> {
         batch.map(|batch| (batch, progress))
     }
 
-    /// Returns batches to the front of the queue. If they were too large, `batch_bytes_max` is the new limit.
-    pub fn push_front(&self, batches: Vec<Batch<T>>, batch_bytes_max: Option<usize>) {
+    /// Removes the first batch.
+    pub fn pop(&self) -> Option<Batch<T>> {
+        self.queue.lock().batches.pop_front()
+    }
+
+    /// Lowers the size limit for new batches after the leader has rejected one as too large.
+    pub fn limit_batches(&self, bytes: usize) {
         let mut queue = self.queue.lock();
-        queue.batch_bytes_max = batch_bytes_max.unwrap_or(queue.batch_bytes_max);
+        queue.batch_bytes_max = queue.batch_bytes_max.min(bytes);
+    }
+
+    /// Returns batches to the front of the queue.
+    pub fn push_front(&self, batches: Vec<Batch<T>>) {
+        let mut queue = self.queue.lock();
         for batch in batches.into_iter().rev() {
             queue.batches.push_front(batch);
         }

@@ -7,8 +7,8 @@ use ottla_storage::batch::{Codec, Compression};
 
 use crate::ClientError;
 
-/// Default of `batch.size`. It is larger than Kafka's 16 KiB because a partition has only one batch in flight. A batch
-/// is sent as soon as the previous one is acknowledged, so only busy partitions have large batches.
+/// Default of `batch.size`. It is larger than Kafka's 16 KiB, because large batches need fewer requests. Batches do not
+/// wait until they are full, so only busy partitions have large ones.
 const BATCH_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug)]
@@ -20,7 +20,9 @@ pub struct ProducerSettings {
     pub batch_bytes: usize,
     /// Time that a batch waits for more records. `linger.ms`; 0 by default
     pub linger: Duration,
-    /// Maximum size of a record. `max.request.size`
+    /// Maximum number of requests in flight to one broker. `max.in.flight.requests.per.connection`
+    pub in_flight_max: usize,
+    /// Maximum size of a record, and of a request with several batches. `max.request.size`
     pub record_bytes_max: usize,
     /// Maximum size of all records that are not acknowledged. `buffer.memory`
     pub memory_bytes: usize,
@@ -83,6 +85,9 @@ impl ProducerSettings {
             compression: compression(config)?,
             batch_bytes: config.number("batch.size", BATCH_BYTES)?,
             linger,
+            in_flight_max: config
+                .number("max.in.flight.requests.per.connection", 5usize)?
+                .max(1),
             record_bytes_max: config.number("max.request.size", 1 << 20)?,
             memory_bytes: config.number("buffer.memory", 32 << 20)?,
             delivery_timeout: if has_retries {

@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Core;
-use crate::cluster::Retries;
 use crate::{ApiError, ClientError, CoordinatorKind, check, text};
 
 /// Feature that selects the transaction protocol. With level 2 (KIP-890), partitions are added to a transaction
@@ -280,28 +279,22 @@ impl<T> Core<T> {
         error_code: impl Fn(&R::Answer) -> i16,
     ) -> Result<R::Answer, ClientError> {
         let settings = self.client.settings();
-        // `Client::retry` cannot be used in a task, because its closure has no `Send` future.
-        let mut retries = Retries::new(settings.api_timeout);
-        loop {
-            let attempt = async {
-                let Some(id) = &self.settings.transactional_id else {
-                    return self.client.any(request).await;
-                };
-                let coordinator = self.client.coordinator(CoordinatorKind::Transaction, id).await?;
-                let peer = self.client.broker_peer(coordinator).await?;
-                Ok(peer
-                    .call_up_to(version_max, request, settings.request_timeout)
-                    .await?)
+        let attempt = || async {
+            let answer = match &self.settings.transactional_id {
+                Some(id) => {
+                    let coordinator = self.client.coordinator(CoordinatorKind::Transaction, id).await?;
+                    let peer = self.client.broker_peer(coordinator).await?;
+                    let answer = peer
+                        .call_up_to(version_max, request, settings.request_timeout)
+                        .await;
+                    answer.map_err(|error| self.client.node_failed(error))?
+                }
+                None => self.client.any(request).await?,
             };
-            let checked = attempt.await.and_then(|answer| {
-                check(error_code(&answer), None)?;
-                Ok(answer)
-            });
-            match checked {
-                Ok(answer) => return Ok(answer),
-                Err(error) => retries.wait(error).await?,
-            }
-        }
+            check(error_code(&answer), None)?;
+            Ok(answer)
+        };
+        self.client.retry(attempt).await
     }
 }
 

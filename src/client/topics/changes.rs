@@ -163,7 +163,7 @@ impl Client {
         request: &R,
         results: impl Fn(R::Answer) -> TopicResults<()>,
     ) -> Result<TopicResults<()>, ClientError> {
-        self.retry(async || {
+        self.retry(|| async {
             let results = results(self.controller(request).await?);
             let errors = results.iter().filter_map(|(_, result)| result.as_ref().err());
             let mut moved = errors.filter(|error| error.code == ErrorCode::NotController);

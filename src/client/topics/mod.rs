@@ -81,7 +81,7 @@ impl Topic {
 impl Client {
     /// Returns all topics that the user may describe, in order of their names.
     pub async fn all_topics(&self) -> Result<Vec<Topic>, ClientError> {
-        let topics = self.retry(async || self.metadata(None, false).await).await?;
+        let topics = self.retry(|| self.metadata(None, false)).await?;
         // Topics that are being deleted can have an error.
         let mut topics: Vec<Topic> = topics.into_iter().filter_map(|(_, topic)| topic.ok()).collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -91,11 +91,13 @@ impl Client {
     /// Returns a topic. An unknown topic is an error.
     pub async fn topic(&self, name: &str) -> Result<Topic, ClientError> {
         let unknown = || ApiError::new(ErrorCode::UnknownTopicOrPartition, None);
-        let result = self.retry(async || match self.topics(&[name]).await?.pop() {
-            // Waiting does not make a topic appear.
-            Some((_, Err(error))) if error.code == ErrorCode::UnknownTopicOrPartition => Ok(Err(error)),
-            Some((_, topic)) => Ok(Ok(topic?)),
-            None => Ok(Err(unknown())),
+        let result = self.retry(|| async {
+            match self.topics(&[name]).await?.pop() {
+                // Waiting does not make a topic appear.
+                Some((_, Err(error))) if error.code == ErrorCode::UnknownTopicOrPartition => Ok(Err(error)),
+                Some((_, topic)) => Ok(Ok(topic?)),
+                None => Ok(Err(unknown())),
+            }
         });
         Ok(result.await??)
     }

@@ -75,7 +75,7 @@ async fn describe(
     skips_missing: bool,
 ) -> Result<Vec<Topic>, CommandError> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let results = client.retry(async || client.topics(&names).await).await?;
+    let results = client.retry(|| client.topics(&names)).await?;
     let (mut topics, mut failures) = (Vec::new(), Vec::new());
     for (name, topic) in results {
         match topic {

@@ -173,7 +173,7 @@ pub async fn describe(client: &Client, names: &[&str]) -> Result<TopicResults<To
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    client.retry(async || client.topics(names).await).await
+    client.retry(|| client.topics(names)).await
 }
 
 /// Fails unless all partitions exist and have a leader.

@@ -219,7 +219,7 @@ fn json(plan: &Plan) -> Result<String, Stop> {
 }
 
 async fn topics(client: &Client, names: &[&str]) -> Result<Vec<Topic>, Stop> {
-    let topics = client.retry(async || client.topics(names).await).await?;
+    let topics = client.retry(|| client.topics(names)).await?;
     let topics = topics
         .into_iter()
         .map(|(name, topic)| topic.map_err(|error| Stop::failed(format!("{name}: {error}"))));

@@ -28,7 +28,7 @@ async fn print_partitions(
     println!("Status of partition reassignment:");
     let in_progress = client.reassignments().await?;
     let names = topic_names(targets.keys());
-    let topics = client.retry(async || client.topics(&names).await).await?;
+    let topics = client.retry(|| client.topics(&names)).await?;
     let topics: BTreeMap<_, _> = topics.into_iter().collect();
     for (partition, target) in targets {
         let current = match topics.get(&*partition.topic) {

@@ -109,7 +109,11 @@ impl Printer {
             let left = self
                 .timeout
                 .map(|timeout| timeout.saturating_sub(idle_since.elapsed()));
-            let Some(record) = consumer.poll(left.unwrap_or(POLL).min(POLL)).await? else {
+            let record = consumer.poll(left.unwrap_or(POLL).min(POLL)).await?;
+            for (partition, error) in consumer.take_acknowledgement_errors() {
+                eprintln!("Failed to acknowledge records of partition {partition}: {error}");
+            }
+            let Some(record) = record else {
                 if left.is_some_and(|left| left.is_zero()) {
                     eprintln!("No record arrived in time.");
                     break;

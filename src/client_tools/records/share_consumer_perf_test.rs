@@ -127,6 +127,9 @@ impl PerfTest {
         // All records of a response count, even if they exceed the limit.
         while consumer.is_ready() || self.records.get() < self.settings.limit {
             let record = consumer.poll(POLL).await?;
+            for (partition, error) in consumer.take_acknowledgement_errors() {
+                eprintln!("Failed to acknowledge records of partition {partition}: {error}");
+            }
             let now = self.start.elapsed();
             let Some(record) = record else {
                 if now.saturating_sub(last_record) > self.settings.timeout {

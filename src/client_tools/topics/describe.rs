@@ -43,9 +43,7 @@ async fn topics(client: &Client, options: &Options) -> Result<Vec<Topic>, Stop> 
         return Ok(Vec::new());
     }
     let limit = limit.unwrap_or(PARTITIONS_MAX);
-    let topics = client
-        .retry(async || client.topics_with_elr(&names, limit).await)
-        .await?;
+    let topics = client.retry(|| client.topics_with_elr(&names, limit)).await?;
     topics.into_iter().map(|(_, topic)| Ok(topic?)).collect()
 }
 

@@ -117,7 +117,7 @@ impl ClassicMember<'_> {
     }
 
     async fn revoke(&self, partitions: BTreeSet<TopicPartition>) {
-        let heartbeat = async || {
+        let heartbeat = || async {
             let _ = self.send_heartbeat().await;
         };
         self.member

@@ -198,7 +198,7 @@ impl ConsumerMember<'_> {
         let added: BTreeSet<_> = assigned.difference(&self.owned).cloned().collect();
         let has_changed = is_complete || !revoked.is_empty() || !added.is_empty();
         let member = self.member;
-        let heartbeat = async || {
+        let heartbeat = || async {
             // Without partitions, the broker only notes that the member is alive.
             let _ = member.call(&request(member), Duration::ZERO).await;
         };

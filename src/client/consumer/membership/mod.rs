@@ -19,7 +19,6 @@ use ottla_config::{ClientConfig, SettingError, StartError};
 use ottla_peers::brokers::BrokerPeers;
 use ottla_wire::PeerRequest;
 use parking_lot::Mutex;
-use tokio::runtime::Builder;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -148,11 +147,7 @@ type Changes = mpsc::Sender<Result<Change, ClientError>>;
 
 impl Membership {
     /// Joins a group in the background.
-    pub fn join(
-        client: Arc<Client>,
-        settings: GroupSettings,
-        subscription: Subscription,
-    ) -> Result<Self, ClientError> {
+    pub fn join(client: Arc<Client>, settings: GroupSettings, subscription: Subscription) -> Self {
         let member = Arc::new(Member {
             peers: BrokerPeers::new(client.settings().peer.clone()),
             client,
@@ -162,7 +157,7 @@ impl Membership {
             identity: Mutex::default(),
         });
         let shared = member.clone();
-        Self::start(Some(shared), async move |changes, stop| {
+        Self::start(Some(shared), move |changes, stop| async move {
             let result = tokio::select! {
                 result = member.run(&changes) => result,
                 _ = stop => return member.leave().await,
@@ -172,12 +167,8 @@ impl Membership {
     }
 
     /// Reports all partitions of the subscription, without a group.
-    pub fn standalone(
-        client: Arc<Client>,
-        metadata_age: Duration,
-        subscription: Subscription,
-    ) -> Result<Self, ClientError> {
-        Self::start(None, async move |changes, stop| {
+    pub fn standalone(client: Arc<Client>, metadata_age: Duration, subscription: Subscription) -> Self {
+        Self::start(None, move |changes, stop| async move {
             let result = tokio::select! {
                 result = standalone::run(&client, metadata_age, &subscription, &changes) => result,
                 _ = stop => return,
@@ -186,23 +177,20 @@ impl Membership {
         })
     }
 
-    /// Starts the task on its own thread, so that the member sends heartbeats even while the caller is blocked,
-    /// for example by a full pipe.
-    fn start(
+    /// Starts the task on the runtime of the caller. A caller that blocks, for example on a full pipe, must leave a worker
+    /// thread for the heartbeats.
+    fn start<F: Future<Output = ()> + Send + 'static>(
         member: Option<Arc<Member>>,
-        work: impl AsyncFnOnce(Changes, oneshot::Receiver<()>) + Send + 'static,
-    ) -> Result<Self, ClientError> {
+        work: impl FnOnce(Changes, oneshot::Receiver<()>) -> F,
+    ) -> Self {
         let (sender, changes) = mpsc::channel(1);
         let (stop, is_stopped) = oneshot::channel();
-        let runtime = Builder::new_current_thread().enable_all().build()?;
-        std::thread::Builder::new()
-            .name("group-member".to_owned())
-            .spawn(move || runtime.block_on(work(sender, is_stopped)))?;
-        Ok(Self {
+        tokio::spawn(work(sender, is_stopped));
+        Self {
             member,
             changes,
             stop,
-        })
+        }
     }
 
     /// Waits for the next change. Can be cancelled.
@@ -326,7 +314,7 @@ impl Member {
         if answer.is_err() {
             *self.coordinator.lock() = None;
         }
-        Ok(answer?)
+        answer.map_err(|error| self.client.node_failed(error))
     }
 
     /// Checks an error code of the coordinator. The next request searches for the coordinator again if it has moved.
@@ -347,7 +335,7 @@ impl Member {
         if offsets.is_empty() {
             return Ok(());
         }
-        let commit = async || {
+        let commit = || async {
             let Identity { member_id, epoch } = self.identity();
             let offsets = offsets.iter().map(|(partition, offset)| (partition, *offset));
             let request = commit_request(&self.settings.id, offsets)
@@ -370,7 +358,7 @@ impl Member {
         let has_consumer_protocol = matches!(self.settings.protocol, Protocol::Consumer { .. });
         let fetched: Vec<TopicPartition> = partitions.iter().cloned().collect();
         let groups = std::slice::from_ref(&self.settings.id);
-        let fetch = async || {
+        let fetch = || async {
             let Identity { member_id, epoch } = self.identity();
             let request = FetchOffsets {
                 groups,
@@ -402,12 +390,12 @@ impl Member {
     }
 
     /// Reports revoked partitions, and commits their offsets. The member sends heartbeats while it waits.
-    async fn revoke(
+    async fn revoke<F: Future<Output = ()>>(
         &self,
         partitions: BTreeSet<TopicPartition>,
         changes: &Changes,
         heartbeat: Duration,
-        send_heartbeat: impl AsyncFn(),
+        send_heartbeat: impl Fn() -> F,
     ) {
         if partitions.is_empty() {
             return;

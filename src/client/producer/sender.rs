@@ -1,0 +1,276 @@
+//! Task per broker that combines the batches of all its partitions into Produce requests.
+
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TransactionalId};
+use ottla_base::{ErrorCode, TopicPartition};
+use ottla_peers::{Peer, PeerError};
+use ottla_wire::{PeerRequest, WireError};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::yield_now;
+use tokio::time::Instant;
+
+use super::{Core, ProducerSettings};
+use crate::partitions::{api_error, by_topic};
+use crate::{ApiError, ClientError, check, millis, text};
+
+/// Latest Produce version that names topics, and the latest one before KIP-890, which adds partitions to transactions
+/// implicitly.
+const VERSION_MAX: i16 = 12;
+const VERSION_MAX_EXPLICIT: i16 = 11;
+/// Space for the fields of a Produce request besides its batches, and for those of each batch besides topic and records.
+const REQUEST_BYTES: usize = 512;
+
+const PARTITION_BYTES: usize = 32;
+
+/// Channels to the tasks by broker id. The tasks end when this is dropped.
+pub(super) type Senders = Mutex<HashMap<i32, mpsc::UnboundedSender<Submitted>>>;
+
+/// One attempt to write a batch.
+pub(super) struct Submitted {
+    peer: Arc<Peer>,
+    partition: TopicPartition,
+    records: Bytes,
+    /// Start of the request timeout.
+    since: Instant,
+    reply_to: oneshot::Sender<Result<i64, ClientError>>,
+}
+
+impl Submitted {
+    fn size_bytes(&self) -> usize {
+        self.records.len() + self.partition.topic.len() + PARTITION_BYTES
+    }
+}
+
+/// Result of an attempt to write a batch.
+pub(super) enum Response {
+    Pending(oneshot::Receiver<Result<i64, ClientError>>),
+    Failed(ClientError),
+}
+
+impl Response {
+    /// Waits for the base offset of the batch.
+    pub async fn offset(self) -> Result<i64, ClientError> {
+        match self {
+            Self::Pending(reply) => reply.await.unwrap_or_else(|_| {
+                let why = "the response does not contain the partition";
+                Err(ApiError::new(ErrorCode::UnknownServerError, Some(why)).into())
+            }),
+            Self::Failed(error) => Err(error),
+        }
+    }
+}
+
+impl<T> Core<T> {
+    /// Queues a batch for the next request to a broker. The batches of a partition are sent in the order of the calls.
+    pub fn submit(
+        &self,
+        broker: i32,
+        peer: Arc<Peer>,
+        partition: TopicPartition,
+        records: Bytes,
+    ) -> Response {
+        let (reply_to, reply) = oneshot::channel();
+        let mut senders = self.senders.lock();
+        let channel = senders.entry(broker).or_insert_with(|| {
+            let is_explicit = self.is_transactional() && !self.transactions.is_implicit();
+            let sender = Sender {
+                settings: self.settings.clone(),
+                timeout: self.client.settings().request_timeout,
+                version_max: if is_explicit {
+                    VERSION_MAX_EXPLICIT
+                } else {
+                    VERSION_MAX
+                },
+            };
+            let (channel, submitted) = mpsc::unbounded_channel();
+            tokio::spawn(sender.run(submitted));
+            channel
+        });
+        let _ = channel.send(Submitted {
+            peer,
+            partition,
+            records,
+            since: Instant::now(),
+            reply_to,
+        });
+        Response::Pending(reply)
+    }
+}
+
+struct Sender {
+    settings: ProducerSettings,
+    timeout: Duration,
+    version_max: i16,
+}
+
+impl Sender {
+    async fn run(self, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
+        let (mut queue, mut in_flight) = (Vec::new(), FuturesUnordered::new());
+        loop {
+            while let Ok(batch) = submitted.try_recv() {
+                queue.push(batch);
+            }
+            while !queue.is_empty() && in_flight.len() < self.settings.in_flight_max {
+                in_flight.push(self.send(next_request(&mut queue, self.settings.record_bytes_max)));
+            }
+            tokio::select! {
+                Some(()) = in_flight.next() => {}
+                batch = submitted.recv() => match batch {
+                    Some(batch) => queue.push(batch),
+                    None => return,
+                },
+            }
+            // The tasks of other partitions may be about to submit their batches.
+            yield_now().await;
+        }
+    }
+
+    async fn send(&self, batches: Vec<Submitted>) {
+        let Some(oldest) = batches.first() else {
+            return;
+        };
+        let (peer, limit) = (
+            oldest.peer.clone(),
+            self.timeout.saturating_sub(oldest.since.elapsed()),
+        );
+        let request = self.request(&batches);
+        let result = if self.settings.acks == 0 {
+            peer.send(self.version_max, &request, limit).await.map(|()| None)
+        } else {
+            peer.call_up_to(self.version_max, &request, limit).await.map(Some)
+        };
+        match result.map_err(ClientError::from) {
+            Ok(Some(response)) => reply(&peer, batches, &response),
+            Ok(None) => {
+                for batch in batches {
+                    let _ = batch.reply_to.send(Ok(-1));
+                }
+            }
+            Err(error) => fail(batches, error),
+        }
+    }
+
+    fn request(&self, batches: &[Submitted]) -> Produce {
+        let topics = by_topic(batches.iter().map(|batch| {
+            let data = PartitionProduceData::default()
+                .with_index(batch.partition.partition)
+                .with_records(Some(batch.records.clone()));
+            (&batch.partition, data)
+        }));
+        let topics = topics.map(|(name, data)| {
+            TopicProduceData::default()
+                .with_name(name)
+                .with_partition_data(data)
+        });
+        let transactional_id = self.settings.transactional_id.as_deref();
+        let request = ProduceRequest::default()
+            .with_transactional_id(transactional_id.map(|id| TransactionalId(text(id))))
+            .with_acks(self.settings.acks)
+            .with_timeout_ms(millis(self.timeout))
+            .with_topic_data(topics.collect());
+        let size_bytes = REQUEST_BYTES + batches.iter().map(Submitted::size_bytes).sum::<usize>();
+        Produce { request, size_bytes }
+    }
+}
+
+/// Removes the oldest batch of each partition, as far as they fit into `bytes_max`. The first batch always fits.
+fn next_request(queue: &mut Vec<Submitted>, bytes_max: usize) -> Vec<Submitted> {
+    let (mut partitions, mut bytes) = (BTreeSet::new(), 0);
+    let taken = queue.extract_if(.., |batch| {
+        let is_oldest = partitions.insert(batch.partition.clone());
+        let is_taken = is_oldest && (bytes == 0 || bytes + batch.size_bytes() <= bytes_max);
+        if is_taken {
+            bytes += batch.size_bytes();
+        }
+        is_taken
+    });
+    taken.collect()
+}
+
+fn reply(peer: &Peer, batches: Vec<Submitted>, response: &ProduceResponse) {
+    let mut results: HashMap<(&str, i32), &PartitionProduceResponse> = HashMap::new();
+    for topic in &response.responses {
+        for partition in &topic.partition_responses {
+            results.insert((topic.name.as_str(), partition.index), partition);
+        }
+    }
+    peer.reconnect_if_misrouted(
+        results
+            .values()
+            .filter_map(|result| ErrorCode::from_code(result.error_code)),
+    );
+    for batch in batches {
+        let result = results.get(&(&*batch.partition.topic, batch.partition.partition));
+        if let Some(result) = result.copied().map(base_offset) {
+            let _ = batch.reply_to.send(result);
+        }
+    }
+}
+
+fn base_offset(partition: &PartitionProduceResponse) -> Result<i64, ClientError> {
+    // An earlier attempt has written the batch.
+    if partition.error_code != ErrorCode::DuplicateSequenceNumber.code() {
+        // The message of the partition only counts the record errors (KIP-467).
+        let mut record_errors = partition.record_errors.iter();
+        let reason = record_errors.find_map(|error| error.batch_index_error_message.as_ref());
+        check(partition.error_code, reason.or(partition.error_message.as_ref()))?;
+    }
+    Ok(partition.base_offset)
+}
+
+/// Reports the error of a request for all its batches.
+fn fail(batches: Vec<Submitted>, error: ClientError) {
+    let mut batches = batches.into_iter();
+    let first = batches.next();
+    for batch in batches {
+        let _ = batch.reply_to.send(Err(copy(&error)));
+    }
+    if let Some(first) = first {
+        let _ = first.reply_to.send(Err(error));
+    }
+}
+
+/// Copies the error of a request. Errors of TLS, SASL and the encoding cannot be cloned, and keep only their message.
+fn copy(error: &ClientError) -> ClientError {
+    ClientError::Peer(match error {
+        ClientError::Peer(PeerError::Connect { address, source }) => PeerError::Connect {
+            address: address.clone(),
+            source: io::Error::new(source.kind(), source.to_string()),
+        },
+        ClientError::Peer(PeerError::Disconnected { address, why }) => PeerError::Disconnected {
+            address: address.clone(),
+            why: why.clone(),
+        },
+        ClientError::Peer(PeerError::TimedOut { address }) => PeerError::TimedOut {
+            address: address.clone(),
+        },
+        _ => return api_error(error).into(),
+    })
+}
+
+/// Produce request that is encoded into a buffer of the right size.
+struct Produce {
+    request: ProduceRequest,
+    size_bytes: usize,
+}
+
+impl PeerRequest for Produce {
+    const KEY: i16 = <ProduceRequest as PeerRequest>::KEY;
+    const VERSION_MAX: i16 = VERSION_MAX;
+    type Answer = ProduceResponse;
+
+    fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
+        frame.reserve(self.size_bytes);
+        self.request.write_body(version, frame)
+    }
+}

@@ -1,0 +1,131 @@
+//! The client against brokers with injected faults.
+#![cfg(test)]
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_base::{ErrorCode, TopicPartition};
+use ottla_client::consumer::share::ShareConsumer;
+use ottla_client::producer::{Completed, Record};
+use ottla_client::{Client, ClientSettings, GroupConsumer, NewTopic, Producer, ProducerSettings};
+use ottla_config::ClientConfig;
+use ottla_testing::{Cluster, Fault};
+use parking_lot::Mutex;
+
+const PARTITIONS: i32 = 4;
+const RECORDS: i64 = 200;
+
+/// Fails to compile if a future cannot be used in a task.
+#[test]
+fn futures_are_send() {
+    fn send(_: impl Send) {}
+    let _ = |client: &Client, partition: &TopicPartition| {
+        send(Client::connect(client.settings().clone()));
+        send(client.describe_nodes(true));
+        send(client.create_topic(&NewTopic::default(), false));
+        send(client.topic_configs(&[], None));
+        send(client.delete_records(&BTreeMap::new()));
+        send(client.reassign(&BTreeMap::new(), true));
+        send(client.log_dirs(1));
+        send(client.describe_groups(&[]));
+        send(client.describe_share_groups(&[]));
+        send(client.describe_streams_group(""));
+        send(client.committed_offsets(&[]));
+        send(client.producers(partition, None));
+        send(client.delete_acls(&[]));
+        send(client.quotas(&[]));
+        send(client.scram_users(&[]));
+        send(client.tokens(&[]));
+        send(client.describe_quorum());
+        send(client.features(None));
+    };
+    let _ = |producer: &Producer<()>, mut group: GroupConsumer, mut share: ShareConsumer| {
+        send(producer.topic(""));
+        send(producer.commit());
+        send(group.next());
+        send(group.close());
+        send(share.poll(std::time::Duration::ZERO));
+        send(share.close());
+    };
+}
+
+/// Writes many small batches, and calls `disturb` while about half of them are queued or in flight. Each record must
+/// have its number as its offset.
+async fn assert_ordered(cluster: &Cluster, replicas: i16, transactional: bool, disturb: impl Fn()) {
+    let mut config = ClientConfig::default();
+    config.set("batch.size", "1");
+    if transactional {
+        config.set("transactional.id", "t");
+    }
+    let settings = ClientSettings::new(&cluster.bootstrap_servers(), &config).unwrap();
+    let client = Arc::new(Client::connect(settings).await.unwrap());
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        partitions: Some(PARTITIONS),
+        replication_factor: Some(replicas),
+        ..NewTopic::default()
+    };
+    client.create_topic(&topic, false).await.unwrap();
+    let written = Arc::new(Mutex::new(Vec::new()));
+    let results = written.clone();
+    let on_completed = move |batch: Completed<'_, i64>| {
+        results
+            .lock()
+            .push((batch.contexts[0], batch.result.map_err(ToString::to_string)));
+    };
+    let settings = ProducerSettings::new(&config).unwrap();
+    let producer = Producer::open(client, settings, on_completed).await.unwrap();
+    let writer = producer.topic("t").await.unwrap();
+    if transactional {
+        producer.begin().unwrap();
+    }
+    for number in 0..RECORDS {
+        for partition in (0..PARTITIONS).map(Some) {
+            writer
+                .send(
+                    Record {
+                        partition,
+                        ..Record::default()
+                    },
+                    number,
+                )
+                .await;
+        }
+    }
+    let total = RECORDS as usize * PARTITIONS as usize;
+    // The runtime has one thread, so the producer only runs while this task yields.
+    while written.lock().len() < total / 2 {
+        tokio::task::yield_now().await;
+    }
+    disturb();
+    producer.flush().await;
+    if transactional {
+        producer.commit().await.unwrap();
+    }
+    assert_eq!(written.lock().len(), total);
+    for (number, offset) in written.lock().iter() {
+        assert_eq!(*offset, Ok(*number));
+    }
+}
+
+#[tokio::test]
+async fn retries_keep_the_order_and_write_no_duplicates() {
+    for transactional in [false, true] {
+        let cluster = Cluster::start(1).unwrap();
+        let inject = || {
+            cluster
+                .inject(Fault::error("Produce", ErrorCode::NotEnoughReplicas))
+                .unwrap();
+            cluster.inject(Fault::drop_response("Produce")).unwrap();
+            cluster.inject(Fault::drop_request("Produce")).unwrap();
+        };
+        assert_ordered(&cluster, 1, transactional, inject).await;
+        assert_eq!(cluster.pending_faults(), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_leader_change_keeps_the_order() {
+    let cluster = Cluster::start(3).unwrap();
+    assert_ordered(&cluster, 3, false, || cluster.kill(2).unwrap()).await;
+}
