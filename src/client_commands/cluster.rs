@@ -7,6 +7,7 @@ use ottla_base::ids::uuid_to_string;
 use ottla_client::quorum::{Endpoint, QuorumReplica};
 use ottla_client::time::now_ms;
 use ottla_client::{Client, ClientError};
+use ottla_client_operations::health::{Health, State};
 use serde::Serialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
@@ -14,7 +15,6 @@ use tokio::time::{Instant, sleep_until};
 use super::CommandError;
 use super::connection::Verbs;
 use super::error::fail_if_any;
-use super::health::{Health, State};
 use super::output::{Output, count, ids, or_dash};
 use super::times::duration_ms;
 

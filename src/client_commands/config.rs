@@ -6,10 +6,11 @@ use clap::Subcommand;
 use ottla_base::ErrorCode;
 use ottla_client::Client;
 use ottla_client::configs::{ConfigEntry, ConfigResource, ConfigSource, ResourceKind};
+use ottla_client_operations::lookup::check_broker;
 use serde::Serialize;
 
 use super::connection::Verbs;
-use super::error::{check_broker, permission};
+use super::error::permission;
 use super::output::Output;
 use super::{CommandError, Confirm, config_changes, units};
 
@@ -253,7 +254,7 @@ impl Resource {
         let ConfigResource { kind, name } = &self.resource;
         match name.parse() {
             Ok(id) if matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger) => {
-                check_broker(client, id)
+                Ok(check_broker(&client.cluster(), id)?)
             }
             _ => Ok(()),
         }

@@ -1,7 +1,6 @@
 //! `ottla consume`: prints the records of topics.
 
 mod group;
-mod last;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -9,18 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use ottla_base::{ErrorCode, TopicPartition};
+use ottla_base::TopicPartition;
 use ottla_client::signals::StopSignal;
 use ottla_client::time::now_ms;
-use ottla_client::{
-    Client, ClientError, Consumer, ConsumerSettings, Isolation, Position, Subscription, Topic, terminal,
-};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use ottla_client::{Client, ConsumerSettings, Isolation, Position, Subscription, Topic, terminal};
+use ottla_client_operations::lookup::find_topic;
+use ottla_client_operations::records::{self, Bound, OutOfRange, RangeReader, RecordRange};
+use tokio::sync::watch;
+use tokio::task::block_in_place;
 
 use super::connection::block_on;
-use super::consume_watch::{find_new_partitions, warn_of_outages};
-use super::error::{missing_topic, permission};
+use super::error::permission;
 use super::record_format;
 use super::record_printer::{RecordOptions, RecordPrinter, output_closed};
 use super::schema_registry::SchemaOptions;
@@ -65,10 +63,10 @@ pub struct Consume {
     /// (2h). With --group, this is only used if the group has no committed offset.
     #[arg(long, visible_alias = "offset", value_name = "WHERE", default_value = "start", value_parser = position,
         allow_hyphen_values = true)]
-    from: From,
+    from: Bound,
     /// Where to stop: end, an offset, or a time.
     #[arg(long, value_name = "WHERE", value_parser = position)]
-    until: Option<From>,
+    until: Option<Bound>,
     /// Exit at the current end. Otherwise, wait for new records, also in new partitions and topics.
     #[arg(short = 'e', long, conflicts_with = "until")]
     exit: bool,
@@ -95,20 +93,13 @@ pub struct Consume {
     connection: Connection,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum From {
-    At(Position),
-    /// This number of records before the end of each partition.
-    BeforeEnd(i64),
-}
-
 /// Parses a position. Like in rpk, `@` can precede a time, also one in milliseconds.
-fn position(text: &str) -> Result<From, String> {
+fn position(text: &str) -> Result<Bound, String> {
     let at = match text {
         "start" | "beginning" | "earliest" | "oldest" => Position::Earliest,
         "end" | "latest" | "newest" => Position::Latest,
         _ => match (text.parse::<i64>(), text.strip_prefix('@')) {
-            (Ok(offset), _) if offset < 0 => return Ok(From::BeforeEnd(offset.saturating_neg())),
+            (Ok(offset), _) if offset < 0 => return Ok(Bound::BeforeEnd(offset.saturating_neg())),
             (Ok(offset), _) => Position::Offset(offset),
             (_, Some(time)) => Position::Time(time.parse().or_else(|_| parse_time(time))?),
             _ => Position::Time(
@@ -116,12 +107,12 @@ fn position(text: &str) -> Result<From, String> {
             ),
         },
     };
-    Ok(From::At(at))
+    Ok(Bound::At(at))
 }
 
 impl Consume {
     pub fn run(self) -> Result<(), CommandError> {
-        if let From::At(Position::Time(at_ms)) = self.from
+        if let Bound::At(Position::Time(at_ms)) = self.from
             && at_ms > now_ms()
         {
             return Err(usage(
@@ -215,7 +206,7 @@ impl Consume {
                 .consume_partitions(partitions, client, settings, printer, stop)
                 .await;
         };
-        for record in last::find(&client, &settings, &partitions, last, printer).await? {
+        for record in records::last(&client, &settings, &partitions, last, printer).await? {
             check_stop(stop)?;
             let record = printer.decoder.decode(record).await?;
             printer.print(&record)?;
@@ -231,58 +222,41 @@ impl Consume {
         printer: &mut RecordPrinter,
         stop: &StopSignal,
     ) -> Result<(), CommandError> {
-        if let From::At(Position::Offset(offset)) = self.from {
-            check_start(&client, &partitions, offset).await?;
+        if let Bound::At(Position::Offset(offset)) = self.from
+            && let Some(outside) = OutOfRange::check(&client, &partitions, offset).await?
+        {
+            check_offset(offset, [outside.end].into_iter())?;
+            if offset > outside.end {
+                return Err(usage(&outside.to_string()));
+            }
+            eprintln!("warning: {outside}");
         }
-        let starts = offsets(&client, &partitions, self.from, &settings).await?;
-        let ends = self.ends(&client, &partitions).await?;
         let until = if self.exit {
-            Some(From::At(Position::Latest))
+            Some(Bound::At(Position::Latest))
         } else {
             self.until
         };
-        let (stops, deadline) = match until {
-            Some(From::At(Position::Time(at_ms))) if at_ms > now_ms() => {
-                let wait = Duration::from_millis((at_ms - now_ms()).unsigned_abs());
-                (BTreeMap::new(), Some(Instant::now() + wait))
-            }
-            Some(until) => (offsets(&client, &partitions, until, &settings).await?, None),
-            None => (BTreeMap::new(), None),
-        };
-        let mut consumer = Consumer::new(client.clone(), settings);
-        let (sender, added) = mpsc::channel(1);
-        let has_new = stops.is_empty() && self.partitions.is_empty();
-        let subscription = self.subscription()?;
-        let known = partitions.into_iter().collect();
-        let outage = consumer.outage();
-        for (partition, start) in starts {
-            let end = stops.get(&partition).copied();
-            consumer.assign(partition, Position::Offset(start), end);
+        // Found before the range, so that records written meanwhile are not taken for an open transaction.
+        let latest = Bound::At(Position::Latest);
+        let watched = if self.exit { &partitions[..] } else { &[] };
+        let ends = records::offsets(&client, watched, latest, Isolation::ReadUncommitted).await?;
+        let range = RecordRange::new(&client, &partitions, self.from, until, settings.isolation).await?;
+        if let Some(Bound::At(Position::Offset(offset))) = until {
+            check_offset(offset, range.stops.values().copied())?;
         }
+        let growing = Some(self.subscription()?).filter(|_| self.partitions.is_empty());
+        let mut reader = RangeReader::new(client.clone(), settings, &range, growing);
+        let outage = reader.outage();
         tokio::select! {
-            result = self.follow(&mut consumer, added, printer, stop) => result?,
-            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
-            () = find_new_partitions(&client, &subscription, known, sender), if has_new => {}
+            result = self.follow(&mut reader, printer, stop) => result?,
             topic = self.deleted_topic(&client, outage) => {
                 return Err(CommandError::Failed(format!("topic {topic} was deleted")));
             }
         }
         if !self.is_limit_reached(printer) {
-            warn_of_open_transactions(&stops, &ends);
+            warn_of_open_transactions(&range.stops, &ends);
         }
         Ok(())
-    }
-
-    /// Returns the ends of the partitions, including open transactions, if the command exits there.
-    async fn ends(
-        &self,
-        client: &Client,
-        partitions: &[TopicPartition],
-    ) -> Result<BTreeMap<TopicPartition, i64>, CommandError> {
-        let partitions = partitions.iter().filter(|_| self.exit);
-        let latest = partitions.map(|partition| (partition.clone(), Position::Latest));
-        let latest = latest.collect();
-        Ok(client.find_positions(&latest, Isolation::ReadUncommitted).await?)
     }
 
     /// Waits until the only topic is deleted. Prints warnings of outages.
@@ -301,33 +275,22 @@ impl Consume {
         std::future::pending().await
     }
 
-    /// Prints records until the end or the limit. Reads partitions that are `added` from their start.
+    /// Prints records until the end or the limit.
     async fn follow(
         &self,
-        consumer: &mut Consumer,
-        mut added: mpsc::Receiver<TopicPartition>,
+        reader: &mut RangeReader,
         printer: &mut RecordPrinter,
         stop: &StopSignal,
     ) -> Result<(), CommandError> {
         while !self.is_limit_reached(printer) {
             check_stop(stop)?;
-            if let Ok(partition) = added.try_recv() {
-                consumer.assign(partition, Position::Earliest, None);
-            }
-            let record = match consumer.next_ready()? {
+            let record = match reader.next_ready()? {
                 Some(record) => record,
                 None => {
                     printer.flush()?;
-                    tokio::select! {
-                        biased;
-                        Some(partition) = added.recv() => {
-                            consumer.assign(partition, Position::Earliest, None);
-                            continue;
-                        }
-                        record = consumer.next() => match record? {
-                            Some(record) => record,
-                            None => break,
-                        }
+                    match reader.next().await? {
+                        Some(record) => record,
+                        None => break,
                     }
                 }
             };
@@ -365,16 +328,7 @@ impl Consume {
                 topics.push(find_topic(client, name).await?);
             }
         }
-        let mut partitions: Vec<TopicPartition> = topics.iter().flat_map(Topic::topic_partitions).collect();
-        partitions.retain(|found| self.partitions.is_empty() || self.partitions.contains(&found.partition));
-        match self
-            .partitions
-            .iter()
-            .find(|index| !partitions.iter().any(|p| p.partition == **index))
-        {
-            Some(missing) => Err(usage(&format!("there is no partition {missing}"))),
-            None => Ok(partitions),
-        }
+        Ok(records::select_partitions(&topics, &self.partitions)?)
     }
 }
 
@@ -396,85 +350,20 @@ fn warn_of_open_transactions(stops: &BTreeMap<TopicPartition, i64>, ends: &BTree
     }
 }
 
-/// Fails if all partitions end before the offset. Warns if its record has been deleted in all of them.
-async fn check_start(
+/// Prints a warning for each outage. Returns the topic if it has been deleted.
+async fn warn_of_outages(
     client: &Client,
-    partitions: &[TopicPartition],
-    offset: i64,
-) -> Result<(), CommandError> {
-    let find = async |position: Position| {
-        let targets = partitions.iter().map(|partition| (partition.clone(), position));
-        client
-            .find_positions(&targets.collect(), Isolation::ReadUncommitted)
-            .await
+    outage: watch::Receiver<Option<TopicPartition>>,
+) -> Result<String, watch::error::RecvError> {
+    // Standard error can be a full pipe, and the worker thread also sends the heartbeats of a group member.
+    let warn = |partition: &TopicPartition| {
+        block_in_place(|| eprintln!("warning: the leader of {partition} does not respond; retrying"));
     };
-    let (starts, ends) = (find(Position::Earliest).await?, find(Position::Latest).await?);
-    check_offset(offset, ends.values().copied())?;
-    let (Some(start), Some(end)) = (starts.values().min(), ends.values().max()) else {
-        return Ok(());
-    };
-    let owner = match partitions {
-        [partition] => partition.to_string(),
-        _ => "the partitions".to_owned(),
-    };
-    let problem =
-        format!("offset {offset} is out of range: the offsets of {owner} start at {start} and end at {end}");
-    if offset > *end {
-        return Err(usage(&problem));
-    }
-    if offset < *start {
-        eprintln!("warning: {problem}");
-    }
-    Ok(())
-}
-
-/// Converts a position to offsets that exist.
-async fn offsets(
-    client: &Client,
-    partitions: &[TopicPartition],
-    from: From,
-    settings: &ConsumerSettings,
-) -> Result<BTreeMap<TopicPartition, i64>, CommandError> {
-    let find = async |position: Position| {
-        let targets = partitions.iter().map(|partition| (partition.clone(), position));
-        client
-            .find_positions(&targets.collect(), settings.isolation)
-            .await
-    };
-    let (requested, is_from_end) = match from {
-        From::At(Position::Offset(offset)) => (offset, false),
-        From::BeforeEnd(count) => (count, true),
-        From::At(position) => return Ok(find(position).await?),
-    };
-    let (first, mut offsets) = (find(Position::Earliest).await?, find(Position::Latest).await?);
-    if !is_from_end {
-        check_offset(requested, offsets.values().copied())?;
-    }
-    for (partition, offset) in &mut offsets {
-        let start = if is_from_end {
-            offset.saturating_sub(requested)
-        } else {
-            requested.min(*offset)
-        };
-        *offset = start.max(first.get(partition).copied().unwrap_or(0));
-    }
-    Ok(offsets)
+    records::watch_outages(client, outage, warn).await
 }
 
 fn usage(message: &str) -> CommandError {
     CommandError::Usage(message.to_owned())
-}
-
-/// Returns a topic, or an error that says what to do about a wrong name.
-pub async fn find_topic(client: &Client, name: &str) -> Result<Topic, CommandError> {
-    let topic = client.topic(name).await;
-    match topic.as_ref().err().and_then(ClientError::code) {
-        Some(ErrorCode::UnknownTopicOrPartition) => Err(missing_topic(client, name).await),
-        Some(ErrorCode::InvalidTopicException) => Err(CommandError::Usage(format!(
-            "{name} is not a valid topic name. For a regular expression, use --regex"
-        ))),
-        _ => Ok(topic?),
-    }
 }
 
 #[cfg(test)]
@@ -483,11 +372,14 @@ mod tests {
 
     #[test]
     fn positions_are_parsed() {
-        assert_eq!(position("start"), Ok(From::At(Position::Earliest)));
-        assert_eq!(position("100"), Ok(From::At(Position::Offset(100))));
-        assert_eq!(position("-10"), Ok(From::BeforeEnd(10)));
-        assert_eq!(position("@1000"), Ok(From::At(Position::Time(1000))));
-        assert_eq!(position("1970-01-01T00:01"), Ok(From::At(Position::Time(60_000))));
+        assert_eq!(position("start"), Ok(Bound::At(Position::Earliest)));
+        assert_eq!(position("100"), Ok(Bound::At(Position::Offset(100))));
+        assert_eq!(position("-10"), Ok(Bound::BeforeEnd(10)));
+        assert_eq!(position("@1000"), Ok(Bound::At(Position::Time(1000))));
+        assert_eq!(
+            position("1970-01-01T00:01"),
+            Ok(Bound::At(Position::Time(60_000)))
+        );
         assert!(position("tomorrow").is_err());
     }
 }

@@ -4,8 +4,9 @@ use std::io;
 use std::process::ExitCode;
 
 use ottla_base::ErrorCode;
-use ottla_client::{ApiError, Client, ClientError, join};
-use ottla_config::{StartError, nearest_key};
+use ottla_client::{ApiError, ClientError, join};
+use ottla_client_operations::OperationError;
+use ottla_config::StartError;
 use ottla_peers::PeerError;
 
 /// Reason why a command fails. The message says what to do if that is not obvious.
@@ -72,36 +73,12 @@ pub fn missing(noun: &str, name: &str) -> CommandError {
     ))
 }
 
-/// Like [`missing`] for a topic, with a similar name if the cluster has one.
-pub async fn missing_topic(client: &Client, name: &str) -> CommandError {
-    let topics = client.all_topics().await.unwrap_or_default();
-    let names = topics.iter().map(|topic| topic.name.as_str());
-    match nearest_key(name, names.filter(|other| *other != name)) {
-        Some(similar) => {
-            CommandError::Failed(format!("topic {name} does not exist; did you mean {similar}?"))
-        }
-        None => missing("topic", name),
-    }
-}
-
 /// Fails if there are failures. They are printed on a line each.
 pub fn fail_if_any(failures: &[String]) -> Result<(), CommandError> {
     if failures.is_empty() {
         return Ok(());
     }
     Err(CommandError::Failed(failures.join("\n")))
-}
-
-/// Fails if a broker is not running. Otherwise, the client would wait for it.
-pub fn check_broker(client: &Client, id: i32) -> Result<(), CommandError> {
-    let cluster = client.cluster();
-    if cluster.nodes.contains_key(&id) {
-        return Ok(());
-    }
-    let ids = join(cluster.nodes.keys(), ", ");
-    Err(CommandError::Failed(format!(
-        "broker {id} is not running. Running brokers: {ids}"
-    )))
 }
 
 /// Returns the names of the successful changes, and an error message for each of the others.
@@ -181,6 +158,34 @@ impl std::fmt::Display for CommandError {
 impl From<ClientError> for CommandError {
     fn from(error: ClientError) -> Self {
         Self::Client(error)
+    }
+}
+
+impl From<OperationError> for CommandError {
+    /// Adds the commands and options that help.
+    fn from(error: OperationError) -> Self {
+        match error {
+            OperationError::Client(error) => Self::Client(error),
+            OperationError::Invalid(message) => Self::Usage(message),
+            OperationError::UnknownTopic { name, similar: None } => missing("topic", &name),
+            OperationError::UnknownTopic {
+                similar: Some(ref similar),
+                ..
+            } => Self::Failed(format!("{error}; did you mean {similar}?")),
+            OperationError::InvalidTopicName(_) => {
+                Self::Usage(format!("{error}. For a regular expression, use --regex"))
+            }
+            OperationError::UnknownGroup(id) => missing("group", &id),
+            OperationError::GroupHasMembers { ref id, .. } => Self::Failed(format!(
+                "{error}. Stop the consumers first. Show them with: ottla group describe {id}"
+            )),
+            OperationError::NoCommittedOffsets(_) => {
+                Self::Usage(format!("{error}. Name the topics with --topic"))
+            }
+            OperationError::Failed(_) | OperationError::BrokerNotRunning { .. } => {
+                Self::Failed(error.to_string())
+            }
+        }
     }
 }
 

@@ -1,14 +1,12 @@
 //! `ottla group`: lists, describes, moves and deletes groups of all types.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use clap::{Args, Subcommand};
-use ottla_base::{ErrorCode, TopicPartition};
-use ottla_client::{Client, ClientError, Group, GroupKind, GroupMember, GroupState, terminal};
+use ottla_client::{Client, GroupKind, GroupState, terminal};
+use ottla_client_operations::groups::{self, GroupView, MemberView, PartitionView};
 use serde::Serialize;
 
 use super::connection::Verbs;
-use super::error::{fail_if_any, missing, permission, split_results};
+use super::error::{fail_if_any, permission, split_results};
 use super::group_seek::Seek;
 use super::output::{Output, Table, count, or_dash};
 use super::{CommandError, Confirm, group_offsets};
@@ -80,49 +78,6 @@ fn state(name: &str) -> Result<GroupState, &'static str> {
 }
 
 #[derive(Serialize)]
-struct ListedGroup {
-    group: String,
-    r#type: String,
-    protocol: String,
-    state: &'static str,
-}
-
-/// A described group. Its partitions have the member that reads them.
-#[derive(Serialize)]
-struct GroupView {
-    group: String,
-    r#type: String,
-    state: &'static str,
-    coordinator: String,
-    assignor: String,
-    /// Sum over all partitions. `None` if a partition has no committed offset.
-    lag: Option<i64>,
-    members: Vec<MemberView>,
-    partitions: Vec<PartitionView>,
-}
-
-#[derive(Serialize)]
-struct MemberView {
-    id: String,
-    instance_id: Option<String>,
-    client_id: String,
-    host: String,
-    partitions: usize,
-}
-
-#[derive(Serialize)]
-struct PartitionView {
-    topic: String,
-    partition: i32,
-    /// Offset of the next record that the group reads.
-    offset: Option<i64>,
-    end: Option<i64>,
-    lag: Option<i64>,
-    /// Id of the member.
-    member: Option<String>,
-}
-
-#[derive(Serialize)]
 struct Deleted {
     group: String,
 }
@@ -166,19 +121,7 @@ impl Verbs for Verb {
 }
 
 async fn list(client: &Client, output: Output, filter: &Filter) -> Result<(), CommandError> {
-    let groups = client.list_groups().await?.into_iter().filter(|group| {
-        // Brokers that do not report the type only have classic groups.
-        let kind = group.kind.unwrap_or(GroupKind::Classic);
-        filter.kind.is_none_or(|expected| kind == expected)
-            && filter.state.is_none_or(|state| group.state == Some(state))
-    });
-    let groups = groups.map(|group| ListedGroup {
-        group: group.id,
-        r#type: kind_name(group.kind.unwrap_or(GroupKind::Classic)),
-        protocol: group.protocol,
-        state: group.state.map_or("Unknown", GroupState::name),
-    });
-    let groups: Vec<ListedGroup> = groups.collect();
+    let groups = groups::list(client, filter.kind, filter.state).await?;
     output.list(&groups, |table| {
         table
             .column("GROUP", |group| &group.group)
@@ -191,8 +134,7 @@ async fn list(client: &Client, output: Output, filter: &Filter) -> Result<(), Co
 async fn describe(client: &Client, output: Output, ids: &[String]) -> Result<(), CommandError> {
     let mut views = Vec::new();
     for id in ids {
-        let group = find(client, id).await?;
-        views.push(view(client, group).await?);
+        views.push(groups::describe(client, id).await?);
     }
     output.print(&views, || {
         for (index, view) in views.iter().enumerate() {
@@ -202,108 +144,6 @@ async fn describe(client: &Client, output: Output, ids: &[String]) -> Result<(),
             print(view);
         }
     })
-}
-
-fn kind_name(kind: GroupKind) -> String {
-    kind.name().to_lowercase()
-}
-
-/// Describes a group of any type.
-pub async fn find(client: &Client, id: &str) -> Result<Group, CommandError> {
-    match client.describe_groups(&[id]).await?.remove(id) {
-        Some(Ok(group)) if group.state != GroupState::Dead => return Ok(group),
-        Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => return Err(error.into()),
-        _ => {}
-    }
-    // Brokers without share groups and streams groups refuse these requests.
-    if let Ok(mut groups) = client.describe_share_groups(&[id]).await
-        && let Some(Ok(group)) = groups.remove(id)
-    {
-        return Ok(group);
-    }
-    if let Ok(group) = client.describe_streams_group(id).await {
-        return Ok(group.as_group());
-    }
-    Err(missing("group", id))
-}
-
-/// Explains why a group cannot be changed.
-pub fn has_members(group: &Group) -> CommandError {
-    let (id, count) = (&group.id, group.members.len());
-    let members = if count == 1 { "a member" } else { "members" };
-    CommandError::Failed(format!(
-        "group {id} has {members}. Stop the consumers first. Show them with: ottla group describe {id}"
-    ))
-}
-
-/// Committed offsets and lag of a partition.
-type Positions = BTreeMap<TopicPartition, (Option<i64>, Option<i64>)>;
-
-async fn view(client: &Client, group: Group) -> Result<GroupView, ClientError> {
-    let assigned = group
-        .members
-        .iter()
-        .flat_map(|member| member.assignment.iter().cloned());
-    let mut partitions: BTreeSet<TopicPartition> = assigned.collect();
-    let positions: Positions = if group.kind == GroupKind::Share {
-        let offsets = client.share_offsets(&group.id).await?.into_iter();
-        let offsets = offsets.filter_map(|(partition, offset)| Some((partition, offset.ok()?)));
-        offsets
-            .map(|(partition, offset)| (partition, (offset.start, offset.lag)))
-            .collect()
-    } else {
-        let committed = client.group_offsets(&group.id).await?.into_iter();
-        committed
-            .map(|(partition, committed)| (partition, (Some(committed.offset), None)))
-            .collect()
-    };
-    partitions.extend(positions.keys().cloned());
-    let ends = client.end_offsets(&partitions).await?;
-    let member = |partition: &TopicPartition| {
-        let members = group.members.iter();
-        // Several members of a share group can read the same partition.
-        let mut readers = members.filter(|member| member.assignment.contains(partition));
-        let first = readers.next()?;
-        readers.next().is_none().then(|| first.id.clone())
-    };
-    let partitions = partitions.iter().map(|partition| {
-        let (offset, lag) = positions.get(partition).copied().unwrap_or_default();
-        let end = ends.get(partition).copied();
-        PartitionView {
-            topic: partition.topic.to_string(),
-            partition: partition.partition,
-            offset,
-            end,
-            lag: lag.or_else(|| Some(end? - offset?)),
-            member: member(partition),
-        }
-    });
-    let partitions: Vec<PartitionView> = partitions.collect();
-    let address = &group.coordinator.address;
-    Ok(GroupView {
-        r#type: kind_name(group.kind),
-        state: group.state.name(),
-        coordinator: format!("{address} (broker {})", group.coordinator.id),
-        assignor: group.assignor,
-        lag: partitions
-            .iter()
-            .map(|partition| partition.lag)
-            .sum::<Option<i64>>()
-            .filter(|_| !partitions.is_empty()),
-        members: group.members.into_iter().map(member_view).collect(),
-        partitions,
-        group: group.id,
-    })
-}
-
-fn member_view(member: GroupMember) -> MemberView {
-    MemberView {
-        partitions: member.assignment.len(),
-        id: member.id,
-        instance_id: member.instance_id,
-        client_id: member.client_id,
-        host: member.host.trim_start_matches('/').to_owned(),
-    }
 }
 
 /// Describes the lag of a group. Without a committed offset, it depends on the settings of the consumers.
@@ -382,10 +222,7 @@ async fn delete(
     confirm: Confirm,
 ) -> Result<(), CommandError> {
     for id in ids {
-        let group = find(client, id).await?;
-        if !group.members.is_empty() {
-            return Err(has_members(&group));
-        }
+        groups::check_empty(&groups::find(client, id).await?)?;
     }
     let deleted = |ids: &[String]| -> Vec<Deleted> {
         let ids = ids.iter().cloned();

@@ -2,11 +2,10 @@
 
 use ottla_base::TopicPartition;
 use ottla_client::{ApiError, Client, ClientError, GroupKind};
+use ottla_client_operations::groups::{find, offsets as committed_offsets};
 use serde::Serialize;
 
 use super::error::fail_if_any;
-use super::group::find;
-use super::group_seek::share_offsets;
 use super::output::Output;
 use super::{CommandError, Confirm};
 
@@ -30,11 +29,7 @@ pub async fn delete(
     let mut selected = Vec::new();
     for group in groups {
         let is_share = find(client, group).await?.kind == GroupKind::Share;
-        let committed = if is_share {
-            share_offsets(client, group).await?
-        } else {
-            client.group_offsets(group).await?
-        };
+        let committed = committed_offsets(client, group, is_share).await?;
         for topic in topics {
             let partitions = committed.keys().filter(|name| *name.topic == **topic);
             let partitions: Vec<i32> = partitions.map(|name| name.partition).collect();

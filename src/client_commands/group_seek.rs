@@ -5,13 +5,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ottla_base::TopicPartition;
-use ottla_client::{
-    Adjustment, Client, CommittedOffsets, GroupKind, GroupPosition, NewOffset, NewOffsets, OffsetAndEpoch,
-    topic_names,
-};
-use serde::Serialize;
+use ottla_client::{Client, GroupPosition};
+use ottla_client_operations::seek::{Move, SeekPlan, Target};
 
-use super::group::{find, has_members};
 use super::output::{Output, Table, count, or_dash};
 use super::times::{check_offset, parse_time};
 use super::{CommandError, Confirm};
@@ -57,17 +53,6 @@ pub struct Seek {
     confirm: Confirm,
 }
 
-/// New offset of the group in a partition.
-#[derive(Serialize)]
-struct Move {
-    topic: String,
-    partition: i32,
-    old_offset: Option<i64>,
-    new_offset: i64,
-    /// Reason why this is not the requested offset.
-    note: Option<String>,
-}
-
 fn position(text: &str) -> Result<GroupPosition, String> {
     let number = text.parse::<i64>();
     match (text, number) {
@@ -84,138 +69,28 @@ fn position(text: &str) -> Result<GroupPosition, String> {
 impl Seek {
     pub async fn run(&self, client: &Client, output: Output) -> Result<(), CommandError> {
         let id = &self.group;
-        // A group that does not exist is created with its first offsets.
-        let group = match find(client, id).await {
-            Ok(group) => Some(group),
-            Err(error @ CommandError::Client(_)) => return Err(error),
-            Err(_) => None,
+        let target = match self.to {
+            Some(position) => Target::Position {
+                position,
+                topics: self.topics.clone(),
+            },
+            None => Target::Offsets(read_offsets(self.from_file.as_deref().unwrap_or(Path::new("")))?),
         };
-        if let Some(group) = &group
-            && !group.members.is_empty()
-        {
-            return Err(has_members(group));
-        }
-        let is_share = group.is_some_and(|group| group.kind == GroupKind::Share);
-        let committed = if is_share {
-            share_offsets(client, id).await?
-        } else {
-            client.group_offsets(id).await?
-        };
-        let mut offsets = self.new_offsets(client, &committed).await?;
+        let plan = SeekPlan::new(client, id, &target).await?;
         if let Some(GroupPosition::Offset(offset)) = self.to {
-            check_offset(offset, offsets.values().map(|new| new.offset))?;
+            check_offset(offset, plan.largest_offset.into_iter())?;
         }
-        offsets.retain(|partition, new| {
-            committed
-                .get(partition)
-                .is_none_or(|old| old.offset != new.offset)
-        });
-        let moves: Vec<Move> = offsets
-            .iter()
-            .map(|offset| Move::new(offset, &committed))
-            .collect();
+        let moves = &plan.moves;
         if moves.is_empty() {
-            return output.print(&moves, || println!("group {id} is already at this position"));
+            return output.print(moves, || println!("group {id} is already at this position"));
         }
-        if self.confirm.ask(client, output, &moves, &table(&moves))? {
-            let moved: BTreeMap<TopicPartition, i64> = offsets
-                .into_iter()
-                .map(|(partition, new)| (partition, new.offset))
-                .collect();
-            if is_share {
-                client.alter_share_offsets(id, &moved).await?;
-            } else {
-                client.commit_offsets(id, &moved).await?;
-            }
-            output.print(&moves, || {
-                println!("moved group {id} in {}", count(moved.len(), "partition"));
+        if self.confirm.ask(client, output, moves, &table(moves))? {
+            plan.apply(client).await?;
+            output.print(moves, || {
+                println!("moved group {id} in {}", count(moves.len(), "partition"));
             })?;
         }
         Ok(())
-    }
-
-    async fn new_offsets(
-        &self,
-        client: &Client,
-        committed: &CommittedOffsets,
-    ) -> Result<NewOffsets, CommandError> {
-        let Some(position) = self.to else {
-            let requested = read_offsets(self.from_file.as_deref().unwrap_or(Path::new("")))?;
-            return Ok(client.within_log(&requested).await?);
-        };
-        let mut partitions = Vec::new();
-        for topic in &self.topics {
-            let (name, indexes) = match topic.split_once(':') {
-                Some((name, indexes)) => (name, Some(indexes)),
-                None => (topic.as_str(), None),
-            };
-            let described = client.topic(name).await;
-            let described =
-                described.map_err(|error| CommandError::Failed(format!("topic {name}: {error}")))?;
-            let Some(indexes) = indexes else {
-                partitions.extend(described.topic_partitions());
-                continue;
-            };
-            for index in indexes.split(',') {
-                let found = index.parse().ok().and_then(|index| described.partition(index));
-                let missing = || CommandError::Usage(format!("topic {name} has no partition {index}"));
-                partitions.push(TopicPartition::new(name, found.ok_or_else(missing)?.index));
-            }
-        }
-        match position {
-            _ if !self.topics.is_empty() => {}
-            GroupPosition::ShiftBy(_) => partitions.extend(committed.keys().cloned()),
-            _ => {
-                // Partitions without a committed offset, such as new ones, are moved as well.
-                let names = topic_names(committed.keys());
-                for (_, topic) in client.retry(|| client.topics(&names)).await? {
-                    partitions.extend(topic?.topic_partitions());
-                }
-            }
-        }
-        if partitions.is_empty() {
-            return Err(CommandError::Usage(format!(
-                "group {} has no committed offsets. Name the topics with --topic",
-                self.group
-            )));
-        }
-        let offsets = client.group_position(position, &partitions, committed).await?;
-        match partitions
-            .iter()
-            .find(|partition| !offsets.contains_key(partition))
-        {
-            Some(partition) => Err(CommandError::Usage(format!(
-                "group {} has no committed offset in {partition}, from which it could be moved",
-                self.group
-            ))),
-            None => Ok(offsets),
-        }
-    }
-}
-
-/// Returns the start offsets of a share group.
-pub async fn share_offsets(client: &Client, group: &str) -> Result<CommittedOffsets, CommandError> {
-    let offsets = client.share_offsets(group).await?.into_iter();
-    let offsets = offsets.filter_map(|(partition, offset)| {
-        let offset = offset.ok()?;
-        let committed = OffsetAndEpoch {
-            offset: offset.start?,
-            leader_epoch: offset.leader_epoch,
-        };
-        Some((partition, committed))
-    });
-    Ok(offsets.collect())
-}
-
-impl Move {
-    fn new((partition, new): (&TopicPartition, &NewOffset), committed: &CommittedOffsets) -> Self {
-        Self {
-            topic: partition.topic.to_string(),
-            partition: partition.partition,
-            old_offset: committed.get(partition).map(|committed| committed.offset),
-            new_offset: new.offset,
-            note: new.adjustment.as_ref().map(note),
-        }
     }
 }
 
@@ -233,14 +108,6 @@ fn table(moves: &[Move]) -> Vec<String> {
         table = table.column("NOTE", |row| row.note.as_deref().unwrap_or_default());
     }
     table.lines()
-}
-
-fn note(adjustment: &Adjustment) -> String {
-    match adjustment {
-        Adjustment::BeforeStart(requested) => format!("{requested} is before the start of the log"),
-        Adjustment::AfterEnd(requested) => format!("{requested} is after the end of the log"),
-        Adjustment::NoLaterRecord => "no later record".to_owned(),
-    }
 }
 
 fn read_offsets(file: &Path) -> Result<BTreeMap<TopicPartition, i64>, CommandError> {

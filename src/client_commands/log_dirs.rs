@@ -1,15 +1,9 @@
 //! `ottla log-dirs`: disk usage of brokers and topics.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
-
 use clap::Args;
-use ottla_client::check;
-use serde::Serialize;
+use ottla_client_operations::log_dirs::{by_topic, usage};
 
 use super::connection::block_on;
-use super::consume::find_topic;
-use super::error::check_broker;
 use super::output::Output;
 use super::{CommandError, Connection};
 
@@ -41,42 +35,11 @@ pub struct LogDirs {
     output: Output,
 }
 
-#[derive(Serialize)]
-struct Directory {
-    broker: i32,
-    path: String,
-    state: String,
-    replicas: usize,
-    used_bytes: i64,
-    /// Of the disk. `None` before Kafka 3.3.
-    free_bytes: Option<i64>,
-    total_bytes: Option<i64>,
-}
-
-#[derive(Serialize)]
-struct Replica {
-    broker: i32,
-    path: String,
-    topic: String,
-    partition: i32,
-    bytes: i64,
-    lag: i64,
-    /// Whether the replica is being copied into this directory.
-    future: bool,
-}
-
-/// Sums over all replicas of a topic.
-#[derive(Default, Serialize)]
-struct TopicUsage {
-    topic: String,
-    replicas: usize,
-    bytes: i64,
-}
-
 impl LogDirs {
     pub fn run(self) -> Result<(), CommandError> {
         block_on(async {
-            let (mut directories, replicas) = self.read().await?;
+            let client = self.connection.connect().await?;
+            let (directories, replicas) = usage(&client, &self.brokers, &self.topics).await?;
             if self.by_topic {
                 return self.output.list(&by_topic(&replicas), |table| {
                     table
@@ -99,7 +62,6 @@ impl LogDirs {
                         })
                 });
             }
-            directories.sort_by(|a, b| (a.broker, &a.path).cmp(&(b.broker, &b.path)));
             self.output.list(&directories, |table| {
                 table
                     .column("BROKER", |dir| dir.broker)
@@ -112,73 +74,6 @@ impl LogDirs {
             })
         })
     }
-
-    async fn read(&self) -> Result<(Vec<Directory>, Vec<Replica>), CommandError> {
-        let client = self.connection.connect().await?;
-        let mut brokers: BTreeSet<i32> = self.brokers.iter().copied().collect();
-        if brokers.is_empty() {
-            brokers = client.cluster().nodes.keys().copied().collect();
-        }
-        let is_wanted = |name: &String| self.topics.is_empty() || self.topics.contains(name);
-        let (mut directories, mut replicas) = (Vec::new(), Vec::new());
-        for broker in &brokers {
-            check_broker(&client, *broker)?;
-        }
-        for broker in brokers {
-            for dir in client.log_dirs(broker).await? {
-                let found = dir.topics.iter().filter(|topic| is_wanted(&topic.name));
-                let before = replicas.len();
-                replicas.extend(found.flat_map(|topic| {
-                    topic.partitions.iter().map(|partition| Replica {
-                        broker,
-                        path: dir.log_dir.clone(),
-                        topic: topic.name.clone(),
-                        partition: partition.partition_index,
-                        bytes: partition.partition_size,
-                        lag: partition.offset_lag,
-                        future: partition.is_future_key,
-                    })
-                }));
-                let found = replicas.get(before..).unwrap_or_default();
-                let known = |bytes: i64| Some(bytes).filter(|bytes| *bytes >= 0);
-                directories.push(Directory {
-                    broker,
-                    state: match check(dir.error_code, None) {
-                        Err(error) => format!("failed: {error}"),
-                        Ok(()) if dir.is_cordoned => "cordoned".to_owned(),
-                        Ok(()) => "online".to_owned(),
-                    },
-                    replicas: found.len(),
-                    used_bytes: found.iter().map(|replica| replica.bytes).sum(),
-                    free_bytes: known(dir.usable_bytes),
-                    total_bytes: known(dir.total_bytes),
-                    path: dir.log_dir,
-                });
-            }
-        }
-        for name in &self.topics {
-            if !replicas.iter().any(|replica| replica.topic == *name) {
-                find_topic(&client, name).await?;
-            }
-        }
-        replicas.sort_by(|a, b| {
-            (&a.topic, a.partition, a.broker, &a.path).cmp(&(&b.topic, b.partition, b.broker, &b.path))
-        });
-        Ok((directories, replicas))
-    }
-}
-
-fn by_topic(replicas: &[Replica]) -> Vec<TopicUsage> {
-    let mut topics: BTreeMap<&str, TopicUsage> = BTreeMap::new();
-    for replica in replicas {
-        let usage = topics.entry(&replica.topic).or_default();
-        usage.topic.clone_from(&replica.topic);
-        usage.replicas += 1;
-        usage.bytes += replica.bytes;
-    }
-    let mut topics: Vec<TopicUsage> = topics.into_values().collect();
-    topics.sort_by_key(|usage| Reverse(usage.bytes));
-    topics
 }
 
 /// Formats a number of bytes with a binary unit.

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, stdout};
 
 use clap::{Args, ValueEnum};
+pub use ottla_client::count;
 use ottla_client::{join, terminal};
 use serde::Serialize;
 use serde_json::Value;
@@ -114,12 +115,6 @@ impl<'a, T> Table<'a, T> {
 /// Returns the value as text, or a dash.
 pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
-}
-
-/// Formats a number of things, such as `1 partition` or `2 partitions`.
-pub fn count(count: usize, what: &str) -> String {
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {what}{plural}")
 }
 
 /// Formats ids, separated by commas.

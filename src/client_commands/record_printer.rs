@@ -10,7 +10,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Args, Command, ValueEnum};
-use ottla_client::terminal;
+use ottla_client::{ConsumedRecord, terminal};
+use ottla_client_operations::records::{HeaderFilter, RecordFilter, RecordMatcher, Undecodable};
 use ottla_pattern::{JavaPattern, Limits, PatternError};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -89,19 +90,8 @@ impl TypedValueParser for OutputParser {
     }
 }
 
-#[derive(Clone, Debug)]
-struct HeaderFilter {
-    name: String,
-    value: Option<JavaPattern>,
-}
-
 fn search_pattern(text: &str) -> Result<JavaPattern, PatternError> {
     JavaPattern::anywhere(text, Limits::RECORDS)
-}
-
-/// Returns false only if the bytes certainly do not match, so that an aborted match hides no record.
-fn may_match(pattern: &JavaPattern, bytes: &[u8]) -> bool {
-    pattern.is_match(&String::from_utf8_lossy(bytes)) != Ok(false)
 }
 
 fn header_filter(text: &str) -> Result<HeaderFilter, String> {
@@ -118,44 +108,10 @@ fn header_filter(text: &str) -> Result<HeaderFilter, String> {
     })
 }
 
-impl RecordOptions {
-    fn matches(&self, consumed: &DecodedRecord) -> bool {
-        let record = &consumed.record;
-        let is_match = |pattern: &JavaPattern, bytes: &Option<bytes::Bytes>| {
-            bytes.as_ref().is_some_and(|bytes| may_match(pattern, bytes))
-        };
-        // Data that cannot be decoded could match.
-        let is_key_match =
-            |pattern| matches!(consumed.key, Decoding::Failed(_)) || is_match(pattern, &record.key);
-        let is_value_match =
-            |pattern| matches!(consumed.value, Decoding::Failed(_)) || is_match(pattern, &record.value);
-        let has_header = |filter: &HeaderFilter| {
-            let mut headers = record.headers.iter();
-            headers.any(|(name, value)| {
-                *name == *filter.name.as_bytes()
-                    && filter
-                        .value
-                        .as_ref()
-                        .is_none_or(|pattern| is_match(pattern, &value))
-            })
-        };
-        self.key.as_ref().is_none_or(is_key_match)
-            && self.value.as_ref().is_none_or(is_value_match)
-            && self.header.iter().all(has_header)
-            && self.grep.as_ref().is_none_or(|pattern| {
-                is_key_match(pattern)
-                    || is_value_match(pattern)
-                    || record
-                        .headers
-                        .iter()
-                        .any(|(name, value)| may_match(pattern, &name) || is_match(pattern, &value))
-            })
-    }
-}
-
 /// Prints records to standard output.
 pub struct RecordPrinter<W: Write = terminal::RecordOutput> {
     options: RecordOptions,
+    filter: RecordFilter,
     out: W,
     buffer: Vec<u8>,
     /// Number of printed records.
@@ -168,6 +124,12 @@ pub struct RecordPrinter<W: Write = terminal::RecordOutput> {
 impl<W: Write> RecordPrinter<W> {
     pub fn new(options: RecordOptions, out: W) -> Self {
         Self {
+            filter: RecordFilter {
+                anywhere: options.grep.clone(),
+                key: options.key.clone(),
+                value: options.value.clone(),
+                headers: options.header.clone(),
+            },
             options,
             out,
             buffer: Vec::new(),
@@ -177,8 +139,12 @@ impl<W: Write> RecordPrinter<W> {
         }
     }
 
-    pub fn matches(&self, record: &DecodedRecord) -> bool {
-        self.options.matches(record)
+    fn matches(&self, record: &DecodedRecord) -> bool {
+        let undecodable = Undecodable {
+            key: matches!(record.key, Decoding::Failed(_)),
+            value: matches!(record.value, Decoding::Failed(_)),
+        };
+        self.filter.matches(&record.record, undecodable)
     }
 
     /// Prints a record if it matches the filters. It is only written after [`Self::flush`].
@@ -220,6 +186,15 @@ impl<W: Write> RecordPrinter<W> {
         }
         let records = count(self.undecoded, "record");
         Err(CommandError::Failed(format!("{records} could not be decoded")))
+    }
+}
+
+impl RecordMatcher for RecordPrinter {
+    type Error = CommandError;
+
+    async fn accepts(&mut self, record: &ConsumedRecord) -> Result<bool, CommandError> {
+        let decoded = self.decoder.decode(record.clone()).await?;
+        Ok(self.matches(&decoded))
     }
 }
 
@@ -351,7 +326,6 @@ fn dump(consumed: &DecodedRecord) -> String {
 mod tests {
     use clap::Parser;
     use ottla_base::TopicPartition;
-    use ottla_client::ConsumedRecord;
     use ottla_storage::batch::{AnyBatch, BatchBuilder, BatchHeader, BatchOptions, records, records_shared};
 
     use super::*;

@@ -1,6 +1,5 @@
 //! `ottla top`: live view of the brokers, topics and groups.
 
-mod measure;
 mod screen;
 mod view;
 
@@ -10,13 +9,13 @@ use std::time::Duration;
 
 use clap::Args;
 use ottla_client::{Client, ClientError};
+use ottla_client_operations::measurement::Measurement;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::connection::block_on;
 use super::output::Output;
 use super::times::parse_seconds;
 use super::{CommandError, Connection};
-use measure::Measurement;
 use screen::{Event, Screen};
 use view::{Order, View};
 

@@ -129,3 +129,15 @@ async fn a_leader_change_keeps_the_order() {
     let cluster = Cluster::start(3).unwrap();
     assert_ordered(&cluster, 3, false, || cluster.kill(2).unwrap()).await;
 }
+
+#[tokio::test]
+async fn an_unreachable_broker_expires_the_known_nodes() {
+    let cluster = Cluster::start(3).unwrap();
+    let bootstrap = cluster.address(1).unwrap().to_string();
+    let settings = ClientSettings::new(&bootstrap, &ClientConfig::default()).unwrap();
+    let client = Client::connect(settings).await.unwrap();
+    cluster.kill(2).unwrap();
+    assert!(client.current_cluster().await.nodes.contains_key(&2));
+    assert!(client.api_versions(Some(2)).await.is_err());
+    assert!(!client.current_cluster().await.nodes.contains_key(&2));
+}

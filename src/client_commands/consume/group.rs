@@ -8,12 +8,14 @@ use ottla_client::signals::StopSignal;
 use ottla_client::{
     Client, ConsumedRecord, ConsumerEvent, ConsumerSettings, GroupConsumer, Isolation, Position,
 };
+use ottla_client_operations::records::{Bound, METADATA_INTERVAL};
 use ottla_config::ClientConfig;
 
-use super::{Consume, From, check_stop, usage};
+use super::{Consume, check_stop, usage, warn_of_outages};
 use crate::CommandError;
-use crate::consume_watch::warn_of_outages;
 use crate::record_printer::{RecordPrinter, output_closed};
+
+const METADATA_AGE: &str = "metadata.max.age.ms";
 
 impl Consume {
     pub(super) async fn consume_group(
@@ -24,7 +26,7 @@ impl Consume {
         config: &ClientConfig,
         printer: &mut RecordPrinter,
     ) -> Result<(), CommandError> {
-        let From::At(position @ (Position::Earliest | Position::Latest | Position::Time(_))) = self.from
+        let Bound::At(position @ (Position::Earliest | Position::Latest | Position::Time(_))) = self.from
         else {
             let message =
                 "with --group, --from is start, end or a time; 'ottla group seek' sets other positions";
@@ -37,7 +39,11 @@ impl Consume {
         }
         let stop = StopSignal::listen(None)?;
         let subscription = self.subscription()?;
-        let mut consumer = GroupConsumer::new(client.clone(), settings, config, Some(group), subscription)?;
+        let mut config = config.clone();
+        if config.get(METADATA_AGE).is_none() {
+            config.set(METADATA_AGE, &METADATA_INTERVAL.as_millis().to_string());
+        }
+        let mut consumer = GroupConsumer::new(client.clone(), settings, &config, Some(group), subscription)?;
         let (outage, watched) = (consumer.outage(), client.clone());
         tokio::spawn(async move {
             if let Ok(topic) = warn_of_outages(&watched, outage).await {

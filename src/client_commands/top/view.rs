@@ -4,11 +4,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use ottla_client::GroupState;
+use ottla_client_operations::measurement::Measurement;
 use serde::Serialize;
 
 use super::super::log_dirs::size;
 use super::super::output::{Table, count, or_dash};
-use super::measure::Measurement;
 use super::screen::fit;
 
 const TOPIC_COLUMNS: &[&str] = &["TOPIC", "PARTITIONS", "RECORDS/S", "BYTES/S", "SIZE"];

@@ -3,10 +3,11 @@
 use clap::Args;
 use ottla_base::ErrorCode;
 use ottla_client::{Client, ClientError, Topic};
+use ottla_client_operations::lookup::missing_topic;
 use ottla_pattern::{JavaPattern, Limits};
 
 use crate::CommandError;
-use crate::error::{fail_if_any, missing_topic, permission};
+use crate::error::{fail_if_any, permission};
 
 #[derive(Args)]
 pub struct Selection {
@@ -82,7 +83,7 @@ async fn describe(
             Ok(topic) => topics.push(topic),
             Err(error) if error.code == ErrorCode::UnknownTopicOrPartition && skips_missing => {}
             Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {
-                failures.push(missing_topic(client, &name).await.to_string());
+                failures.push(CommandError::from(missing_topic(client, &name).await).to_string());
             }
             Err(error) if error.code == ErrorCode::InvalidTopicException => {
                 failures.push(format!(

@@ -1,6 +1,7 @@
-//! Watches the topics that `ottla consume` reads: new partitions, partitions without a leader, and deletion.
+//! Watches the topics that are read: new partitions, partitions without a leader, and deletion.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_base::{ErrorCode, TopicPartition};
@@ -9,22 +10,23 @@ use tokio::sync::watch::error::RecvError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-/// Time without a response from a leader after which the command prints a warning.
+/// Time without a response from a leader after which an outage is reported.
 const OUTAGE_MIN: Duration = Duration::from_secs(2);
 /// Time between two searches for new partitions and topics.
-const METADATA_INTERVAL: Duration = Duration::from_secs(5);
+pub const METADATA_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Finds partitions that are added while the command runs, until the receiver is closed.
-pub async fn find_new_partitions(
-    client: &Client,
-    subscription: &Subscription,
+/// Finds partitions that are added later, until the receiver is closed.
+pub(super) async fn find_new_partitions(
+    client: Arc<Client>,
+    subscription: Subscription,
     mut known: BTreeSet<TopicPartition>,
     added: mpsc::Sender<TopicPartition>,
 ) {
     while !added.is_closed() {
         sleep(METADATA_INTERVAL).await;
-        let topics = subscription.topics(client).await.unwrap_or_default();
-        for partition in topics.iter().flat_map(Topic::topic_partitions) {
+        let topics = subscription.topics(&client).await.unwrap_or_default();
+        let partitions: Vec<TopicPartition> = topics.iter().flat_map(Topic::topic_partitions).collect();
+        for partition in partitions {
             if known.insert(partition.clone()) {
                 let _ = added.send(partition).await;
             }
@@ -32,11 +34,12 @@ pub async fn find_new_partitions(
     }
 }
 
-/// Prints a warning for each outage that is longer than a usual change of the leader. Returns the topic if it has been
+/// Calls `on_outage` for each outage that is longer than a usual change of the leader. Returns the topic if it has been
 /// deleted.
-pub async fn warn_of_outages(
+pub async fn watch_outages(
     client: &Client,
     mut outage: watch::Receiver<Option<TopicPartition>>,
+    mut on_outage: impl FnMut(&TopicPartition),
 ) -> Result<String, RecvError> {
     loop {
         outage.wait_for(Option::is_some).await?;
@@ -54,7 +57,7 @@ pub async fn warn_of_outages(
             {
                 return Ok(partition.topic.to_string());
             }
-            eprintln!("warning: the leader of {partition} does not respond; retrying");
+            on_outage(&partition);
         }
         outage.wait_for(Option::is_none).await?;
     }

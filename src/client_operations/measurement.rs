@@ -104,7 +104,8 @@ async fn replica_sizes(client: &Client) -> BTreeMap<(i32, TopicPartition), i64> 
     let brokers = cluster
         .nodes
         .keys()
-        .map(async |id| (*id, client.log_dirs(*id).await));
+        .copied()
+        .map(|id| async move { (id, client.log_dirs(id).await) });
     let mut sizes = BTreeMap::new();
     for (id, directories) in join_all(brokers).await {
         let topics = directories
@@ -135,10 +136,10 @@ impl Lags {
             .partition(|group| group.kind == Some(GroupKind::Share));
         let others: Vec<&str> = others.iter().map(|group| &*group.id).collect();
         let committed = client.committed_offsets(&others).await?;
-        let share = join_all(share.iter().map(async |group| {
-            let offsets = client.share_offsets(&group.id).await.ok()?;
+        let share = join_all(share.iter().map(|group| group.id.clone()).map(|id| async move {
+            let offsets = client.share_offsets(&id).await.ok()?;
             let lags = offsets.into_values().filter_map(|offset| offset.ok()?.lag);
-            Some((group.id.clone(), lags.reduce(|a, b| a + b)?))
+            Some((id, lags.reduce(|a, b| a + b)?))
         }));
         Ok(Self {
             committed,

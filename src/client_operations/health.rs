@@ -6,12 +6,11 @@ use std::time::Duration;
 use futures::future::{OptionFuture, join_all};
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::quorum::{Quorum, QuorumReplica};
-use ottla_client::{Client, ClientError, Partition, Reassignment, Topic};
+use ottla_client::{Client, ClientError, Partition, Reassignment, Topic, count};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
 use super::controller_addresses;
-use super::output::count;
 
 const MIN_INSYNC: &str = "min.insync.replicas";
 /// A voter lags if it last had the whole metadata log more than this time before the leader.
@@ -107,7 +106,8 @@ impl State {
             join_all(brokers.iter().map(|id| check_log_dirs(client, *id))),
         );
         let reassignments = reassignments.and_then(|result| result.ok()?.ok());
-        let unreachable_controllers = match brokers.iter().find(|id| !unresponsive.contains(id)) {
+        let responsive = brokers.iter().find(|id| !unresponsive.contains(id));
+        let unreachable_controllers = match responsive {
             Some(id) if has_no_controller => controller_addresses::unreachable(client, *id).await,
             _ => Vec::new(),
         };

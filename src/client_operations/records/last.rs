@@ -1,4 +1,4 @@
-//! `ottla consume --last`: finds the last records of partitions.
+//! Finds the last records of partitions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -6,25 +6,36 @@ use std::sync::Arc;
 use ottla_base::TopicPartition;
 use ottla_client::{Client, ConsumedRecord, Consumer, ConsumerSettings, Position};
 
-use super::{From, offsets};
-use crate::CommandError;
-use crate::record_printer::RecordPrinter;
+use super::{Bound, RecordMatcher, offsets};
+use crate::OperationError;
 
 /// Returns the `last` records with the latest timestamps among the last records of each partition, oldest first. They
-/// match the filters of the printer. They are not decoded, because decoded records can be much larger.
+/// are accepted by the matcher. They are not decoded, because decoded records can be much larger.
 ///
 /// Transaction markers, aborted records, compaction and filters leave fewer records than offsets. So each partition is
 /// read backwards in growing ranges, until it has yielded enough records or its start is reached.
-pub async fn find(
+pub async fn last<M: RecordMatcher>(
     client: &Arc<Client>,
     settings: &ConsumerSettings,
     partitions: &[TopicPartition],
     last: i64,
-    printer: &mut RecordPrinter,
-) -> Result<Vec<ConsumedRecord>, CommandError> {
+    matcher: &mut M,
+) -> Result<Vec<ConsumedRecord>, M::Error> {
     let count = usize::try_from(last).unwrap_or(usize::MAX);
-    let earliest = offsets(client, partitions, From::At(Position::Earliest), settings).await?;
-    let mut ends = offsets(client, partitions, From::At(Position::Latest), settings).await?;
+    let earliest = offsets(
+        client,
+        partitions,
+        Bound::At(Position::Earliest),
+        settings.isolation,
+    )
+    .await?;
+    let mut ends = offsets(
+        client,
+        partitions,
+        Bound::At(Position::Latest),
+        settings.isolation,
+    )
+    .await?;
     let mut found: BTreeMap<TopicPartition, VecDeque<ConsumedRecord>> = BTreeMap::new();
     let first = |partition: &TopicPartition| earliest.get(partition).copied().unwrap_or(0);
     let mut length = last;
@@ -49,9 +60,8 @@ pub async fn find(
                 records.pop_front();
             }
         };
-        while let Some(record) = consumer.next().await? {
-            let decoded = printer.decoder.decode(record.clone()).await?;
-            if printer.matches(&decoded) {
+        while let Some(record) = consumer.next().await.map_err(OperationError::from)? {
+            if matcher.accepts(&record).await? {
                 keep(record);
             }
         }

@@ -1,0 +1,17 @@
+//! Operations on a Kafka cluster that take several requests, for the command line and the console.
+//!
+//! They print nothing and return typed results, and their futures are `Send`. A change has two steps, so that the caller
+//! can show the plan before it is applied.
+
+mod controller_addresses;
+mod error;
+pub mod groups;
+pub mod health;
+pub mod log_dirs;
+pub mod lookup;
+pub mod measurement;
+pub mod reassignment;
+pub mod records;
+pub mod seek;
+
+pub use error::OperationError;

@@ -1,0 +1,116 @@
+//! Disk usage of brokers and topics.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::{Client, check};
+use serde::Serialize;
+
+use crate::OperationError;
+use crate::lookup::{check_broker, find_topic};
+
+#[derive(Debug, Serialize)]
+pub struct Directory {
+    pub broker: i32,
+    pub path: String,
+    pub state: String,
+    pub replicas: usize,
+    pub used_bytes: i64,
+    /// Of the disk. `None` before Kafka 3.3.
+    pub free_bytes: Option<i64>,
+    pub total_bytes: Option<i64>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Replica {
+    pub broker: i32,
+    pub path: String,
+    pub topic: String,
+    pub partition: i32,
+    pub bytes: i64,
+    pub lag: i64,
+    /// Whether the replica is being copied into this directory.
+    pub future: bool,
+}
+
+/// Sums over all replicas of a topic.
+#[derive(Debug, Default, Serialize)]
+pub struct TopicUsage {
+    pub topic: String,
+    pub replicas: usize,
+    pub bytes: i64,
+}
+
+/// Returns the log directories of brokers, and the replicas of topics in them. An empty list selects all brokers or topics.
+pub async fn usage(
+    client: &Client,
+    brokers: &[i32],
+    topics: &[String],
+) -> Result<(Vec<Directory>, Vec<Replica>), OperationError> {
+    let cluster = client.current_cluster().await;
+    let mut brokers: BTreeSet<i32> = brokers.iter().copied().collect();
+    if brokers.is_empty() {
+        brokers = cluster.nodes.keys().copied().collect();
+    }
+    let is_wanted = |name: &String| topics.is_empty() || topics.contains(name);
+    let (mut directories, mut replicas) = (Vec::new(), Vec::new());
+    for broker in &brokers {
+        check_broker(&cluster, *broker)?;
+    }
+    for broker in brokers {
+        for dir in client.log_dirs(broker).await? {
+            let found = dir.topics.iter().filter(|topic| is_wanted(&topic.name));
+            let before = replicas.len();
+            replicas.extend(found.flat_map(|topic| {
+                topic.partitions.iter().map(|partition| Replica {
+                    broker,
+                    path: dir.log_dir.clone(),
+                    topic: topic.name.clone(),
+                    partition: partition.partition_index,
+                    bytes: partition.partition_size,
+                    lag: partition.offset_lag,
+                    future: partition.is_future_key,
+                })
+            }));
+            let found = replicas.get(before..).unwrap_or_default();
+            let known = |bytes: i64| Some(bytes).filter(|bytes| *bytes >= 0);
+            directories.push(Directory {
+                broker,
+                state: match check(dir.error_code, None) {
+                    Err(error) => format!("failed: {error}"),
+                    Ok(()) if dir.is_cordoned => "cordoned".to_owned(),
+                    Ok(()) => "online".to_owned(),
+                },
+                replicas: found.len(),
+                used_bytes: found.iter().map(|replica| replica.bytes).sum(),
+                free_bytes: known(dir.usable_bytes),
+                total_bytes: known(dir.total_bytes),
+                path: dir.log_dir,
+            });
+        }
+    }
+    for name in topics {
+        if !replicas.iter().any(|replica| replica.topic == *name) {
+            find_topic(client, name).await?;
+        }
+    }
+    directories.sort_by(|a, b| (a.broker, &a.path).cmp(&(b.broker, &b.path)));
+    replicas.sort_by(|a, b| {
+        (&a.topic, a.partition, a.broker, &a.path).cmp(&(&b.topic, b.partition, b.broker, &b.path))
+    });
+    Ok((directories, replicas))
+}
+
+/// Sums the replicas of each topic. The largest topic comes first.
+pub fn by_topic(replicas: &[Replica]) -> Vec<TopicUsage> {
+    let mut topics: BTreeMap<&str, TopicUsage> = BTreeMap::new();
+    for replica in replicas {
+        let usage = topics.entry(&replica.topic).or_default();
+        usage.topic.clone_from(&replica.topic);
+        usage.replicas += 1;
+        usage.bytes += replica.bytes;
+    }
+    let mut topics: Vec<TopicUsage> = topics.into_values().collect();
+    topics.sort_by_key(|usage| Reverse(usage.bytes));
+    topics
+}

@@ -1,0 +1,83 @@
+//! Filters for the keys, values and headers of records.
+
+use ottla_client::ConsumedRecord;
+use ottla_pattern::JavaPattern;
+use ottla_storage::batch::Record;
+
+use crate::OperationError;
+
+/// Selects records in a search. An implementation can decode them first.
+pub trait RecordMatcher {
+    type Error: From<OperationError>;
+
+    fn accepts(&mut self, record: &ConsumedRecord) -> impl Future<Output = Result<bool, Self::Error>>;
+}
+
+/// Conditions that a record must all meet.
+#[derive(Clone, Debug, Default)]
+pub struct RecordFilter {
+    /// Pattern for the key, the value, or the name or value of a header.
+    pub anywhere: Option<JavaPattern>,
+    pub key: Option<JavaPattern>,
+    pub value: Option<JavaPattern>,
+    pub headers: Vec<HeaderFilter>,
+}
+
+/// A header that a record must have, optionally with a pattern for its value.
+#[derive(Clone, Debug)]
+pub struct HeaderFilter {
+    pub name: String,
+    pub value: Option<JavaPattern>,
+}
+
+/// Parts of a record that could not be decoded.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Undecodable {
+    pub key: bool,
+    pub value: bool,
+}
+
+impl RecordFilter {
+    pub fn matches(&self, record: &Record, undecodable: Undecodable) -> bool {
+        let is_match = |pattern: &JavaPattern, bytes: &Option<bytes::Bytes>| {
+            bytes.as_ref().is_some_and(|bytes| may_match(pattern, bytes))
+        };
+        // Data that cannot be decoded could match.
+        let is_key_match = |pattern| undecodable.key || is_match(pattern, &record.key);
+        let is_value_match = |pattern| undecodable.value || is_match(pattern, &record.value);
+        let has_header = |filter: &HeaderFilter| {
+            let mut headers = record.headers.iter();
+            headers.any(|(name, value)| {
+                *name == *filter.name.as_bytes()
+                    && filter
+                        .value
+                        .as_ref()
+                        .is_none_or(|pattern| is_match(pattern, &value))
+            })
+        };
+        self.key.as_ref().is_none_or(is_key_match)
+            && self.value.as_ref().is_none_or(is_value_match)
+            && self.headers.iter().all(has_header)
+            && self.anywhere.as_ref().is_none_or(|pattern| {
+                is_key_match(pattern)
+                    || is_value_match(pattern)
+                    || record
+                        .headers
+                        .iter()
+                        .any(|(name, value)| may_match(pattern, &name) || is_match(pattern, &value))
+            })
+    }
+}
+
+impl RecordMatcher for RecordFilter {
+    type Error = OperationError;
+
+    async fn accepts(&mut self, record: &ConsumedRecord) -> Result<bool, OperationError> {
+        Ok(self.matches(&record.record, Undecodable::default()))
+    }
+}
+
+/// Returns false only if the bytes certainly do not match, so that an aborted match hides no record.
+fn may_match(pattern: &JavaPattern, bytes: &[u8]) -> bool {
+    pattern.is_match(&String::from_utf8_lossy(bytes)) != Ok(false)
+}

@@ -1,0 +1,267 @@
+//! Reads a range of records, and searches it with filters.
+
+mod filter;
+mod last;
+mod watch;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_base::TopicPartition;
+use ottla_client::time::now_ms;
+use ottla_client::{
+    Client, ClientError, ConsumedRecord, Consumer, ConsumerSettings, Isolation, Position, Subscription, Topic,
+};
+use serde::Serialize;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+
+use crate::OperationError;
+pub use filter::{HeaderFilter, RecordFilter, RecordMatcher, Undecodable};
+pub use last::last;
+pub use watch::{METADATA_INTERVAL, watch_outages};
+
+/// Start or end of a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bound {
+    At(Position),
+    /// This number of records before the end of each partition.
+    BeforeEnd(i64),
+}
+
+/// Offsets between which partitions are read.
+#[derive(Clone, Debug)]
+pub struct RecordRange {
+    pub starts: BTreeMap<TopicPartition, i64>,
+    /// Offsets after the last records. Empty if the range has no end, or ends in the future.
+    pub stops: BTreeMap<TopicPartition, i64>,
+    /// End of a range that ends in the future.
+    deadline: Option<Instant>,
+}
+
+impl RecordRange {
+    /// Finds the offsets of the bounds. Fails if the range starts after its end.
+    pub async fn new(
+        client: &Client,
+        partitions: &[TopicPartition],
+        from: Bound,
+        until: Option<Bound>,
+        isolation: Isolation,
+    ) -> Result<Self, OperationError> {
+        let starts = offsets(client, partitions, from, isolation).await?;
+        let (stops, deadline) = match until {
+            Some(Bound::At(Position::Time(at_ms))) if at_ms > now_ms() => {
+                let wait = Duration::from_millis((at_ms - now_ms()).unsigned_abs());
+                (BTreeMap::new(), Some(Instant::now() + wait))
+            }
+            Some(until) => (offsets(client, partitions, until, isolation).await?, None),
+            None => (BTreeMap::new(), None),
+        };
+        let is_reversed = match (from, until) {
+            (Bound::At(Position::Offset(start)), Some(Bound::At(Position::Offset(stop))))
+            | (Bound::At(Position::Time(start)), Some(Bound::At(Position::Time(stop)))) => start > stop,
+            // Bounds of different kinds can be in order for some partitions only.
+            _ => {
+                !stops.is_empty()
+                    && starts != stops
+                    && starts
+                        .values()
+                        .zip(stops.values())
+                        .all(|(start, stop)| start >= stop)
+            }
+        };
+        if is_reversed {
+            return Err(OperationError::Invalid(
+                "the range of records starts after its end".to_owned(),
+            ));
+        }
+        Ok(Self {
+            starts,
+            stops,
+            deadline,
+        })
+    }
+}
+
+/// Reads the records of a range.
+pub struct RangeReader {
+    consumer: Consumer,
+    added: mpsc::Receiver<TopicPartition>,
+    deadline: Option<Instant>,
+}
+
+impl RangeReader {
+    /// If the range has no stop offsets, new partitions of the subscription `growing` are read from their start.
+    pub fn new(
+        client: Arc<Client>,
+        settings: ConsumerSettings,
+        range: &RecordRange,
+        growing: Option<Subscription>,
+    ) -> Self {
+        let (sender, added) = mpsc::channel(1);
+        if let Some(subscription) = growing.filter(|_| range.stops.is_empty()) {
+            let known = range.starts.keys().cloned().collect();
+            tokio::spawn(watch::find_new_partitions(
+                client.clone(),
+                subscription,
+                known,
+                sender,
+            ));
+        }
+        let mut consumer = Consumer::new(client, settings);
+        for (partition, start) in &range.starts {
+            consumer.assign(
+                partition.clone(),
+                Position::Offset(*start),
+                range.stops.get(partition).copied(),
+            );
+        }
+        Self {
+            consumer,
+            added,
+            deadline: range.deadline,
+        }
+    }
+
+    /// Watches for a partition whose leader does not respond. See [`watch_outages`].
+    pub fn outage(&self) -> tokio::sync::watch::Receiver<Option<TopicPartition>> {
+        self.consumer.outage()
+    }
+
+    /// Returns the next record if it has already been fetched.
+    pub fn next_ready(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
+        if let Ok(partition) = self.added.try_recv() {
+            self.consumer.assign(partition, Position::Earliest, None);
+        }
+        self.consumer.next_ready()
+    }
+
+    /// Returns the next record, or `None` at the end of the range. Can be cancelled.
+    pub async fn next(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
+        let deadline = self.deadline;
+        loop {
+            tokio::select! {
+                biased;
+                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => return Ok(None),
+                Some(partition) = self.added.recv() => self.consumer.assign(partition, Position::Earliest, None),
+                record = self.consumer.next() => return record,
+            }
+        }
+    }
+
+    /// Returns the next record that the matcher accepts, or `None` at the end of the range.
+    pub async fn find<M: RecordMatcher>(
+        &mut self,
+        matcher: &mut M,
+    ) -> Result<Option<ConsumedRecord>, M::Error> {
+        while let Some(record) = self.next().await.map_err(OperationError::from)? {
+            if matcher.accepts(&record).await? {
+                return Ok(Some(record));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// An offset before the start or after the end of all selected partitions.
+#[derive(Debug, Serialize)]
+pub struct OutOfRange {
+    pub offset: i64,
+    /// Name of the partition if only one is selected.
+    pub partition: Option<String>,
+    pub start: i64,
+    pub end: i64,
+}
+
+impl OutOfRange {
+    /// Returns `None` if the offset is within the offsets of the partitions.
+    pub async fn check(
+        client: &Client,
+        partitions: &[TopicPartition],
+        offset: i64,
+    ) -> Result<Option<Self>, ClientError> {
+        let starts =
+            find_position(client, partitions, Position::Earliest, Isolation::ReadUncommitted).await?;
+        let ends = find_position(client, partitions, Position::Latest, Isolation::ReadUncommitted).await?;
+        let limits = starts.into_values().min().zip(ends.into_values().max());
+        let outside = limits.filter(|(start, end)| !(*start..=*end).contains(&offset));
+        let partition = match partitions {
+            [partition] => Some(partition.to_string()),
+            _ => None,
+        };
+        Ok(outside.map(|(start, end)| Self {
+            offset,
+            partition,
+            start,
+            end,
+        }))
+    }
+}
+
+impl fmt::Display for OutOfRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            offset, start, end, ..
+        } = self;
+        let owner = self.partition.as_deref().unwrap_or("the partitions");
+        write!(
+            f,
+            "offset {offset} is out of range: the offsets of {owner} start at {start} and end at {end}"
+        )
+    }
+}
+
+/// Returns the partitions of the topics that have one of the indexes. An empty list selects all.
+pub fn select_partitions(topics: &[Topic], indexes: &[i32]) -> Result<Vec<TopicPartition>, OperationError> {
+    let mut partitions: Vec<TopicPartition> = topics.iter().flat_map(Topic::topic_partitions).collect();
+    partitions.retain(|found| indexes.is_empty() || indexes.contains(&found.partition));
+    match indexes
+        .iter()
+        .find(|index| !partitions.iter().any(|p| p.partition == **index))
+    {
+        Some(missing) => Err(OperationError::Invalid(format!(
+            "there is no partition {missing}"
+        ))),
+        None => Ok(partitions),
+    }
+}
+
+/// Converts a position to offsets that exist.
+pub async fn offsets(
+    client: &Client,
+    partitions: &[TopicPartition],
+    from: Bound,
+    isolation: Isolation,
+) -> Result<BTreeMap<TopicPartition, i64>, OperationError> {
+    let find = |position| find_position(client, partitions, position, isolation);
+    let (requested, is_from_end) = match from {
+        Bound::At(Position::Offset(offset)) => (offset, false),
+        Bound::BeforeEnd(count) => (count, true),
+        Bound::At(position) => return Ok(find(position).await?),
+    };
+    let (first, mut offsets) = (find(Position::Earliest).await?, find(Position::Latest).await?);
+    for (partition, offset) in &mut offsets {
+        let start = if is_from_end {
+            offset.saturating_sub(requested)
+        } else {
+            requested.min(*offset)
+        };
+        *offset = start.max(first.get(partition).copied().unwrap_or(0));
+    }
+    Ok(offsets)
+}
+
+async fn find_position(
+    client: &Client,
+    partitions: &[TopicPartition],
+    position: Position,
+    isolation: Isolation,
+) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
+    let targets = partitions
+        .iter()
+        .map(|partition| (partition.clone(), position))
+        .collect();
+    client.find_positions(&targets, isolation).await
+}
