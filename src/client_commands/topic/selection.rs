@@ -3,10 +3,11 @@
 use clap::Args;
 use ottla_base::ErrorCode;
 use ottla_client::{Client, ClientError, Topic};
+use ottla_client_operations::lookup::missing_topic;
 use ottla_pattern::{JavaPattern, Limits};
 
 use crate::CommandError;
-use crate::error::{fail_if_any, missing_topic, permission};
+use crate::error::{fail_if_any, permission};
 
 #[derive(Args)]
 pub struct Selection {
@@ -75,14 +76,14 @@ async fn describe(
     skips_missing: bool,
 ) -> Result<Vec<Topic>, CommandError> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let results = client.retry(async || client.topics(&names).await).await?;
+    let results = client.retry(|| client.topics(&names)).await?;
     let (mut topics, mut failures) = (Vec::new(), Vec::new());
     for (name, topic) in results {
         match topic {
             Ok(topic) => topics.push(topic),
             Err(error) if error.code == ErrorCode::UnknownTopicOrPartition && skips_missing => {}
             Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {
-                failures.push(missing_topic(client, &name).await.to_string());
+                failures.push(CommandError::from(missing_topic(client, &name).await).to_string());
             }
             Err(error) if error.code == ErrorCode::InvalidTopicException => {
                 failures.push(format!(
