@@ -7,6 +7,7 @@
 
 use std::future::ready;
 use std::io;
+use std::mem;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,9 +99,8 @@ pub async fn serve<T: Transport>(
         outbound: Outbound::default(),
         unsent,
         in_flight: InFlight::default(),
-        waiting: None,
-        is_alone: false,
-        has_more: false,
+        admission: Admission::Reading,
+        is_exclusive: false,
         transport,
         info,
         activity,
@@ -113,13 +113,12 @@ pub async fn serve<T: Transport>(
         write_stalled: None,
         muted_until: None,
         loading: None,
-        close_after: None,
     };
     match connection.run(stop).await {
         Ok(never) => match never {},
         Err(closed) => {
             connection.transport.close();
-            connection.finish_unanswered();
+            connection.finish_in_flight();
             closed
         }
     }
@@ -140,12 +139,9 @@ struct Connection<T> {
     outbound: Outbound,
     unsent: Unsent,
     in_flight: InFlight,
-    /// A complete request that must wait until no other request is in flight.
-    waiting: Option<Bytes>,
+    admission: Admission,
     /// The request in flight must not overlap with others.
-    is_alone: bool,
-    /// Complete frames may remain, because a limit was reached before all were started.
-    has_more: bool,
+    is_exclusive: bool,
     opened: Instant,
     /// The client has not sent a complete frame yet, or has not authenticated where that is required.
     is_new: bool,
@@ -157,8 +153,18 @@ struct Connection<T> {
     muted_until: Option<Instant>,
     /// Task that loads the next file range to send into the page cache.
     loading: Option<JoinHandle<io::Result<Option<Bytes>>>>,
-    /// Close the connection with this reason after the pending responses are written.
-    close_after: Option<String>,
+}
+
+/// Where the next request of a connection comes from.
+enum Admission {
+    /// All complete frames have been started. The next one comes from the socket.
+    Reading,
+    /// Complete frames may remain in the buffer, because a limit was reached before all were started.
+    Buffered,
+    /// This request must wait until no other request is in flight.
+    Blocked(Bytes),
+    /// No further request starts. The connection closes with this reason after the pending responses are written.
+    Closing(String),
 }
 
 /// Events that resume the connection task.
@@ -167,7 +173,7 @@ enum Event {
     NextTurn,
     Writable,
     Loaded(io::Result<Option<Bytes>>),
-    Answered(Response),
+    Response(Response),
     Deadline,
     Evicted,
     Stop,
@@ -183,8 +189,8 @@ impl<T: Transport> Connection<T> {
                 Event::NextTurn => {}
                 Event::Writable => self.write()?,
                 Event::Loaded(loaded) => self.write_loaded(loaded?)?,
-                Event::Answered(response) => {
-                    self.answer(response)?;
+                Event::Response(response) => {
+                    self.queue_response(response)?;
                     if self.is_new {
                         self.record_login();
                     }
@@ -212,13 +218,14 @@ impl<T: Transport> Connection<T> {
         if deadline < alarm.deadline() {
             alarm.as_mut().reset(deadline);
         }
-        let may_answer = !self.in_flight.is_empty() && self.outbound.bytes() < self.limits.backlog_bytes_max;
+        let may_respond = !self.in_flight.is_empty() && self.outbound.bytes() < self.limits.backlog_bytes_max;
+        let is_buffered = matches!(self.admission, Admission::Buffered);
         tokio::select! {
             biased;
-            Some(response) = self.in_flight.next(), if may_answer => Event::Answered(response),
+            Some(response) = self.in_flight.next(), if may_respond => Event::Response(response),
             loaded = loaded(&mut self.loading), if self.loading.is_some() => Event::Loaded(loaded),
             () = writable(&self.transport), if self.may_write() => Event::Writable,
-            () = yield_now(), if self.has_more && self.may_start() => Event::NextTurn,
+            () = yield_now(), if is_buffered && self.may_start() => Event::NextTurn,
             // Wait for memory only if a request could be started; otherwise this branch would always be ready and the
             // loop would spin.
             () = self.inbound.memory(), if self.inbound.lacks_memory() && self.may_start() => Event::NextTurn,
@@ -231,7 +238,7 @@ impl<T: Transport> Connection<T> {
 
     /// Returns whether another request may be started now.
     fn may_start(&self) -> bool {
-        self.close_after.is_none()
+        !matches!(self.admission, Admission::Closing(_))
             && self.muted_until.is_none_or(|until| Instant::now() >= until)
             && self.in_flight.len() < self.limits.in_flight_max
             && self.in_flight.request_bytes() < self.limits.in_flight_bytes_max
@@ -240,7 +247,7 @@ impl<T: Transport> Connection<T> {
     }
 
     fn may_read(&self) -> bool {
-        self.waiting.is_none() && !self.has_more && !self.inbound.lacks_memory() && self.may_start()
+        matches!(self.admission, Admission::Reading) && !self.inbound.lacks_memory() && self.may_start()
     }
 
     fn read(&mut self) -> Result<(), Closed> {
@@ -258,29 +265,30 @@ impl<T: Transport> Connection<T> {
 
     /// Starts the complete frames, as far as the limits allow, and writes responses that are ready.
     fn start_requests(&mut self) -> Result<(), Closed> {
-        let mut answered = false;
+        let mut has_responses = false;
         let mut started = 0;
         // Most iterations start a single request, so the clock is only read from the second one on.
         let mut second_at = None;
-        self.has_more = true;
+        if matches!(self.admission, Admission::Reading) {
+            self.admission = Admission::Buffered;
+        }
         while self.may_start() {
             let has_next_frame = started > 0 && self.inbound.has_partial_frame();
             if has_next_frame && second_at.get_or_insert_with(Instant::now).elapsed() >= ITERATION_MAX {
                 break;
             }
             let Some(frame) = self.next_request()? else {
-                self.has_more = false;
+                self.admission = Admission::Reading;
                 break;
             };
             started += 1;
             if !self.in_flight.is_empty() {
                 let may_overlap = self.service.may_overlap(&frame);
-                if self.is_alone || !may_overlap {
+                if self.is_exclusive || !may_overlap {
                     // A queued Fetch must not complete the waiting Fetch before it early. Otherwise, a client that pipelines
                     // fetches would poll without delay.
                     self.info.next_request.set_waiting(!may_overlap);
-                    self.waiting = Some(frame);
-                    self.has_more = false;
+                    self.admission = Admission::Blocked(frame);
                     break;
                 }
             }
@@ -288,12 +296,12 @@ impl<T: Transport> Connection<T> {
             let frame_bytes = frame.len();
             match self.service.call(&self.info, frame) {
                 Reply::Now(response) if self.in_flight.is_empty() => {
-                    self.answer(response)?;
-                    answered = true;
+                    self.queue_response(response)?;
+                    has_responses = true;
                 }
                 Reply::Now(response) => self.in_flight.push_ready(response),
                 Reply::Later { future, is_exclusive } => {
-                    self.is_alone = is_exclusive;
+                    self.is_exclusive = is_exclusive;
                     self.in_flight.push(future, frame_bytes);
                 }
             }
@@ -306,7 +314,7 @@ impl<T: Transport> Connection<T> {
             self.activity.record_request(self.last_frame);
         }
         self.update_frame_deadline();
-        if answered { self.write() } else { Ok(()) }
+        if has_responses { self.write() } else { Ok(()) }
     }
 
     /// Lifts the limits for unauthenticated clients once the client has authenticated.
@@ -317,8 +325,9 @@ impl<T: Transport> Connection<T> {
         }
     }
 
+    /// Takes the blocked request or the next complete frame. Requires [`Self::may_start`].
     fn next_request(&mut self) -> Result<Option<Bytes>, Closed> {
-        if let Some(frame) = self.waiting.take() {
+        if let Admission::Blocked(frame) = mem::replace(&mut self.admission, Admission::Buffered) {
             return Ok(Some(frame));
         }
         let frame = match self.inbound.next_frame() {
@@ -348,14 +357,14 @@ impl<T: Transport> Connection<T> {
         }
     }
 
-    fn answer(&mut self, response: Response) -> Result<(), Closed> {
+    fn queue_response(&mut self, response: Response) -> Result<(), Closed> {
         if let Some(body) = response.body {
             self.outbound.push(body)?;
         }
         match response.then {
             Next::Continue => {}
             Next::Mute(throttle_ms) => self.mute(throttle_ms),
-            Next::Close(reason) => self.close_after = Some(reason),
+            Next::Close(reason) => self.admission = Admission::Closing(reason),
         }
         Ok(())
     }
@@ -403,8 +412,8 @@ impl<T: Transport> Connection<T> {
     }
 
     fn close_if_done(&mut self) -> Result<(), Closed> {
-        match &self.close_after {
-            Some(reason) if self.is_written() => Err(Closed::Refused(reason.clone())),
+        match &self.admission {
+            Admission::Closing(reason) if self.is_written() => Err(Closed::Refused(reason.clone())),
             _ => Ok(()),
         }
     }
@@ -460,7 +469,7 @@ impl<T: Transport> Connection<T> {
         let rest = async {
             while !(self.in_flight.is_empty() && self.is_written()) {
                 tokio::select! {
-                    Some(response) = self.in_flight.next(), if !self.in_flight.is_empty() => self.answer(response)?,
+                    Some(response) = self.in_flight.next(), if !self.in_flight.is_empty() => self.queue_response(response)?,
                     loaded = loaded(&mut self.loading), if self.loading.is_some() => self.write_loaded(loaded?)?,
                     () = writable(&self.transport), if self.may_write() => {}
                 }
@@ -476,7 +485,7 @@ impl<T: Transport> Connection<T> {
 
     /// The client may have sent a last request before it disconnected, such as LeaveGroup. Requests in flight are
     /// completed, within a time limit, although their responses are discarded.
-    fn finish_unanswered(self) {
+    fn finish_in_flight(self) {
         let Self {
             in_flight, limits, ..
         } = self;
