@@ -32,6 +32,7 @@ const INVALID_REPLICATION_FACTOR: i16 = 38;
 const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
 const INVALID_CONFIG: i16 = 40;
 const INVALID_REQUEST: i16 = 42;
+const POLICY_VIOLATION: i16 = 44;
 const ELECTION_NOT_NEEDED: i16 = 84;
 const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
 const INVALID_UPDATE_VERSION: i16 = 95;
@@ -282,6 +283,21 @@ fn leaders_and_replicas_of_one_node() {
     assert_eq!(reassign(client, None), NO_REASSIGNMENT_IN_PROGRESS);
     let all = ListPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS);
     assert!(client.call(0, &all.with_topics(None)).topics.is_empty());
+}
+
+#[test]
+fn elect_leaders_version_0_returns_an_error_of_the_request_for_each_partition() {
+    let node = Node::start();
+    let too_many = TopicPartitions::default()
+        .with_topic(name("t"))
+        .with_partitions((0..10_001).collect());
+    let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![too_many]));
+    let client = &mut node.client();
+    assert_eq!(client.call(1, &request).error_code, POLICY_VIOLATION);
+    let response = client.call(0, &request);
+    let results = &response.replica_election_results[0].partition_result;
+    assert_eq!(results.len(), 10_001);
+    assert!(results.iter().all(|result| result.error_code == POLICY_VIOLATION));
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! Version 0 has no election type and uses the preferred election. Unknown types return INVALID_REQUEST. Partitions
 //! that need no election return ELECTION_NOT_NEEDED if they were specified, and are left out if all partitions were
 //! requested.
+//!
+//! Version 0 has no top-level error code. As in Kafka, an error of the whole request is returned for each partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,28 +21,22 @@ use crate::{Ctx, Reply};
 
 pub fn handle(ctx: &Ctx, request: ElectLeadersRequest) -> Reply<ElectLeadersResponse> {
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
-        return Reply::Now(refused(ctx.api_version, &request, &problem));
+        return Reply::Now(failed(ctx.api_version, &request, &problem));
     }
     let kind = match request.election_type {
         0 => ElectionKind::Preferred,
         1 => ElectionKind::Unclean,
-        _ => return Reply::Now(failed(ErrorCode::InvalidRequest)),
+        _ => {
+            let problem = Problem::new(ErrorCode::InvalidRequest, "Unknown election type.");
+            return Reply::Now(failed(ctx.api_version, &request, &problem));
+        }
     };
     let topics = request.topic_partitions.iter().flatten();
     let requested = topics.map(|topic| topic.partitions.len()).sum();
     if let Err(problem) = check_partition_count(&ctx.image(), requested) {
-        return Reply::Now(failed(problem.code));
+        return Reply::Now(too_many_partitions(ctx.api_version, &request, problem.code));
     }
-    let partitions = request.topic_partitions.map(|topics| {
-        let partitions = topics.iter().flat_map(|topic| {
-            let name: Arc<str> = topic.topic.as_str().into();
-            topic
-                .partitions
-                .iter()
-                .map(move |index| TopicPartition::new(name.clone(), *index))
-        });
-        partitions.collect::<Vec<_>>()
-    });
+    let partitions = requested_partitions(&request);
     let ctx = ctx.clone();
     Reply::later(async move {
         let controller = &ctx.node.controller;
@@ -48,9 +44,19 @@ pub fn handle(ctx: &Ctx, request: ElectLeadersRequest) -> Reply<ElectLeadersResp
             controller.write(move |c, image, _now_ms| c.elect_leaders(image, kind, partitions.as_deref()));
         match write.await {
             Ok(results) => ElectLeadersResponse::default().with_replica_election_results(by_topic(results)),
-            Err(error) => failed(error),
+            Err(error) => failed(ctx.api_version, &request, &Problem::new(error, String::new())),
         }
     })
+}
+
+/// Returns the partitions of the request; `None` means all partitions.
+fn requested_partitions(request: &ElectLeadersRequest) -> Option<Vec<TopicPartition>> {
+    let partitions = request.topic_partitions.as_ref()?.iter().flat_map(|topic| {
+        let name: Arc<str> = topic.topic.as_str().into();
+        let partition = move |index: &i32| TopicPartition::new(name.clone(), *index);
+        topic.partitions.iter().map(partition)
+    });
+    Some(partitions.collect())
 }
 
 fn by_topic(results: Vec<ElectionResult>) -> Vec<ReplicaElectionResult> {
@@ -73,23 +79,61 @@ fn by_topic(results: Vec<ElectionResult>) -> Vec<ReplicaElectionResult> {
     topics.collect()
 }
 
-/// Version 0 has no top-level error, so each partition returns the error.
-fn refused(version: i16, request: &ElectLeadersRequest, problem: &Problem) -> ElectLeadersResponse {
-    let topics = request.topic_partitions.iter().flatten();
-    let partitions = topics.flat_map(|topic| {
-        let name: Arc<str> = topic.topic.as_str().into();
-        let partition = move |index: &i32| TopicPartition::new(name.clone(), *index);
-        topic.partitions.iter().map(partition)
-    });
+/// Returns the response for an error of the whole request.
+fn failed(version: i16, request: &ElectLeadersRequest, problem: &Problem) -> ElectLeadersResponse {
+    let partitions = requested_partitions(request).into_iter().flatten();
     let results = partitions.map(|partition| (partition, Err(problem.clone())));
     let error = if version == 0 {
         ErrorCode::None
     } else {
         problem.code
     };
-    failed(error).with_replica_election_results(by_topic(results.collect()))
+    ElectLeadersResponse::default()
+        .with_error_code(error.code())
+        .with_replica_election_results(by_topic(results.collect()))
 }
 
-fn failed(error: ErrorCode) -> ElectLeadersResponse {
-    ElectLeadersResponse::default().with_error_code(error.code())
+/// Keeps the response small: it lists the partitions only in version 0, and without error messages.
+fn too_many_partitions(
+    version: i16,
+    request: &ElectLeadersRequest,
+    error: ErrorCode,
+) -> ElectLeadersResponse {
+    if version == 0 {
+        failed(version, request, &Problem::new(error, String::new()))
+    } else {
+        ElectLeadersResponse::default().with_error_code(error.code())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+    use kafka_protocol::protocol::Encodable;
+
+    use super::*;
+
+    #[test]
+    fn errors_of_the_whole_request_can_be_encoded_in_every_version() {
+        let topic = TopicPartitions::default()
+            .with_topic(topic_name("t"))
+            .with_partitions(vec![3]);
+        let problem = Problem::new(ErrorCode::NotController, String::new());
+        let code = problem.code.code();
+        for (topics, expected) in [(Some(vec![topic]), vec![(3, code)]), (None, vec![])] {
+            let request = ElectLeadersRequest::default().with_topic_partitions(topics);
+            for version in 0..=2 {
+                let response = failed(version, &request, &problem);
+                response.encode(&mut BytesMut::new(), version).unwrap();
+                assert_eq!(response.error_code, if version == 0 { 0 } else { code });
+                let topics = response.replica_election_results.iter();
+                let results = topics.flat_map(|topic| &topic.partition_result);
+                let errors: Vec<_> = results
+                    .map(|result| (result.partition_id, result.error_code))
+                    .collect();
+                assert_eq!(errors, expected, "version {version}");
+            }
+        }
+    }
 }
