@@ -1,4 +1,4 @@
-//! Scheduling of long-running work, so that it does not block other tasks.
+//! CPU work: long computations of requests, scheduled so that they do not block other tasks.
 //!
 //! A batch is validated on the reactor thread that received it. Most validations take microseconds, less than a handoff
 //! to another thread. If a batch decompresses to more than a limit, its validation continues on the same thread, and
@@ -11,12 +11,14 @@
 //! A waiting request does not occupy a thread. The number of threads is limited, and many clients together could
 //! exhaust them.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::thread::available_parallelism;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use ottla_replica::scheduler::{block_on_future, run_blocking};
+use ottla_replica::scheduler::run_blocking;
 use ottla_storage::batch::{LongWork, WorkBudget};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -26,12 +28,25 @@ use tokio::time::timeout;
 /// millisecond, and a thread switch costs about 40 microseconds.
 const QUICK_BYTES: usize = 256 << 10;
 
+/// Maximum time for the steps of a request on a reactor thread. An append takes microseconds, but creating a segment
+/// takes almost a millisecond.
+const QUICK_STEPS_MAX: Duration = Duration::from_millis(1);
+
 const PERMIT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum memory of a task: the largest window of a zstd decoder.
 const TASK_BYTES_MAX: usize = 128 << 20;
 /// All tasks together use at most the available memory divided by this number.
 const TASKS_PART: usize = 4;
+
+/// Result of one step of [`CpuPermits::try_run_steps`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    More,
+    Done,
+    /// The step exceeds the budget and no permit is available. It has had no effect.
+    NeedsPermit,
+}
 
 /// Permits for long-running work: one per core, or fewer if the memory is small. More would not be faster.
 pub struct CpuPermits {
@@ -51,11 +66,6 @@ impl CpuPermits {
         }
     }
 
-    /// Returns the budget for validating the batches of one request.
-    pub fn pace(&self) -> WorkBudget<&Self> {
-        WorkBudget::new(QUICK_BYTES, self)
-    }
-
     /// Runs `work` when a permit is available. Returns `None` if it panics.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let permits = self.work.clone();
@@ -69,19 +79,37 @@ impl CpuPermits {
         tasks.join_next().await?.ok()
     }
 
-    /// Runs `work` on this thread. If a permit is available, the other tasks of the thread continue on another one.
-    pub fn run_now<T>(&self, work: impl FnOnce() -> T) -> T {
-        match self.work.try_acquire() {
-            Ok(_permit) => run_blocking(work),
-            Err(_) => work(),
+    /// Runs work that is usually short on this thread, step by step. If it takes long and a permit is available, the other
+    /// tasks of the thread continue on another one. Returns false if the caller must pass the remaining steps to
+    /// [`Self::run`].
+    pub(crate) fn try_run_steps<'a>(
+        &'a self,
+        mut step: impl FnMut(&mut WorkBudget<&'a Self>) -> Step,
+    ) -> bool {
+        let mut budget = WorkBudget::new(QUICK_BYTES, self);
+        // Most requests have a single step, so the clock is only read from the second one on.
+        let mut second_at = None;
+        let mut run_for = |time_max: Duration| loop {
+            let result = step(&mut budget);
+            if result != Step::More || second_at.get_or_insert_with(Instant::now).elapsed() >= time_max {
+                return result;
+            }
+        };
+        let mut result = run_for(QUICK_STEPS_MAX);
+        if result == Step::More {
+            result = match self.work.try_acquire() {
+                Ok(_permit) => run_blocking(|| run_for(Duration::MAX)),
+                Err(_) => run_for(Duration::MAX),
+            };
         }
+        result == Step::Done
     }
 
     /// Runs a future that builds a large response, when a permit is available. After one second it runs without a
     /// permit, because a coordinator that does not respond could occupy all permits.
     pub async fn build_response<T>(&self, response: BoxFuture<'_, T>) -> T {
         let _permit = timeout(PERMIT_WAIT_MAX, self.responses.acquire()).await;
-        block_on_future(response).await
+        poll_blocking(response).await
     }
 }
 
@@ -90,6 +118,11 @@ impl LongWork for &CpuPermits {
         let _permit = self.work.try_acquire().ok()?;
         Some(run_blocking(work))
     }
+}
+
+/// Polls a future that computes for a long time between its waits, without delaying the other tasks of the thread.
+pub(crate) async fn poll_blocking<T>(mut future: BoxFuture<'_, T>) -> T {
+    poll_fn(move |context| run_blocking(|| future.poll_unpin(context))).await
 }
 
 fn tasks_max(cores: usize, memory_bytes: Option<usize>) -> usize {

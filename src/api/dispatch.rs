@@ -6,13 +6,13 @@ use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_metadata::image::ConfigKind;
-use ottla_replica::scheduler::block_on_future;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::service::{ConnectionInfo, Service};
 use ottla_wire::{IntoResponse, Reply, RequestBody, Response, WireError};
 use tracing::error;
 
 use super::authorizer::Operation;
+use super::cpu_permits::poll_blocking;
 use super::ctx::{Ctx, Node};
 use super::request_log::LoggedRequest;
 use super::table::{Class, Forwarding, Handler, Row};
@@ -187,7 +187,7 @@ fn handle_blocking(row: &'static Row, handler: Handler, ctx: &Ctx, body: Bytes) 
         match node.cpu_permits.run(work).await {
             // The controller's response to an admin request can be very large, so the response is also processed
             // without blocking other tasks.
-            Some(Reply::Later { future, .. }) if row.class == Class::Admin => block_on_future(future).await,
+            Some(Reply::Later { future, .. }) if row.class == Class::Admin => poll_blocking(future).await,
             Some(reply) => reply.ready().await,
             None => Response::close("request handler was cancelled"),
         }

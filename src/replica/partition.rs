@@ -545,13 +545,13 @@ impl Partition {
     }
 
     /// Runs a lookup in the log on a blocking thread. Lookups that decompress batches are limited in number.
-    pub async fn look_up<T: Send + 'static>(
+    pub async fn cold_read<T: Send + 'static>(
         &self,
         lookup: impl FnOnce(&Log) -> T + Send + 'static,
     ) -> Option<T> {
         let log = self.log();
         let dir = log.dir_id();
-        self.threads.dir_io.look_up(dir, move || lookup(&log)).await
+        self.threads.dir_io.cold_read(dir, move || lookup(&log)).await
     }
 
     /// Runs `work` through the I/O queue of the log directory. Required for everything that takes the log's lock,

@@ -1,11 +1,7 @@
 //! Interaction with tokio's scheduler: work that occupies a thread of the runtime must not delay other tasks.
 
-use std::future::poll_fn;
-
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::block_in_place;
+use tokio::task::{block_in_place, spawn_blocking};
 
 /// Runs `work` on this thread, after the runtime has moved the other tasks to another thread. The handoff costs about 40
 /// microseconds.
@@ -15,6 +11,11 @@ pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
         // Without a multi-threaded runtime, there is no other thread that could take over the tasks.
         _ => work(),
     }
+}
+
+/// Runs a read that may wait for a disk on a blocking thread. Returns `None` if it panicked or the runtime is stopping.
+pub async fn cold_read<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    spawn_blocking(read).await.ok()
 }
 
 /// Lets other threads run the task that this thread has woken last. The runtime keeps it in a slot (LIFO slot) from which
@@ -27,9 +28,4 @@ pub fn release_lifo_slot() {
 /// any thread.
 pub fn wake_idle_thread(runtime: &Handle) {
     runtime.spawn(async {});
-}
-
-/// Polls a future that computes for a long time between its waits, without delaying the other tasks of the thread.
-pub async fn block_on_future<T>(mut future: BoxFuture<'_, T>) -> T {
-    poll_fn(move |context| run_blocking(|| future.poll_unpin(context))).await
 }

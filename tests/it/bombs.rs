@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kafka_protocol::messages::{MetadataRequest, ProduceRequest};
 use ottla_storage::batch::{
-    AtOnce, BatchBuilder, BatchOptions, Codec, CompressionType, TimestampType, ValidationRules, WorkBudget,
-    validate,
+    BatchBuilder, BatchOptions, Codec, CompressionType, TimestampType, ValidationRules, WorkBudget, validate,
 };
 
 use crate::node::Node;
@@ -105,13 +104,7 @@ fn long_bomb() -> Bytes {
     loop {
         let bomb = bomb(records);
         let begun = Instant::now();
-        validate(
-            bomb.clone(),
-            &rules(),
-            0,
-            &mut WorkBudget::new(usize::MAX, AtOnce),
-        )
-        .unwrap();
+        validate(bomb.clone(), &rules(), 0, &mut WorkBudget::unlimited()).unwrap();
         if begun.elapsed() >= LONG {
             return bomb;
         }

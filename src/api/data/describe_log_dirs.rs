@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::DescribeLogDirsRequest;
 use ottla_base::{ErrorCode, TopicPartition};
+use ottla_replica::scheduler::cold_read;
 use ottla_storage::Log;
 use ottla_storage::dirs::LogDir;
 use ottla_wire::messages::describe_log_dirs::{
@@ -22,16 +23,16 @@ use crate::{Ctx, Reply};
 /// Queries the file system, so this does not run on a reactor thread.
 pub fn handle(ctx: &Ctx, request: DescribeLogDirsRequest) -> Reply<DescribeLogDirsResponse> {
     if !ctx.authorize_cluster(Operation::Describe) {
-        return Reply::Now(answer(ErrorCode::ClusterAuthorizationFailed, Vec::new()));
+        return Reply::Now(response(ErrorCode::ClusterAuthorizationFailed, Vec::new()));
     }
     let ctx = ctx.clone();
     Reply::later(async move {
-        let described = tokio::task::spawn_blocking(move || describe(&ctx, request)).await;
-        described.unwrap_or_else(|_| answer(ErrorCode::UnknownServerError, Vec::new()))
+        let described = cold_read(move || describe(&ctx, request)).await;
+        described.unwrap_or_else(|| response(ErrorCode::UnknownServerError, Vec::new()))
     })
 }
 
-fn answer(error: ErrorCode, results: Vec<DescribeLogDirsResult>) -> DescribeLogDirsResponse {
+fn response(error: ErrorCode, results: Vec<DescribeLogDirsResult>) -> DescribeLogDirsResponse {
     DescribeLogDirsResponse {
         throttle_time_ms: 0,
         error_code: error.code(),
@@ -76,7 +77,7 @@ fn describe(ctx: &Ctx, request: DescribeLogDirsRequest) -> DescribeLogDirsRespon
         }
         result_of(dir, topics)
     });
-    answer(ErrorCode::None, results.collect())
+    response(ErrorCode::None, results.collect())
 }
 
 #[derive(Default)]

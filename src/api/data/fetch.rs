@@ -5,6 +5,29 @@
 //! other than Produce or Fetch, because that request waits for the response. After a failover, consumers need Metadata
 //! without delay.
 //!
+//! ```text
+//!  request
+//!     |
+//!     v
+//!  FIRST READ    from memory only; then records the ---- complete, or no wait ----+
+//!     |          progress of a follower                                           |
+//!     | too few bytes, or a partition needs the disk                              |
+//!     v                                                                           |
+//!  REGISTERED    with its partitions and its session                              |
+//!     |                                                                           |
+//!     v                                                                           v
+//!  READING       adds the idle partitions that have changed, ---- complete ---> RESPONSE
+//!     |  ^       then reads all; a cold read if necessary                         ^
+//!     |  |                                                                        |
+//!     |  | woken by a partition or by the next fetch of the session               |
+//!     v  |                                                                        |
+//!  WAITING ----- timeout, or another request waits -----> LAST READ --------------+
+//! ```
+//!
+//! A read is complete if it has `min_bytes`, an error, a diverging epoch, a preferred replica or an older segment, or if a
+//! later fetch of the session has superseded a large one. A follower's progress is recorded once for each partition: after
+//! the first read, or after the second if the first needed the disk and did not accept the partition.
+//!
 //! Version 5 adds log start offsets, 7 fetch sessions (KIP-227), 9 leader epochs, 12 diverging epochs (KIP-595), 13
 //! topic ids (KIP-516), 15 the replica id as a tagged field, 16 the current leader (KIP-951). With Kafka's
 //! RackAwareReplicaSelector, consumers are redirected to a replica in their rack (KIP-392). Tiered storage is not
@@ -18,14 +41,14 @@ use ottla_base::ErrorCode;
 use ottla_config::{BrokerConfig, Settings};
 use ottla_metadata::Image;
 use ottla_replica::purgatory::Registration;
+use ottla_replica::scheduler::cold_read;
 use ottla_replica::{NewBatch, Partition, WaitingReader};
-use ottla_storage::{Blocking, ReadBound, ReadResult};
+use ottla_storage::{Blocking, ReadBound};
 use ottla_wire::messages::{FetchPartition, FetchRequest};
 use ottla_wire::{Body, TopicKey};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-use super::fetch_read::{FetchRead, Location, ReadPlan, Reader};
+use super::fetch_read::{FetchRead, Location, PartitionResult, ReadPlan, Reader};
 use super::fetch_response::encode;
 use super::fetch_session::{self, FetchContext, NO_SESSION, SessionResponse};
 use super::fetch_session_cache::FetchSessionCache;
@@ -111,20 +134,24 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> Reply<Response> {
         min_bytes,
         start_ms,
     };
-    let read = fetch.plan.read(true, None, Blocking::Forbidden);
-    let is_read = read.is_some();
-    if let Some(read) = read
-        && (wait_ms == 0 || fetch.has_min_bytes(&read))
-    {
-        return Reply::Now(fetch.answer(ctx, read).into());
-    }
+    let mut read = fetch.plan.read(None, Blocking::Forbidden);
+    fetch
+        .plan
+        .record_follower_progress(&mut read, 0..fetch.initial_partitions);
+    let unrecorded = if read.would_block {
+        read.unaccepted()
+    } else if wait_ms == 0 || fetch.has_min_bytes(&read) {
+        return Reply::Now(fetch.respond(ctx, read).into());
+    } else {
+        Vec::new()
+    };
     let deadline = Instant::now() + Duration::from_millis(wait_ms);
     let (is_large, fetch) = (fetch.is_large(), Arc::new(fetch));
-    let answer = fetch.wait(ctx.clone(), deadline, !is_read);
+    let response = fetch.wait(ctx.clone(), deadline, unrecorded);
     if is_large {
-        Reply::exclusive(answer)
+        Reply::exclusive(response)
     } else {
-        Reply::later(answer)
+        Reply::later(response)
     }
 }
 
@@ -146,22 +173,24 @@ impl Fetch {
 
     fn has_min_bytes(&self, read: &FetchRead) -> bool {
         let is_empty = self.plan.partitions.is_empty() && !self.context.has_idle();
-        is_empty || read.must_answer || read.bytes >= self.min_bytes
+        is_empty || read.must_respond || read.bytes >= self.min_bytes
     }
 
     fn is_complete(&self, read: &FetchRead) -> bool {
         self.has_min_bytes(read) || (self.is_large() && self.context.is_superseded())
     }
 
-    /// Waits until there is enough data or the deadline passes. `is_first` is true if nothing has been read yet.
-    async fn wait(mut self: Arc<Self>, ctx: Ctx, deadline: Instant, is_first: bool) -> Response {
+    /// Waits until there is enough data or the deadline passes. `unrecorded` contains the positions of the partitions
+    /// for which the progress of a follower is not recorded yet.
+    async fn wait(mut self: Arc<Self>, ctx: Ctx, deadline: Instant, unrecorded: Vec<usize>) -> Response {
         let reader = WaitingReader::new(self.plan.bound);
         let mut registrations = self.register(&reader, 0);
         if self.is_large() || self.context.has_idle() {
             self.context.set_waiting_reader(&reader);
         }
         self.add_changed(&ctx, &reader, &mut registrations);
-        let mut read = self.read(is_first, None).await;
+        let mut read = self.read(None).await;
+        self.plan.record_follower_progress(&mut read, unrecorded);
         while !self.is_complete(&read) {
             // The result can hold a batch in memory; do not keep it while waiting.
             drop(read);
@@ -172,13 +201,13 @@ impl Fetch {
             };
             let must_end = woken.is_none();
             self.add_changed(&ctx, &reader, &mut registrations);
-            read = self.read(false, woken.flatten()).await;
+            read = self.read(woken.flatten()).await;
             if must_end {
                 break;
             }
         }
         drop(registrations);
-        self.answer(&ctx, read).into()
+        self.respond(&ctx, read).into()
     }
 
     /// Registers the reader with the partitions from position `first` on.
@@ -213,19 +242,19 @@ impl Fetch {
     }
 
     /// Reads the partitions, on a blocking thread if the disk is needed.
-    async fn read(self: &Arc<Self>, is_first: bool, new_batch: Option<NewBatch>) -> FetchRead {
-        if let Some(read) = self.plan.read(is_first, new_batch.as_ref(), Blocking::Forbidden) {
+    async fn read(self: &Arc<Self>, new_batch: Option<NewBatch>) -> FetchRead {
+        let read = self.plan.read(new_batch.as_ref(), Blocking::Forbidden);
+        if !read.would_block {
             return read;
         }
-        drop(new_batch);
+        drop((read, new_batch));
         let fetch = Arc::clone(self);
-        let read = spawn_blocking(move || fetch.plan.read(is_first, None, Blocking::Allowed)).await;
-        read.ok()
-            .flatten()
+        let read = cold_read(move || fetch.plan.read(None, Blocking::Allowed)).await;
+        read.filter(|read| !read.would_block)
             .unwrap_or_else(|| self.plan.failed(ErrorCode::UnknownServerError))
     }
 
-    fn answer(&self, ctx: &Ctx, mut read: FetchRead) -> Body {
+    fn respond(&self, ctx: &Ctx, mut read: FetchRead) -> Body {
         if self.plan.reader.is_follower() || ctx.may_fetch(read.bytes) {
             self.plan.record_metrics(&read);
         } else {
@@ -233,7 +262,7 @@ impl Fetch {
         }
         let results = &mut read.partitions;
         let sessions = &ctx.node.fetch.sessions;
-        let session = self.context.answer(sessions, results, ctx.monotonic_ms());
+        let session = self.context.respond(sessions, results, ctx.monotonic_ms());
         if let Reader::Follower { replica_id, .. } = self.plan.reader {
             self.context.exclude_idle(FollowerResponse {
                 replica_id,
@@ -246,7 +275,7 @@ impl Fetch {
                 expiry_ms: self.start_ms + ctx.node.fetch.idle_max_ms,
             });
         }
-        let endpoints = if read.must_answer {
+        let endpoints = if read.must_respond {
             handle_errors(ctx, &self.plan.partitions, results)
         } else {
             Vec::new()
@@ -263,7 +292,7 @@ impl Fetch {
 
 /// Counts the errors, and adds the current leader to the results of partitions that the client must fetch from another
 /// broker. Returns the endpoints of these leaders.
-fn handle_errors(ctx: &Ctx, partitions: &[FetchPartition], results: &mut [ReadResult]) -> Vec<Endpoint> {
+fn handle_errors(ctx: &Ctx, partitions: &[FetchPartition], results: &mut [PartitionResult]) -> Vec<Endpoint> {
     let mut endpoints = Vec::new();
     for (FetchPartition { key, .. }, result) in partitions.iter().zip(results) {
         if result.error == ErrorCode::None {

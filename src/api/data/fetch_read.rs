@@ -3,6 +3,8 @@
 //! Partitions are read in order, each up to its own limit and the remaining size of the response. The first batch of
 //! the first partition with data is always returned completely, even if it exceeds the limits, so that the reader makes
 //! progress.
+//!
+//! A read changes no replication state. [`ReadPlan::record_follower_progress`] does that, with the results of a read.
 
 use std::sync::Arc;
 
@@ -48,50 +50,125 @@ impl Reader {
     }
 }
 
+/// Entry of a partition in a Fetch response.
+#[derive(Clone, Debug)]
+pub struct PartitionResult {
+    pub read: ReadResult,
+    pub error: ErrorCode,
+    /// Replica from which the consumer should read instead (KIP-392).
+    pub preferred_replica: Option<i32>,
+    /// Leader id and leader epoch, if the request was sent to the wrong broker.
+    pub current_leader: Option<(i32, i32)>,
+    /// The fetch session has no changes for this partition, so the response omits it.
+    pub is_unchanged: bool,
+}
+
+impl PartitionResult {
+    pub fn new(read: ReadResult) -> Self {
+        Self {
+            read,
+            error: ErrorCode::None,
+            preferred_replica: None,
+            current_leader: None,
+            is_unchanged: false,
+        }
+    }
+
+    pub fn failed(error: ErrorCode) -> Self {
+        Self {
+            error,
+            ..Self::new(ReadResult::empty())
+        }
+    }
+
+    /// Returns whether the read has accepted the fetch offset: the epochs match, and the offset is within the log.
+    pub fn is_accepted(&self) -> bool {
+        self.error == ErrorCode::None && self.read.diverging_epoch.is_none()
+    }
+}
+
 /// Result of one read pass, with an entry for each partition of the plan.
 pub(super) struct FetchRead {
-    pub partitions: Vec<ReadResult>,
+    pub partitions: Vec<PartitionResult>,
     pub bytes: usize,
     /// True if the response must not wait: because of an error, a diverging log, or data in an older segment, which no
     /// longer grows.
-    pub must_answer: bool,
+    pub must_respond: bool,
+    /// Blocking was forbidden and the data of a partition is not in memory. The pass must be repeated for the response.
+    pub would_block: bool,
+}
+
+impl FetchRead {
+    /// Returns the positions of the partitions whose fetch offsets were not accepted.
+    pub fn unaccepted(&self) -> Vec<usize> {
+        let results = self.partitions.iter().enumerate();
+        let unaccepted = results.filter(|(_, result)| !result.is_accepted());
+        unaccepted.map(|(position, _)| position).collect()
+    }
 }
 
 impl ReadPlan {
-    /// Reads all partitions. `is_first` is false when the same fetch is read again; the follower offsets are then
-    /// already recorded. `new_batch` is the batch that was passed to the reader when it was woken. Returns `None` if
-    /// blocking is forbidden and data is not in memory.
-    pub fn read(
-        &self,
-        is_first: bool,
-        new_batch: Option<&NewBatch>,
-        blocking: Blocking,
-    ) -> Option<FetchRead> {
+    /// Reads all partitions. `new_batch` is the batch that was passed to the reader when it was woken. If a partition
+    /// would block, the others are still read, so that the progress of a follower in them does not wait for a disk.
+    pub fn read(&self, new_batch: Option<&NewBatch>, blocking: Blocking) -> FetchRead {
         let mut read = FetchRead {
             partitions: Vec::with_capacity(self.partitions.len()),
             bytes: 0,
-            must_answer: false,
+            must_respond: false,
+            would_block: false,
         };
-        // If a partition would block, the others are still read, so that the offsets of a follower are recorded at once.
-        let mut would_block = false;
         for (partition, replica) in self.partitions.iter().zip(&self.replicas) {
             let result = match replica {
-                Ok(replica) => self
-                    .read_one(partition, replica, read.bytes, is_first, new_batch, blocking)
-                    .unwrap_or_else(|error| {
-                        would_block |= error.would_block();
-                        ReadResult::failed(error.code())
-                    }),
-                Err(error) => ReadResult::failed(*error),
+                Ok(replica) => match self.read_one(partition, replica, read.bytes, new_batch, blocking) {
+                    Ok(result) => result,
+                    Err(error) => {
+                        read.would_block |= error.would_block();
+                        PartitionResult::failed(error.code())
+                    }
+                },
+                Err(error) => PartitionResult::failed(*error),
             };
-            read.must_answer |= result.error != ErrorCode::None
-                || result.diverging_epoch.is_some()
-                || result.has_more
-                || result.preferred_replica.is_some();
-            read.bytes += result.records_bytes();
+            read.must_respond |=
+                !result.is_accepted() || result.read.has_more || result.preferred_replica.is_some();
+            read.bytes += result.read.records_bytes();
             read.partitions.push(result);
         }
-        (!would_block).then_some(read)
+        read
+    }
+
+    /// Records the fetch offsets of a follower for the partitions at `positions` that `read` has accepted. This may raise
+    /// the high watermark; as in Kafka, `read` keeps the previous one. If the leader rejects the update, for example
+    /// because of a stale broker epoch, the error replaces the result of the partition.
+    ///
+    /// A request must record each partition only once, because the update also sets the time of the follower's last fetch.
+    pub fn record_follower_progress(&self, read: &mut FetchRead, positions: impl IntoIterator<Item = usize>) {
+        let Reader::Follower {
+            replica_id,
+            broker_epoch,
+        } = self.reader
+        else {
+            return;
+        };
+        for position in positions {
+            let result = &mut read.partitions[position];
+            let replica = match &self.replicas[position] {
+                Ok(replica) if result.is_accepted() => replica,
+                _ => continue,
+            };
+            let partition = &self.partitions[position];
+            let fetch = FollowerFetch {
+                replica_id,
+                broker_epoch,
+                offset: partition.fetch_offset,
+                log_start_offset: partition.log_start_offset,
+            };
+            let leader_end = result.read.log_end_offset;
+            if let Err(error) = replica.follower_fetched(&fetch, leader_end, partition.current_leader_epoch) {
+                read.bytes -= result.read.records_bytes();
+                read.must_respond = true;
+                *result = PartitionResult::failed(error.code());
+            }
+        }
     }
 
     /// Updates the metrics for a response.
@@ -102,7 +179,7 @@ impl ReadPlan {
         };
         for (replica, result) in self.replicas.iter().zip(&read.partitions) {
             if let Ok(replica) = replica {
-                let bytes = result.records_bytes();
+                let bytes = result.read.records_bytes();
                 replica.traffic().fetched(by, bytes, result.error);
                 if by == ReadBy::Follower {
                     replica.record_sent(bytes);
@@ -114,9 +191,10 @@ impl ReadPlan {
     /// Returns a result with the same error for all partitions, for a read pass that failed.
     pub fn failed(&self, error: ErrorCode) -> FetchRead {
         FetchRead {
-            partitions: vec![ReadResult::failed(error); self.partitions.len()],
+            partitions: vec![PartitionResult::failed(error); self.partitions.len()],
             bytes: 0,
-            must_answer: true,
+            must_respond: true,
+            would_block: false,
         }
     }
 
@@ -126,10 +204,9 @@ impl ReadPlan {
         partition: &FetchPartition,
         replica: &Arc<Partition>,
         bytes_so_far: usize,
-        is_first: bool,
         new_batch: Option<&NewBatch>,
         blocking: Blocking,
-    ) -> Result<ReadResult, ReplicaError> {
+    ) -> Result<PartitionResult, ReplicaError> {
         let partition_bytes = usize::try_from(partition.max_bytes).unwrap_or(0);
         let max_bytes = partition_bytes.min(self.max_bytes.saturating_sub(bytes_so_far));
         let mut options = ReadOptions::new(partition.fetch_offset, max_bytes, self.bound);
@@ -150,7 +227,7 @@ impl ReadPlan {
             last_fetched_epoch: partition.last_fetched_epoch,
             leader_only: self.leader_only,
         };
-        let mut result = replica.read(&request)?;
+        let mut result = PartitionResult::new(replica.read(&request)?);
         match &self.reader {
             Reader::Consumer { location: None } => {}
             Reader::Consumer {
@@ -158,28 +235,10 @@ impl ReadPlan {
             } => {
                 result.preferred_replica = replica.preferred_replica(rack, listener, partition.fetch_offset);
                 if result.preferred_replica.is_some() {
-                    (result.slice, result.new_batch) = (None, None);
+                    (result.read.slice, result.read.new_batch) = (None, None);
                 }
             }
-            Reader::Follower {
-                replica_id,
-                broker_epoch,
-            } => {
-                replica.check_replica(*replica_id)?;
-                if is_first && result.diverging_epoch.is_none() {
-                    let fetch = FollowerFetch {
-                        replica_id: *replica_id,
-                        broker_epoch: *broker_epoch,
-                        offset: partition.fetch_offset,
-                        log_start_offset: partition.log_start_offset,
-                    };
-                    replica.follower_fetched(
-                        &fetch,
-                        result.log_end_offset,
-                        partition.current_leader_epoch,
-                    )?;
-                }
-            }
+            Reader::Follower { replica_id, .. } => replica.check_replica(*replica_id)?,
         }
         Ok(result)
     }
@@ -190,7 +249,8 @@ mod tests {
     use std::os::unix::fs::FileExt;
 
     use futures::FutureExt;
-    use ottla_metadata::records::PartitionChangeRecord;
+    use ottla_metadata::Record;
+    use ottla_metadata::records::{PartitionChangeRecord, RegisterBrokerRecord};
     use ottla_replica::test_node::{NODE_ID, TOPIC_ID, TestNode, batch, partition};
     use ottla_replica::{Acks, WaitingReader};
     use ottla_storage::AppendOrigin;
@@ -231,7 +291,9 @@ mod tests {
     }
 
     fn read_blocking(plan: &ReadPlan, new_batch: Option<&NewBatch>) -> FetchRead {
-        plan.read(true, new_batch, Blocking::Allowed).unwrap()
+        let read = plan.read(new_batch, Blocking::Allowed);
+        assert!(!read.would_block);
+        read
     }
 
     #[test]
@@ -256,23 +318,28 @@ mod tests {
         ];
         for (max_bytes, wants, expected) in cases {
             let read = read_blocking(&plan(&node, *max_bytes, wants), None);
-            let bytes: Vec<_> = read.partitions.iter().map(ReadResult::records_bytes).collect();
+            let bytes: Vec<_> = read
+                .partitions
+                .iter()
+                .map(|result| result.read.records_bytes())
+                .collect();
             assert_eq!(&bytes, expected, "{max_bytes} {wants:?}");
             assert_eq!(read.bytes, expected.iter().sum::<usize>());
-            assert!(!read.must_answer);
+            assert!(!read.must_respond);
         }
     }
 
     #[test]
-    fn a_read_that_must_not_block_returns_nothing_if_a_file_is_not_open() {
+    fn a_read_that_must_not_block_reports_that_a_file_is_not_open() {
         let node = node();
         let plan = plan(&node, 1 << 20, &[(1, 0, 1 << 20), (2, 0, 1 << 20)]);
         let expected = 2 * batch(10).size_bytes();
         node.partition(2).log().release();
-        assert!(plan.read(true, None, Blocking::Forbidden).is_none());
+        assert!(plan.read(None, Blocking::Forbidden).would_block);
         for blocking in [Blocking::Allowed, Blocking::Forbidden] {
-            let read = plan.read(true, None, blocking).unwrap();
-            assert_eq!((read.bytes, read.must_answer), (expected, false));
+            let read = plan.read(None, blocking);
+            assert!(!read.would_block);
+            assert_eq!((read.bytes, read.must_respond), (expected, false));
         }
     }
 
@@ -294,9 +361,9 @@ mod tests {
                 ErrorCode::None
             ]
         );
-        assert!(read.must_answer && read.bytes > 0);
-        assert_eq!(read.partitions[1].high_watermark, -1);
-        assert_eq!(read.partitions[2].high_watermark, 10);
+        assert!(read.must_respond && read.bytes > 0);
+        assert_eq!(read.partitions[1].read.high_watermark, -1);
+        assert_eq!(read.partitions[2].read.high_watermark, 10);
     }
 
     #[test]
@@ -321,12 +388,108 @@ mod tests {
             };
             let read = read_blocking(&plan, None);
             plan.record_metrics(&read);
-            assert!(!read.must_answer);
+            assert!(!read.must_respond);
             read.bytes > 0
         };
         assert!(read(3), "before anything has been sent");
         assert!(!read(3));
         assert!(read(2));
+    }
+
+    /// A leader of two partitions with ten uncommitted records each. Its follower is broker 2 with broker epoch 200.
+    fn leader() -> TestNode {
+        let mut node = TestNode::new(1);
+        node.apply(&[Record::RegisterBroker(RegisterBrokerRecord {
+            broker_id: 2,
+            broker_epoch: 200,
+            fenced: false,
+            ..RegisterBrokerRecord::default()
+        })]);
+        let led = || partition(&[NODE_ID, 2], &[NODE_ID, 2]);
+        node.create_topic("t", TOPIC_ID, vec![led(), led()]);
+        for index in [0, 1] {
+            let partition = node.partition(index);
+            partition
+                .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0)
+                .unwrap();
+        }
+        node
+    }
+
+    fn follower_plan(
+        node: &TestNode,
+        replica_id: i32,
+        broker_epoch: i64,
+        wants: &[(i32, i64, i32)],
+    ) -> ReadPlan {
+        ReadPlan {
+            reader: Reader::Follower {
+                replica_id,
+                broker_epoch,
+            },
+            bound: ReadBound::LogEnd,
+            ..plan(node, 1 << 20, wants)
+        }
+    }
+
+    #[test]
+    fn progress_is_recorded_by_its_own_step_and_not_by_a_read() {
+        let node = leader();
+        let plan = follower_plan(&node, 2, 200, &[(0, 10, 1 << 20)]);
+        let mut read = read_blocking(&plan, None);
+        assert_eq!(node.partition(0).log().high_watermark(), 0);
+        plan.record_follower_progress(&mut read, [0]);
+        assert_eq!(node.partition(0).log().high_watermark(), 10);
+        assert_eq!(read.partitions[0].read.high_watermark, 0);
+        assert_eq!(read_blocking(&plan, None).partitions[0].read.high_watermark, 10);
+    }
+
+    #[test]
+    fn an_invalid_fetch_records_no_progress() {
+        let node = leader();
+        // Replica id, broker epoch, current leader epoch, last fetched epoch, fetch offset, and the expected error.
+        for case in [
+            (2, 200, 4, 5, 10, ErrorCode::FencedLeaderEpoch),
+            (2, 200, 6, 5, 10, ErrorCode::UnknownLeaderEpoch),
+            (2, 200, 5, -1, 11, ErrorCode::OffsetOutOfRange),
+            (3, 200, 5, 5, 10, ErrorCode::UnknownLeaderEpoch),
+            (2, 199, 5, 5, 5, ErrorCode::NotLeaderOrFollower),
+            // The follower's log diverges.
+            (2, 200, 5, 5, 11, ErrorCode::None),
+        ] {
+            let (replica_id, broker_epoch, leader_epoch, last_fetched_epoch, offset, error) = case;
+            let mut plan = follower_plan(&node, replica_id, broker_epoch, &[(0, offset, 1 << 20)]);
+            let partition = &mut Arc::make_mut(&mut plan.partitions)[0];
+            partition.current_leader_epoch = leader_epoch;
+            partition.last_fetched_epoch = last_fetched_epoch;
+            let mut read = read_blocking(&plan, None);
+            plan.record_follower_progress(&mut read, [0]);
+            assert_eq!(
+                (read.partitions[0].error, read.bytes, read.must_respond),
+                (error, 0, true),
+                "{case:?}"
+            );
+            assert_eq!(node.partition(0).log().high_watermark(), 0, "{case:?}");
+        }
+    }
+
+    #[test]
+    fn a_cold_partition_delays_only_its_own_progress() {
+        let node = leader();
+        let high_watermarks = || [0, 1].map(|index| node.partition(index).log().high_watermark());
+        let second = node
+            .partition(0)
+            .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
+        second.unwrap();
+        node.partition(0).log().release();
+        let plan = follower_plan(&node, 2, 200, &[(0, 10, 1 << 20), (1, 10, 1 << 20)]);
+        let mut first = plan.read(None, Blocking::Forbidden);
+        plan.record_follower_progress(&mut first, 0..2);
+        assert!(first.would_block);
+        assert_eq!(high_watermarks(), [0, 10]);
+        assert_eq!(first.unaccepted(), [0]);
+        plan.record_follower_progress(&mut read_blocking(&plan, None), first.unaccepted());
+        assert_eq!(high_watermarks(), [10, 10]);
     }
 
     #[test]
@@ -342,7 +505,7 @@ mod tests {
         let read = |node: &TestNode, index, offset, max_bytes, new: &NewBatch| {
             let read = read_blocking(&plan(node, 1 << 20, &[(index, offset, max_bytes)]), Some(new));
             let [partition] = <[_; 1]>::try_from(read.partitions).unwrap();
-            partition
+            partition.read
         };
         let first = append(4);
         let second = append(3);
@@ -369,10 +532,10 @@ mod tests {
     fn readers_of_committed_data_get_the_list_of_aborted_transactions() {
         let node = node();
         let mut committed = plan(&node, 1 << 20, &[(1, 0, 1 << 20)]);
-        assert_eq!(read_blocking(&committed, None).partitions[0].aborted, None);
+        assert_eq!(read_blocking(&committed, None).partitions[0].read.aborted, None);
         committed.bound = ReadBound::LastStable;
         assert_eq!(
-            read_blocking(&committed, None).partitions[0].aborted,
+            read_blocking(&committed, None).partitions[0].read.aborted,
             Some(vec![])
         );
     }

@@ -4,12 +4,13 @@
 //! Optional tagged fields (version 12 and newer) are omitted if they have their default value.
 
 use ottla_base::{ErrorCode, FileSlice};
+use ottla_storage::AbortedRange;
 use ottla_storage::batch::{HEADER_BYTES, ValidBatch};
-use ottla_storage::{AbortedRange, ReadResult};
 use ottla_wire::messages::FetchPartition;
 use ottla_wire::{Body, Chunk, ResponseWriter};
 use smallvec::SmallVec;
 
+use super::fetch_read::PartitionResult;
 use super::fetch_session::SessionResponse;
 use super::partition_lookup;
 use crate::endpoints::Endpoint;
@@ -31,7 +32,7 @@ pub fn encode(
     version: i16,
     session: &SessionResponse,
     partitions: &[FetchPartition],
-    results: &mut [ReadResult],
+    results: &mut [PartitionResult],
     node_endpoints: &[Endpoint],
 ) -> Body {
     let mut out = ResponseWriter::new(version >= FLEXIBLE_FROM);
@@ -42,7 +43,7 @@ pub fn encode(
         out.i32(session.session_id);
     }
     let all = partitions.iter().zip(results);
-    let mut included: SmallVec<[(&FetchPartition, &mut ReadResult); 4]> =
+    let mut included: SmallVec<[(&FetchPartition, &mut PartitionResult); 4]> =
         all.filter(|(_, result)| !result.is_unchanged).collect();
     let is_same_topic =
         |(one, _): &(&FetchPartition, _), (other, _): &(&FetchPartition, _)| one.key.topic == other.key.topic;
@@ -65,30 +66,30 @@ pub fn encode(
     out.finish()
 }
 
-fn write_partition(out: &mut ResponseWriter, version: i16, index: i32, result: &mut ReadResult) {
+fn write_partition(out: &mut ResponseWriter, version: i16, index: i32, result: &mut PartitionResult) {
     out.i32(index);
     out.i16(match result.error {
         ErrorCode::KafkaStorageError if version < STORAGE_ERROR_FROM => ErrorCode::NotLeaderOrFollower.code(),
         error => error.code(),
     });
-    out.i64(result.high_watermark);
-    out.i64(result.last_stable_offset);
+    out.i64(result.read.high_watermark);
+    out.i64(result.read.last_stable_offset);
     if version >= LOG_START_FROM {
-        out.i64(result.log_start_offset);
+        out.i64(result.read.log_start_offset);
     }
     write_aborted(out, result);
     if version >= PREFERRED_REPLICA_FROM {
         out.i32(result.preferred_replica.unwrap_or(-1));
     }
-    write_records(out, result.slice.take(), result.new_batch.take());
+    write_records(out, result.read.slice.take(), result.read.new_batch.take());
     if version >= FLEXIBLE_FROM {
-        write_partition_tags(out, result.diverging_epoch, result.current_leader);
+        write_partition_tags(out, result.read.diverging_epoch, result.current_leader);
     }
 }
 
 /// Writes the aborted transactions, or null for READ_UNCOMMITTED.
-fn write_aborted(out: &mut ResponseWriter, result: &ReadResult) {
-    let Some(aborted) = &result.aborted else {
+fn write_aborted(out: &mut ResponseWriter, result: &PartitionResult) {
+    let Some(aborted) = &result.read.aborted else {
         // As in Kafka, the list is empty instead of null if the partition was not looked up.
         return match result.error {
             ErrorCode::UnknownTopicOrPartition
@@ -152,6 +153,7 @@ mod tests {
     use kafka_protocol::messages::FetchResponse;
     use kafka_protocol::protocol::{Decodable, StrBytes};
     use ottla_base::Uuid;
+    use ottla_storage::ReadResult;
     use ottla_wire::{PartitionKey, TopicKey};
 
     use super::*;
@@ -190,22 +192,25 @@ mod tests {
             };
             FetchPartition::new(PartitionKey { topic, index }, 0, 0)
         };
-        let full = ReadResult {
+        let read = ReadResult {
             high_watermark: 9,
             last_stable_offset: 8,
             log_start_offset: 2,
             diverging_epoch: (version >= 12).then_some((3, 7)),
-            current_leader: (version >= 12).then_some((1, 5)),
             aborted: Some(vec![AbortedRange {
                 producer_id: 11,
                 first_offset: 12,
             }]),
-            preferred_replica: Some(13),
             slice: Some(slice_of("the records")),
-            ..ReadResult::failed(ErrorCode::None)
+            ..ReadResult::empty()
         };
-        let empty = ReadResult::failed(ErrorCode::NotLeaderOrFollower);
-        let unchanged = ReadResult {
+        let full = PartitionResult {
+            preferred_replica: Some(13),
+            current_leader: (version >= 12).then_some((1, 5)),
+            ..PartitionResult::new(read)
+        };
+        let empty = PartitionResult::failed(ErrorCode::NotLeaderOrFollower);
+        let unchanged = PartitionResult {
             is_unchanged: true,
             ..empty.clone()
         };

@@ -13,11 +13,11 @@ use std::sync::{Arc, Weak};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_replica::WaitingReader;
-use ottla_storage::ReadResult;
 use ottla_wire::messages::{FetchPartition, FetchRequest};
 use ottla_wire::{PartitionKey, TopicKey};
 use parking_lot::{Mutex, MutexGuard};
 
+use super::fetch_read::PartitionResult;
 use super::fetch_session_cache::FetchSessionCache;
 use super::fetch_session_idle::{FollowerResponse, IdlePartitions, SessionPartition};
 
@@ -47,14 +47,14 @@ impl LastResponse {
     /// Stores the data of the next response. Returns true if the partition must be included in it. A change of only the
     /// last stable offset does not count. After an error, the partition is always included again once the error is
     /// gone.
-    fn update(&mut self, result: &ReadResult) -> bool {
-        let has_moved =
-            self.high_watermark != result.high_watermark || self.log_start_offset != result.log_start_offset;
+    fn update(&mut self, result: &PartitionResult) -> bool {
+        let has_moved = self.high_watermark != result.read.high_watermark
+            || self.log_start_offset != result.read.log_start_offset;
         let is_error = result.error != ErrorCode::None;
-        self.high_watermark = if is_error { -1 } else { result.high_watermark };
-        self.log_start_offset = result.log_start_offset;
-        self.has_records = result.records_bytes() > 0;
-        let is_referral = result.diverging_epoch.is_some() || result.preferred_replica.is_some();
+        self.high_watermark = if is_error { -1 } else { result.read.high_watermark };
+        self.log_start_offset = result.read.log_start_offset;
+        self.has_records = result.read.records_bytes() > 0;
+        let is_referral = result.read.diverging_epoch.is_some() || result.preferred_replica.is_some();
         has_moved || is_error || self.has_records || is_referral
     }
 }
@@ -329,9 +329,9 @@ impl FetchContext {
         })
     }
 
-    /// Excludes the partitions that are idle after this response from later fetches. Must follow [`Self::answer`].
+    /// Excludes the partitions that are idle after this response from later fetches. Must follow [`Self::respond`].
     pub fn exclude_idle(&self, response: FollowerResponse<'_>) {
-        let is_busy = |result: &ReadResult| result.records_bytes() > 0;
+        let is_busy = |result: &PartitionResult| result.read.records_bytes() > 0;
         if response.results.iter().all(is_busy) {
             return;
         }
@@ -350,10 +350,10 @@ impl FetchContext {
 
     /// Creates or updates the session and marks the results that the response omits. `results` has one element for each
     /// of the partitions, in order, or none for a throttled client. The state of the session is then unchanged.
-    pub fn answer(
+    pub fn respond(
         &self,
         cache: &FetchSessionCache,
-        results: &mut Vec<ReadResult>,
+        results: &mut Vec<PartitionResult>,
         now_ms: i64,
     ) -> SessionResponse {
         match &self.session {
@@ -369,12 +369,12 @@ impl FetchContext {
             }
             SessionUse::None | SessionUse::Create { .. } => SessionResponse::NONE,
             SessionUse::Continue { session, epoch, .. } => {
-                answer_incremental(&mut session.lock(), *epoch, results)
+                respond_incremental(&mut session.lock(), *epoch, results)
             }
         }
     }
 
-    fn new_session(&self, id: i32, uses_topic_ids: bool, results: &[ReadResult]) -> FetchSession {
+    fn new_session(&self, id: i32, uses_topic_ids: bool, results: &[PartitionResult]) -> FetchSession {
         let responses = results.iter().map(|result| {
             let mut last = LastResponse::NONE;
             last.update(result);
@@ -394,10 +394,10 @@ impl FetchContext {
     }
 }
 
-fn answer_incremental(
+fn respond_incremental(
     session: &mut FetchSession,
     epoch: i32,
-    results: &mut Vec<ReadResult>,
+    results: &mut Vec<PartitionResult>,
 ) -> SessionResponse {
     let session_id = session.id;
     // Another request has used the session in the meantime, so this one is a duplicate.

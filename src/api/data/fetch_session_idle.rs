@@ -10,10 +10,10 @@ use std::sync::Arc;
 use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_replica::purgatory::Registration;
 use ottla_replica::{Partition, PartitionWatcher};
-use ottla_storage::ReadResult;
 use ottla_wire::messages::FetchPartition;
 use ottla_wire::{PartitionKey, TopicKey};
 
+use super::fetch_read::PartitionResult;
 use super::fetch_session::LastResponse;
 
 /// A partition of a session, with its last response.
@@ -35,7 +35,7 @@ pub struct FollowerResponse<'a> {
     /// Replicas of the partitions whose fetch offsets the leader has recorded for this fetch. Only these can become idle.
     pub replicas: &'a [Result<Arc<Partition>, ErrorCode>],
     /// Result of each partition of the fetch.
-    pub results: &'a [ReadResult],
+    pub results: &'a [PartitionResult],
     /// Monotonic time until which partitions may be idle.
     pub expiry_ms: i64,
 }
@@ -55,15 +55,13 @@ impl IdlePartitions {
         ) else {
             return false;
         };
-        let has_everything = result.error == ErrorCode::None
-            && result.diverging_epoch.is_none()
-            && result.log_end_offset == request.fetch_offset;
+        let has_everything = result.is_accepted() && result.read.log_end_offset == request.fetch_offset;
         if !has_everything {
             return false;
         }
         let epoch = request.current_leader_epoch;
         let Some(registration) =
-            replica.watch_for_follower(&self.watcher, response.replica_id, epoch, result)
+            replica.watch_for_follower(&self.watcher, response.replica_id, epoch, &result.read)
         else {
             return false;
         };

@@ -5,7 +5,7 @@ use futures::FutureExt;
 use ottla_base::{FileSlice, Uuid};
 use ottla_replica::test_node::{NODE_ID, TOPIC_ID, TestNode, batch, partition};
 use ottla_replica::{Acks, ReadRequest};
-use ottla_storage::{AppendOrigin, Blocking, ReadBound, ReadOptions};
+use ottla_storage::{AppendOrigin, Blocking, ReadBound, ReadOptions, ReadResult};
 
 use super::super::fetch_read::{ReadPlan, Reader};
 use super::*;
@@ -30,8 +30,8 @@ fn request(session_id: i32, session_epoch: i32, partitions: &[(i32, i64)]) -> Fe
     }
 }
 
-fn result(high_watermark: i64, has_records: bool) -> ReadResult {
-    ReadResult {
+fn result(high_watermark: i64, has_records: bool) -> PartitionResult {
+    PartitionResult::new(ReadResult {
         high_watermark,
         log_start_offset: 0,
         slice: has_records.then(|| FileSlice {
@@ -39,8 +39,8 @@ fn result(high_watermark: i64, has_records: bool) -> ReadResult {
             position: 0,
             len: 1,
         }),
-        ..ReadResult::failed(ErrorCode::None)
-    }
+        ..ReadResult::empty()
+    })
 }
 
 fn fetched(context: &FetchContext) -> Vec<(i32, i64)> {
@@ -51,14 +51,14 @@ fn fetched(context: &FetchContext) -> Vec<(i32, i64)> {
 }
 
 /// Returns the session response, and for each partition whether the response includes it.
-fn answer(
+fn respond(
     context: &FetchContext,
     cache: &FetchSessionCache,
-    results: &[ReadResult],
+    results: &[PartitionResult],
     now_ms: i64,
 ) -> (SessionResponse, Vec<bool>) {
     let mut results = results.to_vec();
-    let response = context.answer(cache, &mut results, now_ms);
+    let response = context.respond(cache, &mut results, now_ms);
     (
         response,
         results.iter().map(|result| !result.is_unchanged).collect(),
@@ -68,7 +68,7 @@ fn answer(
 /// Creates a session with partitions 0 and 1, both with high watermark 5 and without records.
 fn opened(cache: &FetchSessionCache) -> i32 {
     let context = open(cache, request(0, 0, &[(0, 5), (1, 5)]), 0).unwrap();
-    let (response, included) = answer(&context, cache, &[result(5, false), result(5, false)], 0);
+    let (response, included) = respond(&context, cache, &[result(5, false), result(5, false)], 0);
     assert_eq!(included, [true, true]);
     assert_ne!(response.session_id, NO_SESSION);
     response.session_id
@@ -82,8 +82,8 @@ fn incremental_fetches_return_only_changes() {
     let mut failed = result(-1, false);
     failed.error = ErrorCode::NotLeaderOrFollower;
     let mut trimmed = result(7, false);
-    trimmed.log_start_offset = 3;
-    let steps: &[([ReadResult; 2], [bool; 2])] = &[
+    trimmed.read.log_start_offset = 3;
+    let steps: &[([PartitionResult; 2], [bool; 2])] = &[
         ([result(5, false), result(5, false)], [false, false]),
         ([result(6, false), result(5, false)], [true, false]),
         ([result(6, true), result(5, false)], [true, false]),
@@ -94,7 +94,7 @@ fn incremental_fetches_return_only_changes() {
     ];
     for (epoch, (results, expected)) in (1..).zip(steps) {
         let context = open(&cache, request(id, epoch, &[]), 0).unwrap();
-        let (response, included) = answer(&context, &cache, results, 0);
+        let (response, included) = respond(&context, &cache, results, 0);
         assert_eq!((response.error, response.session_id), (ErrorCode::None, id));
         assert_eq!(included, expected, "epoch {epoch}");
     }
@@ -134,7 +134,7 @@ fn a_fetch_without_changes_does_not_copy_the_partitions() {
     let cache = FetchSessionCache::new(1000);
     let id = opened(&cache);
     let first = open(&cache, request(id, 1, &[]), 0).unwrap();
-    answer(&first, &cache, &[result(6, false), result(5, false)], 0);
+    respond(&first, &cache, &[result(6, false), result(5, false)], 0);
     let second = open(&cache, request(id, 2, &[]), 0).unwrap();
     assert!(Arc::ptr_eq(&first.partitions, &second.partitions));
 }
@@ -165,12 +165,12 @@ fn mismatches_are_errors_that_leave_the_session_alone() {
 }
 
 #[test]
-fn a_duplicate_request_gets_an_error_for_an_answer() {
+fn a_duplicate_request_gets_an_error() {
     let cache = FetchSessionCache::new(1000);
     let id = opened(&cache);
     let slow = open(&cache, request(id, 1, &[]), 0).unwrap();
     let _next = open(&cache, request(id, 2, &[]), 0).unwrap();
-    let (response, included) = answer(&slow, &cache, &[result(9, true), result(9, true)], 0);
+    let (response, included) = respond(&slow, &cache, &[result(9, true), result(9, true)], 0);
     assert_eq!(response.error, ErrorCode::InvalidFetchSessionEpoch);
     assert!(included.is_empty());
 }
@@ -181,7 +181,7 @@ fn a_full_fetch_closes_the_session_it_names() {
     let id = opened(&cache);
     let closed = open(&cache, request(id, FINAL_EPOCH, &[(0, 5), (0, 6)]), 0).unwrap();
     assert_eq!(fetched(&closed), [(0, 6)]);
-    let (response, _) = answer(&closed, &cache, &[result(5, false)], 0);
+    let (response, _) = respond(&closed, &cache, &[result(5, false)], 0);
     assert_eq!(response.session_id, NO_SESSION);
     assert_eq!(cache.len(), 0);
 }
@@ -207,7 +207,7 @@ fn a_full_cache_prefers_the_old_the_large_and_the_followers() {
                 ..request(0, 0, &wants)
             };
             let context = open(&cache, full, now_ms).unwrap();
-            id = id.max(answer(&context, &cache, &results, now_ms).0.session_id);
+            id = id.max(respond(&context, &cache, &results, now_ms).0.session_id);
         }
         id
     };
@@ -248,7 +248,7 @@ fn a_session_keeps_nothing_of_its_requests() {
     };
     let cache = FetchSessionCache::new(8);
     let opened = open(&cache, named(0, 0, 0), 0).unwrap();
-    let id = answer(&opened, &cache, &[result(0, false)], 0).0.session_id;
+    let id = respond(&opened, &cache, &[result(0, false)], 0).0.session_id;
     let added = open(&cache, named(id, 1, 1), 0).unwrap();
     assert_eq!(fetched(&added).len(), 2);
     drop((opened, added));
@@ -263,7 +263,7 @@ fn the_partitions_of_all_sessions_are_limited() {
     let results = vec![result(0, false); wants.len()];
     let ids = (0..20).map(|_| {
         let context = open(&cache, request(0, 0, &wants), 0).unwrap();
-        answer(&context, &cache, &results, 0).0.session_id
+        respond(&context, &cache, &results, 0).0.session_id
     });
     let ids: Vec<i32> = ids.filter(|id| *id != NO_SESSION).collect();
     assert!((1..=10).contains(&ids.len()), "{}", ids.len());
@@ -340,8 +340,10 @@ impl Follower {
             leader_only: true,
             max_bytes: 1 << 20,
         };
-        let mut results = plan.read(true, None, Blocking::Allowed).unwrap().partitions;
-        self.session_id = context.answer(&self.cache, &mut results, self.now_ms).session_id;
+        let mut read = plan.read(None, Blocking::Allowed);
+        plan.record_follower_progress(&mut read, 0..indexes.len());
+        let mut results = read.partitions;
+        self.session_id = context.respond(&self.cache, &mut results, self.now_ms).session_id;
         context.exclude_idle(FollowerResponse {
             replica_id: 2,
             replicas: &plan.replicas,

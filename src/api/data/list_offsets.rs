@@ -164,7 +164,7 @@ impl Lookup {
         }
         let looked_up = partition.clone();
         let found = partition
-            .look_up(move |_| self.find(&looked_up, &wanted, Blocking::Allowed))
+            .cold_read(move |_| self.find(&looked_up, &wanted, Blocking::Allowed))
             .await;
         found.flatten().unwrap_or(Err(ErrorCode::UnknownServerError))
     }

@@ -15,6 +15,7 @@ pub mod offset_for_leader_epoch;
 pub(super) mod partition_lookup;
 pub mod produce;
 mod produce_completion;
+mod produce_partition;
 mod produce_response;
 pub mod record_search;
 

@@ -6,7 +6,7 @@ use ottla_base::ErrorCode;
 use ottla_wire::{Body, ResponseWriter};
 
 use super::partition_lookup;
-use super::produce_completion::{Failure, Outcome, StartedPartition};
+use super::produce_partition::{Failure, ProducePartition, State};
 use crate::endpoints::Endpoint;
 
 /// First versions that contain the named field. Flexible versions have compact lengths and tagged fields.
@@ -17,7 +17,7 @@ const TOPIC_IDS_FROM: i16 = 13;
 
 /// Encodes the response body in the version of the request. Adjacent partitions of the same topic are written as one
 /// topic entry.
-pub(super) fn encode(partitions: &[StartedPartition], endpoints: &[Endpoint], version: i16) -> Body {
+pub(super) fn encode(partitions: &[ProducePartition], endpoints: &[Endpoint], version: i16) -> Body {
     let mut out = ResponseWriter::new(version >= FLEXIBLE_FROM);
     let topics = || partitions.chunk_by(|one, next| one.topic == next.topic);
     out.length(topics().count());
@@ -36,12 +36,12 @@ pub(super) fn encode(partitions: &[StartedPartition], endpoints: &[Endpoint], ve
     out.finish()
 }
 
-fn write_partition(out: &mut ResponseWriter, partition: &StartedPartition, version: i16) {
-    let (error, appended, failure) = match &partition.outcome {
-        Outcome::Appended(_, info) => (ErrorCode::None, Some(info), None),
-        Outcome::Failed(failure) => (failure.code, None, Some(failure)),
-        // The response is sent although the append is still queued.
-        Outcome::Queued(..) => (ErrorCode::RequestTimedOut, None, None),
+fn write_partition(out: &mut ResponseWriter, partition: &ProducePartition, version: i16) {
+    let (error, appended, failure) = match &partition.state {
+        State::Appended(_, info) => (ErrorCode::None, Some(info), None),
+        State::Failed(failure) => (failure.code, None, Some(failure)),
+        // The response is sent although the append has not run yet.
+        State::Pending(_) | State::Queued(..) => (ErrorCode::RequestTimedOut, None, None),
     };
     out.i32(partition.index);
     out.i16(error.code());
@@ -103,7 +103,7 @@ mod tests {
 
     /// Two partitions of one topic, one appended and one failed with all optional fields set, and one partition of
     /// another topic.
-    fn started(version: i16) -> Vec<StartedPartition> {
+    fn partitions(version: i16) -> Vec<ProducePartition> {
         let info = AppendInfo {
             first_offset: 11,
             last_offset: 12,
@@ -124,17 +124,17 @@ mod tests {
             current_leader: (version >= LEADER_HINT_FROM).then_some((17, 18)),
         };
         let (_node, partition) = TestNode::with_leader();
-        let outcomes = [
-            (1, Outcome::Appended(partition, info)),
-            (1, Outcome::Failed(refused)),
-            (2, Outcome::Failed(ErrorCode::CorruptMessage.into())),
+        let states = [
+            (1, State::Appended(partition, info)),
+            (1, State::Failed(refused)),
+            (2, State::Failed(ErrorCode::CorruptMessage.into())),
         ];
-        let partition = |(index, (n, outcome))| StartedPartition {
+        let partition = |(index, (n, state))| ProducePartition {
             topic: topic(n, version),
             index,
-            outcome,
+            state,
         };
-        (0..).zip(outcomes).map(partition).collect()
+        (0..).zip(states).map(partition).collect()
     }
 
     fn generated(version: i16) -> ProduceResponse {
@@ -163,16 +163,16 @@ mod tests {
                 .with_leader_id(BrokerId(17))
                 .with_leader_epoch(18);
         }
-        let answered = |n: u128, partitions| {
-            let answer = TopicProduceResponse::default().with_partition_responses(partitions);
+        let topic_response = |n: u128, partitions| {
+            let response = TopicProduceResponse::default().with_partition_responses(partitions);
             match topic(n, version) {
-                TopicKey::Name(name) => answer.with_name(TopicName(name)),
-                TopicKey::Id(id) => answer.with_topic_id(id),
+                TopicKey::Name(name) => response.with_name(TopicName(name)),
+                TopicKey::Id(id) => response.with_topic_id(id),
             }
         };
         ProduceResponse::default().with_responses(vec![
-            answered(1, vec![appended, refused]),
-            answered(2, vec![failed(2, ErrorCode::CorruptMessage)]),
+            topic_response(1, vec![appended, refused]),
+            topic_response(2, vec![failed(2, ErrorCode::CorruptMessage)]),
         ])
     }
 
@@ -196,7 +196,7 @@ mod tests {
                         .with_rack(Some(StrBytes::from_static_str("r"))),
                 ];
             }
-            let mut body = encode(&started(version), &endpoints, version);
+            let mut body = encode(&partitions(version), &endpoints, version);
             expected.throttle_time_ms = 12_345;
             ThrottleField::Since(0).set(&mut body, version, 12_345);
             let written: Vec<u8> = body

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use ottla_base::{Clock, ErrorCode, TopicIdPartition};
 use ottla_metadata::Image;
+use ottla_replica::scheduler::cold_read;
 use ottla_replica::share::{AcquireRequest, SharePartition, ShareRead, ShareSettings, UnacquiredBatches};
 use ottla_storage::Blocking;
 use ottla_wire::messages::share_fetch::ShareFetchRequest;
 use tokio::sync::Notify;
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
 use super::sessions::Member;
@@ -242,8 +243,8 @@ impl Plan {
             return pass;
         }
         let plan = Arc::clone(self);
-        let read = spawn_blocking(move || plan.read(&settings, Blocking::Allowed)).await;
-        read.ok().flatten().unwrap_or_else(|| Pass {
+        let read = cold_read(move || plan.read(&settings, Blocking::Allowed)).await;
+        read.flatten().unwrap_or_else(|| Pass {
             found: self
                 .targets
                 .iter()

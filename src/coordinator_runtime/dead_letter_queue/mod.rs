@@ -32,7 +32,7 @@ use ottla_peers::PeerError;
 use ottla_replica::share::dead_letters::{DeadLetterQueues, DeadLetterRange, DeadLetters};
 use ottla_replica::{Acks, ReplicaManager};
 use ottla_storage::AppendOrigin;
-use ottla_storage::batch::{AtOnce, ValidationError, WorkBudget, validate};
+use ottla_storage::batch::{ValidationError, WorkBudget, validate};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -239,7 +239,7 @@ impl DeadLetterWriter {
             now_ms: self.clock.now_ms(),
         };
         let copies_records = queue.copies_records;
-        let batch = letters.source.look_up(move |log| {
+        let batch = letters.source.cold_read(move |log| {
             let mut originals = copies_records.then(|| Originals::new(log, spec.bytes_max));
             spec.build(|offset| originals.as_mut()?.get(offset))
         });
@@ -254,8 +254,7 @@ impl DeadLetterWriter {
             .ok_or(WriteError::Produce(ErrorCode::NotLeaderOrFollower))?;
         let (rules, now_ms) = (partition.client_rules(), self.clock.now_ms());
         // The validation compresses the batch if the topic has a `compression.type`.
-        let validated =
-            spawn_blocking(move || validate(batch, &rules, now_ms, &mut WorkBudget::new(usize::MAX, AtOnce)));
+        let validated = spawn_blocking(move || validate(batch, &rules, now_ms, &mut WorkBudget::unlimited()));
         let cancelled = |_| WriteError::Produce(ErrorCode::RequestTimedOut);
         let batch = validated.await.map_err(cancelled)??;
         let deadline = Instant::now() + self.timeout;

@@ -37,7 +37,7 @@ pub use queue::Queued;
 pub(super) use queued_jobs::QueuedJobs;
 use watch::Watch;
 
-use crate::scheduler::release_lifo_slot;
+use crate::scheduler::{cold_read, release_lifo_slot};
 
 /// Maximum number of concurrent lookups per directory. Each may hold a batch and a decoder, whose window is up to 128
 /// MiB.
@@ -61,7 +61,7 @@ struct DirQueue {
     /// Number of runtime threads that are writing to the directory.
     inline_writers: AtomicUsize,
     queue: Arc<Queue>,
-    /// Permits for [`DirIo::look_up`]. Each directory has its own, because lookups on a hanging disk do not release
+    /// Permits for [`DirIo::cold_read`]. Each directory has its own, because lookups on a hanging disk do not release
     /// theirs.
     lookups: Arc<Semaphore>,
 }
@@ -148,18 +148,18 @@ impl DirIo {
     /// Runs a lookup that may wait for the disk or decompress a batch on a blocking thread, at most [`LOOKUPS_MAX`] at
     /// a time in each directory. A lookup keeps its permit until it ends, even if the client has disconnected. Returns
     /// `None` if the lookup panicked.
-    pub async fn look_up<T: Send + 'static>(
+    pub async fn cold_read<T: Send + 'static>(
         &self,
         dir: Uuid,
         lookup: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let lookups = self.queues[self.number_of(dir)].lookups.clone();
         let permit = lookups.acquire_owned().await.ok()?;
-        let found = task::spawn_blocking(move || {
+        let found = cold_read(move || {
             let _permit = permit;
             lookup()
         });
-        found.await.ok()
+        found.await
     }
 
     /// Remembers that the current task has woken other tasks while it worked in this directory. Used by

@@ -255,7 +255,7 @@ fn lookups_are_limited_in_each_directory() {
             let (dir_io, started) = (world.dir_io.clone(), started.clone());
             let lookup = async move {
                 dir_io
-                    .look_up(B, move || {
+                    .cold_read(B, move || {
                         started.send(()).unwrap();
                         work();
                     })
@@ -268,7 +268,11 @@ fn lookups_are_limited_in_each_directory() {
         starts.recv_timeout(TIMEOUT).unwrap();
     }
     let dir_io = world.dir_io.clone();
-    world.wait(world.runtime.spawn(async move { dir_io.look_up(A, || {}).await }));
+    world.wait(
+        world
+            .runtime
+            .spawn(async move { dir_io.cold_read(A, || {}).await }),
+    );
     assert_eq!(world.dir_io.queues[1].lookups.available_permits(), 0);
     assert!(starts.try_recv().is_err(), "more than {LOOKUPS_MAX} lookups run");
     drop(gates);

@@ -470,7 +470,7 @@ async fn first_offset(
     };
     let since_ms = now_ms.saturating_sub(duration_ms);
     let offset = partition
-        .look_up(move |log| log.offset_for_timestamp(since_ms, Blocking::Allowed))
+        .cold_read(move |log| log.offset_for_timestamp(since_ms, Blocking::Allowed))
         .await;
     let offset = offset.ok_or(ReplicaError::Offline)??;
     Ok(offset.map_or(end, |offset| offset.offset.min(end)))

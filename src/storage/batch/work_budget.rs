@@ -22,6 +22,13 @@ impl LongWork for AtOnce {
     }
 }
 
+impl WorkBudget<AtOnce> {
+    /// Returns the budget for a thread that may block.
+    pub fn unlimited() -> Self {
+        Self::new(usize::MAX, AtOnce)
+    }
+}
+
 impl<L: LongWork> WorkBudget<L> {
     pub fn new(quick_bytes: usize, long_work: L) -> Self {
         Self {

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arc_swap::Guard;
-use ottla_base::{ErrorCode, FileSlice};
+use ottla_base::FileSlice;
 
 use super::end::End;
 use super::{Log, Segments};
@@ -86,8 +86,7 @@ pub struct AbortedRange {
     pub first_offset: i64,
 }
 
-/// Result of a read, up to the response of a Fetch request. [`Log::read`] leaves the fields from `error` on empty; the
-/// partition and the request handler set them.
+/// Result of a read.
 #[derive(Clone, Debug)]
 pub struct ReadResult {
     /// `None` if there is nothing to read or the first batch does not fit.
@@ -106,20 +105,13 @@ pub struct ReadResult {
     pub has_more: bool,
     /// `Some`, possibly empty, only for [`ReadBound::LastStable`].
     pub aborted: Option<Vec<AbortedRange>>,
-    pub error: ErrorCode,
-    /// Epoch and end offset at which the reader's log diverges from this one.
+    /// Epoch and end offset at which the reader's log diverges from this one. Set by the partition.
     pub diverging_epoch: Option<(i32, i64)>,
-    /// Replica from which the consumer should read instead (KIP-392).
-    pub preferred_replica: Option<i32>,
-    /// Leader id and leader epoch, if the request was sent to the wrong broker.
-    pub current_leader: Option<(i32, i32)>,
-    /// The fetch session has no changes for this partition, so the response omits it.
-    pub is_unchanged: bool,
 }
 
 impl ReadResult {
-    /// Result for a partition that cannot be read.
-    pub fn failed(error: ErrorCode) -> Self {
+    /// Returns a result without records and with unknown offsets.
+    pub fn empty() -> Self {
         Self {
             slice: None,
             new_batch: None,
@@ -131,11 +123,7 @@ impl ReadResult {
             first_batch_too_large: false,
             has_more: false,
             aborted: None,
-            error,
             diverging_epoch: None,
-            preferred_replica: None,
-            current_leader: None,
-            is_unchanged: false,
         }
     }
 
@@ -280,7 +268,7 @@ impl Log {
             log_start_offset: self.log_start_offset(),
             log_end_offset: self.log_end_offset(),
             aborted: (options.bound == ReadBound::LastStable).then(Vec::new),
-            ..ReadResult::failed(ErrorCode::None)
+            ..ReadResult::empty()
         }
     }
 

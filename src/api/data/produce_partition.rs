@@ -1,0 +1,95 @@
+//! State of one partition of a Produce request, from its lookup to its result.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_base::ErrorCode;
+use ottla_replica::{Partition, Queued, ReplicaError, SubmittedJob};
+use ottla_storage::batch::{BatchHeader, RecordError};
+use ottla_storage::{AppendError, AppendInfo, AppendOrigin};
+use ottla_wire::TopicKey;
+
+pub(super) struct ProducePartition {
+    pub topic: TopicKey,
+    pub index: i32,
+    pub state: State,
+}
+
+/// A partition passes through these states in order, and may skip some.
+pub(super) enum State {
+    Pending(PendingBatch),
+    /// The append is queued for the thread of the log directory.
+    Queued(Arc<Partition>, Queued<Result<AppendInfo, ReplicaError>>),
+    Appended(Arc<Partition>, AppendInfo),
+    Failed(Failure),
+}
+
+/// A batch that is not validated yet, and its target partition.
+pub(super) struct PendingBatch {
+    pub partition: Arc<Partition>,
+    pub batch: Bytes,
+    /// Header of the batch, if it is transactional.
+    pub transactional: Option<BatchHeader>,
+    pub origin: AppendOrigin,
+}
+
+impl State {
+    pub fn submitted(partition: Arc<Partition>, job: SubmittedJob<Result<AppendInfo, ReplicaError>>) -> Self {
+        match job {
+            SubmittedJob::Done(Ok(info)) => Self::Appended(partition, info),
+            SubmittedJob::Done(Err(error)) => {
+                Self::Failed(not_appended(&error, partition.log().log_start_offset()))
+            }
+            SubmittedJob::Queued(queued) => Self::Queued(partition, queued),
+        }
+    }
+
+    /// Returns the pending batch and its header if the batch is transactional.
+    pub fn transactional(&self) -> Option<(&PendingBatch, &BatchHeader)> {
+        let Self::Pending(pending) = self else { return None };
+        Some((pending, pending.transactional.as_ref()?))
+    }
+
+    pub fn appended(&self) -> Option<(&Arc<Partition>, &AppendInfo)> {
+        match self {
+            Self::Appended(partition, info) => Some((partition, info)),
+            Self::Pending(_) | Self::Queued(..) | Self::Failed(_) => None,
+        }
+    }
+}
+
+/// Reason why a batch was not appended or not acknowledged.
+pub(super) struct Failure {
+    pub code: ErrorCode,
+    pub log_start_offset: i64,
+    pub record_errors: Vec<RecordError>,
+    pub message: Option<String>,
+    /// Leader id and leader epoch, if the request was sent to the wrong broker.
+    pub current_leader: Option<(i32, i32)>,
+}
+
+impl From<ErrorCode> for Failure {
+    fn from(code: ErrorCode) -> Self {
+        Self {
+            code,
+            log_start_offset: -1,
+            record_errors: Vec::new(),
+            message: None,
+            current_leader: None,
+        }
+    }
+}
+
+/// After a sequence error, the response contains the log start offset, because the producer's missing batches may have
+/// been deleted.
+fn not_appended(error: &ReplicaError, log_start_offset: i64) -> Failure {
+    tracing::debug!(%error, "produce failed");
+    let is_producers = matches!(
+        error,
+        ReplicaError::Append(AppendError::InvalidProducerEpoch(_) | AppendError::OutOfOrderSequence(_))
+    );
+    Failure {
+        log_start_offset: if is_producers { log_start_offset } else { -1 },
+        ..error.code().into()
+    }
+}
