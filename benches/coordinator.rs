@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_base::{ErrorCode, Uuid};
-use ottla_coordinator::command::{Command, ConsumerHeartbeat, ConsumerHeartbeatResponse, Reply};
+use ottla_base::Uuid;
+use ottla_coordinator::command::{Command, ConsumerHeartbeat, Response};
 use ottla_coordinator::modern_group::topics::{Topic, Topics};
 use ottla_coordinator::{AfterCommit, GroupConfig, GroupShard, Machine, Now, Outcome, Token};
 
@@ -63,18 +63,18 @@ impl Bench {
         new
     }
 
-    fn ask(&mut self, command: Command) -> Reply {
+    fn ask(&mut self, command: Command) -> Response {
         let Outcome {
-            mut replies,
-            delayed_replies,
+            mut responses,
+            delayed_responses,
             then,
             ..
         } = self.shard.handle(command, Token(1), self.now);
         if let AfterCommit::Resume(resume) = then {
-            replies.extend(self.shard.resume(resume, Ok(0), self.now).replies);
+            responses.extend(self.shard.resume(resume, Ok(0), self.now).responses);
         }
-        replies.extend(delayed_replies);
-        replies.pop().map(|(_, reply)| reply).expect("an answer")
+        responses.extend(delayed_responses);
+        responses.pop().map(|(_, response)| response).expect("an answer")
     }
 
     fn beat(&mut self, group: usize, member: usize, epoch: i32, joins: Option<usize>) -> i32 {
@@ -94,11 +94,7 @@ impl Bench {
             visible_topics: Default::default(),
         };
         match self.ask(Command::ConsumerHeartbeat(heartbeat)) {
-            Reply::ConsumerHeartbeat(ConsumerHeartbeatResponse {
-                error: ErrorCode::None,
-                member_epoch,
-                ..
-            }) => member_epoch,
+            Response::ConsumerHeartbeat(Ok(response)) => response.member_epoch,
             other => panic!("{other:?}"),
         }
     }

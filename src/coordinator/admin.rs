@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_base::ErrorCode;
 
 use crate::classic::State;
-use crate::command::{DescribedGroup, ListGroups, ListedGroup, Reply};
+use crate::command::{DescribedGroup, ListGroups, ListedGroup, Response};
 use crate::machine::{Outcome, Token};
 use crate::records::{GroupKey, Record};
 use crate::shard::GroupShard;
@@ -76,6 +76,6 @@ impl GroupShard {
             };
             results.push((id, error));
         }
-        Outcome::write(records, token, Reply::DeletedGroups(results))
+        Outcome::write(records, token, Response::DeletedGroups(results))
     }
 }

@@ -1,4 +1,4 @@
-//! Commands and replies of the group coordinator, as plain types. The API layer converts requests and responses.
+//! Commands and responses of the group coordinator, as plain types. The API layer converts requests and responses.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_base::{ErrorCode, Uuid};
+use ottla_pattern::RE2_PROGRAM_BYTES_MAX;
 
 use crate::config::ManagedConfig;
 use crate::consumer::regex::{RegexResolution, ResolvedRegexes};
@@ -52,14 +53,14 @@ pub enum Command {
     SetManagedConfig(Arc<ManagedConfig>),
     /// Updates the settings of a group. With `None`, the broker's settings apply.
     SetGroupConfig(String, Option<ManagedConfig>),
-    /// Answered with [`Reply::ResolveRegexes`] as soon as a regular expression must be resolved.
+    /// RecordsAndResponse with [`Response::ResolveRegexes`] as soon as a regular expression must be resolved.
     NextResolutions,
     /// The result of a [`RegexResolution`].
     RegexesResolved(ResolvedRegexes),
 }
 
 impl Command {
-    /// Returns the group of a command whose reply depends on all earlier commands of the group's members.
+    /// Returns the group of a command whose response depends on all earlier commands of the group's members.
     pub(crate) fn member_group(&self) -> Option<&str> {
         match self {
             Self::Join(request) => Some(&request.group_id),
@@ -77,7 +78,7 @@ impl Command {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Reply {
+pub enum Response {
     Joined(Joined),
     Synced(Synced),
     Heartbeat(ErrorCode),
@@ -86,23 +87,65 @@ pub enum Reply {
     Listed(Vec<ListedGroup>),
     OffsetCount(usize),
     DeletedGroups(Vec<(String, ErrorCode)>),
-    /// Reply to offset commits and deletions: one error per partition.
+    /// Response to offset commits and deletions: one error per partition.
     Offsets(Vec<TopicErrors>),
     FetchedOffsets(Vec<FetchedTopic>),
-    ConsumerHeartbeat(ConsumerHeartbeatResponse),
+    ConsumerHeartbeat(Result<ConsumerHeartbeatResponse, HeartbeatError>),
     DescribedConsumerGroups(Vec<DescribedConsumerGroup>),
-    StreamsHeartbeat(Result<Box<StreamsHeartbeatResponse>, StreamsHeartbeatError>),
+    StreamsHeartbeat(Result<Box<StreamsHeartbeatResponse>, HeartbeatError>),
     /// By group id; `None` for groups that do not exist.
     DescribedStreamsGroups(Vec<(String, Option<DescribedStreamsGroup>)>),
-    ShareHeartbeat(ShareHeartbeatResponse),
+    ShareHeartbeat(Result<ShareHeartbeatResponse, HeartbeatError>),
     /// By group id; `None` for groups that do not exist.
     DescribedShareGroups(Vec<(String, Option<DescribedShareGroup>)>),
-    ShareStates(ShareStatesReply),
+    ShareStates(ShareStatesResponse),
     /// Resolutions to run on a blocking thread. The result of each is returned with [`Command::RegexesResolved`].
     ResolveRegexes(Vec<RegexResolution>),
-    /// Reply to internal commands, which have no pending request.
+    /// Response to internal commands, which have no pending request.
     Done,
     Failed(ErrorCode),
+}
+
+/// Error of a heartbeat, with a message for the client's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeartbeatError {
+    pub error: ErrorCode,
+    pub message: String,
+}
+
+impl HeartbeatError {
+    pub fn new(error: ErrorCode, message: impl Into<String>) -> Self {
+        Self {
+            error,
+            message: message.into(),
+        }
+    }
+
+    pub fn topology(message: impl Into<String>) -> Self {
+        Self::new(ErrorCode::StreamsInvalidTopology, message)
+    }
+
+    /// Returns the error with which a consumer or share group rejects a member.
+    pub(crate) fn of_member(error: ErrorCode, group_type: &str, group_id: &str, member_id: &str) -> Self {
+        let message = match error {
+            ErrorCode::GroupIdNotFound => format!("{group_type} group {group_id} not found."),
+            ErrorCode::UnknownMemberId => format!("Member {member_id} is not a member of group {group_id}."),
+            ErrorCode::FencedMemberEpoch => format!(
+                "The epoch of member {member_id} is fenced. The member must abandon all its partitions and rejoin."
+            ),
+            ErrorCode::FencedInstanceId => {
+                format!("The instance id is used by another member than {member_id}.")
+            }
+            ErrorCode::UnreleasedInstanceId => "The instance id is still used by another member.".to_owned(),
+            ErrorCode::GroupMaxSizeReached => format!("Group {group_id} has reached its maximum size."),
+            ErrorCode::InvalidRegularExpression => format!(
+                "The regular expression is invalid, or takes more than {} KiB when compiled.",
+                RE2_PROGRAM_BYTES_MAX >> 10
+            ),
+            _ => error.message().to_owned(),
+        };
+        Self { error, message }
+    }
 }
 
 /// Topics that a member is authorized to see; a regular expression matches only these. Without an authorizer, all

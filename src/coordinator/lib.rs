@@ -6,6 +6,7 @@
 //! - [`records`]: record types and versions of the internal topics.
 //! - [`machine`]: the interface of all state machines.
 //! - [`command`]: commands and responses of the group coordinator.
+//! - [`request`]: the response type of each command.
 //! - [`shard`]: the group coordinator of one partition, with `classic`, [`consumer`], [`streams`] and `share` groups and their `offsets`.
 //! - [`modern_group`]: what consumer, streams and share groups have in common.
 //! - [`transaction`]: the transaction coordinator.
@@ -26,6 +27,7 @@ mod machine;
 pub mod modern_group;
 mod offsets;
 pub mod records;
+pub mod request;
 mod shard;
 mod share;
 pub mod share_state;
@@ -33,7 +35,7 @@ pub mod streams;
 mod timers;
 pub mod transaction;
 
-pub use command::{Command, Reply};
+pub use command::{Command, Response};
 pub use config::GroupConfig;
 pub use machine::{AfterCommit, Machine, Now, Outcome, Token};
 pub use shard::GroupShard;

@@ -1,14 +1,14 @@
 //! Common interface of the coordinators: a state machine on top of a log.
 //!
-//! A machine receives a command and the time, and returns the records to append, the replies that are ready, and the
+//! A machine receives a command and the time, and returns the records to append, the responses that are ready, and the
 //! action after the records are committed. It performs no I/O, does not block and does not read the clock. This is the
 //! task of the coordinator loop, which exists once per partition. To load a partition, the loop calls
 //! [`Machine::replay`] for the whole log.
 //!
 //! ```text
-//! command ─► handle ─► Outcome { records ──► appended by the loop ──► committed ─► Replay: replay, delayed replies
-//!                                replies ──► sent at once                          Resume: the machine continues
-//!                                delayed_replies, then }         └──► failed ────► error replies; Resume: undo
+//! command ─► handle ─► Outcome { records ──► appended by the loop ──► committed ─► Replay: replay, delayed responses
+//!                                responses ──► sent at once                          Resume: the machine continues
+//!                                delayed_responses, then }         └──► failed ────► error responses; Resume: undo
 //! ```
 //!
 //! State that is derived from records only changes when the records are committed, so a failed append has no effect on
@@ -50,22 +50,22 @@ impl<C> DeferredRequest<C> {
     where
         C: 'a,
     {
-        let is_late = move |aside: &&Self| aside.since_ms <= uptime_ms;
+        let is_late = move |deferred: &&Self| deferred.since_ms <= uptime_ms;
         queues.flat_map(move |waiting| waiting.iter().take_while(is_late))
     }
 }
 
 pub trait Machine: Sized + Send + 'static {
     type Command: Send + 'static;
-    type Reply: Send + 'static;
+    type Response: Send + 'static;
     type Record: Send + 'static;
     /// State with which the machine continues after an append has succeeded or failed.
     type Resume: Send + 'static;
 
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self::Record, RecordError>;
     fn encode(record: &Self::Record) -> Result<Encoded, RecordError>;
-    /// Returns the reply to a command that failed.
-    fn failure(error: ErrorCode) -> Self::Reply;
+    /// Returns the response to a command that failed.
+    fn failure(error: ErrorCode) -> Self::Response;
 
     /// Returns whether the command is exclusive: all earlier records must be committed before it starts, and later
     /// commands wait until its own records are committed. Deletions need this, because they must see the complete
@@ -78,7 +78,7 @@ pub trait Machine: Sized + Send + 'static {
         false
     }
 
-    /// Returns whether the command takes a long time, for example because its reply contains many offsets.
+    /// Returns whether the command takes a long time, for example because its response contains many offsets.
     fn is_long_running(&self, _command: &Self::Command) -> bool {
         false
     }
@@ -119,8 +119,8 @@ pub trait Machine: Sized + Send + 'static {
 
     /// Called after the whole log was replayed. Starts the timers.
     fn loaded(&mut self, now: Now) -> Outcome<Self>;
-    /// Called when another broker becomes the coordinator. Returns the replies to all pending requests.
-    fn unloaded(&mut self) -> Vec<(Token, Self::Reply)>;
+    /// Called when another broker becomes the coordinator. Returns the responses to all pending requests.
+    fn unloaded(&mut self) -> Vec<(Token, Self::Response)>;
 }
 
 /// Result of a state machine step.
@@ -129,10 +129,10 @@ pub struct Outcome<M: Machine> {
     pub records: Vec<M::Record>,
     /// The records may be split into several batches.
     pub splittable: bool,
-    /// Replies that do not depend on a record.
-    pub replies: Vec<(Token, M::Reply)>,
-    /// Replies that are sent after the records are committed. If the write fails, the error is sent instead.
-    pub delayed_replies: Vec<(Token, M::Reply)>,
+    /// Responses that do not depend on a record.
+    pub responses: Vec<(Token, M::Response)>,
+    /// Responses that are sent after the records are committed. If the write fails, the error is sent instead.
+    pub delayed_responses: Vec<(Token, M::Response)>,
     pub then: AfterCommit<M>,
 }
 
@@ -151,31 +151,31 @@ impl<M: Machine> Default for Outcome<M> {
         Self {
             records: Vec::new(),
             splittable: false,
-            replies: Vec::new(),
-            delayed_replies: Vec::new(),
+            responses: Vec::new(),
+            delayed_responses: Vec::new(),
             then: AfterCommit::Nothing,
         }
     }
 }
 
 impl<M: Machine> Outcome<M> {
-    /// Returns an outcome with a reply and no records.
-    pub fn reply(token: Token, reply: M::Reply) -> Self {
+    /// Returns an outcome with a response and no records.
+    pub fn respond(token: Token, response: M::Response) -> Self {
         Self {
-            replies: vec![(token, reply)],
+            responses: vec![(token, response)],
             ..Self::default()
         }
     }
 
-    /// Returns an outcome with records to replay after the commit, followed by the reply. Without records, the reply is
+    /// Returns an outcome with records to replay after the commit, followed by the response. Without records, the response is
     /// sent immediately.
-    pub fn write(records: Vec<M::Record>, token: Token, reply: M::Reply) -> Self {
+    pub fn write(records: Vec<M::Record>, token: Token, response: M::Response) -> Self {
         if records.is_empty() {
-            return Self::reply(token, reply);
+            return Self::respond(token, response);
         }
         Self {
             records,
-            delayed_replies: vec![(token, reply)],
+            delayed_responses: vec![(token, response)],
             then: AfterCommit::Replay,
             ..Self::default()
         }

@@ -8,7 +8,7 @@ use ottla_base::ErrorCode;
 use crate::classic::transitions::{GroupTimers, GroupTransition, TimerKey};
 use crate::classic::{ClassicGroup, State};
 use crate::command::{
-    Command, Heartbeat, JoinGroup, Joined, LeaveGroup, LeftMember, Reply, SyncGroup, Synced,
+    Command, Heartbeat, JoinGroup, Joined, LeaveGroup, LeftMember, Response, SyncGroup, Synced,
 };
 use crate::config::{GroupConfig, ManagedConfig};
 use crate::consumer::Consumer;
@@ -107,7 +107,7 @@ impl GroupShard {
     }
 
     fn join(&mut self, mut request: JoinGroup, token: Token, now: Now) -> Outcome<Self> {
-        let fail = |id: &str, error| Outcome::reply(token, Reply::Joined(Joined::error(id, error)));
+        let fail = |id: &str, error| Outcome::respond(token, Response::Joined(Joined::error(id, error)));
         let timeouts = self.config.min_session_timeout_ms..=self.config.max_session_timeout_ms;
         if !timeouts.contains(&request.session_timeout_ms) {
             return fail(&request.member_id, ErrorCode::InvalidSessionTimeout);
@@ -153,7 +153,7 @@ impl GroupShard {
         let id = request.group_id.clone();
         let outcome = self.with_group(&id, now, |transition| transition.sync(request, token));
         outcome.unwrap_or_else(|| {
-            Outcome::reply(token, Reply::Synced(Synced::error(ErrorCode::UnknownMemberId)))
+            Outcome::respond(token, Response::Synced(Synced::error(ErrorCode::UnknownMemberId)))
         })
     }
 
@@ -169,7 +169,7 @@ impl GroupShard {
         };
         let mut outcome = outcome.unwrap_or_default();
         let error = result.err().unwrap_or(ErrorCode::None);
-        outcome.replies.push((token, Reply::Heartbeat(error)));
+        outcome.responses.push((token, Response::Heartbeat(error)));
         outcome
     }
 
@@ -184,31 +184,34 @@ impl GroupShard {
             return self.leave_consumer_group(request, token, now);
         }
         if !self.groups.contains_key(request.group_id.as_str()) {
-            return Outcome::reply(token, Reply::Left(request.members.iter().map(unknown).collect()));
+            return Outcome::respond(
+                token,
+                Response::Left(request.members.iter().map(unknown).collect()),
+            );
         }
         let step = |transition: &mut GroupTransition<'_>| {
-            let reply = Reply::Left(transition.leave(request.members));
+            let response = Response::Left(transition.leave(request.members));
             if transition.out.records.is_empty() {
-                transition.reply(token, reply)
+                transition.respond(token, response)
             } else {
-                transition.out.delayed_replies.push((token, reply))
+                transition.out.delayed_responses.push((token, response))
             }
         };
         self.with_group(&request.group_id, now, step).unwrap_or_default()
     }
 
-    fn answer(&mut self, command: Command, token: Token, now: Now) -> Outcome<Self> {
+    fn execute(&mut self, command: Command, token: Token, now: Now) -> Outcome<Self> {
         match command {
             Command::Join(request) => self.join(request, token, now),
             Command::Sync(request) => self.sync(request, token, now),
             Command::Leave(request) => self.leave(request, token, now),
             Command::Heartbeat(request) => self.heartbeat(&request, token, now),
-            Command::Describe(ids) => Outcome::reply(token, Reply::Described(self.describe(ids))),
-            Command::List(filter) => Outcome::reply(token, Reply::Listed(self.list(&filter))),
-            Command::CountOffsets => Outcome::reply(token, Reply::OffsetCount(self.offsets.count())),
+            Command::Describe(ids) => Outcome::respond(token, Response::Described(self.describe(ids))),
+            Command::List(filter) => Outcome::respond(token, Response::Listed(self.list(&filter))),
+            Command::CountOffsets => Outcome::respond(token, Response::OffsetCount(self.offsets.count())),
             Command::DeleteGroups(ids) => self.delete_groups(ids, token),
             Command::CommitOffsets(request) => self.commit_offsets(request, token, now),
-            Command::FetchOffsets(request) => Outcome::reply(token, self.fetch_offsets(request)),
+            Command::FetchOffsets(request) => Outcome::respond(token, self.fetch_offsets(request)),
             Command::DeleteOffsets(request) => self.delete_offsets(request, token),
             Command::TopicsDeleted(topics) => self.delete_offsets_of_topics(&topics, token),
             Command::ExpireOffsets => self.expire_offsets(token, now),
@@ -216,29 +219,30 @@ impl GroupShard {
             Command::DescribeConsumerGroups(ids) => {
                 let default_assignor = self.config.managed.consumer.default_assignor;
                 let described = self.consumer.describe(ids, &self.topics, default_assignor);
-                Outcome::reply(token, Reply::DescribedConsumerGroups(described))
+                Outcome::respond(token, Response::DescribedConsumerGroups(described))
             }
             Command::StreamsHeartbeat(request) => self.streams_heartbeat(&request, token, now),
-            Command::DescribeStreamsGroups(ids) => {
-                Outcome::reply(token, Reply::DescribedStreamsGroups(self.streams.describe(ids)))
-            }
+            Command::DescribeStreamsGroups(ids) => Outcome::respond(
+                token,
+                Response::DescribedStreamsGroups(self.streams.describe(ids)),
+            ),
             Command::ShareHeartbeat(request) => self.share_heartbeat(&request, token, now),
             Command::DescribeShareGroups(ids) => {
                 let described = self.share.describe(ids, &self.topics);
-                Outcome::reply(token, Reply::DescribedShareGroups(described))
+                Outcome::respond(token, Response::DescribedShareGroups(described))
             }
             Command::ShareStates(request) => self.share_states(request, token),
             Command::SetTopics(topics) => {
                 self.set_topics(topics, now);
-                Outcome::reply(token, Reply::Done)
+                Outcome::respond(token, Response::Done)
             }
             Command::SetManagedConfig(config) => {
                 Arc::make_mut(&mut self.config).managed = config;
-                Outcome::reply(token, Reply::Done)
+                Outcome::respond(token, Response::Done)
             }
             Command::SetGroupConfig(group, config) => {
                 self.set_group_config(group, config);
-                Outcome::reply(token, Reply::Done)
+                Outcome::respond(token, Response::Done)
             }
             Command::NextResolutions => {
                 self.resolutions.wait(token);
@@ -259,8 +263,8 @@ impl GroupShard {
         for id in ids {
             if let Some(token) = group.take_awaiting_join(&id) {
                 outcome
-                    .replies
-                    .push((token, Reply::Joined(Joined::error("", error))));
+                    .responses
+                    .push((token, Response::Joined(Joined::error("", error))));
             }
         }
         outcome
@@ -289,7 +293,7 @@ impl GroupShard {
 
 impl Machine for GroupShard {
     type Command = Command;
-    type Reply = Reply;
+    type Response = Response;
     type Record = Record;
     type Resume = Resume;
 
@@ -301,8 +305,8 @@ impl Machine for GroupShard {
         record.encode()
     }
 
-    fn failure(error: ErrorCode) -> Reply {
-        Reply::Failed(error)
+    fn failure(error: ErrorCode) -> Response {
+        Response::Failed(error)
     }
 
     fn is_exclusive(command: &Command) -> bool {
@@ -338,7 +342,7 @@ impl Machine for GroupShard {
         let Some((command, token)) = self.defer(command, token, now) else {
             return Outcome::default();
         };
-        let mut outcome = self.answer(command, token, now);
+        let mut outcome = self.execute(command, token, now);
         self.resolutions.deliver(&mut outcome);
         outcome
     }
@@ -423,8 +427,8 @@ impl Machine for GroupShard {
 
     fn deferred_before(&self, uptime_ms: i64) -> Vec<Token> {
         let late = DeferredRequest::expired_requests(self.writing.values(), uptime_ms);
-        let late = late.filter(|aside| !Self::may_wait_indefinitely(&aside.command));
-        late.map(|aside| aside.token).collect()
+        let late = late.filter(|deferred| !Self::may_wait_indefinitely(&deferred.command));
+        late.map(|deferred| deferred.token).collect()
     }
 
     /// Restarts all sessions with the full timeout, because heartbeats could not be received while there was no
@@ -453,13 +457,13 @@ impl Machine for GroupShard {
             });
             let outcome = outcome.unwrap_or_default();
             all.records.extend(outcome.records);
-            all.replies.extend(outcome.replies);
+            all.responses.extend(outcome.responses);
         }
         all.then = AfterCommit::Nothing;
         all
     }
 
-    fn unloaded(&mut self) -> Vec<(Token, Reply)> {
+    fn unloaded(&mut self) -> Vec<(Token, Response)> {
         let deferred = self.writing.drain().flat_map(|(_, deferred)| deferred);
         let mut waiting: Vec<Token> = deferred.map(|request| request.token).collect();
         waiting.extend(self.resolutions.unloaded());
@@ -476,7 +480,7 @@ impl Machine for GroupShard {
         }
         waiting
             .into_iter()
-            .map(|token| (token, Reply::Failed(ErrorCode::NotCoordinator)))
+            .map(|token| (token, Response::Failed(ErrorCode::NotCoordinator)))
             .collect()
     }
 }

@@ -4,10 +4,8 @@
 //! partitions get their own error, even if the group rejects the whole commit.
 
 use ottla_base::ErrorCode;
-use ottla_coordinator::Reply as Answer;
 use ottla_coordinator::command::{CommitTopic, TopicErrors};
 
-use super::common::error_of;
 use crate::Ctx;
 use crate::authorizer::{Operation, Resource};
 
@@ -60,10 +58,11 @@ impl CommitResults {
         (Self(results), valid)
     }
 
-    /// Returns the results of all partitions, with the coordinator's reply for the valid ones.
-    pub fn complete(self, reply: Answer) -> Vec<TopicErrors> {
-        let Answer::Offsets(committed) = reply else {
-            return self.fail(error_of(&reply));
+    /// Returns the results of all partitions, with the coordinator's response for the valid ones.
+    pub fn complete(self, response: Result<Vec<TopicErrors>, ErrorCode>) -> Vec<TopicErrors> {
+        let committed = match response {
+            Ok(committed) => committed,
+            Err(error) => return self.fail(error),
         };
         let mut committed = committed.into_iter().flat_map(|topic| topic.partitions);
         self.set_valid(|| {

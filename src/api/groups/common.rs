@@ -8,8 +8,9 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_base::address::java_text;
 use ottla_coordinator::command::VisibleTopics;
+use ottla_coordinator::request::Request;
 use ottla_coordinator::streams::tasks::{self, Tasks};
-use ottla_coordinator::{Command, Reply};
+use ottla_coordinator::{Command, Response};
 use ottla_metadata::features::{GROUP_VERSION, STREAMS_VERSION};
 use ottla_wire::messages::streams_group_heartbeat::TaskIds;
 
@@ -44,14 +45,6 @@ pub fn copied(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// Returns the error of a reply that is not of the expected kind.
-pub fn error_of(reply: &Reply) -> ErrorCode {
-    match reply {
-        Reply::Failed(error) => *error,
-        _ => ErrorCode::UnknownServerError,
-    }
-}
-
 /// Returns whether the consumer protocol is enabled, both by the feature level of the cluster and by the configuration
 /// of this broker.
 pub fn is_consumer_protocol_enabled(ctx: &Ctx) -> bool {
@@ -72,13 +65,16 @@ pub fn task_ids(tasks: &Tasks) -> Vec<TaskIds> {
     ids.collect()
 }
 
-/// Sends one command per coordinator partition for all of its groups. Returns the groups and the reply of each
+/// The ids of the groups of one coordinator partition, and its response.
+type ForGroups<T> = (Vec<String>, Result<T, ErrorCode>);
+
+/// Sends one command per coordinator partition for all of its groups. Returns the groups and the response of each
 /// partition.
-pub fn submit_by_partition(
+pub fn submit_by_partition<R: Request<Command, Response>>(
     ctx: &Ctx,
     group_ids: Vec<String>,
-    command: fn(Vec<String>) -> Command,
-) -> impl Future<Output = Vec<(Vec<String>, Reply)>> + Send + use<> {
+    command: fn(Vec<String>) -> R,
+) -> impl Future<Output = Vec<ForGroups<R::Response>>> + Send + use<R> {
     let mut by_partition: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     let mut seen = HashSet::new();
     for id in group_ids.into_iter().filter(|id| seen.insert(id.clone())) {
@@ -88,8 +84,8 @@ pub fn submit_by_partition(
             .push(id);
     }
     let requests = by_partition.into_iter().map(|(partition, ids)| {
-        let reply = ctx.node.groups.submit_to(partition, command(ids.clone()));
-        async move { (ids, reply.await) }
+        let response = ctx.node.groups.submit_to(partition, command(ids.clone()));
+        async move { (ids, response.await) }
     });
     join_all(requests.collect::<Vec<_>>())
 }

@@ -10,11 +10,12 @@ use ottla_coordinator::command::{
     ListGroups, ListedGroup, Partitions,
 };
 use ottla_coordinator::consumer_protocol::{self, Assignment, PROTOCOL_TYPE};
+use ottla_coordinator::request::{
+    CountOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, DescribeStreamsGroups,
+};
 use ottla_coordinator::streams::tasks::{self, Tasks};
-use ottla_coordinator::{Command, Reply as Answer};
 use ottla_metadata::Image;
 
-use super::common::error_of;
 use super::group_lag::{self, GroupOffset, is_share};
 use super::list_groups;
 use crate::Ctx;
@@ -73,34 +74,31 @@ pub async fn describe(ctx: &Ctx, id: &str) -> Result<Group, ErrorCode> {
 
 /// Sends the describe commands of all group types, because the type of the group is unknown.
 async fn members(node: &Node, id: &str) -> Result<Group, ErrorCode> {
-    let ask = |command: fn(Vec<String>) -> Command| node.groups.submit(id, command(vec![id.to_owned()]));
-    let (classic, consumer) = (ask(Command::Describe), ask(Command::DescribeConsumerGroups));
-    let (streams, share) = (
-        ask(Command::DescribeStreamsGroups),
-        ask(Command::DescribeShareGroups),
-    );
-    if let Answer::DescribedConsumerGroups(groups) = consumer.await
+    let ids = || vec![id.to_owned()];
+    let classic = node.groups.submit(id, DescribeGroups(ids()));
+    let consumer = node.groups.submit(id, DescribeConsumerGroups(ids()));
+    let streams = node.groups.submit(id, DescribeStreamsGroups(ids()));
+    let share = node.groups.submit(id, DescribeShareGroups(ids()));
+    if let Ok(groups) = consumer.await
         && let Some(group) = groups.into_iter().find(|group| group.error == ErrorCode::None)
     {
         return Ok(of_consumers(group));
     }
-    if let Answer::DescribedStreamsGroups(groups) = streams.await
+    if let Ok(groups) = streams.await
         && let Some(group) = groups.into_iter().find_map(|(_, group)| group)
     {
         return Ok(of_streams(group, &node.image.load()));
     }
-    if let Answer::DescribedShareGroups(groups) = share.await
+    if let Ok(groups) = share.await
         && let Some(group) = groups.into_iter().find_map(|(_, group)| group)
     {
         return Ok(of_share(group));
     }
-    match classic.await {
-        Answer::Described(groups) => {
-            let group = groups.into_iter().find(|group| group.error == ErrorCode::None);
-            group.map(classic_group).ok_or(ErrorCode::GroupIdNotFound)
-        }
-        other => Err(error_of(&other)),
-    }
+    let group = classic
+        .await?
+        .into_iter()
+        .find(|group| group.error == ErrorCode::None);
+    group.map(classic_group).ok_or(ErrorCode::GroupIdNotFound)
 }
 
 fn of_consumers(group: DescribedConsumerGroup) -> Group {
@@ -227,13 +225,13 @@ pub async fn coordinated(node: &Node) -> Coordinated {
     let (mut all, mut offsets) = (Coordinated::default(), 0);
     let mut shared = Vec::new();
     for partition in node.groups.led_partitions() {
-        let list = Command::List(Arc::default());
-        let Answer::Listed(groups) = node.groups.submit_to(partition, list).await else {
+        let list = Arc::new(ListGroups::default());
+        let Ok(groups) = node.groups.submit_to(partition, list).await else {
             // The group is loading or has moved to another broker.
             continue;
         };
         let members = member_counts(node, partition, &groups).await;
-        if let Answer::OffsetCount(count) = node.groups.submit_to(partition, Command::CountOffsets).await {
+        if let Ok(count) = node.groups.submit_to(partition, CountOffsets).await {
             all.offset_count += count;
         }
         for group in groups {
@@ -253,8 +251,8 @@ pub async fn coordinated(node: &Node) -> Coordinated {
                 shared.push(of_share_group(node, group, members, partitions));
                 continue;
             }
-            let fetch = Command::FetchOffsets(all_offsets(&group.group_id));
-            let Answer::FetchedOffsets(topics) = node.groups.submit_to(partition, fetch).await else {
+            let fetch = all_offsets(&group.group_id);
+            let Ok(topics) = node.groups.submit_to(partition, fetch).await else {
                 continue;
             };
             let positions = group_lag::committed(topics);
@@ -297,33 +295,27 @@ fn all_offsets(group_id: &str) -> FetchOffsets {
 
 async fn member_counts(node: &Node, partition: i32, groups: &[ListedGroup]) -> HashMap<String, usize> {
     let ids = || groups.iter().map(|group| group.group_id.clone()).collect();
-    let classic = node.groups.submit_to(partition, Command::Describe(ids()));
-    let consumer = node
-        .groups
-        .submit_to(partition, Command::DescribeConsumerGroups(ids()));
-    let streams = node
-        .groups
-        .submit_to(partition, Command::DescribeStreamsGroups(ids()));
-    let share = node
-        .groups
-        .submit_to(partition, Command::DescribeShareGroups(ids()));
+    let classic = node.groups.submit_to(partition, DescribeGroups(ids()));
+    let consumer = node.groups.submit_to(partition, DescribeConsumerGroups(ids()));
+    let streams = node.groups.submit_to(partition, DescribeStreamsGroups(ids()));
+    let share = node.groups.submit_to(partition, DescribeShareGroups(ids()));
     let mut counts = HashMap::new();
     // The type of the group is unknown, so four commands were sent. Each finds only groups of its own type.
-    if let Answer::Described(groups) = classic.await {
+    if let Ok(groups) = classic.await {
         let described = groups.into_iter().filter(|group| group.error == ErrorCode::None);
         counts.extend(described.map(|group| (group.group_id, group.members.len())));
     }
-    if let Answer::DescribedConsumerGroups(groups) = consumer.await {
+    if let Ok(groups) = consumer.await {
         let described = groups.into_iter().filter(|group| group.error == ErrorCode::None);
         counts.extend(described.map(|group| (group.group_id, group.members.len())));
     }
-    if let Answer::DescribedStreamsGroups(groups) = streams.await {
+    if let Ok(groups) = streams.await {
         let described = groups
             .into_iter()
             .filter_map(|(id, group)| Some((id, group?.members.len())));
         counts.extend(described);
     }
-    if let Answer::DescribedShareGroups(groups) = share.await {
+    if let Ok(groups) = share.await {
         let described = groups
             .into_iter()
             .filter_map(|(id, group)| Some((id, group?.members.len())));

@@ -11,9 +11,9 @@ use kafka_protocol::messages::{
 };
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::{DescribedConsumerGroup, DescribedConsumerMember, DescribedTopic};
-use ottla_coordinator::{Command, Reply as Answer};
+use ottla_coordinator::request::DescribeConsumerGroups;
 
-use super::common::{error_of, is_consumer_protocol_enabled, owned, submit_by_partition};
+use super::common::{is_consumer_protocol_enabled, owned, submit_by_partition};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, Reply, operations};
@@ -39,19 +39,19 @@ pub fn handle(ctx: &Ctx, request: ConsumerGroupDescribeRequest) -> Reply<Consume
     let mut groups: Vec<DescribedGroup> = refused.chain(nameless).collect();
     let version = ctx.api_version;
     let with_operations = request.include_authorized_operations;
-    let replies = submit_by_partition(ctx, ids, Command::DescribeConsumerGroups);
+    let by_partition = submit_by_partition(ctx, ids, DescribeConsumerGroups);
     let ctx = ctx.clone();
     Reply::later(async move {
-        for (group_ids, reply) in replies.await {
-            match reply {
-                Answer::DescribedConsumerGroups(described) => {
+        for (group_ids, result) in by_partition.await {
+            match result {
+                Ok(described) => {
                     let responses = described.into_iter().map(|one| {
                         let operations = operations::group_operations(&ctx, with_operations, &one.group_id);
                         without_secrets(&ctx, group(one, version, operations))
                     });
                     groups.extend(responses);
                 }
-                other => groups.extend(group_ids.into_iter().map(|id| failed(id, error_of(&other)))),
+                Err(error) => groups.extend(group_ids.into_iter().map(|id| failed(id, error))),
             }
         }
         response(groups)

@@ -12,13 +12,8 @@ use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeart
 use ottla_base::ids::uuid_to_string;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
-use ottla_coordinator::consumer::Assignor;
-use ottla_coordinator::{Command, Reply as Answer};
-use ottla_pattern::RE2_PROGRAM_BYTES_MAX;
 
-use super::common::{
-    client_host, error_of, is_consumer_protocol_enabled, owned, owned_option, visible_topics,
-};
+use super::common::{client_host, is_consumer_protocol_enabled, owned, owned_option, visible_topics};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, Reply};
@@ -38,22 +33,16 @@ pub fn handle(ctx: &Ctx, request: ConsumerGroupHeartbeatRequest) -> Reply<Consum
     }
     let heartbeat = command(ctx, &request);
     let assignors = &ctx.node.groups.options().assignors;
-    if let Err(error) = heartbeat.validate(assignors) {
-        let message = refusal(error, &heartbeat, assignors);
-        return Reply::Now(failed(error, message));
+    if let Err(rejected) = heartbeat.validate(assignors) {
+        return Reply::Now(failed(rejected.error, Some(rejected.message)));
     }
-    let (group_id, member_id) = (heartbeat.group_id.clone(), heartbeat.member_id.clone());
-    let reply = ctx
-        .node
-        .groups
-        .submit(&group_id, Command::ConsumerHeartbeat(heartbeat));
+    let result = ctx.node.groups.submit(&request.group_id, heartbeat);
     Reply::later(async move {
-        let error = match reply.await {
-            Answer::ConsumerHeartbeat(reply) if reply.error == ErrorCode::None => return response(reply),
-            Answer::ConsumerHeartbeat(reply) => reply.error,
-            other => error_of(&other),
-        };
-        failed(error, explanation(error, &group_id, &member_id))
+        match result.await {
+            Ok(Ok(accepted)) => response(accepted),
+            Ok(Err(rejected)) => failed(rejected.error, Some(rejected.message)),
+            Err(error) => failed(error, None),
+        }
     })
 }
 
@@ -92,8 +81,8 @@ fn owned_partitions(topics: &[RequestedPartitions]) -> BTreeMap<Uuid, BTreeSet<i
     owned
 }
 
-fn response(reply: ConsumerHeartbeatResponse) -> ConsumerGroupHeartbeatResponse {
-    let assignment = reply.assignment.map(|partitions| {
+fn response(accepted: ConsumerHeartbeatResponse) -> ConsumerGroupHeartbeatResponse {
+    let assignment = accepted.assignment.map(|partitions| {
         let topic = |(topic_id, partitions): (Uuid, BTreeSet<i32>)| {
             TopicPartitions::default()
                 .with_topic_id(topic_id)
@@ -102,9 +91,9 @@ fn response(reply: ConsumerHeartbeatResponse) -> ConsumerGroupHeartbeatResponse 
         Assignment::default().with_topic_partitions(partitions.into_iter().map(topic).collect())
     });
     ConsumerGroupHeartbeatResponse::default()
-        .with_member_id(Some(text(reply.member_id)))
-        .with_member_epoch(reply.member_epoch)
-        .with_heartbeat_interval_ms(reply.heartbeat_interval_ms)
+        .with_member_id(Some(text(accepted.member_id)))
+        .with_member_epoch(accepted.member_epoch)
+        .with_heartbeat_interval_ms(accepted.heartbeat_interval_ms)
         .with_assignment(assignment)
 }
 
@@ -112,51 +101,4 @@ fn failed(error: ErrorCode, message: Option<String>) -> ConsumerGroupHeartbeatRe
     ConsumerGroupHeartbeatResponse::default()
         .with_error_code(error.code())
         .with_error_message(message.map(text))
-}
-
-/// Returns the error message for an invalid request, which appears in the client's log.
-fn refusal(error: ErrorCode, heartbeat: &ConsumerHeartbeat, assignors: &[Assignor]) -> Option<String> {
-    Some(match error {
-        ErrorCode::UnsupportedAssignor => {
-            let supported: Vec<&str> = assignors.iter().map(|assignor| assignor.name()).collect();
-            format!(
-                "Assignor {} is not supported. Supported assignors: {}.",
-                heartbeat.server_assignor.as_deref().unwrap_or_default(),
-                supported.join(", ")
-            )
-        }
-        _ if heartbeat.member_epoch < -2 => format!("MemberEpoch {} is invalid.", heartbeat.member_epoch),
-        _ if heartbeat.member_epoch == 0 => {
-            "A joining member must provide its ids, RebalanceTimeoutMs and subscription, and must not own partitions."
-                .to_owned()
-        }
-        _ => "Ids must not be empty, and a leaving static member must provide its InstanceId."
-            .to_owned(),
-    })
-}
-
-/// Returns the message for an error of the group, which appears in the client's log. Errors that clients handle
-/// themselves need none.
-fn explanation(error: ErrorCode, group_id: &str, member_id: &str) -> Option<String> {
-    Some(match error {
-        ErrorCode::GroupIdNotFound => {
-            format!("Consumer group {group_id} not found.")
-        }
-        ErrorCode::UnknownMemberId => format!("Member {member_id} is not a member of group {group_id}."),
-        ErrorCode::FencedMemberEpoch => {
-            format!(
-                "The epoch of member {member_id} is fenced. The member must abandon all its partitions and rejoin."
-            )
-        }
-        ErrorCode::FencedInstanceId => format!("The instance id is used by another member than {member_id}."),
-        ErrorCode::UnreleasedInstanceId => "The instance id is still used by another member.".to_owned(),
-        ErrorCode::GroupMaxSizeReached => format!("Group {group_id} has reached its maximum size."),
-        ErrorCode::InvalidRegularExpression => {
-            format!(
-                "The regular expression is invalid, or takes more than {} KiB when compiled.",
-                RE2_PROGRAM_BYTES_MAX >> 10
-            )
-        }
-        _ => return None,
-    })
 }

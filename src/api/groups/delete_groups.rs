@@ -6,10 +6,10 @@ use std::collections::HashSet;
 use futures::future::join_all;
 use kafka_protocol::messages::DeleteGroupsRequest;
 use ottla_base::ErrorCode;
-use ottla_coordinator::{Command, Reply as Answer};
+use ottla_coordinator::request::DeleteGroups;
 use ottla_wire::messages::delete_groups::{DeletableGroupResult, DeleteGroupsResponse};
 
-use super::common::{error_of, owned, submit_by_partition};
+use super::common::{owned, submit_by_partition};
 use crate::authorizer::{Operation, Resource};
 use crate::share::delete_group_states;
 use crate::{Ctx, Reply};
@@ -34,12 +34,10 @@ pub fn handle(ctx: &Ctx, request: DeleteGroupsRequest) -> Reply<DeleteGroupsResp
                 Err(error) => results.push(result(id, error)),
             }
         }
-        for (group_ids, reply) in submit_by_partition(&ctx, ready, Command::DeleteGroups).await {
-            match reply {
-                Answer::DeletedGroups(groups) => {
-                    results.extend(groups.into_iter().map(|(id, error)| result(id, error)))
-                }
-                other => results.extend(group_ids.into_iter().map(|id| result(id, error_of(&other)))),
+        for (group_ids, deleted) in submit_by_partition(&ctx, ready, DeleteGroups).await {
+            match deleted {
+                Ok(groups) => results.extend(groups.into_iter().map(|(id, error)| result(id, error))),
+                Err(error) => results.extend(group_ids.into_iter().map(|id| result(id, error))),
             }
         }
         let refused = refused

@@ -7,9 +7,9 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::{self, DescribedMember};
-use ottla_coordinator::{Command, Reply as Answer};
+use ottla_coordinator::request::DescribeGroups;
 
-use super::common::{error_of, owned, submit_by_partition};
+use super::common::{owned, submit_by_partition};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, Reply, operations};
@@ -26,19 +26,18 @@ pub fn handle(ctx: &Ctx, request: DescribeGroupsRequest) -> Reply<DescribeGroups
         .into_iter()
         .map(|id| (id.clone(), failed(id, ErrorCode::GroupAuthorizationFailed)));
     let mut described: HashMap<String, DescribedGroup> = refused.collect();
-    let replies = submit_by_partition(ctx, allowed, Command::Describe);
+    let by_partition = submit_by_partition(ctx, allowed, DescribeGroups);
     let ctx = ctx.clone();
     Reply::later(async move {
-        for (group_ids, reply) in replies.await {
-            match reply {
-                Answer::Described(groups) => {
+        for (group_ids, result) in by_partition.await {
+            match result {
+                Ok(groups) => {
                     described.extend(groups.into_iter().map(|one| {
                         let operations = operations::group_operations(&ctx, with_operations, &one.group_id);
                         (one.group_id.clone(), group(one, version, operations))
                     }));
                 }
-                other => {
-                    let error = error_of(&other);
+                Err(error) => {
                     described.extend(group_ids.into_iter().map(|id| (id.clone(), failed(id, error))));
                 }
             }

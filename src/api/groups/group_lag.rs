@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use ottla_base::{ErrorCode, TopicIdPartition, TopicPartition};
-use ottla_coordinator::command::{FetchedTopic, Partitions, ShareStatesReply, ShareStatesStep};
+use ottla_coordinator::command::{FetchedTopic, Partitions};
+use ottla_coordinator::request::ListShareStates;
 use ottla_coordinator::share_state::command::StateSummary;
 
 use super::offset_fetch;
 use crate::Ctx;
 use crate::authorizer::{Operation, Resource};
 use crate::ctx::Node;
-use crate::share::step;
 
 /// Offset of a group in a partition.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,10 +85,9 @@ pub fn committed(topics: Vec<FetchedTopic>) -> Vec<GroupOffset> {
 
 /// Returns the partitions that a share group reads.
 pub async fn read_by(node: &Node, group_id: &str) -> Result<Partitions, ErrorCode> {
-    match step(node, group_id, ShareStatesStep::Look).await? {
-        ShareStatesReply::Partitions(partitions) => Ok(partitions),
-        _ => Err(ErrorCode::UnknownServerError),
-    }
+    node.groups
+        .submit(group_id, ListShareStates(group_id.to_owned()))
+        .await
 }
 
 /// Returns the offsets of a share group, as far as the share coordinators respond in time.

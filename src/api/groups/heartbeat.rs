@@ -4,9 +4,8 @@
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::Heartbeat;
-use ottla_coordinator::{Command, Reply as Answer};
 
-use super::common::{error_of, owned, owned_option};
+use super::common::{owned, owned_option};
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, Reply};
 
@@ -23,16 +22,13 @@ pub fn handle(ctx: &Ctx, request: HeartbeatRequest) -> Reply<HeartbeatResponse> 
         group_instance_id: owned_option(&request.group_instance_id),
         generation_id: request.generation_id,
     };
-    let reply = ctx
-        .node
-        .groups
-        .submit(&request.group_id, Command::Heartbeat(heartbeat));
+    let result = ctx.node.groups.submit(&request.group_id, heartbeat);
     Reply::later(async move {
-        response(match reply.await {
-            Answer::Heartbeat(error) => error,
+        response(match result.await {
+            Ok(error) => error,
             // Session timeouts do not run while the group is loading, so the heartbeat succeeds.
-            Answer::Failed(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::None,
-            other => error_of(&other),
+            Err(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::None,
+            Err(error) => error,
         })
     })
 }

@@ -9,9 +9,8 @@ use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::command::{JoinGroup, Joined, JoinedMember, Protocol};
-use ottla_coordinator::{Command, Reply as Answer};
 
-use super::common::{client_host, copied, error_of, owned, owned_option};
+use super::common::{client_host, copied, owned, owned_option};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, Reply};
@@ -27,11 +26,11 @@ pub fn handle(ctx: &Ctx, request: JoinGroupRequest) -> Reply<JoinGroupResponse> 
         return Reply::Now(response(joined, version));
     }
     let join = command(ctx, &request);
-    let reply = ctx.node.groups.submit(&request.group_id, Command::Join(join));
+    let result = ctx.node.groups.submit(&request.group_id, join);
     Reply::later(async move {
-        match reply.await {
-            Answer::Joined(joined) => response(joined, version),
-            other => response(Joined::error("", error_of(&other)), version),
+        match result.await {
+            Ok(joined) => response(joined, version),
+            Err(error) => response(Joined::error("", error), version),
         }
     })
 }

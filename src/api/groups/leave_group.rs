@@ -6,9 +6,8 @@ use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::{LeaveGroup, LeavingMember, LeftMember};
-use ottla_coordinator::{Command, Reply as Answer};
 
-use super::common::{error_of, owned, owned_option};
+use super::common::{owned, owned_option};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, Reply};
@@ -34,20 +33,20 @@ pub fn handle(ctx: &Ctx, request: LeaveGroupRequest) -> Reply<LeaveGroupResponse
         group_id: owned(&request.group_id),
         members,
     };
-    let reply = ctx.node.groups.submit(&request.group_id, Command::Leave(leave));
+    let result = ctx.node.groups.submit(&request.group_id, leave);
     Reply::later(async move {
-        match reply.await {
-            Answer::Left(members) if has_members => {
+        match result.await {
+            Ok(members) if has_members => {
                 LeaveGroupResponse::default().with_members(members.into_iter().map(left).collect())
             }
-            Answer::Left(members) => {
+            Ok(members) => {
                 let first = members
                     .into_iter()
                     .map(|member| member.error)
                     .find(|error| *error != ErrorCode::None);
                 failed(first.unwrap_or(ErrorCode::None))
             }
-            other => failed(error_of(&other)),
+            Err(error) => failed(error),
         }
     })
 }

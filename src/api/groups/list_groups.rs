@@ -8,9 +8,7 @@ use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::{self, ListGroups};
-use ottla_coordinator::{Command, Reply as Answer};
 
-use super::common::error_of;
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, Reply};
@@ -36,22 +34,22 @@ pub(super) fn listed(
     let sees_all = ctx.allows_on_cluster(Operation::Describe);
     let groups = &ctx.node.groups;
     let partitions = groups.led_partitions().into_iter();
-    let replies = partitions.map(|partition| groups.submit_to(partition, Command::List(filter.clone())));
-    let replies = join_all(replies.collect::<Vec<_>>());
+    let by_partition = partitions.map(|partition| groups.submit_to(partition, filter.clone()));
+    let by_partition = join_all(by_partition.collect::<Vec<_>>());
     let ctx = ctx.clone();
     async move {
         let mut listed = Vec::new();
-        for reply in replies.await {
-            match reply {
-                Answer::Listed(groups) => {
+        for result in by_partition.await {
+            match result {
+                Ok(groups) => {
                     let is_seen = |group: &command::ListedGroup| {
                         sees_all || ctx.allows(Operation::Describe, Resource::Group, &group.group_id)
                     };
                     listed.extend(groups.into_iter().filter(is_seen));
                 }
                 // The partition has moved to another broker, which lists its groups.
-                Answer::Failed(ErrorCode::NotCoordinator) => {}
-                other => return Err(error_of(&other)),
+                Err(ErrorCode::NotCoordinator) => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(listed)

@@ -6,7 +6,6 @@ use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use ottla_base::ErrorCode;
-use ottla_coordinator::Command;
 use ottla_coordinator::command::{CommitOffsets, CommitPartition, CommitTopic, TopicErrors};
 use ottla_wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic};
 
@@ -37,11 +36,8 @@ pub fn handle(ctx: &Ctx, request: OffsetCommitRequest) -> Reply<OffsetCommitResp
         is_transactional: false,
         topics,
     };
-    let reply = ctx
-        .node
-        .groups
-        .submit(&request.group_id, Command::CommitOffsets(commit));
-    Reply::later(async move { response(results.complete(reply.await)) })
+    let result = ctx.node.groups.submit(&request.group_id, commit);
+    Reply::later(async move { response(results.complete(result.await)) })
 }
 
 fn commit_topic(topic: OffsetCommitRequestTopic) -> CommitTopic {

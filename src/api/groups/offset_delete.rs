@@ -9,10 +9,9 @@ use kafka_protocol::messages::offset_delete_response::{
 use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicName};
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::DeleteOffsets;
-use ottla_coordinator::{Command, Reply as Answer};
 use ottla_metadata::Image;
 
-use super::common::{error_of, owned};
+use super::common::owned;
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, Reply};
 
@@ -51,13 +50,10 @@ pub fn handle(ctx: &Ctx, request: OffsetDeleteRequest) -> Reply<OffsetDeleteResp
             .map(|(topic, partitions)| (topic, partitions.into_iter().collect()))
             .collect(),
     };
-    let reply = ctx
-        .node
-        .groups
-        .submit(&request.group_id, Command::DeleteOffsets(delete));
+    let result = ctx.node.groups.submit(&request.group_id, delete);
     Reply::later(async move {
-        match reply.await {
-            Answer::Offsets(results) => {
+        match result.await {
+            Ok(results) => {
                 let errors = results.into_iter().flat_map(|topic| {
                     let name = topic.name;
                     topic
@@ -67,7 +63,7 @@ pub fn handle(ctx: &Ctx, request: OffsetDeleteRequest) -> Reply<OffsetDeleteResp
                 });
                 response(&request, &refused, &errors.collect())
             }
-            other => failed(error_of(&other)),
+            Err(error) => failed(error),
         }
     })
 }

@@ -13,14 +13,12 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{GroupId, OffsetFetchResponse};
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::command::{FetchOffsets, FetchTopic, FetchedOffset, FetchedTopic};
-use ottla_coordinator::{Command, Reply as Answer};
 use ottla_metadata::Image;
 use ottla_wire::EncodedResponse;
 use ottla_wire::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic,
 };
 
-use super::common::error_of;
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{text, topic_name};
 use crate::{Ctx, Reply};
@@ -183,15 +181,15 @@ fn fetch(
         member_epoch,
     };
     let groups = &ctx.node.groups;
-    let reply = may_describe.then(|| groups.submit(&group_id, Command::FetchOffsets(command)));
+    let result = may_describe.then(|| groups.submit(&group_id, command));
     let ctx = ctx.clone();
     async move {
-        let reply = match reply {
-            Some(reply) => reply.await,
-            None => Answer::Failed(ErrorCode::GroupAuthorizationFailed),
+        let result = match result {
+            Some(result) => result.await,
+            None => Err(ErrorCode::GroupAuthorizationFailed),
         };
-        match reply {
-            Answer::FetchedOffsets(mut topics) => {
+        match result {
+            Ok(mut topics) => {
                 if of_all {
                     topics.retain(|topic| ctx.allows(Operation::Describe, Resource::Topic, &topic.name));
                 }
@@ -205,8 +203,8 @@ fn fetch(
                     topics,
                 }
             }
-            other => {
-                let error = consumer_error(error_of(&other));
+            Err(error) => {
+                let error = consumer_error(error);
                 Fetched {
                     group_id,
                     error,

@@ -3,16 +3,16 @@
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::{DescribedStreamsGroup, DescribedStreamsMember, DescribedTopology};
 use ottla_coordinator::records::{self, InternalTopic};
+use ottla_coordinator::request::DescribeStreamsGroups;
 use ottla_coordinator::streams::ASSIGNOR_NAME;
 use ottla_coordinator::streams::task_offsets::TaskOffsets;
 use ottla_coordinator::streams::tasks::{TaskId, TaskSets};
-use ottla_coordinator::{Command, Reply as Answer};
 use ottla_wire::messages::streams_group_describe::{
     Assignment, DescribedGroup, Endpoint, KeyValue, Member, StreamsGroupDescribeRequest,
     StreamsGroupDescribeResponse, Subtopology, TaskOffset, TopicInfo, Topology,
 };
 
-use super::common::{error_of, is_streams_protocol_enabled, submit_by_partition, task_ids};
+use super::common::{is_streams_protocol_enabled, submit_by_partition, task_ids};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::shortened;
 use crate::{Ctx, Reply, operations};
@@ -46,12 +46,12 @@ pub fn handle(ctx: &Ctx, request: StreamsGroupDescribeRequest) -> Reply<StreamsG
     } else {
         DESCRIPTION_NOT_REQUESTED
     };
-    let replies = submit_by_partition(ctx, allowed, Command::DescribeStreamsGroups);
+    let by_partition = submit_by_partition(ctx, allowed, DescribeStreamsGroups);
     let ctx = ctx.clone();
     Reply::later(async move {
-        for (group_ids, reply) in replies.await {
-            match reply {
-                Answer::DescribedStreamsGroups(described) => {
+        for (group_ids, result) in by_partition.await {
+            match result {
+                Ok(described) => {
                     let responses = described.into_iter().map(|(id, described)| match described {
                         None => not_found(id),
                         Some(one) => {
@@ -61,7 +61,7 @@ pub fn handle(ctx: &Ctx, request: StreamsGroupDescribeRequest) -> Reply<StreamsG
                     });
                     groups.extend(responses);
                 }
-                other => groups.extend(group_ids.into_iter().map(|id| failed(id, error_of(&other)))),
+                Err(error) => groups.extend(group_ids.into_iter().map(|id| failed(id, error))),
             }
         }
         response(groups)

@@ -14,14 +14,13 @@ use ottla_coordinator::command::{
 };
 use ottla_coordinator::records::{self, InternalTopic, StreamsGroupTopologyValue};
 use ottla_coordinator::streams::tasks::{self, TaskId, TaskSets, Tasks};
-use ottla_coordinator::{Command, Reply as Answer};
 use ottla_metadata::controller::CreateTopic;
 use ottla_wire::messages::streams_group_heartbeat::{
     Endpoint, EndpointToPartitions, KeyValue, Status, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse, Subtopology, TaskIds, TaskOffset, TopicInfo, TopicPartition, Topology,
 };
 
-use super::common::{client_host, error_of, is_streams_protocol_enabled, task_ids};
+use super::common::{client_host, is_streams_protocol_enabled, task_ids};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::shortened;
 use crate::topics::auto_create::create_for_client;
@@ -39,28 +38,25 @@ pub fn handle(ctx: &Ctx, request: StreamsGroupHeartbeatRequest) -> Reply<Streams
         return Reply::Now(failed(refusal.error, Some(refusal.message)));
     }
     let (group_id, member_id) = (heartbeat.group_id.clone(), heartbeat.member_id.clone());
-    let reply = ctx
-        .node
-        .groups
-        .submit(&group_id, Command::StreamsHeartbeat(heartbeat));
+    let result = ctx.node.groups.submit(&group_id, heartbeat);
     let ctx = ctx.clone();
     Reply::later(async move {
-        match reply.await {
-            Answer::StreamsHeartbeat(Ok(mut reply)) => {
-                let missing = std::mem::take(&mut reply.missing_topics);
+        match result.await {
+            Ok(Ok(mut result)) => {
+                let missing = std::mem::take(&mut result.missing_topics);
                 if let Some(problem) = create_missing(&ctx, missing).await {
-                    explain(&mut reply.status, &problem);
+                    explain(&mut result.status, &problem);
                 }
                 if ctx.api_version == 0 {
                     // This status code was added in version 1.
-                    reply
+                    result
                         .status
                         .retain(|status| status.code != StreamsStatusCode::MissingClientTags);
                 }
-                response(member_id, *reply)
+                response(member_id, *result)
             }
-            Answer::StreamsHeartbeat(Err(refusal)) => failed(refusal.error, Some(refusal.message)),
-            other => failed(error_of(&other), None),
+            Ok(Err(refusal)) => failed(refusal.error, Some(refusal.message)),
+            Err(error) => failed(error, None),
         }
     })
 }
@@ -275,24 +271,24 @@ fn explain(status: &mut [StreamsStatus], problem: &str) {
     }
 }
 
-fn response(member_id: String, reply: StreamsHeartbeatResponse) -> StreamsGroupHeartbeatResponse {
+fn response(member_id: String, result: StreamsHeartbeatResponse) -> StreamsGroupHeartbeatResponse {
     let status = |status: StreamsStatus| Status {
         status_code: status.code as i8,
         status_detail: shortened(status.detail),
     };
-    let tasks = reply.tasks.as_ref();
-    let endpoints = reply.endpoints;
+    let tasks = result.tasks.as_ref();
+    let endpoints = result.endpoints;
     StreamsGroupHeartbeatResponse {
         member_id,
-        member_epoch: reply.member_epoch,
-        heartbeat_interval_ms: reply.heartbeat_interval_ms,
-        task_offset_interval_ms: reply.task_offset_interval_ms,
-        acceptable_recovery_lag: reply.acceptable_recovery_lag,
-        status: Some(reply.status.into_iter().map(status).collect()),
+        member_epoch: result.member_epoch,
+        heartbeat_interval_ms: result.heartbeat_interval_ms,
+        task_offset_interval_ms: result.task_offset_interval_ms,
+        acceptable_recovery_lag: result.acceptable_recovery_lag,
+        status: Some(result.status.into_iter().map(status).collect()),
         active_tasks: tasks.map(|tasks| task_ids(&tasks.active)),
         standby_tasks: tasks.map(|tasks| task_ids(&tasks.standby)),
         warmup_tasks: tasks.map(|tasks| task_ids(&tasks.warmup)),
-        endpoint_information_epoch: reply.endpoint_epoch,
+        endpoint_information_epoch: result.endpoint_epoch,
         partitions_by_user_endpoint: endpoints.map(|all| all.into_iter().map(endpoint).collect()),
         ..StreamsGroupHeartbeatResponse::default()
     }

@@ -5,9 +5,8 @@
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::{SyncGroup, Synced};
-use ottla_coordinator::{Command, Reply as Answer};
 
-use super::common::{copied, error_of, owned, owned_option};
+use super::common::{copied, owned, owned_option};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, Reply};
@@ -35,11 +34,11 @@ pub fn handle(ctx: &Ctx, request: SyncGroupRequest) -> Reply<SyncGroupResponse> 
             .map(|one| (owned(&one.member_id), copied(&one.assignment)))
             .collect(),
     };
-    let reply = ctx.node.groups.submit(&request.group_id, Command::Sync(sync));
+    let result = ctx.node.groups.submit(&request.group_id, sync);
     Reply::later(async move {
-        match reply.await {
-            Answer::Synced(synced) => response(synced),
-            other => response(Synced::error(error_of(&other))),
+        match result.await {
+            Ok(synced) => response(synced),
+            Err(error) => response(Synced::error(error)),
         }
     })
 }

@@ -9,9 +9,10 @@ use kafka_protocol::messages::alter_share_group_offsets_response::{
 };
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
-use ottla_coordinator::command::{AlterTopic, ShareStatesReply, ShareStatesStep};
+use ottla_coordinator::command::AlterTopic;
+use ottla_coordinator::request::AlterShareStates;
 
-use super::common::{initialize_states, is_share_protocol_enabled, step};
+use super::common::{initialize_states, is_share_protocol_enabled};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{error_message, message, topic_name};
 use crate::groups::common::owned;
@@ -50,12 +51,14 @@ pub fn handle(ctx: &Ctx, request: AlterShareGroupOffsetsRequest) -> Reply<AlterS
         ));
     }
     let group_id = owned(&request.group_id);
-    let altering = step(&ctx.node, &group_id, ShareStatesStep::Alter(altered));
+    let altering = ctx
+        .node
+        .groups
+        .submit(&group_id, AlterShareStates(group_id.clone(), altered));
     let node = ctx.node.clone();
     Reply::later(async move {
         let (results, states) = match altering.await {
-            Ok(ShareStatesReply::Altering(results, states)) => (results, states),
-            Ok(_) => return failed(ErrorCode::UnknownServerError),
+            Ok(altering) => altering,
             // A missing group is created, so this group has another type. Apache Kafka's tool prints the message.
             Err(error @ ErrorCode::GroupIdNotFound) => {
                 let reason = format!("Group {group_id} is not a share group.");

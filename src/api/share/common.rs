@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 
 use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_coordinator::command::Partitions;
-use ottla_coordinator::command::{NewStates, ShareStates, ShareStatesReply, ShareStatesStep};
-use ottla_coordinator::share_state::command::{Reply as StateReply, StateOperation};
-use ottla_coordinator::{Command, Reply as Answer};
-use ottla_coordinator_runtime::share_coordinator::persister;
+use ottla_coordinator::command::{NewStates, ShareStates, ShareStatesStep};
+use ottla_coordinator::request::{BeginShareGroupDeletion, DeleteState, InitializeState, Request};
+use ottla_coordinator::share_state::command::{Response, StateOperation};
 use ottla_metadata::features::SHARE_VERSION;
 
 use crate::{Ctx, Node};
@@ -21,24 +20,17 @@ pub fn is_share_protocol_enabled(ctx: &Ctx) -> bool {
     ctx.image().features.level(SHARE_VERSION) >= 1
 }
 
-/// Sends a step of a share-partition state operation to the group coordinator.
+/// Reports the outcome of a share-partition state operation to the group coordinator.
 pub fn step(
     node: &Node,
     group_id: &str,
     step: ShareStatesStep,
-) -> impl Future<Output = Result<ShareStatesReply, ErrorCode>> + Send + use<> {
+) -> impl Future<Output = Result<(), ErrorCode>> + Send + use<> {
     let step = ShareStates {
         group_id: group_id.to_owned(),
         step,
     };
-    let answer = node.groups.submit(group_id, Command::ShareStates(step));
-    async move {
-        match answer.await {
-            Answer::ShareStates(answer) => Ok(answer),
-            Answer::Failed(error) => Err(error),
-            _ => Err(ErrorCode::UnknownServerError),
-        }
-    }
+    node.groups.submit(group_id, step)
 }
 
 /// Initializes the state of partitions that a group starts to read.
@@ -47,11 +39,11 @@ pub async fn initialize_states(node: &Node, group_id: &str, states: NewStates) -
     let topics = states.start_offsets.into_iter();
     let operations = topics.flat_map(|(topic_id, partitions)| {
         partitions.into_iter().map(move |(partition, start_offset)| {
-            let act = StateOperation::Initialize {
+            let operation = InitializeState {
                 state_epoch,
                 start_offset,
             };
-            (TopicIdPartition { topic_id, partition }, act)
+            (TopicIdPartition { topic_id, partition }, operation)
         })
     });
     let (done, failed) = submit_operations(node, group_id, operations.collect()).await;
@@ -77,34 +69,31 @@ pub async fn initialize_states(node: &Node, group_id: &str, states: NewStates) -
 pub async fn delete_states(node: &Node, group_id: &str, partitions: Partitions) -> PartitionErrors {
     let partitions = partitions.into_iter().flat_map(|(topic_id, partitions)| {
         let of_topic = partitions.into_iter();
-        of_topic.map(move |partition| (TopicIdPartition { topic_id, partition }, StateOperation::Delete))
+        of_topic.map(move |partition| (TopicIdPartition { topic_id, partition }, DeleteState))
     });
     submit_operations(node, group_id, partitions.collect()).await.1
 }
 
 /// Deletes the share-partition state of a group before the group itself is deleted. Does nothing for other group types.
 pub async fn delete_group_states(node: &Node, group_id: &str) -> Result<(), ErrorCode> {
-    match step(node, group_id, ShareStatesStep::BeginGroupDeletion).await? {
-        ShareStatesReply::Deleting(_, partitions) => {
-            let failed = delete_states(node, group_id, partitions).await;
-            failed.into_values().next().map_or(Ok(()), Err)
-        }
-        _ => Ok(()),
-    }
+    let partitions = node
+        .groups
+        .submit(group_id, BeginShareGroupDeletion(group_id.to_owned()))
+        .await?;
+    let failed = delete_states(node, group_id, partitions).await;
+    failed.into_values().next().map_or(Ok(()), Err)
 }
 
-async fn submit_operations(
+async fn submit_operations<R: Request<StateOperation, Response>>(
     node: &Node,
     group_id: &str,
-    operations: Vec<(TopicIdPartition, StateOperation)>,
+    operations: Vec<(TopicIdPartition, R)>,
 ) -> (Partitions, PartitionErrors) {
-    let answers = node.share_persister.submit_all(group_id, operations).await;
-    let (done, failed): (Vec<_>, Vec<_>) = answers
-        .into_iter()
-        .partition(|(_, reply)| matches!(reply, StateReply::Done));
+    let results = node.share_persister.submit_all(group_id, operations).await;
+    let (done, failed): (Vec<_>, Vec<_>) = results.into_iter().partition(|(_, result)| result.is_ok());
     let failed: PartitionErrors = failed
         .into_iter()
-        .map(|(partition, reply)| (partition, persister::error_of(&reply)))
+        .filter_map(|(partition, result)| Some((partition, result.err()?)))
         .collect();
     if let Some((partition, error)) = failed.iter().next() {
         tracing::warn!(group_id, ?partition, %error, "failed to change share partition state");

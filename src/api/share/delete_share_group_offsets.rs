@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
 use kafka_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 use ottla_base::{ErrorCode, Uuid};
-use ottla_coordinator::command::{NothingToDelete, ShareStatesReply, ShareStatesStep};
+use ottla_coordinator::command::{NothingToDelete, Partitions, ShareStatesStep};
+use ottla_coordinator::request::BeginShareStateDeletion;
 
 use super::common::{delete_states, is_share_protocol_enabled, step};
 use crate::authorizer::{Operation, Resource};
@@ -31,7 +32,10 @@ pub fn handle(ctx: &Ctx, request: DeleteShareGroupOffsetsRequest) -> Reply<Delet
         .map(|name| answered(name, Uuid::nil(), ErrorCode::TopicAuthorizationFailed))
         .collect();
     let group_id = owned(&request.group_id);
-    let deleting = step(&ctx.node, &group_id, ShareStatesStep::BeginDeletion(names));
+    let deleting = ctx
+        .node
+        .groups
+        .submit(&group_id, BeginShareStateDeletion(group_id.clone(), names));
     let node = ctx.node.clone();
     Reply::later(async move {
         match delete(&node, &group_id, deleting.await).await {
@@ -45,11 +49,9 @@ pub fn handle(ctx: &Ctx, request: DeleteShareGroupOffsetsRequest) -> Reply<Delet
 async fn delete(
     node: &Node,
     group_id: &str,
-    started: Result<ShareStatesReply, ErrorCode>,
+    started: Result<(Vec<NothingToDelete>, Partitions), ErrorCode>,
 ) -> Result<Vec<DeleteShareGroupOffsetsResponseTopic>, ErrorCode> {
-    let ShareStatesReply::Deleting(nothing, partitions) = started? else {
-        return Err(ErrorCode::UnknownServerError);
-    };
+    let (nothing, partitions) = started?;
     let ids: BTreeSet<Uuid> = partitions.keys().copied().collect();
     let problems = delete_states(node, group_id, partitions).await;
     let problems = problems

@@ -1,7 +1,8 @@
 //! DeleteShareGroupState, version 0: deletes share-partition state when a group or its offsets for some topics are
 //! deleted.
 
-use ottla_coordinator::share_state::command::{Reply as Answer, StateOperation};
+use ottla_base::ErrorCode;
+use ottla_coordinator::request::DeleteState;
 use ottla_wire::messages::share_group_state::delete::{
     Partition, PartitionResult, Request, Response, TopicResult,
 };
@@ -18,17 +19,17 @@ pub fn handle(ctx: &Ctx, request: Request) -> Reply<Response> {
         topic_id,
         partitions: partitions.into_iter().map(result).collect(),
     };
-    states::answer(ctx, request.group_id, topics.collect(), topic, |results| {
+    states::respond(ctx, request.group_id, topics.collect(), topic, |results| {
         Response { results }
     })
 }
 
-fn operation(request: Partition) -> (i32, StateOperation) {
-    (request.partition, StateOperation::Delete)
+fn operation(request: Partition) -> (i32, DeleteState) {
+    (request.partition, DeleteState)
 }
 
-fn result((partition, answer): (i32, Answer)) -> PartitionResult {
-    let (error_code, error_message) = states::error(&answer);
+fn result((partition, response): (i32, Result<(), ErrorCode>)) -> PartitionResult {
+    let (error_code, error_message) = states::error(&response);
     PartitionResult {
         partition,
         error_code,

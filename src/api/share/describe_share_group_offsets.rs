@@ -11,8 +11,8 @@ use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
 };
 use ottla_base::{ErrorCode, TopicIdPartition, TopicPartition, Uuid};
-use ottla_coordinator::command::{ShareStatesReply, ShareStatesStep};
-use ottla_coordinator::share_state::command::{Reply as StateReply, StateOperation, StateSummary};
+use ottla_coordinator::request::{ListShareStates, SummarizeState};
+use ottla_coordinator::share_state::command::StateSummary;
 use ottla_metadata::Image;
 use ottla_wire::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponseGroup as DescribedOffsets,
@@ -20,7 +20,7 @@ use ottla_wire::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsResponseTopic as DescribedTopic,
 };
 
-use super::common::{is_share_protocol_enabled, step};
+use super::common::is_share_protocol_enabled;
 use crate::authorizer::{Operation, Resource};
 use crate::groups::common::owned;
 use crate::{Ctx, Reply};
@@ -84,10 +84,11 @@ async fn topics(
 ) -> Result<Vec<DescribedTopic>, ErrorCode> {
     let image = ctx.image();
     let Some(requested) = requested else {
-        let ShareStatesReply::Partitions(known) = step(&ctx.node, group_id, ShareStatesStep::Look).await?
-        else {
-            return Err(ErrorCode::UnknownServerError);
-        };
+        let known = ctx
+            .node
+            .groups
+            .submit(group_id, ListShareStates(group_id.to_owned()))
+            .await?;
         let named = known.into_iter().filter_map(|(id, partitions)| {
             let name = image.topics.by_id(id)?.name.to_string();
             Some((name, partitions))
@@ -135,12 +136,7 @@ async fn of_topics(
         let exists = |index: &i32| topic.is_some_and(|topic| topic.partitions.contains_key(index));
         let (existing, unknown): (Vec<i32>, Vec<i32>) = partitions.into_iter().partition(exists);
         async move {
-            let id = |partition| {
-                (
-                    TopicIdPartition { topic_id, partition },
-                    StateOperation::Summarize,
-                )
-            };
+            let id = |partition| (TopicIdPartition { topic_id, partition }, SummarizeState);
             let persister = &ctx.node.share_persister;
             let states = persister.submit_all(group_id, existing.into_iter().map(id).collect());
             let known = states.await.into_iter().map(|(id, state)| {
@@ -161,9 +157,13 @@ async fn of_topics(
     described
 }
 
-async fn of_partition(ctx: &Ctx, partition: &TopicPartition, state: StateReply) -> DescribedPartition {
+async fn of_partition(
+    ctx: &Ctx,
+    partition: &TopicPartition,
+    state: Result<StateSummary, ErrorCode>,
+) -> DescribedPartition {
     let index = partition.partition;
-    let StateReply::Summary(StateSummary {
+    let Ok(StateSummary {
         leader_epoch,
         start_offset,
         delivery_complete_count,

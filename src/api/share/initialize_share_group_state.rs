@@ -1,7 +1,8 @@
 //! InitializeShareGroupState, version 0: initializes the state of partitions that a group starts to read, or resets
 //! their start offsets.
 
-use ottla_coordinator::share_state::command::{Reply as Answer, StateOperation};
+use ottla_base::ErrorCode;
+use ottla_coordinator::request::InitializeState;
 use ottla_wire::messages::share_group_state::initialize::{
     Partition, PartitionResult, Request, Response, TopicResult,
 };
@@ -18,21 +19,21 @@ pub fn handle(ctx: &Ctx, request: Request) -> Reply<Response> {
         topic_id,
         partitions: partitions.into_iter().map(result).collect(),
     };
-    states::answer(ctx, request.group_id, topics.collect(), topic, |results| {
+    states::respond(ctx, request.group_id, topics.collect(), topic, |results| {
         Response { results }
     })
 }
 
-fn operation(request: Partition) -> (i32, StateOperation) {
-    let act = StateOperation::Initialize {
+fn operation(request: Partition) -> (i32, InitializeState) {
+    let operation = InitializeState {
         state_epoch: request.state_epoch,
         start_offset: request.start_offset,
     };
-    (request.partition, act)
+    (request.partition, operation)
 }
 
-fn result((partition, answer): (i32, Answer)) -> PartitionResult {
-    let (error_code, error_message) = states::error(&answer);
+fn result((partition, response): (i32, Result<(), ErrorCode>)) -> PartitionResult {
+    let (error_code, error_message) = states::error(&response);
     PartitionResult {
         partition,
         error_code,

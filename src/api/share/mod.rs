@@ -21,5 +21,5 @@ pub mod share_group_heartbeat;
 mod states;
 pub mod write_share_group_state;
 
-pub(super) use common::{delete_group_states, step};
+pub(super) use common::delete_group_states;
 pub use sessions::ShareFetchState;

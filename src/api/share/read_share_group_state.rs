@@ -1,6 +1,8 @@
 //! ReadShareGroupState, version 0: a new partition leader reads the state that the previous leader has stored.
 
-use ottla_coordinator::share_state::command::{Reply as Answer, StateOperation, StateRead};
+use ottla_base::ErrorCode;
+use ottla_coordinator::request::ReadState;
+use ottla_coordinator::share_state::command::StateRead;
 use ottla_wire::messages::share_group_state::read::{
     Partition, PartitionResult, Request, Response, TopicResult,
 };
@@ -17,24 +19,21 @@ pub fn handle(ctx: &Ctx, request: Request) -> Reply<Response> {
         topic_id,
         partitions: partitions.into_iter().map(result).collect(),
     };
-    states::answer(ctx, request.group_id, topics.collect(), topic, |results| {
+    states::respond(ctx, request.group_id, topics.collect(), topic, |results| {
         Response { results }
     })
 }
 
-fn operation(request: Partition) -> (i32, StateOperation) {
-    let act = StateOperation::Read {
+fn operation(request: Partition) -> (i32, ReadState) {
+    let operation = ReadState {
         leader_epoch: request.leader_epoch,
     };
-    (request.partition, act)
+    (request.partition, operation)
 }
 
-fn result((partition, answer): (i32, Answer)) -> PartitionResult {
-    let (error_code, error_message) = states::error(&answer);
-    let state = match answer {
-        Answer::State(state) => state,
-        _ => StateRead::default(),
-    };
+fn result((partition, response): (i32, Result<StateRead, ErrorCode>)) -> PartitionResult {
+    let (error_code, error_message) = states::error(&response);
+    let state = response.unwrap_or_default();
     PartitionResult {
         partition,
         error_code,

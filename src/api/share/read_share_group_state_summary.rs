@@ -1,7 +1,9 @@
 //! ReadShareGroupStateSummary, versions 0-1: the start offsets of a group. Version 1 adds the number of records after
 //! them that are already processed.
 
-use ottla_coordinator::share_state::command::{Reply as Answer, StateOperation};
+use ottla_base::ErrorCode;
+use ottla_coordinator::request::SummarizeState;
+use ottla_coordinator::share_state::command::StateSummary;
 use ottla_wire::messages::share_group_state::summary::{
     Partition, PartitionResult, Request, Response, TopicResult,
 };
@@ -18,31 +20,31 @@ pub fn handle(ctx: &Ctx, request: Request) -> Reply<Response> {
         topic_id,
         partitions: partitions.into_iter().map(result).collect(),
     };
-    states::answer(ctx, request.group_id, topics.collect(), topic, |results| {
+    states::respond(ctx, request.group_id, topics.collect(), topic, |results| {
         Response { results }
     })
 }
 
-fn operation(request: Partition) -> (i32, StateOperation) {
-    (request.partition, StateOperation::Summarize)
+fn operation(request: Partition) -> (i32, SummarizeState) {
+    (request.partition, SummarizeState)
 }
 
-fn result((partition, answer): (i32, Answer)) -> PartitionResult {
-    let (error_code, error_message) = states::error(&answer);
+fn result((partition, response): (i32, Result<StateSummary, ErrorCode>)) -> PartitionResult {
+    let (error_code, error_message) = states::error(&response);
     let result = PartitionResult {
         partition,
         error_code,
         error_message,
         ..PartitionResult::default()
     };
-    match answer {
-        Answer::Summary(summary) => PartitionResult {
+    match response {
+        Ok(summary) => PartitionResult {
             state_epoch: summary.state_epoch,
             leader_epoch: summary.leader_epoch,
             start_offset: summary.start_offset,
             delivery_complete_count: summary.delivery_complete_count,
             ..result
         },
-        _ => result,
+        Err(_) => result,
     }
 }

@@ -6,12 +6,12 @@ use kafka_protocol::messages::share_group_describe_response::{
 use kafka_protocol::messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse, TopicName};
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::{DescribedShareGroup, DescribedShareMember, DescribedTopic};
-use ottla_coordinator::{Command, Reply as Answer};
+use ottla_coordinator::request::DescribeShareGroups;
 
 use super::common::is_share_protocol_enabled;
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::groups::common::{error_of, owned, submit_by_partition};
+use crate::groups::common::{owned, submit_by_partition};
 use crate::{Ctx, Reply, operations};
 
 pub fn handle(ctx: &Ctx, request: ShareGroupDescribeRequest) -> Reply<ShareGroupDescribeResponse> {
@@ -31,12 +31,12 @@ pub fn handle(ctx: &Ctx, request: ShareGroupDescribeRequest) -> Reply<ShareGroup
         }
     }
     let with_operations = request.include_authorized_operations;
-    let answers = submit_by_partition(ctx, group_ids, Command::DescribeShareGroups);
+    let by_partition = submit_by_partition(ctx, group_ids, DescribeShareGroups);
     let ctx = ctx.clone();
     Reply::later(async move {
-        for (group_ids, answer) in answers.await {
-            match answer {
-                Answer::DescribedShareGroups(described) => {
+        for (group_ids, result) in by_partition.await {
+            match result {
+                Ok(described) => {
                     let described = described.into_iter().map(|(id, one)| match one {
                         Some(one) if hide_unauthorized(&ctx, &one) => {
                             let operations = operations::group_operations(&ctx, with_operations, &one.group_id);
@@ -52,7 +52,7 @@ pub fn handle(ctx: &Ctx, request: ShareGroupDescribeRequest) -> Reply<ShareGroup
                     });
                     groups.extend(described);
                 }
-                other => groups.extend(group_ids.into_iter().map(|id| failed(id, error_of(&other)))),
+                Err(error) => groups.extend(group_ids.into_iter().map(|id| failed(id, error))),
             }
         }
         response(groups)

@@ -9,12 +9,11 @@ use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatRe
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::Partitions;
 use ottla_coordinator::command::{ShareHeartbeat, ShareHeartbeatResponse};
-use ottla_coordinator::{Command, Reply as Answer};
 
 use super::common::{initialize_states, is_share_protocol_enabled};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::groups::common::{client_host, error_of, owned, owned_option};
+use crate::groups::common::{client_host, owned, owned_option};
 use crate::{Ctx, Reply};
 
 /// Length of a UUID in text form; members generate their own id.
@@ -29,23 +28,18 @@ pub fn handle(ctx: &Ctx, request: ShareGroupHeartbeatRequest) -> Reply<ShareGrou
         return Reply::Now(failed(ErrorCode::InvalidRequest, Some(error.to_string())));
     }
     let (group_id, member_id) = (heartbeat.group_id.clone(), heartbeat.member_id.clone());
-    let answer = ctx
-        .node
-        .groups
-        .submit(&group_id, Command::ShareHeartbeat(heartbeat));
+    let result = ctx.node.groups.submit(&group_id, heartbeat);
     let node = ctx.node.clone();
     Reply::later(async move {
-        let mut answer = match answer.await {
-            Answer::ShareHeartbeat(answer) => answer,
-            other => {
-                let error = error_of(&other);
-                return failed(error, explanation(error, &group_id, &member_id));
-            }
+        let mut accepted = match result.await {
+            Ok(Ok(accepted)) => accepted,
+            Ok(Err(rejected)) => return failed(rejected.error, Some(rejected.message)),
+            Err(error) => return failed(error, None),
         };
-        if let Some(states) = answer.new_states.take() {
+        if let Some(states) = accepted.new_states.take() {
             tokio::spawn(async move { initialize_states(&node, &group_id, states).await });
         }
-        response(member_id, answer)
+        response(member_id, accepted)
     })
 }
 
@@ -83,12 +77,12 @@ fn command(ctx: &Ctx, request: &ShareGroupHeartbeatRequest) -> ShareHeartbeat {
     }
 }
 
-fn response(member_id: String, answer: ShareHeartbeatResponse) -> ShareGroupHeartbeatResponse {
+fn response(member_id: String, accepted: ShareHeartbeatResponse) -> ShareGroupHeartbeatResponse {
     ShareGroupHeartbeatResponse::default()
         .with_member_id(Some(text(member_id)))
-        .with_member_epoch(answer.member_epoch)
-        .with_heartbeat_interval_ms(answer.heartbeat_interval_ms)
-        .with_assignment(answer.assignment.map(assignment))
+        .with_member_epoch(accepted.member_epoch)
+        .with_heartbeat_interval_ms(accepted.heartbeat_interval_ms)
+        .with_assignment(accepted.assignment.map(assignment))
 }
 
 fn assignment(partitions: Partitions) -> Assignment {
@@ -104,22 +98,4 @@ fn failed(error: ErrorCode, message: Option<String>) -> ShareGroupHeartbeatRespo
     ShareGroupHeartbeatResponse::default()
         .with_error_code(error.code())
         .with_error_message(message.map(text))
-}
-
-/// Returns the error message for a group error. Clients write it to their log. Errors that clients handle themselves
-/// have no message.
-fn explanation(error: ErrorCode, group_id: &str, member_id: &str) -> Option<String> {
-    Some(match error {
-        ErrorCode::GroupIdNotFound => {
-            format!("Share group {group_id} not found.")
-        }
-        ErrorCode::UnknownMemberId => format!("Member {member_id} is not a member of group {group_id}."),
-        ErrorCode::FencedMemberEpoch => {
-            format!(
-                "The epoch of member {member_id} is fenced. The member must abandon all its partitions and rejoin."
-            )
-        }
-        ErrorCode::GroupMaxSizeReached => format!("Group {group_id} has reached its maximum size."),
-        _ => return None,
-    })
 }

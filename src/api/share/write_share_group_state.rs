@@ -1,7 +1,8 @@
 //! WriteShareGroupState, versions 0-1: a partition leader stores its share-partition state. Version 1 adds the number
 //! of processed records.
 
-use ottla_coordinator::share_state::command::{Reply as Answer, StateChange, StateOperation};
+use ottla_base::ErrorCode;
+use ottla_coordinator::share_state::command::StateChange;
 use ottla_wire::messages::share_group_state::write::{
     Partition, PartitionResult, Request, Response, TopicResult,
 };
@@ -18,12 +19,12 @@ pub fn handle(ctx: &Ctx, request: Request) -> Reply<Response> {
         topic_id,
         partitions: partitions.into_iter().map(result).collect(),
     };
-    states::answer(ctx, request.group_id, topics.collect(), topic, |results| {
+    states::respond(ctx, request.group_id, topics.collect(), topic, |results| {
         Response { results }
     })
 }
 
-fn operation(request: Partition) -> (i32, StateOperation) {
+fn operation(request: Partition) -> (i32, StateChange) {
     let change = StateChange {
         state_epoch: request.state_epoch,
         leader_epoch: request.leader_epoch,
@@ -31,11 +32,11 @@ fn operation(request: Partition) -> (i32, StateOperation) {
         delivery_complete_count: request.delivery_complete_count,
         batches: request.state_batches,
     };
-    (request.partition, StateOperation::Write(change))
+    (request.partition, change)
 }
 
-fn result((partition, answer): (i32, Answer)) -> PartitionResult {
-    let (error_code, error_message) = states::error(&answer);
+fn result((partition, response): (i32, Result<(), ErrorCode>)) -> PartitionResult {
+    let (error_code, error_message) = states::error(&response);
     PartitionResult {
         partition,
         error_code,

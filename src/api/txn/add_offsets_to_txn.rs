@@ -5,10 +5,9 @@
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_base::ErrorCode;
 use ottla_coordinator::transaction::command::AddPartitions;
-use ottla_coordinator::transaction::{Command, Reply as Answer};
 use ottla_coordinator_runtime::group_coordinator::internal_topics::CONSUMER_OFFSETS;
 
-use super::common::{error_of, fenced_as};
+use super::common::fenced_as;
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, Reply};
 
@@ -35,15 +34,12 @@ pub fn handle(ctx: &Ctx, request: AddOffsetsToTxnRequest) -> Reply<AddOffsetsToT
         partitions: [(CONSUMER_OFFSETS.into(), [partition].into())].into(),
         client_version: 0,
     };
-    let reply = ctx
-        .node
-        .transactions
-        .submit(&request.transactional_id, Command::AddPartitions(add));
+    let result = ctx.node.transactions.submit(&request.transactional_id, add);
     let version = ctx.api_version;
     Reply::later(async move {
-        let error = match reply.await {
-            Answer::Done => ErrorCode::None,
-            other => fenced_as(error_of(&other), version, KNOWS_FENCED),
+        let error = match result.await {
+            Ok(()) => ErrorCode::None,
+            Err(error) => fenced_as(error, version, KNOWS_FENCED),
         };
         response(error)
     })

@@ -17,12 +17,12 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TransactionalId};
 use ottla_base::ErrorCode;
 use ottla_base::ids::is_internal_topic;
+use ottla_coordinator::request::AddOrVerifyPartitions;
 use ottla_coordinator::transaction::command::AddPartitions;
 use ottla_coordinator::transaction::state::{EPOCH_BUMP_VERSION, Partitions};
-use ottla_coordinator::transaction::{Command, Reply as Answer};
 use ottla_metadata::Image;
 
-use super::common::{error_of, fenced_as};
+use super::common::fenced_as;
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, Reply};
 
@@ -88,7 +88,7 @@ fn submit(
     } else {
         Some(Results::new())
     };
-    let reply = refused.is_none().then(|| {
+    let result = refused.is_none().then(|| {
         let add = AddPartitions {
             transactional_id: transaction.transactional_id.as_str().to_owned(),
             producer_id: transaction.producer_id.0,
@@ -96,23 +96,22 @@ fn submit(
             partitions: partitions(&transaction.topics),
             client_version: if version >= BATCHED { EPOCH_BUMP_VERSION } else { 0 },
         };
-        let command = if transaction.verify_only {
-            Command::VerifyPartitions(add)
-        } else {
-            Command::AddPartitions(add)
+        let command = AddOrVerifyPartitions {
+            add,
+            verify_only: transaction.verify_only,
         };
         ctx.node
             .transactions
             .submit(&transaction.transactional_id, command)
     });
     async move {
-        let (results, error) = match reply {
+        let (results, error) = match result {
             None if !may_write => (Results::new(), ErrorCode::TransactionalIdAuthorizationFailed),
             None => (refused.unwrap_or_default(), ErrorCode::OperationNotAttempted),
-            Some(reply) => match reply.await {
-                Answer::Done => (Results::new(), ErrorCode::None),
-                Answer::Verified(verified) => (of_verified(verified), ErrorCode::UnknownServerError),
-                other => (Results::new(), fenced_as(error_of(&other), version, KNOWS_FENCED)),
+            Some(result) => match result.await {
+                Ok(None) => (Results::new(), ErrorCode::None),
+                Ok(Some(verified)) => (of_verified(verified), ErrorCode::UnknownServerError),
+                Err(error) => (Results::new(), fenced_as(error, version, KNOWS_FENCED)),
             },
         };
         let topics = transaction.topics.into_iter();

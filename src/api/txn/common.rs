@@ -1,15 +1,6 @@
 //! Shared helpers of the transaction APIs.
 
 use ottla_base::ErrorCode;
-use ottla_coordinator::transaction::Reply;
-
-/// Returns the error of a failed reply, or UNKNOWN_SERVER_ERROR for any other reply.
-pub fn error_of(reply: &Reply) -> ErrorCode {
-    match reply {
-        Reply::Failed(error) => *error,
-        _ => ErrorCode::UnknownServerError,
-    }
-}
 
 /// Converts the error for this version: clients before version `since` do not know PRODUCER_FENCED and get the older
 /// code.

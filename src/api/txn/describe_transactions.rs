@@ -9,10 +9,9 @@ use kafka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
 };
 use ottla_base::ErrorCode;
+use ottla_coordinator::request::DescribeTransaction;
 use ottla_coordinator::transaction::command::Description;
-use ottla_coordinator::transaction::{Command, Reply as Answer};
 
-use super::common::error_of;
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, Reply};
@@ -25,26 +24,26 @@ pub fn handle(ctx: &Ctx, request: DescribeTransactionsRequest) -> Reply<Describe
     let ids = ids.filter(|id| seen.insert(id.clone()));
     let states = ids.map(|id| {
         let is_allowed = ctx.authorize(Operation::Describe, Resource::TransactionalId, &id);
-        let describe = Command::Describe(id.as_str().to_owned());
-        let reply = is_allowed.then(|| ctx.node.transactions.submit(&id, describe));
+        let describe = DescribeTransaction(id.as_str().to_owned());
+        let result = is_allowed.then(|| ctx.node.transactions.submit(&id, describe));
         let ctx = ctx.clone();
         async move {
-            let reply = match reply {
-                Some(reply) => reply.await,
-                None => Answer::Failed(ErrorCode::TransactionalIdAuthorizationFailed),
+            let result = match result {
+                Some(result) => result.await,
+                None => Err(ErrorCode::TransactionalIdAuthorizationFailed),
             };
-            state(&ctx, id, reply)
+            state(&ctx, id, result)
         }
     });
     let states = join_all(states.collect::<Vec<_>>());
     Reply::later(async move { DescribeTransactionsResponse::default().with_transaction_states(states.await) })
 }
 
-fn state(ctx: &Ctx, id: TransactionalId, reply: Answer) -> TransactionState {
+fn state(ctx: &Ctx, id: TransactionalId, result: Result<Description, ErrorCode>) -> TransactionState {
     let state = TransactionState::default().with_transactional_id(id);
-    match reply {
-        Answer::Described(description) => described(ctx, state, &description),
-        other => state.with_error_code(error_of(&other).code()),
+    match result {
+        Ok(description) => described(ctx, state, &description),
+        Err(error) => state.with_error_code(error.code()),
     }
 }
 

@@ -6,11 +6,10 @@
 
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 use ottla_base::ErrorCode;
-use ottla_coordinator::transaction::Reply as Answer;
 use ottla_coordinator::transaction::command::EndTransaction;
 use ottla_coordinator::transaction::state::EPOCH_BUMP_VERSION;
 
-use super::common::{error_of, fenced_as};
+use super::common::fenced_as;
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, Reply};
 
@@ -40,13 +39,10 @@ pub fn handle(ctx: &Ctx, request: EndTxnRequest) -> Reply<EndTxnResponse> {
     let node = ctx.node.clone();
     Reply::later(async move {
         match node.transactions.end_transaction(end).await {
-            Answer::Ended {
-                producer_id,
-                producer_epoch,
-            } => EndTxnResponse::default()
+            Ok((producer_id, producer_epoch)) => EndTxnResponse::default()
                 .with_producer_id(ProducerId(producer_id))
                 .with_producer_epoch(producer_epoch),
-            other => failed(fenced_as(error_of(&other), version, KNOWS_FENCED)),
+            Err(error) => failed(fenced_as(error, version, KNOWS_FENCED)),
         }
     })
 }

@@ -10,10 +10,9 @@
 
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use ottla_base::ErrorCode;
-use ottla_coordinator::transaction::Reply as Answer;
 use ottla_coordinator::transaction::command::InitProducerId;
 
-use super::common::{error_of, fenced_as};
+use super::common::fenced_as;
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, Reply};
 
@@ -48,11 +47,8 @@ pub fn handle(ctx: &Ctx, request: InitProducerIdRequest) -> Reply<InitProducerId
     let version = ctx.api_version;
     Reply::later(async move {
         match node.transactions.init_producer_id(init).await {
-            Answer::Initialized {
-                producer_id,
-                producer_epoch,
-            } => initialized(producer_id, producer_epoch),
-            other => failed(fenced_as(error_of(&other), version, KNOWS_FENCED)),
+            Ok((producer_id, producer_epoch)) => initialized(producer_id, producer_epoch),
+            Err(error) => failed(fenced_as(error, version, KNOWS_FENCED)),
         }
     })
 }

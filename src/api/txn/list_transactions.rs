@@ -12,11 +12,9 @@ use kafka_protocol::messages::{
 };
 use ottla_base::ErrorCode;
 use ottla_coordinator::transaction::command::{ListTransactions, ListedTransaction};
-use ottla_coordinator::transaction::{Command, Reply as Answer};
 use ottla_pattern::Re2Pattern;
 use tracing::info;
 
-use super::common::error_of;
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, Reply};
@@ -45,15 +43,14 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> Reply<ListTransact
     let response = ListTransactionsResponse::default().with_unknown_state_filters(unknown.collect());
     let transactions = &ctx.node.transactions;
     let partitions = transactions.led_partitions().into_iter();
-    let replies =
-        partitions.map(|partition| transactions.submit_to(partition, Command::List(filters.clone())));
-    let replies = join_all(replies.collect::<Vec<_>>());
+    let by_partition = partitions.map(|partition| transactions.submit_to(partition, filters.clone()));
+    let by_partition = join_all(by_partition.collect::<Vec<_>>());
     let ctx = ctx.clone();
     Reply::later(async move {
         let mut listed = Vec::new();
-        for reply in replies.await {
-            match reply {
-                Answer::Listed(transactions) => {
+        for result in by_partition.await {
+            match result {
+                Ok(transactions) => {
                     let is_seen = |transaction: &ListedTransaction| {
                         let id = &transaction.transactional_id;
                         ctx.allows(Operation::Describe, Resource::TransactionalId, id)
@@ -61,8 +58,8 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> Reply<ListTransact
                     listed.extend(transactions.into_iter().filter(is_seen).map(state));
                 }
                 // The partition has moved to another broker, which lists its transactions.
-                Answer::Failed(ErrorCode::NotCoordinator) => {}
-                other => return failed(error_of(&other)),
+                Err(ErrorCode::NotCoordinator) => {}
+                Err(error) => return failed(error),
             }
         }
         let Some(pattern) = pattern else {

@@ -7,7 +7,6 @@
 //! instead of names, and the errors GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 
 use ottla_base::ErrorCode;
-use ottla_coordinator::Command;
 use ottla_coordinator::command::{CommitOffsets, CommitPartition, CommitTopic, TopicErrors};
 use ottla_coordinator_runtime::InTransaction;
 use ottla_coordinator_runtime::group_coordinator::internal_topics::CONSUMER_OFFSETS;
@@ -43,7 +42,7 @@ pub fn handle(ctx: &Ctx, mut request: TxnOffsetCommitRequest) -> Reply<TxnOffset
             Ok(transaction) => transaction,
             Err(error) => return response(results.fail(unverified(error)), version),
         };
-        let commit = Command::CommitOffsets(CommitOffsets {
+        let commit = CommitOffsets {
             group_id: request.group_id.clone(),
             member_id: request.member_id,
             group_instance_id: request.group_instance_id,
@@ -52,9 +51,9 @@ pub fn handle(ctx: &Ctx, mut request: TxnOffsetCommitRequest) -> Reply<TxnOffset
             retention_ms: -1,
             is_transactional: true,
             topics,
-        });
-        let reply = ctx.node.groups.submit_in(&request.group_id, transaction, commit);
-        response(results.complete(reply.await), version)
+        };
+        let result = ctx.node.groups.submit_in(&request.group_id, transaction, commit);
+        response(results.complete(result.await), version)
     })
 }
 
@@ -103,7 +102,7 @@ fn unverified(error: ErrorCode) -> ErrorCode {
         ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::UnknownTopicOrPartition => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
-        other => other,
+        Err(error) => other,
     }
 }
 
@@ -112,7 +111,7 @@ fn client_code(error: ErrorCode, version: i16) -> ErrorCode {
         ErrorCode::CoordinatorLoadInProgress if version < LOADING_KNOWN_FROM => {
             ErrorCode::CoordinatorNotAvailable
         }
-        other => other,
+        Err(error) => other,
     }
 }
 

@@ -16,11 +16,11 @@ impl GroupTransition<'_> {
     pub fn join(&mut self, request: JoinGroup, token: Token) {
         if !self.has_capacity_for(&request.member_id) || !self.has_memory_for(&request) {
             self.remove_member(&request.member_id);
-            return self.reply_joined(token, Joined::error("", ErrorCode::GroupMaxSizeReached));
+            return self.respond_joined(token, Joined::error("", ErrorCode::GroupMaxSizeReached));
         }
         if !self.group.supports(&request.protocol_type, &request.protocols) {
             let error = Joined::error(&request.member_id, ErrorCode::InconsistentGroupProtocol);
-            return self.reply_joined(token, error);
+            return self.respond_joined(token, error);
         }
         if request.member_id.is_empty() {
             self.join_new_member(request, token)
@@ -74,7 +74,7 @@ impl GroupTransition<'_> {
         }
         self.group.add_pending_member(new_id.clone());
         self.schedule_session(&new_id, request.session_timeout_ms);
-        self.reply_joined(token, Joined::error(&new_id, ErrorCode::MemberIdRequired));
+        self.respond_joined(token, Joined::error(&new_id, ErrorCode::MemberIdRequired));
     }
 
     fn join_existing_member(&mut self, request: JoinGroup, token: Token) {
@@ -87,14 +87,14 @@ impl GroupTransition<'_> {
             // Only dynamic members receive an id before they join.
             return match request.group_instance_id {
                 None => self.add_member(request, id, token),
-                Some(_) => self.reply_joined(token, Joined::error("", ErrorCode::UnknownServerError)),
+                Some(_) => self.respond_joined(token, Joined::error("", ErrorCode::UnknownServerError)),
             };
         }
         if let Err(error) = self
             .group
             .validate_member(&id, request.group_instance_id.as_deref())
         {
-            return self.reply_joined(token, Joined::error(&id, error));
+            return self.respond_joined(token, Joined::error(&id, error));
         }
         let is_unchanged = self
             .group
@@ -106,16 +106,16 @@ impl GroupTransition<'_> {
             // again.
             State::CompletingRebalance if is_unchanged => {
                 let joined = self.joined(&id, self.members_for(&id));
-                self.reply_joined(token, joined);
+                self.respond_joined(token, joined);
             }
             // If the leader joins again, it has detected a change that only it can see, such as new partitions of a
             // topic. This requires a rebalance.
             State::Stable if is_unchanged && !self.group.is_leader(&id) => {
                 let joined = self.joined(&id, Vec::new());
-                self.reply_joined(token, joined);
+                self.respond_joined(token, joined);
             }
             State::CompletingRebalance | State::Stable => self.update_member(&id, request, token),
-            State::Empty => self.reply_joined(token, Joined::error(&id, ErrorCode::UnknownMemberId)),
+            State::Empty => self.respond_joined(token, Joined::error(&id, ErrorCode::UnknownMemberId)),
         }
     }
 
@@ -128,7 +128,7 @@ impl GroupTransition<'_> {
     pub(super) fn set_terms(&mut self, id: &str, terms: MemberProperties, token: Token) {
         if let Some(replaced) = self.group.update_member(id, terms, Some(token)) {
             // The client has sent a new request and ignores this response, but its connection may still wait for it.
-            self.reply_joined(replaced, Joined::error(id, ErrorCode::RebalanceInProgress));
+            self.respond_joined(replaced, Joined::error(id, ErrorCode::RebalanceInProgress));
         }
     }
 

@@ -87,7 +87,7 @@ impl GroupTransition<'_> {
                 }
             }
         };
-        self.reply_joined(token, joined);
+        self.respond_joined(token, joined);
     }
 
     fn undo_replacement(&mut self, replacement: Replacement, error: ErrorCode) -> Joined {

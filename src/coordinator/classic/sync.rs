@@ -8,7 +8,7 @@ use ottla_base::ErrorCode;
 
 use super::group::State;
 use super::transitions::{GroupTransition, TimerKey};
-use crate::command::{Reply, SyncGroup, Synced};
+use crate::command::{Response, SyncGroup, Synced};
 use crate::machine::Token;
 use crate::shard::Resume;
 
@@ -22,14 +22,14 @@ pub struct Assignment {
 impl GroupTransition<'_> {
     pub fn sync(&mut self, request: SyncGroup, token: Token) {
         if let Err(error) = self.validate_sync(&request) {
-            return self.reply(token, Reply::Synced(Synced::error(error)));
+            return self.respond(token, Response::Synced(Synced::error(error)));
         }
         match self.group.state() {
-            State::Empty => self.reply(token, Reply::Synced(Synced::error(ErrorCode::UnknownMemberId))),
+            State::Empty => self.respond(token, Response::Synced(Synced::error(ErrorCode::UnknownMemberId))),
             State::PreparingRebalance => {
-                self.reply(
+                self.respond(
                     token,
-                    Reply::Synced(Synced::error(ErrorCode::RebalanceInProgress)),
+                    Response::Synced(Synced::error(ErrorCode::RebalanceInProgress)),
                 );
             }
             State::CompletingRebalance => self.await_assignment(request, token),
@@ -45,7 +45,7 @@ impl GroupTransition<'_> {
                     protocol_name: self.group.protocol.clone(),
                     assignment: assignment.unwrap_or_default(),
                 };
-                self.reply(token, Reply::Synced(synced));
+                self.respond(token, Response::Synced(synced));
             }
         }
     }
@@ -77,9 +77,9 @@ impl GroupTransition<'_> {
             .member_mut(&request.member_id)
             .and_then(|member| member.awaiting_sync.replace(token));
         if let Some(replaced) = replaced {
-            self.reply(
+            self.respond(
                 replaced,
-                Reply::Synced(Synced::error(ErrorCode::RebalanceInProgress)),
+                Response::Synced(Synced::error(ErrorCode::RebalanceInProgress)),
             );
         }
         self.sync_arrived(&request.member_id);

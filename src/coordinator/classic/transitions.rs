@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::group::{ClassicGroup, State};
 use super::member::Member;
-use crate::command::{Joined, JoinedMember, Reply, Synced};
+use crate::command::{Joined, JoinedMember, Response, Synced};
 use crate::config::GroupConfig;
 use crate::machine::{AfterCommit, Now, Outcome, Token};
 use crate::records::Record;
@@ -72,12 +72,12 @@ pub(crate) struct GroupTransition<'a> {
 }
 
 impl GroupTransition<'_> {
-    pub fn reply(&mut self, token: Token, reply: Reply) {
-        self.out.replies.push((token, reply));
+    pub fn respond(&mut self, token: Token, response: Response) {
+        self.out.responses.push((token, response));
     }
 
-    pub fn reply_joined(&mut self, token: Token, joined: Joined) {
-        self.reply(token, Reply::Joined(joined));
+    pub fn respond_joined(&mut self, token: Token, joined: Joined) {
+        self.respond(token, Response::Joined(joined));
     }
 
     /// Appends a record. One step appends at most one record of a classic group.
@@ -180,10 +180,10 @@ impl GroupTransition<'_> {
 
     pub fn fail_requests(&mut self, member: &Member, member_id: &str, error: ErrorCode) {
         if let Some(token) = member.awaiting_join {
-            self.reply_joined(token, Joined::error(member_id, error));
+            self.respond_joined(token, Joined::error(member_id, error));
         }
         if let Some(token) = member.awaiting_sync {
-            self.reply(token, Reply::Synced(Synced::error(error)));
+            self.respond(token, Response::Synced(Synced::error(error)));
         }
     }
 
@@ -193,7 +193,7 @@ impl GroupTransition<'_> {
         let ids: Vec<Arc<str>> = self.group.members().map(|member| member.id.clone()).collect();
         for id in ids {
             if let Some(token) = self.group.take_awaiting_join(&id) {
-                self.reply_joined(token, Joined::error(&id, error));
+                self.respond_joined(token, Joined::error(&id, error));
             }
         }
     }
@@ -249,7 +249,7 @@ impl GroupTransition<'_> {
         self.propagate_assignment(error);
     }
 
-    /// Answers all pending SyncGroup requests.
+    /// Responses all pending SyncGroup requests.
     pub fn propagate_assignment(&mut self, error: ErrorCode) {
         let (protocol_type, protocol_name) = match error {
             ErrorCode::None => (self.group.protocol_type.clone(), self.group.protocol.clone()),
@@ -267,7 +267,7 @@ impl GroupTransition<'_> {
                 protocol_name: protocol_name.clone(),
                 assignment: member.assignment.clone(),
             };
-            self.out.replies.push((token, Reply::Synced(synced)));
+            self.out.responses.push((token, Response::Synced(synced)));
         }
         // No heartbeats were expected while the requests were pending. The session timeouts start now.
         for id in answered {
@@ -336,7 +336,7 @@ impl GroupTransition<'_> {
         for id in ids {
             if let Some(token) = self.group.take_awaiting_join(&id) {
                 let joined = self.joined(&id, self.members_for(&id));
-                self.reply_joined(token, joined);
+                self.respond_joined(token, joined);
             }
             self.reset_session(&id);
             if let Some(member) = self.group.member_mut(&id) {

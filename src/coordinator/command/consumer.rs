@@ -1,8 +1,8 @@
-//! Commands and replies for groups of the consumer protocol.
+//! Commands and responses for groups of the consumer protocol.
 
 use ottla_base::{ErrorCode, Uuid};
 
-use super::VisibleTopics;
+use super::{HeartbeatError, VisibleTopics};
 use crate::consumer::Assignor;
 use crate::modern_group::assignment::Partitions;
 
@@ -39,51 +39,50 @@ impl ConsumerHeartbeat {
     }
 
     /// Checks the parts of a heartbeat that do not depend on the group.
-    pub fn validate(&self, assignors: &[Assignor]) -> Result<(), ErrorCode> {
+    pub fn validate(&self, assignors: &[Assignor]) -> Result<(), HeartbeatError> {
+        let invalid = |message: &str| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
         let is_empty = |text: &Option<String>| text.as_deref() == Some("");
         let is_joining = self.member_epoch == 0;
         let joins_badly = self.rebalance_timeout_ms == -1
             || self.owned.as_ref().is_none_or(|owned| !owned.is_empty())
             || (self.topic_names.is_none() && self.topic_regex.is_none());
-        let is_invalid = self.group_id.is_empty()
+        if self.member_epoch < -2 {
+            return invalid(&format!("MemberEpoch {} is invalid.", self.member_epoch));
+        }
+        if self.group_id.is_empty()
             || self.member_id.is_empty()
             || is_empty(&self.instance_id)
             || is_empty(&self.rack_id)
-            || (is_joining && joins_badly)
-            || (self.member_epoch == -2 && self.instance_id.is_none())
-            || self.member_epoch < -2;
-        if is_invalid {
-            return Err(ErrorCode::InvalidRequest);
+        {
+            return invalid("Ids must not be empty.");
         }
-        let is_supported = |name: &str| assignors.iter().any(|assignor| assignor.name() == name);
-        if self.server_assignor.as_deref().is_none_or(is_supported) {
-            Ok(())
-        } else {
-            Err(ErrorCode::UnsupportedAssignor)
+        if is_joining && joins_badly {
+            return invalid(
+                "A joining member must provide RebalanceTimeoutMs and its subscription, and must not own partitions.",
+            );
+        }
+        if self.member_epoch == -2 && self.instance_id.is_none() {
+            return invalid("A member that leaves with MemberEpoch -2 must provide InstanceId.");
+        }
+        let supported = || assignors.iter().map(|assignor| assignor.name());
+        match self.server_assignor.as_deref() {
+            Some(name) if !supported().any(|known| known == name) => {
+                let names = supported().collect::<Vec<_>>().join(", ");
+                let message = format!("Assignor {name} is not supported. Supported assignors: {names}.");
+                Err(HeartbeatError::new(ErrorCode::UnsupportedAssignor, message))
+            }
+            _ => Ok(()),
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerHeartbeatResponse {
-    pub error: ErrorCode,
     pub member_id: String,
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
     /// The member's new assignment; `None` if the response does not include one.
     pub assignment: Option<Partitions>,
-}
-
-impl ConsumerHeartbeatResponse {
-    pub fn error(member_id: &str, error: ErrorCode) -> Self {
-        Self {
-            error,
-            member_id: member_id.to_owned(),
-            member_epoch: 0,
-            heartbeat_interval_ms: 0,
-            assignment: None,
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -1,4 +1,4 @@
-//! Commands and replies for share groups.
+//! Commands and responses for share groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,7 +87,7 @@ pub struct ShareStates {
 #[derive(Clone, Debug)]
 pub enum ShareStatesStep {
     /// Changes nothing; returns the partitions that have a state.
-    Look,
+    List,
     /// The states are initialized, so the partitions can be assigned to members.
     Initialized(Partitions),
     /// Initialization failed. The next heartbeat of a member requests it again.
@@ -109,9 +109,9 @@ pub struct AlterTopic {
     pub partitions: Vec<(i32, i64)>,
 }
 
-/// Reply to [`ShareStates`].
+/// Response to [`ShareStates`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ShareStatesReply {
+pub enum ShareStatesResponse {
     Done,
     /// The share group does not exist. For a deletion, this means that the id may belong to a group of another type.
     NotShare,

@@ -1,9 +1,10 @@
-//! Commands and replies for Kafka Streams groups.
+//! Commands and responses for Kafka Streams groups.
 
 use std::collections::BTreeMap;
 
 use ottla_base::ErrorCode;
 
+use super::HeartbeatError;
 use crate::modern_group::LEAVE_STATIC_EPOCH;
 use crate::records::{InternalTopic, KeyValue, StreamsGroupTopologyValue, Subtopology, UserEndpoint};
 use crate::streams::task_offsets::ReportedOffsets;
@@ -41,8 +42,8 @@ pub struct StreamsHeartbeat {
 
 impl StreamsHeartbeat {
     /// Checks the parts of a heartbeat that do not depend on the group.
-    pub fn validate(&self) -> Result<(), StreamsHeartbeatError> {
-        let invalid = |message: &str| Err(StreamsHeartbeatError::new(ErrorCode::InvalidRequest, message));
+    pub fn validate(&self) -> Result<(), HeartbeatError> {
+        let invalid = |message: &str| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
         let is_joining = self.member_epoch == 0;
         let has_empty_id = [&self.instance_id, &self.rack_id]
             .iter()
@@ -68,26 +69,6 @@ impl StreamsHeartbeat {
             Some(_) => invalid("Topology can only be provided when (re-)joining."),
             None => Ok(()),
         }
-    }
-}
-
-/// Error of a heartbeat, with a message for the client's log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StreamsHeartbeatError {
-    pub error: ErrorCode,
-    pub message: String,
-}
-
-impl StreamsHeartbeatError {
-    pub fn new(error: ErrorCode, message: impl Into<String>) -> Self {
-        Self {
-            error,
-            message: message.into(),
-        }
-    }
-
-    pub fn topology(message: impl Into<String>) -> Self {
-        Self::new(ErrorCode::StreamsInvalidTopology, message)
     }
 }
 

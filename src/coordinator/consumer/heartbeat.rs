@@ -38,7 +38,7 @@ impl MemberUpdate<'_> {
         let has_assignment =
             request.member_epoch == 0 || request.is_full() || updated.assigned != member.assigned;
         let assignment = has_assignment.then(|| assignment::partitions(&[&updated.assigned]));
-        let response = self.answer(&updated, assignment);
+        let response = self.response(&updated, assignment);
         Ok(HeartbeatResult {
             records: self.records,
             response,
@@ -62,12 +62,11 @@ impl MemberUpdate<'_> {
             && member.epoch == request.member_epoch
             && member.is_reconciled_to(group.assignment_epoch);
         let is_quiet = group_is_quiet && member_is_quiet && is_unchanged(member, request);
-        is_quiet.then(|| (member, self.answer(member, None)))
+        is_quiet.then(|| (member, self.response(member, None)))
     }
 
-    fn answer(&self, member: &Member, assignment: Option<Partitions>) -> ConsumerHeartbeatResponse {
+    fn response(&self, member: &Member, assignment: Option<Partitions>) -> ConsumerHeartbeatResponse {
         ConsumerHeartbeatResponse {
-            error: ErrorCode::None,
             member_id: member.id.to_string(),
             member_epoch: member.epoch,
             heartbeat_interval_ms: self.config.heartbeat_interval_ms,

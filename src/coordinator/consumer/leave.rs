@@ -40,10 +40,12 @@ pub(super) fn after_static_leave(member: &Member) -> Member {
     }
 }
 
-pub(super) fn answer(request: &ConsumerHeartbeat) -> ConsumerHeartbeatResponse {
+pub(super) fn response(request: &ConsumerHeartbeat) -> ConsumerHeartbeatResponse {
     ConsumerHeartbeatResponse {
         member_epoch: request.member_epoch,
-        ..ConsumerHeartbeatResponse::error(&request.member_id, ErrorCode::None)
+        member_id: request.member_id.clone(),
+        heartbeat_interval_ms: 0,
+        assignment: None,
     }
 }
 

@@ -147,8 +147,8 @@ impl RegexResolution {
         mut has_time: impl FnMut() -> bool,
     ) -> Matches {
         let topics = &self.topics;
-        let is_there = |name: &&Arc<str>| topics.by_name(name).is_some();
-        let mut names: BTreeSet<Arc<str>> = known.iter().filter(is_there).cloned().collect();
+        let exists = |name: &&Arc<str>| topics.by_name(name).is_some();
+        let mut names: BTreeSet<Arc<str>> = known.iter().filter(exists).cloned().collect();
         if topics.last_topic_added_version() > since {
             let Ok(pattern) = Re2Pattern::for_topics(regex) else {
                 return Matches::Failed(MatchError::Invalid);

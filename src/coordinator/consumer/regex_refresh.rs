@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::group::ConsumerGroup;
 use super::regex::{Matches, RegexResolution, ResolvedRegex, ResolvedRegexes};
-use crate::command::{ConsumerHeartbeat, Reply};
+use crate::command::{ConsumerHeartbeat, Response};
 use crate::machine::{Now, Outcome, Token};
 use crate::modern_group::GroupOutcome;
 use crate::modern_group::metadata_hash;
@@ -31,13 +31,13 @@ impl Resolutions {
         self.worker = Some(worker);
     }
 
-    /// Answers the pending request of the runtime if resolutions are queued.
+    /// Responses the pending request of the runtime if resolutions are queued.
     pub fn deliver(&mut self, outcome: &mut Outcome<GroupShard>) {
         if !self.ready.is_empty()
             && let Some(worker) = self.worker.take()
         {
             let ready = std::mem::take(&mut self.ready);
-            outcome.replies.push((worker, Reply::ResolveRegexes(ready)));
+            outcome.responses.push((worker, Response::ResolveRegexes(ready)));
         }
     }
 
@@ -87,15 +87,15 @@ impl GroupShard {
         let id = resolved.group_id.clone();
         self.resolutions.running.remove(&id);
         let Some(group) = self.consumer.groups.get_mut(&id) else {
-            return Outcome::reply(token, Reply::Done);
+            return Outcome::respond(token, Response::Done);
         };
         group.details.regexes_tried_at_ms = Some(now.wall_ms);
         if resolved.regexes.is_empty() {
-            return Outcome::reply(token, Reply::Done);
+            return Outcome::respond(token, Response::Done);
         }
         let step = GroupOutcome {
             records: store_matches(group, resolved, &self.topics),
-            reply: Some((token, Reply::Done)),
+            response: Some((token, Response::Done)),
             ..GroupOutcome::default()
         };
         self.write_outcome(id, step)

@@ -11,7 +11,7 @@ use super::member::Member;
 use super::member_update::MemberUpdate;
 use super::migration;
 use crate::classic::State;
-use crate::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse, Reply};
+use crate::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse, HeartbeatError, Response};
 use crate::config::ConsumerGroupConfig;
 use crate::machine::{Now, Outcome, Token};
 use crate::modern_group::{GroupOutcome, Wait};
@@ -34,12 +34,15 @@ impl GroupShard {
         if step.is_ok() && request.member_epoch >= 0 {
             self.refresh_regexes(&id, &request, now);
         }
-        let (step, response) = step.unwrap_or_else(|error| {
-            let response = ConsumerHeartbeatResponse::error(&request.member_id, error);
-            (GroupOutcome::default(), response)
-        });
-        let reply = Some((token, Reply::ConsumerHeartbeat(response)));
-        self.write_outcome(id, GroupOutcome { reply, ..step })
+        let (step, result) = match step {
+            Ok((step, response)) => (step, Ok(response)),
+            Err(error) => {
+                let error = HeartbeatError::of_member(error, "Consumer", &id, &request.member_id);
+                (GroupOutcome::default(), Err(error))
+            }
+        };
+        let response = Some((token, Response::ConsumerHeartbeat(result)));
+        self.write_outcome(id, GroupOutcome { response, ..step })
     }
 
     fn consumer_leave(
@@ -55,7 +58,7 @@ impl GroupShard {
                 leave::after_static_leave(member).current_assignment_record(id),
             ]),
         };
-        Ok((step, leave::answer(request)))
+        Ok((step, leave::response(request)))
     }
 
     /// Removes members from a group. The group epoch is incremented, so their partitions are assigned to other members.

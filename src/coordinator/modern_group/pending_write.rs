@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 
-use crate::command::{Command, Reply};
+use crate::command::{Command, Response};
 use crate::consumer::migration::Downgraded;
 use crate::machine::{AfterCommit, DeferredRequest, Now, Outcome, Token};
 use crate::records::{MemberKey, Record};
@@ -22,10 +22,10 @@ const OVERSIZED_RETRY_MS: i64 = 60_000;
 #[derive(Default)]
 pub(crate) struct GroupOutcome {
     pub records: Vec<Record>,
-    /// The reply, sent after the records are written.
-    pub reply: Option<(Token, Reply)>,
-    /// Replies to pending requests that can no longer complete.
-    pub dismissed: Vec<(Token, Reply)>,
+    /// The response, sent after the records are written.
+    pub response: Option<(Token, Response)>,
+    /// Responses to pending requests that can no longer complete.
+    pub dismissed: Vec<(Token, Response)>,
     /// The classic group that replaces this group.
     pub becomes: Option<Downgraded>,
     /// Command to execute after the records are written.
@@ -52,11 +52,11 @@ pub struct PendingWrite {
 impl GroupShard {
     pub(crate) fn write_outcome(&mut self, id: Arc<str>, step: GroupOutcome) -> Outcome<Self> {
         let mut outcome = Outcome {
-            replies: step.dismissed,
+            responses: step.dismissed,
             ..Outcome::default()
         };
         if step.records.is_empty() {
-            outcome.replies.extend(step.reply);
+            outcome.responses.extend(step.response);
             return outcome;
         }
         self.writing.insert(id.clone(), VecDeque::new());
@@ -66,7 +66,7 @@ impl GroupShard {
             next: step.next,
         };
         outcome.records = step.records;
-        outcome.delayed_replies.extend(step.reply);
+        outcome.delayed_responses.extend(step.response);
         outcome.then = AfterCommit::Resume(Resume::Modern(id, Box::new(written)));
         outcome
     }
@@ -116,12 +116,15 @@ impl GroupShard {
                 if error == ErrorCode::UnknownServerError {
                     self.handle_write_failure(id, &written.records, now);
                 }
-                let refused = written.next.map(|(_, token)| (token, Reply::Failed(error)));
-                outcome.replies.extend(refused);
+                let refused = written.next.map(|(_, token)| (token, Response::Failed(error)));
+                outcome.responses.extend(refused);
             }
         }
-        self.ready
-            .extend(waiting.into_iter().map(|aside| (aside.command, aside.token)));
+        self.ready.extend(
+            waiting
+                .into_iter()
+                .map(|deferred| (deferred.command, deferred.token)),
+        );
         outcome
     }
 

@@ -9,7 +9,7 @@ use ottla_base::{ErrorCode, Uuid};
 use crate::classic::{ClassicGroup, State};
 use crate::command::{
     CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, FetchOffsets, FetchTopic, FetchedOffset,
-    FetchedTopic, Reply, TopicErrors,
+    FetchedTopic, Response, TopicErrors,
 };
 use crate::consumer::ConsumerGroup;
 use crate::machine::{AfterCommit, Now, Outcome, Token};
@@ -32,7 +32,7 @@ impl GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         if size_bytes(&request) > COMMIT_BYTES_MAX {
-            return Outcome::reply(token, Reply::Failed(ErrorCode::InvalidCommitOffsetSize));
+            return Outcome::respond(token, Response::Failed(ErrorCode::InvalidCommitOffsetSize));
         }
         if let Err(error) = self.accept_commit(&request, now) {
             let error = match error {
@@ -42,7 +42,7 @@ impl GroupShard {
                 }
                 other => other,
             };
-            return Outcome::reply(token, Reply::Failed(error));
+            return Outcome::respond(token, Response::Failed(error));
         }
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(request.topics.len());
@@ -60,7 +60,7 @@ impl GroupShard {
                 partitions,
             });
         }
-        Outcome::write(records, token, Reply::Offsets(results))
+        Outcome::write(records, token, Response::Offsets(results))
     }
 
     /// Checks whether the group accepts commits from this client.
@@ -136,18 +136,18 @@ impl GroupShard {
     }
 
     /// Returns committed offsets. An unknown group has none, which is not an error.
-    pub(crate) fn fetch_offsets(&self, request: FetchOffsets) -> Reply {
+    pub(crate) fn fetch_offsets(&self, request: FetchOffsets) -> Response {
         if let Some(group) = self.consumer.groups.get(request.group_id.as_str())
             && let Err(error) = group.check_fetch(request.member_id.as_deref(), request.member_epoch)
         {
-            return Reply::Failed(error);
+            return Response::Failed(error);
         }
         if let Some(group) = self.streams.groups.get(request.group_id.as_str())
             && let Err(error) = group.check_fetch(request.member_id.as_deref(), request.member_epoch)
         {
-            return Reply::Failed(error);
+            return Response::Failed(error);
         }
-        Reply::FetchedOffsets(self.fetched_offsets(request))
+        Response::FetchedOffsets(self.fetched_offsets(request))
     }
 
     fn fetched_offsets(&self, request: FetchOffsets) -> Vec<FetchedTopic> {
@@ -204,7 +204,7 @@ impl GroupShard {
     /// Deletes committed offsets, except for topics that members subscribe to. Classic groups whose protocol type
     /// is not `consumer` must be empty.
     pub(crate) fn delete_offsets(&self, request: DeleteOffsets, token: Token) -> Outcome<Self> {
-        let fail = |error| Outcome::reply(token, Reply::Failed(error));
+        let fail = |error| Outcome::respond(token, Response::Failed(error));
         if !self.has_group(&request.group_id) {
             return fail(ErrorCode::GroupIdNotFound);
         }
@@ -231,8 +231,8 @@ impl GroupShard {
                 ErrorCode::None
             };
             for partition in partitions.iter().filter(|_| error == ErrorCode::None) {
-                let is_there = self.offsets.get(id, &topic, *partition).is_some();
-                if is_there || self.offsets.is_unstable(id, &topic, *partition) {
+                let exists = self.offsets.get(id, &topic, *partition).is_some();
+                if exists || self.offsets.is_unstable(id, &topic, *partition) {
                     records.push(tombstone(id, &topic, *partition));
                 }
             }
@@ -246,7 +246,7 @@ impl GroupShard {
                 partitions,
             });
         }
-        Outcome::write(records, token, Reply::Offsets(results))
+        Outcome::write(records, token, Response::Offsets(results))
     }
 
     pub(crate) fn delete_offsets_of_topics(&self, topics: &[(Uuid, String)], token: Token) -> Outcome<Self> {
@@ -298,7 +298,7 @@ fn splittable(records: Vec<Record>, token: Token) -> Outcome<GroupShard> {
     Outcome {
         splittable: true,
         then: AfterCommit::Replay,
-        ..Outcome::write(records, token, Reply::Done)
+        ..Outcome::write(records, token, Response::Done)
     }
 }
 

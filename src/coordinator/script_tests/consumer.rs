@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use ottla_base::{ErrorCode, Uuid};
+use ottla_base::Uuid;
 
 use super::args::Args;
 use super::scripted_coordinator::ScriptedCoordinator;
@@ -110,11 +110,9 @@ impl ScriptedCoordinator {
     }
 
     pub(super) fn learn_epoch(&mut self, name: &str, response: &ConsumerHeartbeatResponse) {
-        if response.error == ErrorCode::None {
-            let client = self.clients.entry(name.to_owned()).or_default();
-            client.member_id.clone_from(&response.member_id);
-            client.generation = response.member_epoch;
-        }
+        let client = self.clients.entry(name.to_owned()).or_default();
+        client.member_id.clone_from(&response.member_id);
+        client.generation = response.member_epoch;
     }
 }
 

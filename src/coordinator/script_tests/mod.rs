@@ -1,7 +1,7 @@
 //! Script tests of the group coordinator: `testdata/*.txt` contain requests and their expected results, line by line.
 //!
 //! A test case starts with `== name`. Each line is a command with arguments. The following lines that start with `> `
-//! are the results: replies (with the name of the client), records (`+ key = value`, `- key` for a tombstone) and
+//! are the results: responses (with the name of the client), records (`+ key = value`, `- key` for a tombstone) and
 //! expired timers. `UPDATE_TESTDATA=1 cargo test -p ottla-coordinator` writes the actual results to the files. Review
 //! them before you commit them.
 

@@ -1,4 +1,4 @@
-//! Formats replies, records and states as single lines. Member ids are shortened:
+//! Formats responses, records and states as single lines. Member ids are shortened:
 //! `a-00000000-0000-0000-0000-000000000001` becomes `a#1`.
 
 pub mod consumer;
@@ -12,19 +12,19 @@ use crate::command::*;
 use crate::consumer_protocol::{self, Assignment};
 use crate::records::Record;
 
-pub fn reply(reply: &Reply) -> String {
-    match reply {
-        Reply::Joined(joined) => self::joined(joined),
-        Reply::Synced(synced) if synced.error != ErrorCode::None => synced.error.to_string(),
-        Reply::Synced(synced) => format!(
+pub fn response(response: &Response) -> String {
+    match response {
+        Response::Joined(joined) => self::joined(joined),
+        Response::Synced(synced) if synced.error != ErrorCode::None => synced.error.to_string(),
+        Response::Synced(synced) => format!(
             "synced {} {}/{}",
             assignment(&synced.assignment),
             or_none(&synced.protocol_type),
             or_none(&synced.protocol_name)
         ),
-        Reply::Heartbeat(error) => error.to_string(),
-        Reply::ResolveRegexes(resolutions) => format!("{} resolutions", resolutions.len()),
-        Reply::Left(members) => {
+        Response::Heartbeat(error) => error.to_string(),
+        Response::ResolveRegexes(resolutions) => format!("{} resolutions", resolutions.len()),
+        Response::Left(members) => {
             let member = |m: &LeftMember| {
                 format!(
                     "{}{} {}",
@@ -35,9 +35,9 @@ pub fn reply(reply: &Reply) -> String {
             };
             join(members, member)
         }
-        Reply::Described(groups) => join(groups, described),
-        Reply::OffsetCount(count) => count.to_string(),
-        Reply::Listed(groups) => {
+        Response::Described(groups) => join(groups, described),
+        Response::OffsetCount(count) => count.to_string(),
+        Response::Listed(groups) => {
             let mut groups: Vec<String> = groups
                 .iter()
                 .map(|g| {
@@ -50,14 +50,14 @@ pub fn reply(reply: &Reply) -> String {
             groups.sort();
             groups.join(", ")
         }
-        Reply::DeletedGroups(groups) => join(groups, |(id, error)| format!("{id} {error}")),
-        Reply::Offsets(topics) => join(topics, |topic| {
+        Response::DeletedGroups(groups) => join(groups, |(id, error)| format!("{id} {error}")),
+        Response::Offsets(topics) => join(topics, |topic| {
             let partitions = join(&topic.partitions, |(partition, error)| {
                 format!("{partition} {error}")
             });
             format!("{}-{partitions}", topic.name)
         }),
-        Reply::FetchedOffsets(topics) => join(topics, |topic| {
+        Response::FetchedOffsets(topics) => join(topics, |topic| {
             let partition = |p: &FetchedOffset| match p.error {
                 ErrorCode::None => format!(
                     "{}={} {:?} epoch {}",
@@ -67,15 +67,17 @@ pub fn reply(reply: &Reply) -> String {
             };
             format!("{}-{}", topic.name, join(&topic.partitions, partition))
         }),
-        Reply::ConsumerHeartbeat(response) => consumer::answer(response),
-        Reply::DescribedConsumerGroups(groups) => join(groups, consumer::described),
-        Reply::StreamsHeartbeat(response) => streams::answer(response),
-        Reply::DescribedStreamsGroups(groups) => join(groups, streams::described),
-        Reply::ShareHeartbeat(response) => share::answer(response),
-        Reply::DescribedShareGroups(groups) => join(groups, share::described),
-        Reply::ShareStates(response) => share::states(response),
-        Reply::Done => "done".to_owned(),
-        Reply::Failed(error) => format!("failed {error}"),
+        Response::ConsumerHeartbeat(Ok(response)) => consumer::response(response),
+        Response::ConsumerHeartbeat(Err(rejected)) => rejected.error.to_string(),
+        Response::DescribedConsumerGroups(groups) => join(groups, consumer::described),
+        Response::StreamsHeartbeat(response) => streams::response(response),
+        Response::DescribedStreamsGroups(groups) => join(groups, streams::described),
+        Response::ShareHeartbeat(Ok(response)) => share::response(response),
+        Response::ShareHeartbeat(Err(rejected)) => format!("failed {}", rejected.error),
+        Response::DescribedShareGroups(groups) => join(groups, share::described),
+        Response::ShareStates(response) => share::states(response),
+        Response::Done => "done".to_owned(),
+        Response::Failed(error) => format!("failed {error}"),
     }
 }
 

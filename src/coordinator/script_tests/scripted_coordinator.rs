@@ -34,11 +34,11 @@ pub struct ScriptedCoordinator {
     happened: Vec<String>,
 }
 
-/// Token of the simulated regex worker. Its replies are not part of the script results.
+/// Token of the simulated regex worker. Its responses are not part of the script results.
 const RESOLVER: Token = Token(u64::MAX);
 
-/// Appended but uncommitted: records, delayed replies, and the action after the commit.
-type UncommittedWrite = (Vec<Record>, Vec<(Token, Reply)>, AfterCommit<GroupShard>);
+/// Appended but uncommitted: records, delayed responses, and the action after the commit.
+type UncommittedWrite = (Vec<Record>, Vec<(Token, Response)>, AfterCommit<GroupShard>);
 
 enum Logged {
     Record(i64, Encoded),
@@ -88,8 +88,8 @@ impl Stage for ScriptedCoordinator {
             "wait" => self.wait(args.name().parse().expect("milliseconds")),
             "restart" => self.restart(),
             "unload" => {
-                let replies = self.shard.unloaded();
-                self.answer(replies);
+                let responses = self.shard.unloaded();
+                self.respond(responses);
             }
             "append" => self.append = append_mode(args.name()),
             "release" => self.release(),
@@ -297,22 +297,22 @@ impl ScriptedCoordinator {
     }
 
     fn settle(&mut self, outcome: Outcome<GroupShard>) {
-        self.answer(outcome.replies);
+        self.respond(outcome.responses);
         if outcome.records.is_empty() {
             return;
         }
         match self.append {
-            Append::Commits => self.committed(outcome.records, outcome.delayed_replies, outcome.then),
+            Append::Commits => self.committed(outcome.records, outcome.delayed_responses, outcome.then),
             Append::Holds => self
                 .held
-                .push((outcome.records, outcome.delayed_replies, outcome.then)),
+                .push((outcome.records, outcome.delayed_responses, outcome.then)),
             Append::Fails(error) => {
                 let failed = outcome
-                    .delayed_replies
+                    .delayed_responses
                     .into_iter()
-                    .map(|(token, _)| (token, Reply::Failed(error)))
+                    .map(|(token, _)| (token, Response::Failed(error)))
                     .collect();
-                self.answer(failed);
+                self.respond(failed);
                 self.resume(outcome.then, Err(error));
             }
         }
@@ -321,7 +321,7 @@ impl ScriptedCoordinator {
     fn committed(
         &mut self,
         records: Vec<Record>,
-        delayed_replies: Vec<(Token, Reply)>,
+        delayed_responses: Vec<(Token, Response)>,
         then: AfterCommit<GroupShard>,
     ) {
         for record in records {
@@ -334,7 +334,7 @@ impl ScriptedCoordinator {
             }
         }
         self.resume(then, Ok(0));
-        self.answer(delayed_replies);
+        self.respond(delayed_responses);
     }
 
     fn resume(&mut self, then: AfterCommit<GroupShard>, appended: Result<i64, ErrorCode>) {
@@ -353,8 +353,8 @@ impl ScriptedCoordinator {
 
     fn release(&mut self) {
         self.append = Append::Commits;
-        for (records, delayed_replies, then) in std::mem::take(&mut self.held) {
-            self.committed(records, delayed_replies, then);
+        for (records, delayed_responses, then) in std::mem::take(&mut self.held) {
+            self.committed(records, delayed_responses, then);
         }
     }
 
@@ -370,8 +370,8 @@ impl ScriptedCoordinator {
     }
 
     fn restart(&mut self) {
-        let replies = self.shard.unloaded();
-        self.answer(replies);
+        let responses = self.shard.unloaded();
+        self.respond(responses);
         // Uncommitted records are lost, and the coordinator loop answers the requests that wait for them.
         self.held.clear();
         self.waiting.clear();
@@ -403,35 +403,36 @@ impl ScriptedCoordinator {
         }
     }
 
-    fn answer(&mut self, replies: Vec<(Token, Reply)>) {
-        for (token, reply) in replies {
+    fn respond(&mut self, responses: Vec<(Token, Response)>) {
+        for (token, response) in responses {
             if token == RESOLVER {
-                if let Reply::ResolveRegexes(resolutions) = reply {
+                if let Response::ResolveRegexes(resolutions) = response {
                     self.resolutions.extend(resolutions);
                 }
                 continue;
             }
             let name = self.waiting.remove(&token).expect("nobody is answered twice");
-            self.learn(&name, &reply);
+            self.learn(&name, &response);
             let name = if name.is_empty() { "-".to_owned() } else { name };
-            self.happened.push(format!("{name}: {}", print::reply(&reply)));
+            self.happened
+                .push(format!("{name}: {}", print::response(&response)));
         }
     }
 
-    fn learn(&mut self, name: &str, reply: &Reply) {
-        if let Reply::ConsumerHeartbeat(response) = reply {
+    fn learn(&mut self, name: &str, response: &Response) {
+        if let Response::ConsumerHeartbeat(Ok(response)) = response {
             self.learn_epoch(name, response);
         }
-        if let Reply::StreamsHeartbeat(Ok(response)) = reply {
+        if let Response::StreamsHeartbeat(Ok(response)) = response {
             let client = self.clients.entry(name.to_owned()).or_default();
             client.member_id = name.to_owned();
             client.generation = response.member_epoch;
         }
-        if let Reply::ShareHeartbeat(response) = reply {
+        if let Response::ShareHeartbeat(Ok(response)) = response {
             let client = self.clients.entry(name.to_owned()).or_default();
             client.generation = response.member_epoch;
         }
-        if let Reply::Joined(joined) = reply {
+        if let Response::Joined(joined) = response {
             let client = self.clients.entry(name.to_owned()).or_default();
             if joined.error == ErrorCode::None {
                 *client = Client {

@@ -47,7 +47,7 @@ impl ScriptedCoordinator {
                 return Command::ShareHeartbeat(beat);
             }
             "describe-share" => return Command::DescribeShareGroups(names().collect()),
-            "states" => ShareStatesStep::Look,
+            "states" => ShareStatesStep::List,
             "made" => ShareStatesStep::Initialized(owned(args.name())),
             "not-made" => ShareStatesStep::NotInitialized(owned(args.name())),
             "alter" => ShareStatesStep::Alter(vec![AlterTopic {

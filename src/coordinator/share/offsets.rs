@@ -11,7 +11,7 @@ use ottla_base::ErrorCode;
 use super::group::ShareGroup;
 use super::states::{self, States, all_of};
 use crate::command::{
-    AlterTopic, NewStates, NothingToDelete, Reply, ShareStates, ShareStatesReply, ShareStatesStep,
+    AlterTopic, NewStates, NothingToDelete, Response, ShareStates, ShareStatesResponse, ShareStatesStep,
 };
 use crate::machine::{Outcome, Token};
 use crate::modern_group::GroupOutcome;
@@ -20,31 +20,35 @@ use crate::modern_group::topics::Topics;
 use crate::records::Record;
 use crate::shard::GroupShard;
 
-type Answered = (Vec<Record>, ShareStatesReply);
+type RecordsAndResponse = (Vec<Record>, ShareStatesResponse);
 
 impl GroupShard {
     pub(crate) fn share_states(&mut self, request: ShareStates, token: Token) -> Outcome<Self> {
         let id: Arc<str> = request.group_id.as_str().into();
-        let (records, reply) = match self.share_states_step(&id, request.step) {
-            Ok((records, response)) => (records, Reply::ShareStates(response)),
-            Err(error) => (Vec::new(), Reply::Failed(error)),
+        let (records, response) = match self.share_states_step(&id, request.step) {
+            Ok((records, response)) => (records, Response::ShareStates(response)),
+            Err(error) => (Vec::new(), Response::Failed(error)),
         };
-        let reply = Some((token, reply));
+        let response = Some((token, response));
         let step = GroupOutcome {
-            reply,
+            response,
             ..GroupOutcome::records(records)
         };
         self.write_outcome(id, step)
     }
 
-    fn share_states_step(&self, id: &Arc<str>, step: ShareStatesStep) -> Result<Answered, ErrorCode> {
+    fn share_states_step(
+        &self,
+        id: &Arc<str>,
+        step: ShareStatesStep,
+    ) -> Result<RecordsAndResponse, ErrorCode> {
         let topics = &*self.topics;
         let group = self.share.groups.get(id);
         match step {
-            ShareStatesStep::Look => {
+            ShareStatesStep::List => {
                 let states = group.and_then(|group| group.details.states.as_ref());
                 let partitions = states.map(States::assignable).unwrap_or_default();
-                Ok((Vec::new(), ShareStatesReply::Partitions(partitions)))
+                Ok((Vec::new(), ShareStatesResponse::Partitions(partitions)))
             }
             ShareStatesStep::Alter(altered) => self.alter(id, altered),
             ShareStatesStep::BeginDeletion(names) => {
@@ -53,7 +57,7 @@ impl GroupShard {
                 Ok(start_deletion(group, names, topics))
             }
             ShareStatesStep::BeginGroupDeletion => match group {
-                None => Ok((Vec::new(), ShareStatesReply::NotShare)),
+                None => Ok((Vec::new(), ShareStatesResponse::NotShare)),
                 Some(group) => {
                     check_empty(group)?;
                     Ok(start_group_deletion(group, topics))
@@ -72,7 +76,7 @@ impl GroupShard {
     }
 
     /// Alters the start offsets of a group. Creates the group if it does not exist.
-    fn alter(&self, id: &Arc<str>, altered: Vec<AlterTopic>) -> Result<Answered, ErrorCode> {
+    fn alter(&self, id: &Arc<str>, altered: Vec<AlterTopic>) -> Result<RecordsAndResponse, ErrorCode> {
         let topics = &*self.topics;
         let new_group = if self.has_group(id) {
             return Err(ErrorCode::GroupIdNotFound);
@@ -109,7 +113,7 @@ impl GroupShard {
             states.start_initialization(&new_states.partitions(), topics);
             records.push(group.states_record(&states, topics));
         }
-        Ok((records, ShareStatesReply::Altering(results, new_states)))
+        Ok((records, ShareStatesResponse::Altering(results, new_states)))
     }
 
     /// Returns records that remove the deleted topics from the groups. The share coordinator deletes the states of
@@ -134,21 +138,25 @@ fn check_empty(group: &ShareGroup) -> Result<(), ErrorCode> {
 }
 
 /// Changes the states of a group. The group may have been deleted in the meantime; no record is necessary then.
-fn change(group: Option<&ShareGroup>, topics: &Topics, change: impl FnOnce(&mut States)) -> Answered {
+fn change(
+    group: Option<&ShareGroup>,
+    topics: &Topics,
+    change: impl FnOnce(&mut States),
+) -> RecordsAndResponse {
     let Some(group) = group else {
-        return (Vec::new(), ShareStatesReply::Done);
+        return (Vec::new(), ShareStatesResponse::Done);
     };
     let before = group.details.states.clone().unwrap_or_default();
     let mut states = before.clone();
     change(&mut states);
     let record = (states != before).then(|| group.states_record(&states, topics));
-    (record.into_iter().collect(), ShareStatesReply::Done)
+    (record.into_iter().collect(), ShareStatesResponse::Done)
 }
 
-fn start_deletion(group: &ShareGroup, names: Vec<String>, topics: &Topics) -> Answered {
+fn start_deletion(group: &ShareGroup, names: Vec<String>, topics: &Topics) -> RecordsAndResponse {
     let (mut nothing, mut deleted) = (Vec::new(), Partitions::new());
     let Some(mut states) = group.details.states.clone() else {
-        return (Vec::new(), ShareStatesReply::Deleting(nothing, deleted));
+        return (Vec::new(), ShareStatesResponse::Deleting(nothing, deleted));
     };
     for name in names {
         let Some(topic) = topics.by_name(&name).map(|topic| topic.id) else {
@@ -172,14 +180,14 @@ fn start_deletion(group: &ShareGroup, names: Vec<String>, topics: &Topics) -> An
         }
     }
     let record = group.states_record(&states, topics);
-    (vec![record], ShareStatesReply::Deleting(nothing, deleted))
+    (vec![record], ShareStatesResponse::Deleting(nothing, deleted))
 }
 
-fn start_group_deletion(group: &ShareGroup, topics: &Topics) -> Answered {
+fn start_group_deletion(group: &ShareGroup, topics: &Topics) -> RecordsAndResponse {
     let Some(states) = &group.details.states else {
         return (
             Vec::new(),
-            ShareStatesReply::Deleting(Vec::new(), Partitions::new()),
+            ShareStatesResponse::Deleting(Vec::new(), Partitions::new()),
         );
     };
     let mut deleted = states::partitions(&states.initialized);
@@ -197,5 +205,5 @@ fn start_group_deletion(group: &ShareGroup, topics: &Topics) -> Answered {
         ..States::default()
     };
     let record = group.states_record(&going, topics);
-    (vec![record], ShareStatesReply::Deleting(Vec::new(), deleted))
+    (vec![record], ShareStatesResponse::Deleting(Vec::new(), deleted))
 }

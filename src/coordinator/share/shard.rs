@@ -7,7 +7,7 @@ use ottla_base::ErrorCode;
 use super::admin;
 use super::group::ShareGroup;
 use super::heartbeat::{HeartbeatResult, MemberUpdate};
-use crate::command::{Reply, ShareHeartbeat, ShareHeartbeatResponse};
+use crate::command::{HeartbeatError, Response, ShareHeartbeat, ShareHeartbeatResponse};
 use crate::machine::{Now, Outcome, Token};
 use crate::modern_group::{GroupOutcome, LEAVE_EPOCH, Wait};
 use crate::shard::GroupShard;
@@ -25,12 +25,15 @@ impl GroupShard {
         } else {
             self.share_beat(&id, request, now)
         };
-        let (step, reply) = match step {
-            Ok((step, response)) => (step, Reply::ShareHeartbeat(response)),
-            Err(error) => (GroupOutcome::default(), Reply::Failed(error)),
+        let (step, result) = match step {
+            Ok((step, response)) => (step, Ok(response)),
+            Err(error) => {
+                let error = HeartbeatError::of_member(error, "Share", &id, &request.member_id);
+                (GroupOutcome::default(), Err(error))
+            }
         };
-        let reply = Some((token, reply));
-        self.write_outcome(id, GroupOutcome { reply, ..step })
+        let response = Some((token, Response::ShareHeartbeat(result)));
+        self.write_outcome(id, GroupOutcome { response, ..step })
     }
 
     fn share_leave(

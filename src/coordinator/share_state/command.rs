@@ -1,4 +1,4 @@
-//! Commands and replies of the share coordinator.
+//! Commands and responses of the share coordinator.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ pub enum Command {
     /// Writes new snapshots of states that have not been written for a long time, so the start of the log can be
     /// deleted.
     RefreshOld,
-    /// Replies with [`Reply::FirstNeeded`].
+    /// Responds with [`Response::FirstNeeded`].
     FindFirstNeeded,
 }
 
@@ -22,8 +22,8 @@ pub enum Command {
 pub struct PartitionCommand {
     pub key: ShareStateKey,
     /// The partition exists in the cluster.
-    pub is_there: bool,
-    pub act: StateOperation,
+    pub exists: bool,
+    pub operation: StateOperation,
 }
 
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ pub struct StateChange {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Reply {
+pub enum Response {
     Done,
     State(StateRead),
     Summary(StateSummary),

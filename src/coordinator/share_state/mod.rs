@@ -3,7 +3,7 @@
 //!
 //! The state consists of the start offset of the group and the delivery states of the records after it.
 //!
-//! - [`command`]: commands and replies.
+//! - [`command`]: commands and responses.
 //! - `batches`: merging of delivery states.
 //! - `state`: the state of one share partition and its conversion from and to records.
 //! - [`shard`]: the state machine for one partition of `__share_group_state`.
@@ -16,7 +16,7 @@ pub mod command;
 pub mod shard;
 mod state;
 
-pub use command::{Command, Reply};
+pub use command::{Command, Response};
 pub use shard::{ShareStateConfig, ShareStateShard};
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use ottla_base::{ErrorCode, Uuid};
 
-use super::command::{Command, PartitionCommand, Reply, StateChange, StateOperation};
+use super::command::{Command, PartitionCommand, Response, StateChange, StateOperation};
 use super::{ShareStateConfig, ShareStateShard};
 use crate::records::Encoded;
 use crate::records::share_state::{ShareStateKey, ShareStateRecord, StateBatch};
@@ -90,7 +90,7 @@ fn command(args: &Args<'_>) -> Command {
             .iter()
             .map(|id| Uuid::from_u128(id.parse().expect("a number")))
     };
-    let act = match args.verb {
+    let operation = match args.verb {
         "topics-gone" => return Command::TopicsDeleted(ids().collect()),
         "refresh" => return Command::RefreshOld,
         "first-needed" => return Command::FindFirstNeeded,
@@ -124,8 +124,8 @@ fn command(args: &Args<'_>) -> Command {
             topic_id: Uuid::from_u128(parts[1].parse().expect("a number")),
             partition: parts[2].parse().expect("a number"),
         },
-        is_there: !args.names.contains(&"unknown"),
-        act,
+        exists: !args.names.contains(&"unknown"),
+        operation,
     })
 }
 
@@ -144,14 +144,18 @@ fn batch(text: &str) -> StateBatch {
 
 impl ScriptedCoordinator {
     fn settle(&mut self, mut outcome: Outcome<ShareStateShard>) {
-        self.answer(std::mem::take(&mut outcome.replies));
+        self.respond(std::mem::take(&mut outcome.responses));
         if outcome.records.is_empty() {
             return;
         }
         if self.fails {
             let error = ErrorCode::CoordinatorNotAvailable;
-            let failed = outcome.delayed_replies.into_iter();
-            self.answer(failed.map(|(token, _)| (token, Reply::Failed(error))).collect());
+            let failed = outcome.delayed_responses.into_iter();
+            self.respond(
+                failed
+                    .map(|(token, _)| (token, Response::Failed(error)))
+                    .collect(),
+            );
             if let AfterCommit::Resume(record) = outcome.then {
                 let outcome = self.shard.resume(record, Err(error), self.now);
                 self.settle(outcome);
@@ -177,7 +181,7 @@ impl ScriptedCoordinator {
             let outcome = self.shard.resume(record, Ok(first_offset), self.now);
             self.settle(outcome);
         }
-        self.answer(outcome.delayed_replies);
+        self.respond(outcome.delayed_responses);
     }
 
     fn end_offset(&self) -> i64 {
@@ -192,23 +196,23 @@ impl ScriptedCoordinator {
         }
     }
 
-    fn answer(&mut self, replies: Vec<(Token, Reply)>) {
-        for (token, reply) in replies {
+    fn respond(&mut self, responses: Vec<(Token, Response)>) {
+        for (token, response) in responses {
             let name = self.waiting.remove(&token).expect("nobody is answered twice");
-            let result = match reply {
-                Reply::Done => "done".to_owned(),
-                Reply::State(state) => format!(
+            let result = match response {
+                Response::Done => "done".to_owned(),
+                Response::State(state) => format!(
                     "epoch {} start {} {}",
                     state.state_epoch,
                     state.start_offset,
                     batches(&state.batches)
                 ),
-                Reply::Summary(state) => format!(
+                Response::Summary(state) => format!(
                     "epoch {} leader {} start {} done {}",
                     state.state_epoch, state.leader_epoch, state.start_offset, state.delivery_complete_count
                 ),
-                Reply::FirstNeeded(offset) => format!("{offset:?}"),
-                Reply::Failed(error) => format!("failed {error}"),
+                Response::FirstNeeded(offset) => format!("{offset:?}"),
+                Response::Failed(error) => format!("failed {error}"),
             };
             self.happened.push(format!("{name}: {result}"));
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_base::{ErrorCode, Uuid};
 
-use super::command::{Command, PartitionCommand, Reply, StateChange, StateOperation, StateSummary};
+use super::command::{Command, PartitionCommand, Response, StateChange, StateOperation, StateSummary};
 use super::state::{Limits, PartitionState, beginning};
 use crate::machine::{AfterCommit, DeferredRequest, Machine, Now, Outcome, Token};
 use crate::records::share_state::{ShareStateKey, ShareStateRecord};
@@ -69,47 +69,47 @@ impl ShareStateShard {
             });
             return Outcome::default();
         }
-        let (record, reply) = match self.decide(&key, command, now) {
+        let (record, response) = match self.decide(&key, command, now) {
             Ok(decided) => decided,
-            Err(error) => return Outcome::reply(token, Reply::Failed(error)),
+            Err(error) => return Outcome::respond(token, Response::Failed(error)),
         };
         let Some(record) = record else {
-            return Outcome::reply(token, reply);
+            return Outcome::respond(token, response);
         };
         self.writing.insert(key, VecDeque::new());
         Outcome {
             records: vec![record.clone()],
-            delayed_replies: vec![(token, reply)],
+            delayed_responses: vec![(token, response)],
             then: AfterCommit::Resume(Box::new(record)),
             ..Outcome::default()
         }
     }
 
-    /// Returns the record to write, and the reply to send after the write.
+    /// Returns the record to write, and the response to send after the write.
     fn decide(
         &self,
         key: &Key,
         command: PartitionCommand,
         now: Now,
-    ) -> Result<(Option<ShareStateRecord>, Reply), ErrorCode> {
+    ) -> Result<(Option<ShareStateRecord>, Response), ErrorCode> {
         let PartitionCommand {
             key: of,
-            is_there,
-            act,
+            exists,
+            operation,
         } = command;
         if of.partition < 0 {
             return Err(ErrorCode::InvalidRequest);
         }
         let state = self.states.get(key);
-        check(state, &act)?;
-        if !is_there {
+        check(state, &operation)?;
+        if !exists {
             return Err(ErrorCode::UnknownTopicOrPartition);
         }
         let limits = Limits {
             updates_per_snapshot: self.config.updates_per_snapshot,
             now_ms: now.wall_ms,
         };
-        Ok(match (act, state) {
+        Ok(match (operation, state) {
             (
                 StateOperation::Initialize {
                     state_epoch,
@@ -118,15 +118,16 @@ impl ShareStateShard {
                 _,
             ) => {
                 let value = beginning(state, state_epoch, start_offset, now.wall_ms);
-                (Some(ShareStateRecord::Snapshot(of, Some(value))), Reply::Done)
+                (Some(ShareStateRecord::Snapshot(of, Some(value))), Response::Done)
             }
             (StateOperation::Summarize, state) => (
                 None,
-                Reply::Summary(state.map_or(NO_SUMMARY, PartitionState::summary)),
+                Response::Summary(state.map_or(NO_SUMMARY, PartitionState::summary)),
             ),
-            (StateOperation::Delete, state) => {
-                (state.map(|_| ShareStateRecord::Snapshot(of, None)), Reply::Done)
-            }
+            (StateOperation::Delete, state) => (
+                state.map(|_| ShareStateRecord::Snapshot(of, None)),
+                Response::Done,
+            ),
             (StateOperation::Read { leader_epoch }, Some(state)) => {
                 let is_new = leader_epoch != state.leader_epoch;
                 let change = StateChange {
@@ -135,11 +136,11 @@ impl ShareStateShard {
                     ..StateChange::default()
                 };
                 let record = is_new.then(|| state.changed(of, &change, leader_epoch, limits));
-                (record, Reply::State(state.read()))
+                (record, Response::State(state.read()))
             }
             (StateOperation::Write(change), Some(state)) => {
                 let record = state.changed(of, &change, state.current.leader_epoch, limits);
-                (Some(record), Reply::Done)
+                (Some(record), Response::Done)
             }
             (StateOperation::Read { .. } | StateOperation::Write(_), None) => {
                 return Err(ErrorCode::InvalidRequest);
@@ -176,8 +177,8 @@ impl ShareStateShard {
 }
 
 /// Checks the leader epoch and the state epoch of the request.
-fn check(state: Option<&PartitionState>, act: &StateOperation) -> Result<(), ErrorCode> {
-    let (leader_epoch, state_epoch) = match act {
+fn check(state: Option<&PartitionState>, operation: &StateOperation) -> Result<(), ErrorCode> {
+    let (leader_epoch, state_epoch) = match operation {
         StateOperation::Initialize { state_epoch, .. } => (None, Some(*state_epoch)),
         StateOperation::Read { leader_epoch } => (Some(*leader_epoch), None),
         StateOperation::Write(change) => (Some(change.leader_epoch), Some(change.state_epoch)),
@@ -187,7 +188,7 @@ fn check(state: Option<&PartitionState>, act: &StateOperation) -> Result<(), Err
         return Err(ErrorCode::InvalidRequest);
     }
     let Some(state) = state else {
-        return match act {
+        return match operation {
             StateOperation::Initialize { .. } => Ok(()),
             _ => Err(ErrorCode::InvalidRequest),
         };
@@ -217,13 +218,13 @@ fn record_key((group_id, topic_id, partition): &Key) -> ShareStateKey {
 fn splittable(records: Vec<ShareStateRecord>, token: Token) -> Outcome<ShareStateShard> {
     Outcome {
         splittable: true,
-        ..Outcome::write(records, token, Reply::Done)
+        ..Outcome::write(records, token, Response::Done)
     }
 }
 
 impl Machine for ShareStateShard {
     type Command = Command;
-    type Reply = Reply;
+    type Response = Response;
     type Record = ShareStateRecord;
     /// The record whose write has succeeded or failed.
     type Resume = Box<ShareStateRecord>;
@@ -236,8 +237,8 @@ impl Machine for ShareStateShard {
         record.encode()
     }
 
-    fn failure(error: ErrorCode) -> Reply {
-        Reply::Failed(error)
+    fn failure(error: ErrorCode) -> Response {
+        Response::Failed(error)
     }
 
     fn is_exclusive(command: &Command) -> bool {
@@ -249,7 +250,7 @@ impl Machine for ShareStateShard {
             Command::OfPartition(command) => self.handle_one(command, token, now),
             Command::TopicsDeleted(gone) => splittable(self.without_topics(&gone), token),
             Command::RefreshOld => splittable(self.refresh_old(now), token),
-            Command::FindFirstNeeded => Outcome::reply(token, Reply::FirstNeeded(self.first_needed())),
+            Command::FindFirstNeeded => Outcome::respond(token, Response::FirstNeeded(self.first_needed())),
         }
     }
 
@@ -301,8 +302,11 @@ impl Machine for ShareStateShard {
         const NO_PRODUCER: i64 = -1;
         let (ShareStateRecord::Snapshot(key, _) | ShareStateRecord::Update(key, _)) = &*record;
         let waiting = self.writing.remove(&key_of(key)).unwrap_or_default();
-        self.ready
-            .extend(waiting.into_iter().map(|aside| (aside.command, aside.token)));
+        self.ready.extend(
+            waiting
+                .into_iter()
+                .map(|deferred| (deferred.command, deferred.token)),
+        );
         if let Ok(offset) = appended {
             self.replay(offset, NO_PRODUCER, *record, now);
         }
@@ -311,20 +315,20 @@ impl Machine for ShareStateShard {
 
     fn deferred_before(&self, uptime_ms: i64) -> Vec<Token> {
         let late = DeferredRequest::expired_requests(self.writing.values(), uptime_ms);
-        late.map(|aside| aside.token).collect()
+        late.map(|deferred| deferred.token).collect()
     }
 
     fn loaded(&mut self, _now: Now) -> Outcome<Self> {
         Outcome::default()
     }
 
-    fn unloaded(&mut self) -> Vec<(Token, Reply)> {
-        let aside = self.writing.drain().flat_map(|(_, waiting)| waiting);
+    fn unloaded(&mut self) -> Vec<(Token, Response)> {
+        let deferred = self.writing.drain().flat_map(|(_, waiting)| waiting);
         let ready = self.ready.drain(..).map(|(_, token)| token);
-        aside
-            .map(|aside| aside.token)
+        deferred
+            .map(|deferred| deferred.token)
             .chain(ready)
-            .map(|token| (token, Reply::Failed(ErrorCode::NotCoordinator)))
+            .map(|token| (token, Response::Failed(ErrorCode::NotCoordinator)))
             .collect()
     }
 }

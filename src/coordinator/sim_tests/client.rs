@@ -114,12 +114,12 @@ impl Client {
     /// Processes the pending response, if it has arrived, and sends the next request.
     pub fn tick(&mut self, coordinator: &mut Coordinator) {
         if let Some(token) = self.pending_request {
-            let Some(reply) = coordinator.answer(token) else {
+            let Some(response) = coordinator.response(token) else {
                 return;
             };
             self.pending_request = None;
             self.response_ms = self.request_ms;
-            self.hear(reply, coordinator);
+            self.hear(response, coordinator);
             return;
         }
         let leads_stale = !self.led.is_empty() && self.led_version < coordinator.topics().version();
@@ -267,27 +267,29 @@ impl Client {
         })
     }
 
-    fn hear(&mut self, reply: Reply, coordinator: &Coordinator) {
-        match reply {
-            Reply::ConsumerHeartbeat(response) => self.hear_consumer(response),
-            Reply::Joined(joined) => self.hear_joined(joined),
-            Reply::Synced(synced) => self.hear_synced(synced, coordinator),
-            Reply::Heartbeat(error) => self.hear_error(error),
+    fn hear(&mut self, response: Response, coordinator: &Coordinator) {
+        match response {
+            Response::ConsumerHeartbeat(result) => {
+                self.hear_consumer(result.map_err(|rejected| rejected.error))
+            }
+            Response::Joined(joined) => self.hear_joined(joined),
+            Response::Synced(synced) => self.hear_synced(synced, coordinator),
+            Response::Heartbeat(error) => self.hear_error(error),
             // The client repeats the request.
-            Reply::Failed(_) => {}
+            Response::Failed(_) => {}
             other => panic!("{other:?}"),
         }
     }
 
-    fn hear_consumer(&mut self, response: ConsumerHeartbeatResponse) {
-        match response.error {
-            ErrorCode::None => {
+    fn hear_consumer(&mut self, result: Result<ConsumerHeartbeatResponse, ErrorCode>) {
+        match result {
+            Ok(response) => {
                 self.epoch = response.member_epoch;
                 if let Some(assignment) = response.assignment {
                     self.owned = assignment;
                 }
             }
-            ErrorCode::UnreleasedInstanceId | ErrorCode::FencedInstanceId => {
+            Err(ErrorCode::UnreleasedInstanceId | ErrorCode::FencedInstanceId) => {
                 self.owned.clear();
                 self.phase = Phase::GivenUp;
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ottla_base::{ErrorCode, Uuid};
 
 use crate::classic::{ClassicGroup, State};
-use crate::command::{Command, Reply};
+use crate::command::{Command, Response};
 use crate::config::{ConsumerGroupConfig, GroupConfig, ManagedConfig};
 use crate::modern_group::topics::{Topic, Topics};
 use crate::records::{Encoded, GroupMetadataValue, Record};
@@ -25,7 +25,7 @@ pub struct Coordinator {
     log: Vec<Encoded>,
     now: Now,
     tokens: u64,
-    replies: BTreeMap<Token, Reply>,
+    responses: BTreeMap<Token, Response>,
     held: VecDeque<Held>,
     holds: bool,
     fails: bool,
@@ -34,7 +34,7 @@ pub struct Coordinator {
 
 struct Held {
     records: Vec<Record>,
-    delayed_replies: Vec<(Token, Reply)>,
+    delayed_responses: Vec<(Token, Response)>,
     then: AfterCommit<GroupShard>,
 }
 
@@ -50,7 +50,7 @@ impl Coordinator {
                 uptime_ms: 0,
             },
             tokens: 0,
-            replies: BTreeMap::new(),
+            responses: BTreeMap::new(),
             held: VecDeque::new(),
             holds: false,
             fails: false,
@@ -78,7 +78,7 @@ impl Coordinator {
     fn resolve_regexes(&mut self) {
         let outcome = self.shard.handle(Command::NextResolutions, RESOLVER, self.now);
         self.settle(outcome);
-        while let Some(Reply::ResolveRegexes(resolutions)) = self.replies.remove(&RESOLVER) {
+        while let Some(Response::ResolveRegexes(resolutions)) = self.responses.remove(&RESOLVER) {
             for resolution in resolutions {
                 let resolved = Command::RegexesResolved(resolution.run(|| true));
                 let outcome = self.shard.handle(resolved, Token(0), self.now);
@@ -87,12 +87,12 @@ impl Coordinator {
         }
     }
 
-    pub fn answer(&mut self, token: Token) -> Option<Reply> {
-        self.replies.remove(&token)
+    pub fn response(&mut self, token: Token) -> Option<Response> {
+        self.responses.remove(&token)
     }
 
     pub fn has_answer(&self, token: Token) -> bool {
-        self.replies.contains_key(&token)
+        self.responses.contains_key(&token)
     }
 
     pub fn topics(&self) -> &Topics {
@@ -145,12 +145,12 @@ impl Coordinator {
 
     /// Pending requests fail, and their clients look up the coordinator again.
     pub fn restart(&mut self) {
-        let replies = self.shard.unloaded();
-        self.replies.extend(replies);
+        let responses = self.shard.unloaded();
+        self.responses.extend(responses);
         for held in std::mem::take(&mut self.held) {
-            let failed = held.delayed_replies.into_iter().map(|(token, _)| token);
-            self.replies
-                .extend(failed.map(|token| (token, Reply::Failed(ErrorCode::NotCoordinator))));
+            let failed = held.delayed_responses.into_iter().map(|(token, _)| token);
+            self.responses
+                .extend(failed.map(|token| (token, Response::Failed(ErrorCode::NotCoordinator))));
         }
         self.holds = false;
         self.shard = self.replayed(&self.log);
@@ -235,13 +235,13 @@ impl Coordinator {
 
     fn settle(&mut self, outcome: Outcome<GroupShard>) {
         self.check_epoch();
-        self.replies.extend(outcome.replies);
+        self.responses.extend(outcome.responses);
         if outcome.records.is_empty() {
             return;
         }
         let held = Held {
             records: outcome.records,
-            delayed_replies: outcome.delayed_replies,
+            delayed_responses: outcome.delayed_responses,
             then: outcome.then,
         };
         if std::mem::take(&mut self.fails) {
@@ -270,16 +270,16 @@ impl Coordinator {
                 self.settle(outcome);
             }
         }
-        self.replies.extend(held.delayed_replies);
+        self.responses.extend(held.delayed_responses);
         self.check_epoch();
     }
 
     fn fail(&mut self, held: Held, error: ErrorCode) {
         let failed = held
-            .delayed_replies
+            .delayed_responses
             .into_iter()
-            .map(|(token, _)| (token, Reply::Failed(error)));
-        self.replies.extend(failed);
+            .map(|(token, _)| (token, Response::Failed(error)));
+        self.responses.extend(failed);
         if let AfterCommit::Resume(resume) = held.then {
             let outcome = self.shard.resume(resume, Err(error), self.now);
             self.settle(outcome);

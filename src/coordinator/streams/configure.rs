@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::topology::{Topology, input_topics};
-use crate::command::{StreamsHeartbeatError, StreamsStatus, StreamsStatusCode};
+use crate::command::{HeartbeatError, StreamsStatus, StreamsStatusCode};
 use crate::modern_group::topics::Topics;
 use crate::records::{InternalTopic, Subtopology};
 
@@ -58,17 +58,17 @@ enum TopologyError {
     /// Caused by the topics that currently exist. Creating or changing topics can resolve it.
     Topics(StreamsStatus),
     /// Caused by the topology itself.
-    Topology(StreamsHeartbeatError),
+    Topology(HeartbeatError),
 }
 
-impl From<StreamsHeartbeatError> for TopologyError {
-    fn from(refusal: StreamsHeartbeatError) -> Self {
+impl From<HeartbeatError> for TopologyError {
+    fn from(refusal: HeartbeatError) -> Self {
         Self::Topology(refusal)
     }
 }
 
 /// Configures a topology. Fails if the topology itself is invalid, regardless of the existing topics.
-pub fn configure(topology: &Topology, topics: &Topics) -> Result<Configured, StreamsHeartbeatError> {
+pub fn configure(topology: &Topology, topics: &Topics) -> Result<Configured, HeartbeatError> {
     let counting = Counting {
         topology,
         topics,
@@ -107,9 +107,8 @@ impl Counting<'_> {
             let widest = input_topics(subtopology)
                 .filter_map(|topic| self.count(topic))
                 .max();
-            let widest = widest.ok_or_else(|| {
-                StreamsHeartbeatError::topology(format!("Subtopology {id} has no source topics."))
-            })?;
+            let widest = widest
+                .ok_or_else(|| HeartbeatError::topology(format!("Subtopology {id} has no source topics.")))?;
             tasks.insert(id.clone(), widest);
             let changelogs = subtopology.state_changelog_topics.iter();
             self.decided
@@ -118,7 +117,7 @@ impl Counting<'_> {
         let count: i64 = tasks.values().map(|count| i64::from(*count)).sum();
         if count > TASKS_MAX {
             let message = format!("The application has {count} tasks; a group can have at most {TASKS_MAX}.");
-            return Err(StreamsHeartbeatError::topology(message).into());
+            return Err(HeartbeatError::topology(message).into());
         }
         let mut configured = Configured {
             tasks,
@@ -168,7 +167,7 @@ impl Counting<'_> {
     /// Kafka iterates over all subtopologies in rounds and uses the largest input known at that time. To obtain the
     /// same result, each subtopology is processed at its round and position, but only if one of its inputs has changed:
     /// a topology can be as large as a request.
-    fn count_repartition_topics(&self) -> Result<BTreeMap<String, i32>, StreamsHeartbeatError> {
+    fn count_repartition_topics(&self) -> Result<BTreeMap<String, i32>, HeartbeatError> {
         let subtopologies: Vec<&Subtopology> = self.topology.subtopologies.values().collect();
         let mut readers: HashMap<&str, Vec<usize>> = HashMap::new();
         let mut counts = BTreeMap::new();
@@ -202,7 +201,7 @@ impl Counting<'_> {
         let mut sinks = subtopologies.iter().flat_map(|one| &one.repartition_sink_topics);
         if sinks.any(|sink| !counts.contains_key(sink)) {
             let message = "The repartition topics depend only on each other.";
-            return Err(StreamsHeartbeatError::topology(message));
+            return Err(HeartbeatError::topology(message));
         }
         match self
             .topology
@@ -210,7 +209,7 @@ impl Counting<'_> {
             .find(|topic| !counts.contains_key(&topic.name))
         {
             None => Ok(counts),
-            Some(topic) => Err(StreamsHeartbeatError::topology(format!(
+            Some(topic) => Err(HeartbeatError::topology(format!(
                 "No subtopology writes to the repartition topic {}.",
                 topic.name
             ))),

@@ -19,7 +19,7 @@ use super::task_offsets::ReportedOffsets;
 use super::tasks::{self, TaskSets};
 use super::topology::Topology;
 use crate::command::{
-    StreamsHeartbeat, StreamsHeartbeatError, StreamsHeartbeatResponse, StreamsStatus, StreamsStatusCode,
+    HeartbeatError, StreamsHeartbeat, StreamsHeartbeatResponse, StreamsStatus, StreamsStatusCode,
 };
 use crate::config::StreamsGroupConfig;
 use crate::modern_group::topics::Topics;
@@ -59,7 +59,7 @@ pub(super) struct HeartbeatResult {
 }
 
 impl MemberUpdate<'_> {
-    pub fn heartbeat(mut self, request: &StreamsHeartbeat) -> Result<HeartbeatResult, StreamsHeartbeatError> {
+    pub fn heartbeat(mut self, request: &StreamsHeartbeat) -> Result<HeartbeatResult, HeartbeatError> {
         let stored = self.member(request)?;
         let mut member = stored.clone();
         apply_request(&mut member, request);
@@ -126,7 +126,7 @@ impl MemberUpdate<'_> {
         member: &mut Member,
         (target_epoch, target): (i32, TaskSets),
         request: &StreamsHeartbeat,
-    ) -> Result<bool, StreamsHeartbeatError> {
+    ) -> Result<bool, HeartbeatError> {
         let before = member.clone();
         let reconciliation = Reconciliation {
             group: self.group,
@@ -195,7 +195,7 @@ impl MemberUpdate<'_> {
     }
 
     /// Returns the member as it was before this heartbeat.
-    fn member(&mut self, request: &StreamsHeartbeat) -> Result<Member, StreamsHeartbeatError> {
+    fn member(&mut self, request: &StreamsHeartbeat) -> Result<Member, HeartbeatError> {
         if request.member_epoch == 0 {
             return self.joining_member(request);
         }
@@ -210,15 +210,12 @@ impl MemberUpdate<'_> {
     }
 
     /// Returns the member of a join. A static member replaces its previous instance and keeps its tasks.
-    fn joining_member(&mut self, request: &StreamsHeartbeat) -> Result<Member, StreamsHeartbeatError> {
+    fn joining_member(&mut self, request: &StreamsHeartbeat) -> Result<Member, HeartbeatError> {
         let (group, id) = (self.group, request.member_id.as_str());
         let instance_id = request.instance_id.as_deref();
         if group.is_full_for(id, instance_id, self.config.max_size) {
             let message = format!("Group {} has reached its maximum size.", group.id);
-            return Err(StreamsHeartbeatError::new(
-                ErrorCode::GroupMaxSizeReached,
-                message,
-            ));
+            return Err(HeartbeatError::new(ErrorCode::GroupMaxSizeReached, message));
         }
         let Some(old) = instance_id.and_then(|instance_id| group.static_member(instance_id)) else {
             return Ok(group
@@ -231,14 +228,11 @@ impl MemberUpdate<'_> {
                 "Member {} has the same instance id and has not left the group.",
                 old.id
             );
-            return Err(StreamsHeartbeatError::new(
-                ErrorCode::UnreleasedInstanceId,
-                message,
-            ));
+            return Err(HeartbeatError::new(ErrorCode::UnreleasedInstanceId, message));
         }
         if group.is_id_of_other_member(id, old) {
             let message = format!("The instance id of member {id} belongs to another member.");
-            return Err(StreamsHeartbeatError::new(ErrorCode::FencedInstanceId, message));
+            return Err(HeartbeatError::new(ErrorCode::FencedInstanceId, message));
         }
         let member = old.successor(id.into());
         let metadata = member.metadata_record(&group.id);
@@ -254,12 +248,12 @@ impl MemberUpdate<'_> {
         &mut self,
         member: &Member,
         request: &StreamsHeartbeat,
-    ) -> Result<Arc<Topology>, StreamsHeartbeatError> {
+    ) -> Result<Arc<Topology>, HeartbeatError> {
         let requested = request.topology.as_ref();
         let Some(topology) = &self.group.details.topology else {
             let Some(requested) = requested else {
                 let message = format!("Group {} has no topology.", self.group.id);
-                return Err(StreamsHeartbeatError::new(ErrorCode::UnknownServerError, message));
+                return Err(HeartbeatError::new(ErrorCode::UnknownServerError, message));
             };
             let record = Record::StreamsGroupTopology(self.group.key(), Some(requested.clone()));
             self.records.push(record);
@@ -270,7 +264,7 @@ impl MemberUpdate<'_> {
         };
         if requested.is_some_and(is_other) {
             let message = "The topology of a group cannot be changed. Use a new group for the new topology.";
-            return Err(StreamsHeartbeatError::new(ErrorCode::InvalidRequest, message));
+            return Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
         }
         if member.details.topology_epoch < topology.epoch {
             let message = format!(
@@ -288,7 +282,7 @@ impl MemberUpdate<'_> {
         &self,
         topology: &Topology,
         memory: &mut VolatileState,
-    ) -> Result<(i64, Arc<Configured>), StreamsHeartbeatError> {
+    ) -> Result<(i64, Arc<Configured>), HeartbeatError> {
         let group = self.group;
         let cached = memory.configured.clone();
         if let Some(cached) = cached.clone()
@@ -462,7 +456,7 @@ fn apply_request(member: &mut Member, request: &StreamsHeartbeat) {
 }
 
 /// Checks that the tasks in the request exist.
-fn check_tasks(request: &StreamsHeartbeat, configured: &Configured) -> Result<(), StreamsHeartbeatError> {
+fn check_tasks(request: &StreamsHeartbeat, configured: &Configured) -> Result<(), HeartbeatError> {
     let is_known = |task: &&tasks::TaskId| {
         let tasks = configured.tasks.get(&*task.subtopology);
         tasks.is_some_and(|tasks| (0..*tasks).contains(&task.partition))
@@ -470,7 +464,7 @@ fn check_tasks(request: &StreamsHeartbeat, configured: &Configured) -> Result<()
     let mut owned = request.owned.iter().flat_map(TaskSets::all);
     match owned.find(|task| !is_known(task)) {
         None => Ok(()),
-        Some(task) => Err(StreamsHeartbeatError::new(
+        Some(task) => Err(HeartbeatError::new(
             ErrorCode::InvalidRequest,
             format!("Unknown task {}_{}.", task.subtopology, task.partition),
         )),
@@ -481,7 +475,7 @@ fn check_tasks(request: &StreamsHeartbeat, configured: &Configured) -> Result<()
 pub(super) fn sender<'a>(
     group: &'a StreamsGroup,
     request: &StreamsHeartbeat,
-) -> Result<&'a Member, StreamsHeartbeatError> {
+) -> Result<&'a Member, HeartbeatError> {
     let id = &request.member_id;
     group.sender(id, request.instance_id.as_deref()).map_err(|error| {
         let message = match error {
@@ -490,14 +484,14 @@ pub(super) fn sender<'a>(
             }
             _ => format!("Member {id} is not a member of group {}.", group.id),
         };
-        StreamsHeartbeatError::new(error, message)
+        HeartbeatError::new(error, message)
     })
 }
 
-fn fenced(member: &Member) -> StreamsHeartbeatError {
+fn fenced(member: &Member) -> HeartbeatError {
     let message = format!(
         "The epoch of the member is fenced: member {} is in epoch {}. It must abandon all its tasks and rejoin.",
         member.id, member.epoch
     );
-    StreamsHeartbeatError::new(ErrorCode::FencedMemberEpoch, message)
+    HeartbeatError::new(ErrorCode::FencedMemberEpoch, message)
 }

@@ -8,15 +8,15 @@ use super::admin;
 use super::group::StreamsGroup;
 use super::heartbeat::{HeartbeatResult, MemberUpdate, sender};
 use crate::classic::State;
-use crate::command::{JoinGroup, Joined, Reply};
-use crate::command::{StreamsHeartbeat, StreamsHeartbeatError, StreamsHeartbeatResponse};
+use crate::command::{HeartbeatError, StreamsHeartbeat, StreamsHeartbeatResponse};
+use crate::command::{JoinGroup, Joined, Response};
 use crate::machine::{Now, Outcome, Token};
 use crate::modern_group::{GroupOutcome, LEAVE_STATIC_EPOCH, Wait};
 use crate::records::{GroupKey, Record};
 use crate::shard::GroupShard;
 
 /// Outcome of a heartbeat and its response.
-type Answered = (GroupOutcome, StreamsHeartbeatResponse);
+type RecordsAndResponse = (GroupOutcome, StreamsHeartbeatResponse);
 
 impl GroupShard {
     pub(crate) fn streams_heartbeat(
@@ -35,15 +35,15 @@ impl GroupShard {
             Ok((step, response)) => (step, Ok(Box::new(response))),
             Err(refusal) => (GroupOutcome::default(), Err(refusal)),
         };
-        let reply = Some((token, Reply::StreamsHeartbeat(response)));
-        self.write_outcome(id, GroupOutcome { reply, ..step })
+        let response = Some((token, Response::StreamsHeartbeat(response)));
+        self.write_outcome(id, GroupOutcome { response, ..step })
     }
 
     fn streams_leave(
         &mut self,
         id: &Arc<str>,
         request: &StreamsHeartbeat,
-    ) -> Result<Answered, StreamsHeartbeatError> {
+    ) -> Result<RecordsAndResponse, HeartbeatError> {
         let group = self.streams.groups.get_mut(id).ok_or_else(|| no_group(id))?;
         let member = sender(group, request)?;
         let step = GroupOutcome::records(match request.member_epoch {
@@ -73,7 +73,7 @@ impl GroupShard {
         id: &Arc<str>,
         request: &StreamsHeartbeat,
         now: Now,
-    ) -> Result<Answered, StreamsHeartbeatError> {
+    ) -> Result<RecordsAndResponse, HeartbeatError> {
         let config = self.managed_config(id);
         let config = &config.streams;
         let (new_group, records) = self.group_for_streams_join(id, request.member_epoch == 0)?;
@@ -128,7 +128,7 @@ impl GroupShard {
         &self,
         id: &Arc<str>,
         may_create: bool,
-    ) -> Result<(Option<StreamsGroup>, Vec<Record>), StreamsHeartbeatError> {
+    ) -> Result<(Option<StreamsGroup>, Vec<Record>), HeartbeatError> {
         if self.streams.contains(id) {
             return Ok((None, Vec::new()));
         }
@@ -154,7 +154,7 @@ impl GroupShard {
             }
             None => {
                 let joined = Joined::error("", ErrorCode::InconsistentGroupProtocol);
-                Outcome::reply(token, Reply::Joined(joined))
+                Outcome::respond(token, Response::Joined(joined))
             }
         }
     }
@@ -186,7 +186,7 @@ impl GroupShard {
     }
 }
 
-fn no_group(id: &str) -> StreamsHeartbeatError {
+fn no_group(id: &str) -> HeartbeatError {
     let message = format!("Streams group {id} not found.");
-    StreamsHeartbeatError::new(ErrorCode::GroupIdNotFound, message)
+    HeartbeatError::new(ErrorCode::GroupIdNotFound, message)
 }

@@ -9,7 +9,7 @@ use ottla_base::ErrorCode;
 
 use super::group::StreamsGroup;
 use super::tasks::TaskId;
-use crate::command::{StreamsHeartbeat, StreamsHeartbeatError};
+use crate::command::{HeartbeatError, StreamsHeartbeat};
 
 /// Memory limit for one list of offsets. Unlike the other properties of a member, offsets are not limited by the size
 /// of a record batch. The limit is sufficient for 16,000 tasks on one member.
@@ -33,7 +33,7 @@ impl StreamsGroup {
     pub(super) fn offsets_after(
         &self,
         request: &StreamsHeartbeat,
-    ) -> Result<Option<ReportedOffsets>, StreamsHeartbeatError> {
+    ) -> Result<Option<ReportedOffsets>, HeartbeatError> {
         if request.task_offsets.is_none() && request.task_end_offsets.is_none() {
             return Ok(None);
         }
@@ -59,8 +59,8 @@ impl StreamsGroup {
     }
 }
 
-fn by_task(list: &[(TaskId, i64)]) -> Result<TaskOffsets, StreamsHeartbeatError> {
-    let invalid = |message| Err(StreamsHeartbeatError::new(ErrorCode::InvalidRequest, message));
+fn by_task(list: &[(TaskId, i64)]) -> Result<TaskOffsets, HeartbeatError> {
+    let invalid = |message| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
     let bytes = list.iter().map(|(task, _)| ENTRY_BYTES + task.subtopology.len());
     if bytes.sum::<usize>() > LIST_BYTES_MAX {
         return invalid(format!("The list of {} task offsets is too large.", list.len()));

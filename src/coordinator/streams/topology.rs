@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::StreamsHeartbeatError;
+use crate::command::HeartbeatError;
 use crate::records::{InternalTopic, StreamsGroupTopologyValue, Subtopology};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -61,18 +61,18 @@ pub fn input_topics(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
 }
 
 /// Checks the requirements for a valid topology that do not depend on the existing topics.
-pub fn check(value: &StreamsGroupTopologyValue) -> Result<(), StreamsHeartbeatError> {
+pub fn check(value: &StreamsGroupTopologyValue) -> Result<(), HeartbeatError> {
     // Reject a negative epoch: Kafka cannot load a `__consumer_offsets` partition that contains one, which makes all
     // groups of the partition unavailable.
     if value.epoch < 0 {
         let message = format!("Invalid topology epoch {}.", value.epoch);
-        return Err(StreamsHeartbeatError::topology(message));
+        return Err(HeartbeatError::topology(message));
     }
     let mut ids = BTreeSet::new();
     for subtopology in &value.subtopologies {
         let id = &subtopology.subtopology_id;
         if !ids.insert(id) {
-            return Err(StreamsHeartbeatError::topology(format!(
+            return Err(HeartbeatError::topology(format!(
                 "Subtopology {id} appears twice."
             )));
         }
@@ -90,7 +90,7 @@ pub fn check(value: &StreamsGroupTopologyValue) -> Result<(), StreamsHeartbeatEr
         });
         if !are_known {
             let message = format!("Subtopology {id} has a copartition group with unknown topics.");
-            return Err(StreamsHeartbeatError::topology(message));
+            return Err(HeartbeatError::topology(message));
         }
         if let Some(topic) = subtopology
             .state_changelog_topics
@@ -101,12 +101,12 @@ pub fn check(value: &StreamsGroupTopologyValue) -> Result<(), StreamsHeartbeatEr
                 "The number of partitions of a changelog topic cannot be set, but {} has {}.",
                 topic.name, topic.partitions
             );
-            return Err(StreamsHeartbeatError::topology(message));
+            return Err(HeartbeatError::topology(message));
         }
         let mut repartitioned = subtopology.repartition_source_topics.iter();
         if let Some(topic) = repartitioned.find(|topic| topic.partitions < 0) {
             let message = format!("{} cannot have {} partitions.", topic.name, topic.partitions);
-            return Err(StreamsHeartbeatError::topology(message));
+            return Err(HeartbeatError::topology(message));
         }
     }
     Ok(())

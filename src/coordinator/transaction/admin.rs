@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 
-use super::command::{Description, ListTransactions, ListedTransaction, Reply};
+use super::command::{Description, ListTransactions, ListedTransaction, Response};
 use super::shard::{Entry, StateRecord, TransactionShard};
 use super::state::{PASSING_STATES, State, Transaction};
 use crate::machine::{AfterCommit, Now, Outcome, Token};
@@ -19,14 +19,14 @@ const STATES: [State; 6] = [
 ];
 
 impl TransactionShard {
-    pub(super) fn describe(&self, id: String) -> Reply {
+    pub(super) fn describe(&self, id: String) -> Response {
         if id.is_empty() {
-            return Reply::Failed(ErrorCode::InvalidRequest);
+            return Response::Failed(ErrorCode::InvalidRequest);
         }
         let Some(Entry { current, .. }) = self.entries.get(id.as_str()) else {
-            return Reply::Failed(ErrorCode::TransactionalIdNotFound);
+            return Response::Failed(ErrorCode::TransactionalIdNotFound);
         };
-        Reply::Described(Description {
+        Response::Described(Description {
             transactional_id: id,
             state: current.state.name(),
             timeout_ms: current.timeout_ms,
@@ -37,7 +37,7 @@ impl TransactionShard {
         })
     }
 
-    pub(super) fn list(&self, filters: &ListTransactions, now: Now) -> Reply {
+    pub(super) fn list(&self, filters: &ListTransactions, now: Now) -> Response {
         let entries = self.entries.iter();
         let selected = entries.filter(|(_, entry)| passes(&entry.current, filters, now.wall_ms));
         let mut transactions: Vec<ListedTransaction> = selected
@@ -48,7 +48,7 @@ impl TransactionShard {
             })
             .collect();
         transactions.sort_unstable_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
-        Reply::Listed(transactions)
+        Response::Listed(transactions)
     }
 
     /// Writes a tombstone for each transactional id that has expired. Runs only while no other record is being written.
@@ -71,7 +71,7 @@ impl TransactionShard {
         Outcome {
             splittable: true,
             then: AfterCommit::Replay,
-            ..Outcome::write(records, token, Reply::Done)
+            ..Outcome::write(records, token, Response::Done)
         }
     }
 }

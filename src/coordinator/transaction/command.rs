@@ -1,4 +1,4 @@
-//! Commands and replies of the transaction coordinator.
+//! Commands and responses of the transaction coordinator.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::state::Partitions;
 #[derive(Clone, Debug)]
 pub enum Command {
     InitProducerId(InitProducerId),
-    /// The reply is [`Reply::Done`], or an error that applies to all partitions.
+    /// The response is [`Response::Done`], or an error that applies to all partitions.
     AddPartitions(AddPartitions),
     /// Checks whether the partitions are part of the transaction; changes nothing.
     VerifyPartitions(AddPartitions),
@@ -22,7 +22,7 @@ pub enum Command {
     ExpireIds,
     /// Finalized level of `transaction.version`.
     SetVersion(i16),
-    /// Requests the next [`Work`]. The reply is sent when there is some.
+    /// Requests the next [`Work`]. The response is sent when there is some.
     NextWork,
     /// Result of [`Work::WriteMarkers`].
     MarkersWritten(MarkersWritten),
@@ -37,7 +37,7 @@ pub struct InitProducerId {
     /// Current id and epoch of the producer, if it wants to continue with them (KIP-360).
     pub expected: Option<(i64, i16)>,
     pub two_phase_commit: bool,
-    /// An unused producer id, in case one is needed; see [`Reply::NeedsProducerId`].
+    /// An unused producer id, in case one is needed; see [`Response::NeedsProducerId`].
     pub fresh_producer_id: Option<i64>,
 }
 
@@ -81,7 +81,7 @@ pub struct MarkersWritten {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum Response {
     Initialized {
         producer_id: i64,
         producer_epoch: i16,

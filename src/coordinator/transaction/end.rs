@@ -5,23 +5,23 @@ use std::sync::Arc;
 use ottla_base::ErrorCode;
 use tracing::{info, warn};
 
-use super::command::{EndTransaction, Reply, Work};
+use super::command::{EndTransaction, Response, Work};
 use super::shard::{Entry, TransactionShard};
 use super::state::{EPOCH_BUMP_VERSION, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, State, Transaction};
 use crate::machine::{Now, Outcome, Token};
 
-/// Reply to clients with `transaction.version` 0 or 1, which keep their producer id and epoch.
-const ENDED: Reply = Reply::Ended {
+/// Response to clients with `transaction.version` 0 or 1, which keep their producer id and epoch.
+const ENDED: Response = Response::Ended {
     producer_id: NO_PRODUCER_ID,
     producer_epoch: NO_PRODUCER_EPOCH,
 };
 
 /// Result of an EndTxn request.
 enum End {
-    /// The transaction moves to this state, and the reply follows.
-    To(Transaction, Reply),
-    /// Reply to a retry of a completed request, or to an invalid request. The state does not change.
-    Already(Reply),
+    /// The transaction moves to this state, and the response follows.
+    To(Transaction, Response),
+    /// Response to a retry of a completed request, or to an invalid request. The state does not change.
+    Already(Response),
 }
 
 impl TransactionShard {
@@ -32,10 +32,10 @@ impl TransactionShard {
         now: Now,
     ) -> Outcome<Self> {
         if request.transactional_id.is_empty() {
-            return Outcome::reply(token, Reply::Failed(ErrorCode::InvalidRequest));
+            return Outcome::respond(token, Response::Failed(ErrorCode::InvalidRequest));
         }
         let Some(entry) = self.entries.get(request.transactional_id.as_str()) else {
-            return Outcome::reply(token, Reply::Failed(ErrorCode::InvalidProducerIdMapping));
+            return Outcome::respond(token, Response::Failed(ErrorCode::InvalidProducerIdMapping));
         };
         let end = if request.client_version >= EPOCH_BUMP_VERSION {
             end_with_bump(entry, request, now)
@@ -43,32 +43,34 @@ impl TransactionShard {
             end_without_bump(entry, request, now)
         };
         match end {
-            Ok(End::To(next, reply)) => self.write(&request.transactional_id, next, Some((token, reply))),
-            Ok(End::Already(reply)) => Outcome::reply(token, reply),
+            Ok(End::To(next, response)) => {
+                self.write(&request.transactional_id, next, Some((token, response)))
+            }
+            Ok(End::Already(response)) => Outcome::respond(token, response),
             Err(ErrorCode::InvalidTxnState) => self.reject_as_invalid(request, token),
-            Err(error) => Outcome::reply(token, Reply::Failed(error)),
+            Err(error) => Outcome::respond(token, Response::Failed(error)),
         }
     }
 
-    /// Replies with INVALID_TXN_STATE. The error is fatal for the producer, so an outdated coordinator must not send
+    /// Responds with INVALID_TXN_STATE. The error is fatal for the producer, so an outdated coordinator must not send
     /// it: partition leaders may already have added partitions to the transaction through a newer coordinator. The
     /// unchanged state is therefore written first. This write succeeds only on the current coordinator; on any other
     /// broker it fails, and the client looks up the new coordinator.
     fn reject_as_invalid(&self, request: &EndTransaction, token: Token) -> Outcome<Self> {
-        let refused = Reply::Failed(ErrorCode::InvalidTxnState);
+        let refused = Response::Failed(ErrorCode::InvalidTxnState);
         let Some((id, entry)) = self.entries.get_key_value(request.transactional_id.as_str()) else {
-            return Outcome::reply(token, refused);
+            return Outcome::respond(token, refused);
         };
         let state = entry.current.state.name();
         warn!(transactional_id = %id, state, committed = request.committed, "rejected EndTxn: transaction state does not allow it");
         // Without other replicas, this is the only coordinator and no write is needed. While a record is being written,
         // writing the current state would revert it.
         if !self.is_replicated || entry.is_writing {
-            return Outcome::reply(token, refused);
+            return Outcome::respond(token, refused);
         }
         Outcome {
             records: vec![self.record(id.clone(), entry.current.clone())],
-            delayed_replies: vec![(token, refused)],
+            delayed_responses: vec![(token, refused)],
             ..Outcome::default()
         }
     }
@@ -159,15 +161,15 @@ fn end_with_bump(entry: &Entry, request: &EndTransaction, now: Now) -> Result<En
         _ => return Err(ErrorCode::InvalidTxnState),
     };
     if is_repeated {
-        return Ok(End::Already(completed_reply(current)));
+        return Ok(End::Already(completed_response(current)));
     }
     let Some(next_producer_id) = next_producer_id(current, request.fresh_producer_id) else {
-        return Ok(End::Already(Reply::NeedsProducerId));
+        return Ok(End::Already(Response::NeedsProducerId));
     };
     let version = request.client_version;
     let next = current.prepared_with_bump(request.committed, next_producer_id, version, now.wall_ms);
-    let reply = completed_reply(&next.completed(now.wall_ms));
-    Ok(End::To(next, reply))
+    let response = completed_response(&next.completed(now.wall_ms));
+    Ok(End::To(next, response))
 }
 
 /// Returns whether this is a retry of the request that ended the current transaction: its epoch is the previous one, or
@@ -181,8 +183,8 @@ fn is_retry(current: &Transaction, request: &EndTransaction) -> bool {
     bumped || rotated
 }
 
-fn completed_reply(transaction: &Transaction) -> Reply {
-    Reply::Ended {
+fn completed_response(transaction: &Transaction) -> Response {
+    Response::Ended {
         producer_id: transaction.producer_id,
         producer_epoch: transaction.producer_epoch,
     }

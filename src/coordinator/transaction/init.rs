@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 
-use super::command::{InitProducerId, Reply};
+use super::command::{InitProducerId, Response};
 use super::shard::{Entry, TransactionConfig, TransactionShard};
 use super::state::{NO_PRODUCER_EPOCH, State, Transaction, is_exhausted};
 use crate::machine::{Now, Outcome, Token};
@@ -18,44 +18,44 @@ impl TransactionShard {
     ) -> Outcome<Self> {
         let timeout_ms = match self.config.timeout_ms(request) {
             Ok(timeout_ms) => timeout_ms,
-            Err(error) => return Outcome::reply(token, Reply::Failed(error)),
+            Err(error) => return Outcome::respond(token, Response::Failed(error)),
         };
         let id = request.transactional_id.as_str();
         if !self.entries.contains_key(id) {
             let Some(producer_id) = request.fresh_producer_id else {
-                return Outcome::reply(token, Reply::NeedsProducerId);
+                return Outcome::respond(token, Response::NeedsProducerId);
             };
             let current = Transaction::new(producer_id, timeout_ms, now.wall_ms);
             self.entries.insert(Arc::from(id), Entry::new(current));
         }
         let Some(entry) = self.entries.get(id) else {
-            return Outcome::reply(token, Reply::Failed(ErrorCode::UnknownServerError));
+            return Outcome::respond(token, Response::Failed(ErrorCode::UnknownServerError));
         };
         if entry.has_pending_transition() {
-            return Outcome::reply(token, Reply::Failed(ErrorCode::ConcurrentTransactions));
+            return Outcome::respond(token, Response::Failed(ErrorCode::ConcurrentTransactions));
         }
         if !is_known_to(&entry.current, request.expected) {
-            return Outcome::reply(token, Reply::Failed(ErrorCode::ProducerFenced));
+            return Outcome::respond(token, Response::Failed(ErrorCode::ProducerFenced));
         }
         if entry.current.state == State::Ongoing {
             // Abort the open transaction first; the producer retries and then gets its epoch. The epoch of the abort is
             // never returned to a producer.
-            let again = Reply::Failed(ErrorCode::ConcurrentTransactions);
+            let again = Response::Failed(ErrorCode::ConcurrentTransactions);
             return match self.abort(id, request.fresh_producer_id, now) {
                 Some(next) => self.write(id, next, Some((token, again))),
-                None => Outcome::reply(token, Reply::NeedsProducerId),
+                None => Outcome::respond(token, Response::NeedsProducerId),
             };
         }
         match next_session(&entry.current, request, timeout_ms, now.wall_ms) {
             Ok(next) => {
                 let (producer_id, producer_epoch) = (next.producer_id, next.producer_epoch);
-                let reply = Reply::Initialized {
+                let response = Response::Initialized {
                     producer_id,
                     producer_epoch,
                 };
-                self.write(id, next, Some((token, reply)))
+                self.write(id, next, Some((token, response)))
             }
-            Err(reply) => Outcome::reply(token, reply),
+            Err(response) => Outcome::respond(token, response),
         }
     }
 }
@@ -97,12 +97,12 @@ fn next_session(
     request: &InitProducerId,
     timeout_ms: i32,
     now_ms: i64,
-) -> Result<Transaction, Reply> {
+) -> Result<Transaction, Response> {
     let epoch = current.producer_epoch;
     let expected_epoch = request.expected.map(|(_, epoch)| epoch);
     let is_up_to_date = expected_epoch.is_none_or(|expected| expected == epoch);
     if current.is_epoch_exhausted() && is_up_to_date {
-        let producer_id = request.fresh_producer_id.ok_or(Reply::NeedsProducerId)?;
+        let producer_id = request.fresh_producer_id.ok_or(Response::NeedsProducerId)?;
         let last_epoch = expected_epoch.map_or(NO_PRODUCER_EPOCH, |_| epoch);
         return Ok(current.rotated(producer_id, last_epoch, timeout_ms, now_ms));
     }
@@ -114,5 +114,5 @@ fn next_session(
         // The response to the previous request was lost and the producer retries, so send the same response again.
         return Ok(current.initialized(epoch, current.last_producer_epoch, timeout_ms, now_ms));
     }
-    Err(Reply::Failed(ErrorCode::ProducerFenced))
+    Err(Response::Failed(ErrorCode::ProducerFenced))
 }

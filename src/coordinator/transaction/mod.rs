@@ -1,7 +1,7 @@
 //! Transaction coordinator: the state of each transactional id and its records in `__transaction_state`.
 //!
 //! - [`state`]: the states and their transitions.
-//! - [`command`]: commands and replies.
+//! - [`command`]: commands and responses.
 //! - [`shard`]: the state machine for one partition of `__transaction_state`. `init`, `partitions`, `end` and `markers`
 //!   contain the steps of a transaction in order, `admin` the read-only requests.
 //!
@@ -28,5 +28,5 @@ pub mod state;
 #[cfg(test)]
 mod script_tests;
 
-pub use command::{Command, Reply};
+pub use command::{Command, Response};
 pub use shard::{TransactionConfig, TransactionShard};

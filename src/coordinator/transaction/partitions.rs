@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 
-use super::command::{AddPartitions, Reply};
+use super::command::{AddPartitions, Response};
 use super::shard::{Entry, TransactionShard};
 use super::state::State;
 use crate::machine::{Now, Outcome, Token};
@@ -16,7 +16,7 @@ impl TransactionShard {
     /// partition leaders would retry.
     pub(super) fn add_partitions(&mut self, request: AddPartitions, token: Token, now: Now) -> Outcome<Self> {
         if let Err(error) = self.entry_of(&request) {
-            return Outcome::reply(token, Reply::Failed(error));
+            return Outcome::respond(token, Response::Failed(error));
         }
         let existing = self.entries.get_key_value(request.transactional_id.as_str());
         let Some(id) = existing.map(|(id, _)| id.clone()) else {
@@ -38,7 +38,7 @@ impl TransactionShard {
     /// Processes the requests that wait for a transactional id after its transition has completed, until one of them
     /// starts the next transition.
     pub(super) fn admit_waiting(&mut self, id: &Arc<str>, now: Now) -> Outcome<Self> {
-        let mut replies = Vec::new();
+        let mut responses = Vec::new();
         while let Some(entry) = self.entries.get_mut(id)
             && !entry.has_pending_transition()
             && let Some((token, request)) = entry.waiting.pop_front()
@@ -47,13 +47,13 @@ impl TransactionShard {
                 self.request_timeouts.cancel(id);
             }
             let mut outcome = self.add_now(&request, token, now);
-            replies.append(&mut outcome.replies);
+            responses.append(&mut outcome.responses);
             if !outcome.records.is_empty() {
-                return Outcome { replies, ..outcome };
+                return Outcome { responses, ..outcome };
             }
         }
         Outcome {
-            replies,
+            responses,
             ..Outcome::default()
         }
     }
@@ -64,13 +64,13 @@ impl TransactionShard {
             .entries
             .get_mut(id)
             .map(|entry| std::mem::take(&mut entry.waiting));
-        let again = Reply::Failed(ErrorCode::ConcurrentTransactions);
-        let replies = waiting
+        let again = Response::Failed(ErrorCode::ConcurrentTransactions);
+        let responses = waiting
             .into_iter()
             .flatten()
             .map(|(token, _)| (token, again.clone()));
         Outcome {
-            replies: replies.collect(),
+            responses: responses.collect(),
             ..Outcome::default()
         }
     }
@@ -78,32 +78,32 @@ impl TransactionShard {
     fn add_now(&mut self, request: &AddPartitions, token: Token, now: Now) -> Outcome<Self> {
         let entry = match self.entry_of(request) {
             Ok(entry) => entry,
-            Err(error) => return Outcome::reply(token, Reply::Failed(error)),
+            Err(error) => return Outcome::respond(token, Response::Failed(error)),
         };
         if let Err(error) = check_producer(entry, request) {
-            return Outcome::reply(token, Reply::Failed(error));
+            return Outcome::respond(token, Response::Failed(error));
         }
         if entry.current.state == State::Ongoing && entry.current.contains(&request.partitions) {
-            return Outcome::reply(token, Reply::Done);
+            return Outcome::respond(token, Response::Done);
         }
         let next = entry
             .current
             .with_partitions(&request.partitions, request.client_version, now.wall_ms);
-        self.write(&request.transactional_id, next, Some((token, Reply::Done)))
+        self.write(&request.transactional_id, next, Some((token, Response::Done)))
     }
 
     /// Verifies partitions against the committed state. This does not wait for records that are being written, because
     /// the partition leader verifies again when it appends.
-    pub(super) fn verify_partitions(&self, request: &AddPartitions) -> Reply {
+    pub(super) fn verify_partitions(&self, request: &AddPartitions) -> Response {
         let entry = match self.entry_of(request) {
             Ok(entry) => entry,
-            Err(error) => return Reply::Failed(error),
+            Err(error) => return Response::Failed(error),
         };
         if let Err(error) = check_producer(entry, request) {
-            return Reply::Failed(error);
+            return Response::Failed(error);
         }
         if entry.current.state.is_prepared() {
-            return Reply::Failed(ErrorCode::ConcurrentTransactions);
+            return Response::Failed(ErrorCode::ConcurrentTransactions);
         }
         let partitions = request
             .partitions
@@ -118,7 +118,7 @@ impl TransactionShard {
             };
             (topic.clone(), index, error)
         });
-        Reply::Verified(verified.collect())
+        Response::Verified(verified.collect())
     }
 
     fn entry_of(&self, request: &AddPartitions) -> Result<&Entry, ErrorCode> {

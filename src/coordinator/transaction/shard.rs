@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_base::ErrorCode;
 use ottla_base::schema::{Schema, SchemaError};
 
-use super::command::{AddPartitions, Command, Reply, Work};
+use super::command::{AddPartitions, Command, Response, Work};
 use super::state::{State, Transaction};
 use crate::machine::{AfterCommit, Machine, Now, Outcome, Token};
 use crate::records::transaction::{TransactionKey, TransactionRecord, TransactionValue};
@@ -103,7 +103,7 @@ pub struct TransactionShard {
     /// Timeouts of open transactions, in wall clock time as in the records.
     timeouts: Timers<Arc<str>, ()>,
     /// When to check for timeouts next, as uptime; `None` if there are no open transactions.
-    next_look_ms: Option<i64>,
+    next_abort_check_ms: Option<i64>,
     /// Timed-out transactions that the last check found.
     overdue: Vec<Arc<str>>,
     /// Retries of transactions that could not be completed, by uptime.
@@ -124,7 +124,7 @@ impl TransactionShard {
             is_replicated: false,
             entries: HashMap::new(),
             timeouts: Timers::new(),
-            next_look_ms: None,
+            next_abort_check_ms: None,
             overdue: Vec::new(),
             retries: Timers::new(),
             request_timeouts: Timers::new(),
@@ -141,12 +141,12 @@ impl TransactionShard {
         }
     }
 
-    /// Writes the next state of a transactional id. The reply is sent after the commit.
+    /// Writes the next state of a transactional id. The response is sent after the commit.
     pub(super) fn write(
         &mut self,
         id: &str,
         next: Transaction,
-        response: Option<(Token, Reply)>,
+        response: Option<(Token, Response)>,
     ) -> Outcome<Self> {
         let Some(id) = self.entries.get_key_value(id).map(|(id, _)| id.clone()) else {
             return Outcome::default();
@@ -157,7 +157,7 @@ impl TransactionShard {
         self.timeouts.cancel(&id);
         Outcome {
             records: vec![self.record(id.clone(), next.clone())],
-            delayed_replies: response.into_iter().collect(),
+            delayed_responses: response.into_iter().collect(),
             then: AfterCommit::Resume(Transition {
                 transactional_id: id,
                 next,
@@ -200,7 +200,7 @@ impl TransactionShard {
         match entry.and_then(|entry| entry.current.deadline_ms()) {
             Some(deadline_ms) => {
                 self.timeouts.schedule(id.clone(), deadline_ms, ());
-                self.next_look_ms
+                self.next_abort_check_ms
                     .get_or_insert(now.uptime_ms + self.config.abort_interval_ms);
             }
             None => self.timeouts.cancel(id),
@@ -210,12 +210,15 @@ impl TransactionShard {
     /// Checks for timed-out transactions at the configured interval, and aborts one transaction per call. A failed
     /// abort is retried at the next check.
     fn expire_transaction(&mut self, now: Now) -> Option<Outcome<Self>> {
-        if self.next_look_ms.is_some_and(|at_ms| at_ms <= now.uptime_ms) {
+        if self
+            .next_abort_check_ms
+            .is_some_and(|at_ms| at_ms <= now.uptime_ms)
+        {
             while let Some((id, ())) = self.timeouts.pop_due(now.wall_ms - 1) {
                 self.overdue.push(id);
             }
             let is_watching = !self.overdue.is_empty() || self.timeouts.next_deadline_ms().is_some();
-            self.next_look_ms = is_watching.then_some(now.uptime_ms + self.config.abort_interval_ms);
+            self.next_abort_check_ms = is_watching.then_some(now.uptime_ms + self.config.abort_interval_ms);
         }
         let id = self.overdue.pop()?;
         Some(self.abort_timed_out(&id, None, now))
@@ -265,23 +268,23 @@ impl TransactionShard {
             && let Some(worker) = self.worker.take()
         {
             let work = std::mem::take(&mut self.work);
-            outcome.replies.push((worker, Reply::Work(work)));
+            outcome.responses.push((worker, Response::Work(work)));
         }
         outcome
     }
 
-    fn answer(&mut self, command: Command, token: Token, now: Now) -> Outcome<Self> {
+    fn execute(&mut self, command: Command, token: Token, now: Now) -> Outcome<Self> {
         match command {
             Command::InitProducerId(request) => self.init_producer_id(&request, token, now),
             Command::AddPartitions(request) => self.add_partitions(request, token, now),
-            Command::VerifyPartitions(request) => Outcome::reply(token, self.verify_partitions(&request)),
+            Command::VerifyPartitions(request) => Outcome::respond(token, self.verify_partitions(&request)),
             Command::EndTransaction(request) => self.end_transaction_of(&request, token, now),
-            Command::Describe(id) => Outcome::reply(token, self.describe(id)),
-            Command::List(filters) => Outcome::reply(token, self.list(&filters, now)),
+            Command::Describe(id) => Outcome::respond(token, self.describe(id)),
+            Command::List(filters) => Outcome::respond(token, self.list(&filters, now)),
             Command::ExpireIds => self.expire_ids(token, now),
             Command::SetVersion(version) => {
                 self.version = version;
-                Outcome::reply(token, Reply::Done)
+                Outcome::respond(token, Response::Done)
             }
             Command::NextWork => {
                 self.worker = Some(token);
@@ -289,7 +292,7 @@ impl TransactionShard {
             }
             Command::MarkersWritten(written) => {
                 let mut outcome = self.markers_written(&written, now);
-                outcome.replies.push((token, Reply::Done));
+                outcome.responses.push((token, Response::Done));
                 outcome
             }
             Command::ProducerIdFetched(id, fetched) => {
@@ -300,7 +303,7 @@ impl TransactionShard {
                         Outcome::default()
                     }
                 };
-                outcome.replies.push((token, Reply::Done));
+                outcome.responses.push((token, Response::Done));
                 outcome
             }
         }
@@ -309,7 +312,7 @@ impl TransactionShard {
 
 impl Machine for TransactionShard {
     type Command = Command;
-    type Reply = Reply;
+    type Response = Response;
     type Record = StateRecord;
     type Resume = Transition;
 
@@ -336,8 +339,8 @@ impl Machine for TransactionShard {
         TransactionRecord { key, value }.encode(record.value_version)
     }
 
-    fn failure(error: ErrorCode) -> Reply {
-        Reply::Failed(error)
+    fn failure(error: ErrorCode) -> Response {
+        Response::Failed(error)
     }
 
     fn is_exclusive(command: &Command) -> bool {
@@ -354,7 +357,7 @@ impl Machine for TransactionShard {
     }
 
     fn handle(&mut self, command: Command, token: Token, now: Now) -> Outcome<Self> {
-        let outcome = self.answer(command, token, now);
+        let outcome = self.execute(command, token, now);
         self.deliver_work(outcome)
     }
 
@@ -368,7 +371,7 @@ impl Machine for TransactionShard {
             .next_deadline_ms()
             .into_iter()
             .chain(self.request_timeouts.next_deadline_ms())
-            .chain(self.next_look_ms)
+            .chain(self.next_abort_check_ms)
             .min()
     }
 
@@ -432,8 +435,8 @@ impl Machine for TransactionShard {
         Outcome::default()
     }
 
-    fn unloaded(&mut self) -> Vec<(Token, Reply)> {
-        let failed = Reply::Failed(ErrorCode::NotCoordinator);
+    fn unloaded(&mut self) -> Vec<(Token, Response)> {
+        let failed = Response::Failed(ErrorCode::NotCoordinator);
         let waiting = self
             .entries
             .values_mut()

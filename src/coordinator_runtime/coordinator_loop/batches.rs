@@ -16,7 +16,7 @@ const RECORD_OVERHEAD_BYTES: usize = 32;
 pub(super) struct Unit<M: Machine> {
     pub records: Vec<M::Record>,
     pub encoded: Vec<Encoded>,
-    pub delayed_replies: Vec<(Token, M::Reply)>,
+    pub delayed_responses: Vec<(Token, M::Response)>,
     pub then: AfterCommit<M>,
     pub transaction: Option<InTransaction>,
     size_bytes: usize,
@@ -32,7 +32,7 @@ pub(super) fn units<M: Machine>(
     let Outcome {
         records,
         splittable,
-        delayed_replies,
+        delayed_responses,
         then,
         ..
     } = outcome;
@@ -40,7 +40,7 @@ pub(super) fn units<M: Machine>(
     let Ok(encoded) = encoded else {
         // A string or an array of the request is too long for its field in the record. Only this request fails.
         return Err(Refused {
-            delayed_replies,
+            delayed_responses,
             then,
             error: ErrorCode::UnknownServerError,
         });
@@ -51,7 +51,7 @@ pub(super) fn units<M: Machine>(
         return Ok(vec![Unit {
             records,
             encoded,
-            delayed_replies,
+            delayed_responses,
             then,
             transaction,
             size_bytes,
@@ -69,7 +69,7 @@ pub(super) fn units<M: Machine>(
             _ => units.push(Unit {
                 records: vec![record],
                 encoded: vec![encoded],
-                delayed_replies: Vec::new(),
+                delayed_responses: Vec::new(),
                 // If the records are split, each unit is replayed separately after its commit.
                 then: if splittable {
                     replayed_like(&then)
@@ -83,12 +83,12 @@ pub(super) fn units<M: Machine>(
     }
     match units.last_mut() {
         Some(last) if last.size_bytes <= capacity => {
-            last.delayed_replies = delayed_replies;
+            last.delayed_responses = delayed_responses;
             last.then = then;
             Ok(units)
         }
         _ => Err(Refused {
-            delayed_replies,
+            delayed_responses,
             then,
             error: ErrorCode::UnknownServerError,
         }),
@@ -101,7 +101,7 @@ fn size_in_batch(record: &Encoded) -> usize {
 
 /// An outcome whose records cannot be written.
 pub(super) struct Refused<M: Machine> {
-    pub delayed_replies: Vec<(Token, M::Reply)>,
+    pub delayed_responses: Vec<(Token, M::Response)>,
     pub then: AfterCommit<M>,
     pub error: ErrorCode,
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ottla_base::{ErrorCode, ManualClock};
 use ottla_coordinator::command::*;
 use ottla_coordinator::records::Record;
-use ottla_coordinator::{Command, GroupConfig, GroupShard, Machine, Now, Reply, Token};
+use ottla_coordinator::{Command, GroupConfig, GroupShard, Machine, Now, Response, Token};
 use ottla_storage::AppendOrigin;
 use ottla_storage::batch::{AnyBatch, Codec, ValidBatch, records_shared};
 use tokio::sync::Notify;
@@ -98,10 +98,10 @@ impl Loaded {
         Self(machine)
     }
 
-    fn ask(&mut self, command: Command) -> Reply {
+    fn ask(&mut self, command: Command) -> Response {
         let outcome = self.0.handle(command, Token(1), NOW);
-        let replies = outcome.replies.into_iter().chain(outcome.delayed_replies);
-        replies.map(|(_, reply)| reply).next().expect("an answer")
+        let responses = outcome.responses.into_iter().chain(outcome.delayed_responses);
+        responses.map(|(_, response)| response).next().expect("an answer")
     }
 
     /// Returns each topic and partition with its committed offset, or with an error.
@@ -113,7 +113,7 @@ impl Loaded {
             member_id: None,
             member_epoch: -1,
         };
-        let Reply::FetchedOffsets(topics) = self.ask(Command::FetchOffsets(fetch)) else {
+        let Response::FetchedOffsets(topics) = self.ask(Command::FetchOffsets(fetch)) else {
             panic!("no offsets")
         };
         let mut offsets = Vec::new();
@@ -215,7 +215,7 @@ fn a_transaction_that_is_open_keeps_its_offset_unstable_and_an_aborted_one_leave
 #[test]
 fn groups_with_members_are_stable_and_others_empty() {
     let mut loaded = Loaded::new();
-    let Reply::Listed(mut groups) = loaded.ask(Command::List(Arc::default())) else {
+    let Response::Listed(mut groups) = loaded.ask(Command::List(Arc::default())) else {
         panic!("no list")
     };
     groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
@@ -234,7 +234,7 @@ fn groups_with_members_are_stable_and_others_empty() {
         ("transactional", "classic", "Empty"),
     ];
     assert_eq!(listed, expected);
-    let Reply::Described(groups) = loaded.ask(Command::Describe(vec!["static".to_owned()])) else {
+    let Response::Described(groups) = loaded.ask(Command::Describe(vec!["static".to_owned()])) else {
         panic!("no description")
     };
     let member = &groups[0].members[0];
@@ -268,17 +268,17 @@ fn groups_of_other_protocols_go_only_when_empty() {
             requires_known_member_id: true,
             ..join_group(group_id, "")
         };
-        let Reply::Joined(joined) = loaded.ask(Command::Join(join)) else {
+        let Response::Joined(joined) = loaded.ask(Command::Join(join)) else {
             panic!("another answer")
         };
         assert_eq!(joined.error, joining, "{group_id}");
         let deleted = loaded.ask(Command::DeleteGroups(vec![group_id.to_owned()]));
         assert_eq!(
             deleted,
-            Reply::DeletedGroups(vec![(group_id.to_owned(), deletion)])
+            Response::DeletedGroups(vec![(group_id.to_owned(), deletion)])
         );
     }
     let deleted = loaded.ask(Command::DeleteGroups(vec!["consumer-empty".to_owned()]));
     let expected = vec![("consumer-empty".to_owned(), ErrorCode::None)];
-    assert_eq!(deleted, Reply::DeletedGroups(expected));
+    assert_eq!(deleted, Response::DeletedGroups(expected));
 }

@@ -34,7 +34,7 @@ const FEW_OFFSETS: i64 = 1000;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
     #[error(transparent)]
-    Journal(#[from] CoordinatorLogError),
+    Log(#[from] CoordinatorLogError),
     #[error("the batch at offset {offset}: {error}")]
     Batch { offset: i64, error: BatchError },
     #[error("the log ends early, at offset {0}")]

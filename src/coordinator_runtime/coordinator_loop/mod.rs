@@ -88,19 +88,19 @@ enum Queued<M: Machine> {
     Command {
         command: M::Command,
         transaction: Option<InTransaction>,
-        reply: Option<oneshot::Sender<M::Reply>>,
+        sender: Option<oneshot::Sender<M::Response>>,
     },
     /// End of a producer's transaction.
     End {
         marker: TxnMarker,
-        reply: Option<MarkerReply>,
+        sender: Option<MarkerResultSender>,
     },
     /// Advances the uptime of the state machine, for tests.
     AdvanceTimers(Duration),
 }
 
 /// Receives the result when the marker is committed or has failed.
-type MarkerReply = oneshot::Sender<Result<(), ErrorCode>>;
+type MarkerResultSender = oneshot::Sender<Result<(), ErrorCode>>;
 
 /// Lifecycle phase of a shard; it only moves forward.
 #[derive(Default)]
@@ -138,7 +138,7 @@ impl<M: Machine> ShardHandle<M> {
     /// machine for each attempt to load it.
     pub fn open(
         new_machine: impl Fn() -> M + Send + Sync + 'static,
-        journal: impl CoordinatorLog,
+        log: impl CoordinatorLog,
         options: LoopOptions,
         runtime: &tokio::runtime::Handle,
     ) -> Self {
@@ -150,29 +150,29 @@ impl<M: Machine> ShardHandle<M> {
             phase: phase.clone(),
             committed: committed.clone(),
         };
-        let journal = Arc::new(journal);
-        if journal.start_offset() == journal.end_offset() && phase.activate() {
+        let log = Arc::new(log);
+        if log.start_offset() == log.end_offset() && phase.activate() {
             // An empty log does not need to be loaded. This is common, because the first request to a coordinator
             // creates the topic and then waits for the coordinator.
-            runtime.spawn(Task::new(new_machine(), journal, options, commands, phase).run());
+            runtime.spawn(Task::new(new_machine(), log, options, commands, phase).run());
             return handle;
         }
         runtime.spawn(async move {
             let name = options.name.clone();
             // Only this task appends to the log, so the log does not grow while it is loaded.
-            let end = journal.end_offset();
+            let end = log.end_offset();
             let new_machine = Arc::new(new_machine);
-            let loaded = load_with_retries(&new_machine, &journal, &options, &phase).await;
+            let loaded = load_with_retries(&new_machine, &log, &options, &phase).await;
             if loaded.is_ok() {
                 tokio::select! {
-                    () = wait_committed(&*journal, end, &phase) => {}
-                    () = offer_committed(new_machine, &journal, &options, &committed) => {}
+                    () = wait_committed(&*log, end, &phase) => {}
+                    () = offer_committed(new_machine, &log, &options, &committed) => {}
                 }
                 *committed.lock() = None;
             }
             match loaded {
                 Ok(machine) if phase.activate() => {
-                    Task::new(machine, journal, options, commands, phase).run().await
+                    Task::new(machine, log, options, commands, phase).run().await
                 }
                 Ok(_) => drain(&mut commands).await,
                 Err(_) if phase.get() == CLOSED => drain(&mut commands).await,
@@ -187,7 +187,7 @@ impl<M: Machine> ShardHandle<M> {
     }
 
     /// Submits a command. It is in the queue when this returns; the returned future resolves with the response.
-    pub fn submit(&self, command: M::Command) -> impl Future<Output = M::Reply> + Send + use<M> {
+    pub fn submit(&self, command: M::Command) -> impl Future<Output = M::Response> + Send + use<M> {
         self.submit_in(None, command)
     }
 
@@ -196,16 +196,16 @@ impl<M: Machine> ShardHandle<M> {
         &self,
         transaction: Option<InTransaction>,
         command: M::Command,
-    ) -> impl Future<Output = M::Reply> + Send + use<M> {
+    ) -> impl Future<Output = M::Response> + Send + use<M> {
         let queued = if M::is_listing(&command)
             && let Some(committed) = &mut *self.committed.lock()
         {
-            committed.answer(command)
+            committed.respond(command)
         } else {
-            self.enqueue(|reply| Queued::Command {
+            self.enqueue(|sender| Queued::Command {
                 command,
                 transaction,
-                reply: Some(reply),
+                sender: Some(sender),
             })
         };
         async move {
@@ -224,9 +224,9 @@ impl<M: Machine> ShardHandle<M> {
         &self,
         marker: TxnMarker,
     ) -> impl Future<Output = Result<(), ErrorCode>> + Send + use<M> {
-        let queued = self.enqueue(|reply| Queued::End {
+        let queued = self.enqueue(|sender| Queued::End {
             marker,
-            reply: Some(reply),
+            sender: Some(sender),
         });
         async move { queued?.await.unwrap_or(Err(ErrorCode::NotCoordinator)) }
     }
@@ -238,12 +238,15 @@ impl<M: Machine> ShardHandle<M> {
     }
 
     /// Like [`Self::submit`], but if the partition is loading, the command waits until it is loaded.
-    pub fn submit_after_load(&self, command: M::Command) -> impl Future<Output = M::Reply> + Send + use<M> {
-        let (reply, response) = oneshot::channel();
+    pub fn submit_after_load(
+        &self,
+        command: M::Command,
+    ) -> impl Future<Output = M::Response> + Send + use<M> {
+        let (sender, response) = oneshot::channel();
         let queued = Queued::Command {
             command,
             transaction: None,
-            reply: Some(reply),
+            sender: Some(sender),
         };
         // If the task has ended, the command is dropped together with its response sender, and the caller gets an
         // error.
@@ -263,7 +266,7 @@ impl<M: Machine> ShardHandle<M> {
             let _ = self.commands.send(Queued::Command {
                 command,
                 transaction: None,
-                reply: None,
+                sender: None,
             });
         }
     }
@@ -292,9 +295,9 @@ impl<M: Machine> ShardHandle<M> {
             ACTIVE => {}
             _ => return Err(ErrorCode::NotCoordinator),
         }
-        let (reply, response) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         self.commands
-            .send(queued(reply))
+            .send(queued(sender))
             .map_err(|_| ErrorCode::NotCoordinator)?;
         Ok(response)
     }
@@ -310,11 +313,11 @@ async fn drain<M: Machine>(commands: &mut mpsc::UnboundedReceiver<Queued<M>>) {
 /// Waits until all records before `end` are committed, or the shard is closed. The log of a new leader may end with
 /// records that its predecessor never acknowledged and that the next leader may not have. Clients must not see offsets
 /// or transaction results from such records.
-async fn wait_committed(journal: &impl CoordinatorLog, end: i64, phase: &Phase) {
+async fn wait_committed(log: &impl CoordinatorLog, end: i64, phase: &Phase) {
     let moved = Arc::new(Notify::new());
-    let _watch = journal.watch(&moved);
+    let _watch = log.watch(&moved);
     // `committed_end` fails if this node has lost the leadership. The shard is then closed soon.
-    while phase.get() == LOADING && !journal.committed_end().is_ok_and(|committed| committed >= end) {
+    while phase.get() == LOADING && !log.committed_end().is_ok_and(|committed| committed >= end) {
         tokio::select! {
             () = moved.notified() => {}
             () = phase.closed.notified() => {}
@@ -329,17 +332,17 @@ struct CommittedState<M> {
 }
 
 impl<M: Machine> CommittedState<M> {
-    fn answer(&mut self, command: M::Command) -> Result<oneshot::Receiver<M::Reply>, ErrorCode> {
+    fn respond(&mut self, command: M::Command) -> Result<oneshot::Receiver<M::Response>, ErrorCode> {
         let now = Now {
             wall_ms: self.clock.now_ms(),
             uptime_ms: 0,
         };
-        let answered = self.machine.handle(command, Token(0), now).replies.pop();
-        let (_, reply) = answered.ok_or(ErrorCode::CoordinatorLoadInProgress)?;
-        let (sender, response) = oneshot::channel();
+        let answered = self.machine.handle(command, Token(0), now).responses.pop();
+        let (_, response) = answered.ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+        let (sender, receiver) = oneshot::channel();
         // The receiver exists.
-        let _ = sender.send(reply);
-        Ok(response)
+        let _ = sender.send(response);
+        Ok(receiver)
     }
 }
 
@@ -347,14 +350,14 @@ impl<M: Machine> CommittedState<M> {
 /// partition is below `min.insync.replicas`, which may last long. Never returns.
 async fn offer_committed<M: Machine>(
     new_machine: Arc<impl Fn() -> M + Send + Sync + 'static>,
-    journal: &Arc<impl CoordinatorLog>,
+    log: &Arc<impl CoordinatorLog>,
     options: &LoopOptions,
     state: &Mutex<Option<CommittedState<M>>>,
 ) {
     tokio::time::sleep(options.commit_timeout).await;
-    if let Ok(end) = journal.committed_end() {
+    if let Ok(end) = log.committed_end() {
         warn!(partition = %options.name, "coordinator waits until its last records are committed; check the ISR");
-        if let Ok(machine) = load(new_machine, journal.clone(), end, options.clone()).await {
+        if let Ok(machine) = load(new_machine, log.clone(), end, options.clone()).await {
             let clock = options.clock.clone();
             *state.lock() = Some(CommittedState { machine, clock });
         }
@@ -366,7 +369,7 @@ async fn offer_committed<M: Machine>(
 /// COORDINATOR_LOAD_IN_PROGRESS.
 async fn load_with_retries<M: Machine>(
     new_machine: &Arc<impl Fn() -> M + Send + Sync + 'static>,
-    journal: &Arc<impl CoordinatorLog>,
+    log: &Arc<impl CoordinatorLog>,
     options: &LoopOptions,
     phase: &Phase,
 ) -> Result<M, loader::LoadError> {
@@ -374,13 +377,13 @@ async fn load_with_retries<M: Machine>(
     while phase.get() == LOADING {
         match load(
             new_machine.clone(),
-            journal.clone(),
-            journal.end_offset(),
+            log.clone(),
+            log.end_offset(),
             options.clone(),
         )
         .await
         {
-            Err(loader::LoadError::Journal(error)) if error.is_transient() => {
+            Err(loader::LoadError::Log(error)) if error.is_transient() => {
                 warn!(partition = %options.name, %error, "failed to load coordinator; retrying");
             }
             loaded => return loaded,
@@ -395,12 +398,12 @@ async fn load_with_retries<M: Machine>(
 
 async fn load<M: Machine>(
     new_machine: Arc<impl Fn() -> M + Send + Sync + 'static>,
-    journal: Arc<impl CoordinatorLog>,
+    log: Arc<impl CoordinatorLog>,
     end: i64,
     options: LoopOptions,
 ) -> Result<M, loader::LoadError> {
     let (name, started) = (options.name.clone(), Instant::now());
-    let loading = tokio::task::spawn_blocking(move || loader::load(&*new_machine, &*journal, end, &options));
+    let loading = tokio::task::spawn_blocking(move || loader::load(&*new_machine, &*log, end, &options));
     let (machine, summary) = loading.await.map_err(|_| loader::LoadError::Stopped)??;
     info!(
         partition = %name,

@@ -40,8 +40,8 @@ impl<M: Machine> PendingCommands<M> {
 
     pub fn push_back(&mut self, queued: Queued<M>, deadline: Instant) {
         let has_caller = match &queued {
-            Queued::Command { command, reply, .. } => reply.is_some() && !M::may_wait_indefinitely(command),
-            Queued::End { reply, .. } => reply.is_some(),
+            Queued::Command { command, sender, .. } => sender.is_some() && !M::may_wait_indefinitely(command),
+            Queued::End { sender, .. } => sender.is_some(),
             Queued::AdvanceTimers(_) => false,
         };
         self.0.push_back(Waiting {
@@ -72,12 +72,12 @@ impl<M: Machine> PendingCommands<M> {
             late.has_timed_out = true;
             // The caller may have stopped waiting.
             match &mut late.queued {
-                Queued::Command { reply, .. } => {
-                    let _ = reply.take().map(|reply| reply.send(M::failure(error)));
+                Queued::Command { sender, .. } => {
+                    let _ = sender.take().map(|sender| sender.send(M::failure(error)));
                 }
                 Queued::AdvanceTimers(_) => {}
-                Queued::End { reply, .. } => {
-                    let _ = reply.take().map(|reply| reply.send(Err(error)));
+                Queued::End { sender, .. } => {
+                    let _ = sender.take().map(|sender| sender.send(Err(error)));
                 }
             }
         }
@@ -110,11 +110,11 @@ mod tests {
     fn expired_commands_are_removed() {
         let (mut held, started) = (PendingCommands::<GroupShard>::new(), Instant::now());
         let ask = |held: &mut PendingCommands<GroupShard>, deadline| {
-            let (reply, response) = oneshot::channel();
+            let (sender, response) = oneshot::channel();
             let queued = Queued::Command {
                 command: heartbeat(),
                 transaction: None,
-                reply: Some(reply),
+                sender: Some(sender),
             };
             held.push_back(queued, deadline);
             response

@@ -61,7 +61,7 @@ impl<M: Machine> Shards<M> {
         &self,
         partition: i32,
         command: M::Command,
-    ) -> impl Future<Output = M::Reply> + Send + use<M> {
+    ) -> impl Future<Output = M::Response> + Send + use<M> {
         let response = self.get(partition).map(|shard| shard.submit(command));
         async move {
             match response {

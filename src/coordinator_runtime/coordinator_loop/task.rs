@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::batches::{self, Refused, Unit};
 use super::pending_commands::PendingCommands;
 use super::transaction::{self, InTransaction};
-use super::{ACTIVE, CoordinatorLog, LoopOptions, MarkerReply, Phase, Queued, drain};
+use super::{ACTIVE, CoordinatorLog, LoopOptions, MarkerResultSender, Phase, Queued, drain};
 use crate::local_markers::TxnMarker;
 
 /// Maximum number of commands that are processed before their records are appended.
@@ -35,7 +35,7 @@ pub(super) struct Task<M: Machine, J: CoordinatorLog> {
     /// Notified when records may have been committed.
     moved: Arc<Notify>,
     _watch: J::Watch,
-    waiting: HashMap<Token, oneshot::Sender<M::Reply>>,
+    waiting: HashMap<Token, oneshot::Sender<M::Response>>,
     tokens: u64,
     /// Records to append in this round.
     units: Vec<Unit<M>>,
@@ -47,9 +47,9 @@ pub(super) struct Task<M: Machine, J: CoordinatorLog> {
     /// Whether the uncommitted records include those of an exclusive command, which blocks all later commands.
     is_blocked: bool,
     /// Whether a response was sent since the task last yielded to the other tasks of this thread.
-    has_answered: bool,
+    has_responded: bool,
     /// Number of queued commands to process before the expired timers, because they arrived earlier.
-    unheard: Option<usize>,
+    commands_before_timers: Option<usize>,
 }
 
 struct UncommittedWrite<M: Machine> {
@@ -61,11 +61,11 @@ struct UncommittedWrite<M: Machine> {
 
 enum Written<M: Machine> {
     Records(Unit<M>),
-    /// End of a transaction. The reply is `None` if its caller has already received a timeout.
+    /// End of a transaction. The sender is `None` if its caller has already received a timeout.
     End {
         producer_id: i64,
         committed: bool,
-        reply: Option<MarkerReply>,
+        sender: Option<MarkerResultSender>,
     },
 }
 
@@ -80,8 +80,10 @@ impl<M: Machine> UncommittedWrite<M> {
 
     fn has_waiting_callers(&self) -> bool {
         match &self.written {
-            Written::Records(unit) => !unit.delayed_replies.is_empty() || continues_after_timeout(&unit.then),
-            Written::End { reply, .. } => reply.is_some(),
+            Written::Records(unit) => {
+                !unit.delayed_responses.is_empty() || continues_after_timeout(&unit.then)
+            }
+            Written::End { sender, .. } => sender.is_some(),
         }
     }
 }
@@ -89,7 +91,7 @@ impl<M: Machine> UncommittedWrite<M> {
 impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     pub(super) fn new(
         machine: M,
-        journal: Arc<J>,
+        log: Arc<J>,
         options: LoopOptions,
         commands: mpsc::UnboundedReceiver<Queued<M>>,
         phase: Arc<Phase>,
@@ -97,8 +99,8 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         let moved = Arc::new(Notify::new());
         Self {
             machine,
-            _watch: journal.watch(&moved),
-            log: journal,
+            _watch: log.watch(&moved),
+            log,
             options,
             commands,
             phase,
@@ -110,8 +112,8 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             uncommitted: VecDeque::new(),
             held: PendingCommands::new(),
             is_blocked: false,
-            has_answered: false,
-            unheard: None,
+            has_responded: false,
+            commands_before_timers: None,
         }
     }
 
@@ -149,7 +151,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             // Lets other tasks submit the requests that they have already received, so that their records go into the
             // same batch.
             yield_now().await;
-            self.has_answered = false;
+            self.has_responded = false;
             self.process_commands().await;
         }
         if self.has_processed_earlier_commands() {
@@ -181,13 +183,13 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     /// them, so the queued commands are processed first.
     fn has_processed_earlier_commands(&mut self) -> bool {
         if self.is_blocked() {
-            self.unheard = None;
+            self.commands_before_timers = None;
             return false;
         }
         let left = self
-            .unheard
+            .commands_before_timers
             .unwrap_or_else(|| self.commands.len() + self.held.len());
-        self.unheard = (left > 0).then_some(left);
+        self.commands_before_timers = (left > 0).then_some(left);
         left == 0
     }
 
@@ -221,7 +223,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             self.queue_command(next);
             return None;
         }
-        self.unheard = self.unheard.map(|left| left.saturating_sub(1));
+        self.commands_before_timers = self.commands_before_timers.map(|left| left.saturating_sub(1));
         Some(next)
     }
 
@@ -231,12 +233,12 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             Queued::Command {
                 command,
                 transaction,
-                reply,
+                sender,
             } => {
                 self.tokens += 1;
                 let token = Token(self.tokens);
-                if let Some(reply) = reply {
-                    self.waiting.insert(token, reply);
+                if let Some(sender) = sender {
+                    self.waiting.insert(token, sender);
                 }
                 let now = self.now();
                 let outcome = if self.machine.is_long_running(&command) {
@@ -246,7 +248,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 };
                 self.apply_outcome_in(transaction, outcome);
             }
-            Queued::End { marker, reply } => self.end_transaction(marker, reply).await,
+            Queued::End { marker, sender } => self.end_transaction(marker, sender).await,
             Queued::AdvanceTimers(by) => {
                 self.started = self.started.checked_sub(by).unwrap_or(self.started);
                 self.expire_timers();
@@ -256,7 +258,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     }
 
     /// The marker must follow the records of its transaction, so those are appended first.
-    async fn end_transaction(&mut self, marker: TxnMarker, reply: Option<MarkerReply>) {
+    async fn end_transaction(&mut self, marker: TxnMarker, sender: Option<MarkerResultSender>) {
         self.append().await;
         self.release_woken_task();
         let appended = match marker.batch(self.options.clock.now_ms()) {
@@ -268,12 +270,12 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 written: Written::End {
                     producer_id: marker.producer_id,
                     committed: marker.kind == EndTxn::Commit,
-                    reply,
+                    sender,
                 },
                 first_offset,
                 deadline: Instant::now() + self.options.commit_timeout,
             }),
-            Err(error) => drop(reply.map(|reply| reply.send(Err(client_error(error))))),
+            Err(error) => drop(sender.map(|sender| sender.send(Err(client_error(error))))),
         }
     }
 
@@ -283,8 +285,8 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
     /// Sends the responses that need no commit, and queues the records.
     fn apply_outcome_in(&mut self, transaction: Option<InTransaction>, mut outcome: Outcome<M>) {
-        for (token, reply) in std::mem::take(&mut outcome.replies) {
-            self.answer(token, reply);
+        for (token, response) in std::mem::take(&mut outcome.responses) {
+            self.respond(token, response);
         }
         if outcome.records.is_empty() {
             return;
@@ -292,10 +294,10 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         match batches::units(outcome, transaction, self.log.batch_bytes_max()) {
             Ok(units) => self.units.extend(units),
             Err(Refused {
-                delayed_replies,
+                delayed_responses,
                 then,
                 error,
-            }) => self.fail(delayed_replies, then, error),
+            }) => self.fail(delayed_responses, then, error),
         }
     }
 
@@ -332,7 +334,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 Ok(first_offset) => self.add_uncommitted(units, first_offset),
                 Err(error) => {
                     for unit in units {
-                        self.fail(unit.delayed_replies, unit.then, client_error(error));
+                        self.fail(unit.delayed_responses, unit.then, client_error(error));
                     }
                 }
             }
@@ -341,7 +343,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
     /// Lets other threads run the woken client, because an append may block this one.
     fn release_woken_task(&mut self) {
-        if std::mem::take(&mut self.has_answered) {
+        if std::mem::take(&mut self.has_responded) {
             release_lifo_slot();
         }
     }
@@ -378,11 +380,11 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 Written::End {
                     producer_id,
                     committed,
-                    reply,
+                    sender,
                 } => {
                     self.machine.end_transaction(producer_id, committed);
                     // The caller may have stopped waiting; the transaction has ended anyway.
-                    let _ = reply.map(|reply| reply.send(Ok(())));
+                    let _ = sender.map(|sender| sender.send(Ok(())));
                 }
             }
         }
@@ -403,14 +405,14 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 self.apply_outcome(outcome);
             }
         }
-        for (token, reply) in unit.delayed_replies {
-            self.answer(token, reply);
+        for (token, response) in unit.delayed_responses {
+            self.respond(token, response);
         }
     }
 
-    fn fail(&mut self, delayed_replies: Vec<(Token, M::Reply)>, then: AfterCommit<M>, error: ErrorCode) {
-        for (token, _) in delayed_replies {
-            self.answer(token, M::failure(error));
+    fn fail(&mut self, delayed_responses: Vec<(Token, M::Response)>, then: AfterCommit<M>, error: ErrorCode) {
+        for (token, _) in delayed_responses {
+            self.respond(token, M::failure(error));
         }
         if let AfterCommit::Resume(resume) = then {
             let outcome = self.machine.resume(resume, Err(error), self.now());
@@ -430,10 +432,10 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         {
             let unit = match &mut write.written {
                 Written::Records(unit) => unit,
-                Written::End { reply, .. } => {
-                    let _ = reply
+                Written::End { sender, .. } => {
+                    let _ = sender
                         .take()
-                        .map(|reply| reply.send(Err(client_error(ErrorCode::RequestTimedOut))));
+                        .map(|sender| sender.send(Err(client_error(ErrorCode::RequestTimedOut))));
                     continue;
                 }
             };
@@ -442,10 +444,10 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             } else {
                 AfterCommit::Nothing
             };
-            late.push((std::mem::take(&mut unit.delayed_replies), then));
+            late.push((std::mem::take(&mut unit.delayed_responses), then));
         }
-        for (delayed_replies, then) in late {
-            self.fail(delayed_replies, then, client_error(ErrorCode::RequestTimedOut));
+        for (delayed_responses, then) in late {
+            self.fail(delayed_responses, then, client_error(ErrorCode::RequestTimedOut));
         }
     }
 
@@ -462,27 +464,27 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             let limit_ms = i64::try_from(self.options.commit_timeout.as_millis()).unwrap_or(i64::MAX);
             let late = self.machine.deferred_before(self.now().uptime_ms - limit_ms);
             for token in late {
-                self.answer(token, M::failure(client_error(ErrorCode::RequestTimedOut)));
+                self.respond(token, M::failure(client_error(ErrorCode::RequestTimedOut)));
             }
         }
     }
 
     async fn unload(&mut self) {
-        for (token, reply) in self.machine.unloaded() {
-            self.answer(token, reply);
+        for (token, response) in self.machine.unloaded() {
+            self.respond(token, response);
         }
-        for (_, reply) in self.waiting.drain() {
-            let _ = reply.send(M::failure(ErrorCode::NotCoordinator));
+        for (_, sender) in self.waiting.drain() {
+            let _ = sender.send(M::failure(ErrorCode::NotCoordinator));
         }
         self.held.clear();
         drain(&mut self.commands).await;
     }
 
-    fn answer(&mut self, token: Token, reply: M::Reply) {
+    fn respond(&mut self, token: Token, response: M::Response) {
         if let Some(waiting) = self.waiting.remove(&token) {
             // The caller may have stopped waiting; the command has been executed anyway.
-            let _ = waiting.send(reply);
-            self.has_answered = true;
+            let _ = waiting.send(response);
+            self.has_responded = true;
         }
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use ottla_base::{ErrorCode, ManualClock, Uuid};
 use ottla_coordinator::command::*;
-use ottla_coordinator::{Command, GroupConfig, GroupShard, Reply};
+use ottla_coordinator::{Command, GroupConfig, GroupShard, Response};
 use ottla_storage::AppendOrigin;
 use ottla_storage::batch::{AnyBatch, Codec, ValidBatch, records};
 use parking_lot::Mutex;
@@ -185,15 +185,15 @@ fn fetch(group: &str) -> Command {
     })
 }
 
-fn offset_in(reply: &Reply) -> Option<i64> {
-    match reply {
-        Reply::FetchedOffsets(topics) => Some(topics.first()?.partitions.first()?.offset),
+fn offset_in(response: &Response) -> Option<i64> {
+    match response {
+        Response::FetchedOffsets(topics) => Some(topics.first()?.partitions.first()?.offset),
         other => panic!("{other:?}"),
     }
 }
 
-fn is_committed(reply: &Reply) -> bool {
-    matches!(reply, Reply::Offsets(topics) if topics[0].partitions == [(0, ErrorCode::None)])
+fn is_committed(response: &Response) -> bool {
+    matches!(response, Response::Offsets(topics) if topics[0].partitions == [(0, ErrorCode::None)])
 }
 
 fn join(member_id: &str) -> Command {
@@ -273,7 +273,7 @@ async fn a_batch_is_never_larger_than_the_topic_allows() {
     }
     assert_eq!(log.batch_sizes(), [2, 2]);
     let too_large = shard.submit(commit("g", 9, &"m".repeat(1000))).await;
-    assert_eq!(too_large, Reply::Failed(ErrorCode::UnknownServerError));
+    assert_eq!(too_large, Response::Failed(ErrorCode::UnknownServerError));
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(3));
 }
 
@@ -289,7 +289,7 @@ async fn tombstones_are_split_into_batches() {
     let deleted = shard
         .submit(Command::TopicsDeleted(vec![(Uuid::nil(), "t".to_owned())]))
         .await;
-    assert_eq!(deleted, Reply::Done);
+    assert_eq!(deleted, Response::Done);
     assert!(log.batch_sizes()[40..].len() > 1);
     assert_eq!(offset_in(&shard.submit(fetch("group-0")).await), None);
     assert_eq!(offset_in(&shard.submit(fetch("group-39")).await), None);
@@ -307,7 +307,7 @@ async fn failed_appends_return_kafkas_error_and_change_nothing() {
         (ErrorCode::RecordListTooLarge, ErrorCode::UnknownServerError),
     ] {
         log.set(|inner| inner.failure = Some(failure));
-        assert_eq!(shard.submit(commit("g", 2, "")).await, Reply::Failed(expected));
+        assert_eq!(shard.submit(commit("g", 2, "")).await, Response::Failed(expected));
     }
     log.set(|inner| inner.failure = None);
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(1));
@@ -319,7 +319,7 @@ async fn commit_timeouts_keep_the_record() {
     let shard = loaded(&log).await;
     log.set(|inner| inner.is_lagging = true);
     let late = shard.submit(commit("g", 5, "")).await;
-    assert_eq!(late, Reply::Failed(ErrorCode::CoordinatorNotAvailable));
+    assert_eq!(late, Response::Failed(ErrorCode::CoordinatorNotAvailable));
     log.set(|inner| inner.is_lagging = false);
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(5));
@@ -341,7 +341,7 @@ async fn deletions_are_exclusive() {
     assert!(is_committed(&first));
     assert_eq!(
         deleted,
-        Reply::DeletedGroups(vec![("g".to_owned(), ErrorCode::None)])
+        Response::DeletedGroups(vec![("g".to_owned(), ErrorCode::None)])
     );
     assert!(is_committed(&second));
     assert_eq!(log.batch_sizes(), [1, 2, 1]);
@@ -356,7 +356,7 @@ async fn timers_fire_without_anybody_asking() {
         .await
         .unwrap();
     assert!(
-        matches!(joined, Reply::Joined(joined) if joined.generation_id == 1 && joined.members.len() == 1)
+        matches!(joined, Response::Joined(joined) if joined.generation_id == 1 && joined.members.len() == 1)
     );
 }
 
@@ -383,7 +383,7 @@ async fn requests_during_loading_get_load_in_progress() {
     log.set(|inner| inner.reads_are_held = true);
     let shard = open(&log);
     let early = shard.submit(commit("g", 2, "")).await;
-    assert_eq!(early, Reply::Failed(ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(early, Response::Failed(ErrorCode::CoordinatorLoadInProgress));
     log.set(|inner| inner.reads_are_held = false);
     while shard.is_loading() {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -406,7 +406,7 @@ async fn uncommitted_state_is_not_returned() {
     let shard = open(&log);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let early = shard.submit(fetch("g")).await;
-    assert_eq!(early, Reply::Failed(ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(early, Response::Failed(ErrorCode::CoordinatorLoadInProgress));
     log.set(|inner| inner.is_lagging = false);
     while shard.is_loading() {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -420,11 +420,11 @@ async fn uncommitted_state_is_not_returned() {
     log.set(|inner| inner.has_resigned = true);
     tokio::time::sleep(Duration::from_millis(10)).await;
     let late = shard.submit(fetch("g")).await;
-    assert_eq!(late, Reply::Failed(ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(late, Response::Failed(ErrorCode::CoordinatorLoadInProgress));
     shard.close();
     assert_eq!(
         shard.submit_after_load(fetch("g")).await,
-        Reply::Failed(ErrorCode::NotCoordinator)
+        Response::Failed(ErrorCode::NotCoordinator)
     );
 }
 
@@ -438,13 +438,13 @@ async fn committed_groups_are_listed_while_the_end_of_the_log_is_uncommitted() {
     log.set(|inner| (inner.is_lagging, inner.committed) = (true, 1));
     let shard = open(&log);
     tokio::time::sleep(Duration::from_secs(60)).await;
-    let Reply::Listed(groups) = shard.submit(Command::List(Arc::default())).await else {
+    let Response::Listed(groups) = shard.submit(Command::List(Arc::default())).await else {
         panic!("no list");
     };
     let ids: Vec<_> = groups.iter().map(|group| group.group_id.as_str()).collect();
     assert_eq!(ids, ["committed"]);
     let fetched = shard.submit(fetch("committed")).await;
-    assert_eq!(fetched, Reply::Failed(ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(fetched, Response::Failed(ErrorCode::CoordinatorLoadInProgress));
 }
 
 #[tokio::test]
@@ -491,7 +491,7 @@ async fn a_damaged_log_is_not_served() {
     let shard = loaded(&log).await;
     assert_eq!(
         shard.submit(fetch("g")).await,
-        Reply::Failed(ErrorCode::NotCoordinator)
+        Response::Failed(ErrorCode::NotCoordinator)
     );
 }
 
@@ -508,11 +508,11 @@ async fn pending_requests_fail_when_the_partition_moves() {
         shard.close();
     };
     let (commit, join, ()) = tokio::join!(commit, join, close);
-    assert_eq!(commit, Reply::Failed(ErrorCode::NotCoordinator));
-    assert_eq!(join, Reply::Failed(ErrorCode::NotCoordinator));
+    assert_eq!(commit, Response::Failed(ErrorCode::NotCoordinator));
+    assert_eq!(join, Response::Failed(ErrorCode::NotCoordinator));
     assert_eq!(
         later.submit(fetch("g")).await,
-        Reply::Failed(ErrorCode::NotCoordinator)
+        Response::Failed(ErrorCode::NotCoordinator)
     );
 }
 
@@ -533,7 +533,7 @@ async fn loading_is_repeated_only_after_transient_errors() {
         Some(6)
     );
 
-    let refused = Reply::Failed(ErrorCode::NotCoordinator);
+    let refused = Response::Failed(ErrorCode::NotCoordinator);
     log.set(|inner| inner.read_errors = vec![Some(EIO)]);
     assert_eq!(open(&log).submit_after_load(fetch("g")).await, refused);
 

@@ -190,11 +190,12 @@ mod tests {
             let file = Arc::new(BrokerConfig::load(&source).unwrap());
             let dynamic = self.image.configs.get(&ConfigResource::cluster_default());
             let dynamic = dynamic.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-            let news = self
+            let changes = self
                 .known
                 .apply(&self.image, &delta, &EffectiveConfig::new(file, dynamic, []));
-            let groups = news.groups.into_iter().map(|(_, command)| command);
-            news.all
+            let groups = changes.groups.into_iter().map(|(_, command)| command);
+            changes
+                .all
                 .into_iter()
                 .chain(groups)
                 .map(|one| shown(&one))

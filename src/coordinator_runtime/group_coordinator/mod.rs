@@ -14,8 +14,10 @@ mod tests;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt;
 use ottla_base::{Clock, ErrorCode, Uuid};
-use ottla_coordinator::{Command, GroupConfig, GroupShard, Machine, Reply};
+use ottla_coordinator::request::Request;
+use ottla_coordinator::{Command, GroupConfig, GroupShard, Response};
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
 use parking_lot::Mutex;
@@ -70,30 +72,35 @@ impl GroupCoordinator {
 
     /// Submits a command to the group's shard. It is in the queue when this returns; the returned future resolves with
     /// the response.
-    pub fn submit(&self, group_id: &str, command: Command) -> impl Future<Output = Reply> + Send + use<> {
-        self.submit_to(self.partition_for(group_id), command)
+    pub fn submit<R: Request<Command, Response>>(
+        &self,
+        group_id: &str,
+        request: R,
+    ) -> impl Future<Output = Result<R::Response, ErrorCode>> + Send + use<R> {
+        self.submit_to(self.partition_for(group_id), request)
     }
 
     /// Like [`Self::submit`], for a command that concerns several groups of one partition.
-    pub fn submit_to(&self, partition: i32, command: Command) -> impl Future<Output = Reply> + Send + use<> {
-        self.shards.submit(partition, command)
+    pub fn submit_to<R: Request<Command, Response>>(
+        &self,
+        partition: i32,
+        request: R,
+    ) -> impl Future<Output = Result<R::Response, ErrorCode>> + Send + use<R> {
+        self.shards
+            .submit(partition, request.into_command())
+            .map(R::response)
     }
 
     /// Like [`Self::submit`], for commands whose records are part of a producer's transaction.
-    pub fn submit_in(
+    pub fn submit_in<R: Request<Command, Response>>(
         &self,
         group_id: &str,
         transaction: InTransaction,
-        command: Command,
-    ) -> impl Future<Output = Reply> + Send + use<> {
+        request: R,
+    ) -> impl Future<Output = Result<R::Response, ErrorCode>> + Send + use<R> {
         let shard = self.shards.get(self.partition_for(group_id));
-        let response = shard.map(|shard| shard.submit_in(Some(transaction), command));
-        async move {
-            match response {
-                Some(response) => response.await,
-                None => GroupShard::failure(ErrorCode::NotCoordinator),
-            }
-        }
+        let response = shard.map(|shard| shard.submit_in(Some(transaction), request.into_command()));
+        async move { R::response(response.ok_or(ErrorCode::NotCoordinator)?.await) }
     }
 
     /// Ends a producer's transaction in a partition: its pending offsets are committed or discarded.
@@ -125,7 +132,7 @@ impl GroupCoordinator {
             self.submit_to_all(&Command::TopicsDeleted(deleted));
         }
         let mut known = self.known.lock();
-        self.spread(known.apply(image, delta, &replicas.config()));
+        self.notify_shards(known.apply(image, delta, &replicas.config()));
         self.shards.apply(image, delta, replicas, |partition, _| {
             self.open(partition, &known)
         });
@@ -150,14 +157,14 @@ impl GroupCoordinator {
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
         };
-        let journal = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
+        let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
         let config = GroupConfig {
             managed: known.managed.clone(),
             ..GroupConfig::clone(&self.options.groups)
         };
         let config = Arc::new(config);
         let new_machine = move || GroupShard::new(config.clone());
-        let handle = ShardHandle::open(new_machine, journal, options, &self.runtime);
+        let handle = ShardHandle::open(new_machine, log, options, &self.runtime);
         // No other caller can access the shard yet, so the metadata comes before all other commands.
         for command in known.full_state(|group| self.partition_for(group) == index) {
             handle.notify(command);
@@ -170,11 +177,11 @@ impl GroupCoordinator {
         handle
     }
 
-    fn spread(&self, news: MetadataChanges) {
-        for command in &news.all {
+    fn notify_shards(&self, changes: MetadataChanges) {
+        for command in &changes.all {
             self.submit_to_all(command);
         }
-        for (group, command) in news.groups {
+        for (group, command) in changes.groups {
             if let Some(shard) = self.shards.get(self.partition_for(&group)) {
                 shard.notify(command);
             }

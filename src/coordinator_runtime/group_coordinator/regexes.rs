@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_coordinator::consumer::regex::{RegexResolution, ResolvedRegexes};
-use ottla_coordinator::{Command, GroupShard, Reply};
+use ottla_coordinator::{Command, GroupShard, Response};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
@@ -24,7 +24,7 @@ pub(super) struct RegexWorker {
 impl RegexWorker {
     /// Runs until the shard is closed.
     pub async fn run(self) {
-        while let Reply::ResolveRegexes(resolutions) =
+        while let Response::ResolveRegexes(resolutions) =
             self.shard.submit_after_load(Command::NextResolutions).await
         {
             for resolution in resolutions {

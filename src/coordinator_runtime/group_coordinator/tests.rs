@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_base::{ErrorCode, ManualClock, Uuid};
 use ottla_coordinator::command::*;
-use ottla_coordinator::{Command, GroupConfig, Reply};
+use ottla_coordinator::{Command, GroupConfig, Response};
 use ottla_metadata::Delta;
 use ottla_metadata::records::{PartitionChangeRecord, Record, RemoveTopicRecord};
 use ottla_replica::test_node::{NODE_ID, TOPIC_ID, TestNode, partition};
@@ -75,7 +75,14 @@ impl Fixture {
         self.change(&[change.into()]);
     }
 
-    async fn commit(&self, group: &str, topic: &str, topic_id: Uuid, offset: i64) -> Reply {
+    async fn submit(&self, group: &str, command: Command) -> Response {
+        self.groups
+            .shards
+            .submit(self.groups.partition_for(group), command)
+            .await
+    }
+
+    async fn commit(&self, group: &str, topic: &str, topic_id: Uuid, offset: i64) -> Response {
         let partition = CommitPartition {
             partition: 0,
             offset,
@@ -97,10 +104,10 @@ impl Fixture {
             is_transactional: false,
             topics: vec![topic],
         });
-        self.groups.submit(group, command).await
+        self.submit(group, command).await
     }
 
-    async fn fetch(&self, group: &str) -> Reply {
+    async fn fetch(&self, group: &str) -> Response {
         // Waits until the load has finished; its duration is not part of these tests.
         loop {
             let fetch = FetchOffsets {
@@ -110,16 +117,16 @@ impl Fixture {
                 member_id: None,
                 member_epoch: -1,
             };
-            match self.groups.submit(group, Command::FetchOffsets(fetch)).await {
-                Reply::Failed(ErrorCode::CoordinatorLoadInProgress) => tokio::task::yield_now().await,
-                reply => return reply,
+            match self.submit(group, Command::FetchOffsets(fetch)).await {
+                Response::Failed(ErrorCode::CoordinatorLoadInProgress) => tokio::task::yield_now().await,
+                response => return response,
             }
         }
     }
 
     async fn offset(&self, group: &str) -> Option<i64> {
         match self.fetch(group).await {
-            Reply::FetchedOffsets(topics) => Some(topics.first()?.partitions.first()?.offset),
+            Response::FetchedOffsets(topics) => Some(topics.first()?.partitions.first()?.offset),
             other => panic!("{other:?}"),
         }
     }
@@ -128,8 +135,8 @@ impl Fixture {
 #[tokio::test]
 async fn without_the_offsets_topic_there_is_no_coordinator() {
     let fixture = Fixture::new();
-    let reply = fixture.commit("g", "t", Uuid::nil(), 1).await;
-    assert_eq!(reply, Reply::Failed(ErrorCode::NotCoordinator));
+    let response = fixture.commit("g", "t", Uuid::nil(), 1).await;
+    assert_eq!(response, Response::Failed(ErrorCode::NotCoordinator));
     assert_eq!(fixture.groups.led_partitions(), Vec::<i32>::new());
 }
 
@@ -141,7 +148,7 @@ async fn groups_are_spread_over_the_partitions_that_there_are() {
         let group = format!("group-{i}");
         assert!(matches!(
             fixture.commit(&group, "t", Uuid::nil(), i).await,
-            Reply::Offsets(_)
+            Response::Offsets(_)
         ));
         assert_eq!(fixture.offset(&group).await, Some(i));
     }
@@ -157,7 +164,10 @@ async fn offsets_survive_leadership_changes() {
     let mut fixture = Fixture::with_topic(1);
     fixture.commit("g", "t", Uuid::nil(), 7).await;
     fixture.set_leader(0, -1);
-    assert_eq!(fixture.fetch("g").await, Reply::Failed(ErrorCode::NotCoordinator));
+    assert_eq!(
+        fixture.fetch("g").await,
+        Response::Failed(ErrorCode::NotCoordinator)
+    );
     fixture.set_leader(0, NODE_ID);
     assert_eq!(fixture.offset("g").await, Some(7));
 }
@@ -182,5 +192,8 @@ async fn deleting_the_offsets_topic_removes_all_groups() {
     let mut fixture = Fixture::with_topic(1);
     fixture.commit("g", "t", Uuid::nil(), 7).await;
     fixture.change(&[RemoveTopicRecord { topic_id: TOPIC_ID }.into()]);
-    assert_eq!(fixture.fetch("g").await, Reply::Failed(ErrorCode::NotCoordinator));
+    assert_eq!(
+        fixture.fetch("g").await,
+        Response::Failed(ErrorCode::NotCoordinator)
+    );
 }

@@ -19,7 +19,7 @@ use ottla_base::ids::uuid_to_string;
 use ottla_base::{Clock, Uuid};
 use ottla_config::Settings;
 use ottla_coordinator::records::share_state::ShareStateKey;
-use ottla_coordinator::share_state::command::{Command, PartitionCommand, Reply, StateOperation};
+use ottla_coordinator::share_state::command::{Command, PartitionCommand, Response, StateOperation};
 use ottla_coordinator::{ShareStateConfig, ShareStateShard};
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
@@ -105,15 +105,15 @@ impl ShareCoordinator {
     pub fn submit(
         &self,
         key: ShareStateKey,
-        act: StateOperation,
-    ) -> impl Future<Output = Reply> + Send + use<> {
+        operation: StateOperation,
+    ) -> impl Future<Output = Response> + Send + use<> {
         let partition = self.partition_for(&key);
         let image = self.image.load();
         let topic = image.topics.by_id(key.topic_id);
         let command = PartitionCommand {
-            is_there: topic.is_some_and(|topic| topic.partitions.contains_key(&key.partition)),
+            exists: topic.is_some_and(|topic| topic.partitions.contains_key(&key.partition)),
             key,
-            act,
+            operation,
         };
         self.shards.submit(partition, Command::OfPartition(command))
     }
@@ -163,10 +163,10 @@ impl ShareCoordinator {
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
         };
-        let journal = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
+        let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
         let config = self.options.states.clone();
         let new_machine = move || ShareStateShard::new(config.clone());
-        ShardHandle::open(new_machine, journal, options, &self.runtime)
+        ShardHandle::open(new_machine, log, options, &self.runtime)
     }
 
     /// Deletes obsolete records. The topic is not compacted and would otherwise grow forever.
@@ -174,7 +174,7 @@ impl ShareCoordinator {
         for index in self.shards.led() {
             let needed = self.shards.submit(index, Command::FindFirstNeeded).await;
             let partition = self.replicas.by_name(SHARE_GROUP_STATE, index);
-            let (Reply::FirstNeeded(Some(offset)), Some(partition)) = (needed, partition) else {
+            let (Response::FirstNeeded(Some(offset)), Some(partition)) = (needed, partition) else {
                 continue;
             };
             // Runs on a blocking thread, because the log may be rolling or syncing.

@@ -13,12 +13,13 @@ use futures::future::{BoxFuture, join_all};
 use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_config::BrokerConfig;
 use ottla_coordinator::records::share_state::ShareStateKey;
-use ottla_coordinator::share_state::command::{Reply, StateChange, StateOperation, StateSummary};
+use ottla_coordinator::request::{ReadState, Request, SummarizeState};
+use ottla_coordinator::share_state::command::{Response, StateChange, StateOperation, StateSummary};
 use ottla_kraft::ControllerLink;
 use ottla_replica::share::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates};
 use tokio::time::timeout;
 
-use super::request_batcher::{Answers, BatchedPartitions, RequestBatcher};
+use super::request_batcher::{BatchedPartitions, RequestBatcher, Responses};
 use super::{ShareCoordinator, remote_coordinator};
 use crate::OtherBrokers;
 use crate::group_coordinator::internal_topics::{InternalTopic, SHARE_GROUP_STATE};
@@ -29,7 +30,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// Maximum time that a read-only query waits for a response.
-const LOOK_MAX: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct SharePersister {
     pub local: Arc<ShareCoordinator>,
@@ -42,18 +43,18 @@ pub struct SharePersister {
 
 impl SharePersister {
     /// Runs operations on several partitions of one group concurrently. The results are in the order of `operations`.
-    pub async fn submit_all(
+    pub async fn submit_all<R: Request<StateOperation, Response>>(
         &self,
         group_id: &str,
-        operations: Vec<(TopicIdPartition, StateOperation)>,
-    ) -> Vec<(TopicIdPartition, Reply)> {
-        let ask = |(partition, act): (TopicIdPartition, StateOperation)| async move {
+        operations: Vec<(TopicIdPartition, R)>,
+    ) -> Vec<(TopicIdPartition, Result<R::Response, ErrorCode>)> {
+        let ask = |(partition, operation): (TopicIdPartition, R)| async move {
             let key = ShareStateKey {
                 group_id: group_id.to_owned(),
                 topic_id: partition.topic_id,
                 partition: partition.partition,
             };
-            (partition, self.submit(key, act).await)
+            (partition, self.submit(key, operation).await)
         };
         join_all(operations.into_iter().map(ask)).await
     }
@@ -73,38 +74,45 @@ impl SharePersister {
             };
             // Skip partitions without a coordinator: a read-only query must not create the topic `__share_group_state`.
             self.local.broker_for(&key)?;
-            match timeout(LOOK_MAX, self.try_submit(&key, &StateOperation::Summarize)).await {
-                Ok(Ok(Reply::Summary(summary))) => Some((partition, summary)),
-                _ => None,
-            }
+            let response = timeout(QUERY_TIMEOUT, self.try_submit(&key, &StateOperation::Summarize)).await;
+            Some((partition, response.ok()?.and_then(SummarizeState::response).ok()?))
         };
         let summaries = join_all(partitions.into_iter().map(ask)).await;
         summaries.into_iter().flatten().collect()
     }
 
-    async fn submit(&self, key: ShareStateKey, act: StateOperation) -> Reply {
+    async fn submit<R: Request<StateOperation, Response>>(
+        &self,
+        key: ShareStateKey,
+        request: R,
+    ) -> Result<R::Response, ErrorCode> {
+        let operation = request.into_command();
         let mut pause = PAUSE_MIN;
         loop {
-            let reply = match self.try_submit(&key, &act).await {
-                Ok(reply) => reply,
-                Err(error) => Reply::Failed(error),
+            let response = match self.try_submit(&key, &operation).await {
+                Ok(response) => response,
+                Err(error) => Response::Failed(error),
             };
-            if !may_pass(&reply) || pause > PAUSE_MAX {
-                return reply;
+            if !is_retriable(&response) || pause > PAUSE_MAX {
+                return R::response(response);
             }
             tokio::time::sleep(pause).await;
             pause *= 2;
         }
     }
 
-    async fn try_submit(&self, key: &ShareStateKey, act: &StateOperation) -> Result<Reply, ErrorCode> {
+    async fn try_submit(
+        &self,
+        key: &ShareStateKey,
+        operation: &StateOperation,
+    ) -> Result<Response, ErrorCode> {
         let coordinator = match self.local.broker_for(key) {
             Some(coordinator) => coordinator,
-            None => self.coordinator_at_last(key).await?,
+            None => self.find_coordinator(key).await?,
         };
         let others = self.others.as_ref();
         let Some(others) = others.filter(|others| others.node_id != coordinator) else {
-            return Ok(self.local.submit(key.clone(), act.clone()).await);
+            return Ok(self.local.submit(key.clone(), operation.clone()).await);
         };
         let partition = TopicIdPartition {
             topic_id: key.topic_id,
@@ -123,20 +131,20 @@ impl SharePersister {
         let destination = (coordinator, key.group_id.clone());
         Ok(self
             .batcher
-            .submit(destination, (partition, act.clone()), send)
+            .submit(destination, (partition, operation.clone()), send)
             .await)
     }
 
     /// Returns the coordinator of a share partition, and creates the topic `__share_group_state` if it does not exist.
-    async fn coordinator_at_last(&self, key: &ShareStateKey) -> Result<i32, ErrorCode> {
-        let is_there = self
+    async fn find_coordinator(&self, key: &ShareStateKey) -> Result<i32, ErrorCode> {
+        let exists = self
             .local
             .image
             .load()
             .topics
             .by_name(SHARE_GROUP_STATE)
             .is_some();
-        if !is_there {
+        if !exists {
             InternalTopic::ShareGroupState
                 .ensure(&*self.config, &self.controller)
                 .await?;
@@ -154,7 +162,7 @@ async fn send(
     coordinator: i32,
     group_id: String,
     operations: BatchedPartitions,
-) -> Answers {
+) -> Responses {
     let partitions: Vec<TopicIdPartition> = operations.iter().map(|(partition, _)| *partition).collect();
     let coordinator = others.get(&local.image.load_full(), coordinator);
     let responses = match coordinator {
@@ -170,16 +178,16 @@ async fn send(
         None => None,
     };
     responses.unwrap_or_else(|| {
-        let unavailable = |partition| (partition, Reply::Failed(ErrorCode::CoordinatorNotAvailable));
+        let unavailable = |partition| (partition, Response::Failed(ErrorCode::CoordinatorNotAvailable));
         partitions.into_iter().map(unavailable).collect()
     })
 }
 
 /// Returns whether the error is temporary.
-fn may_pass(reply: &Reply) -> bool {
+fn is_retriable(response: &Response) -> bool {
     matches!(
-        reply,
-        Reply::Failed(
+        response,
+        Response::Failed(
             ErrorCode::CoordinatorNotAvailable
                 | ErrorCode::CoordinatorLoadInProgress
                 | ErrorCode::NotCoordinator
@@ -196,17 +204,12 @@ impl ShareStates for SharePersister {
         leader_epoch: i32,
     ) -> BoxFuture<'static, Result<ShareState, ErrorCode>> {
         async move {
-            match self
-                .submit(state_key(key), StateOperation::Read { leader_epoch })
-                .await
-            {
-                Reply::State(state) => Ok(ShareState {
-                    state_epoch: state.state_epoch,
-                    start_offset: state.start_offset,
-                    batches: state.batches,
-                }),
-                other => Err(error_of(&other)),
-            }
+            let state = self.submit(state_key(key), ReadState { leader_epoch }).await?;
+            Ok(ShareState {
+                state_epoch: state.state_epoch,
+                start_offset: state.start_offset,
+                batches: state.batches,
+            })
         }
         .boxed()
     }
@@ -223,13 +226,7 @@ impl ShareStates for SharePersister {
             delivery_complete_count: change.delivery_complete_count,
             batches: change.batches,
         };
-        async move {
-            match self.submit(state_key(key), StateOperation::Write(change)).await {
-                Reply::Done => Ok(()),
-                other => Err(error_of(&other)),
-            }
-        }
-        .boxed()
+        async move { self.submit(state_key(key), change).await }.boxed()
     }
 }
 
@@ -238,13 +235,5 @@ fn state_key(key: SharePartitionKey) -> ShareStateKey {
         group_id: key.group_id,
         topic_id: key.partition.topic_id,
         partition: key.partition.partition,
-    }
-}
-
-/// Returns the error of a reply that is not of the expected kind.
-pub fn error_of(reply: &Reply) -> ErrorCode {
-    match reply {
-        Reply::Failed(error) => *error,
-        _ => ErrorCode::UnknownServerError,
     }
 }

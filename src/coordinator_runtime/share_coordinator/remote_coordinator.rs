@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use ottla_coordinator::share_state::command::{Reply, StateOperation, StateRead, StateSummary};
+use ottla_coordinator::share_state::command::{Response, StateOperation, StateRead, StateSummary};
 use ottla_peers::share_group_state::{self, StateCall, delete, initialize, read, summary, write};
 use ottla_peers::{Peer, PeerError};
 
-use super::request_batcher::{Answers, BatchedPartitions};
+use super::request_batcher::{BatchedPartitions, Responses};
 
 /// Sends one request with operations of the same kind.
 pub async fn send_operations(
@@ -14,9 +14,9 @@ pub async fn send_operations(
     group_id: String,
     operations: BatchedPartitions,
     limit: Duration,
-) -> Result<Answers, PeerError> {
+) -> Result<Responses, PeerError> {
     let Some((_, first)) = operations.first() else {
-        return Ok(Answers::new());
+        return Ok(Responses::new());
     };
     match first {
         StateOperation::Initialize { .. } => {
@@ -29,35 +29,35 @@ pub async fn send_operations(
     }
 }
 
-async fn call<C: Carries>(
+async fn call<C: OperationCall>(
     peer: &Peer,
     group_id: String,
     operations: BatchedPartitions,
     limit: Duration,
-) -> Result<Answers, PeerError> {
+) -> Result<Responses, PeerError> {
     let partitions = operations
         .into_iter()
-        .filter_map(|(id, act)| Some((id.topic_id, C::request_partition(id.partition, act)?)));
+        .filter_map(|(id, operation)| Some((id.topic_id, C::request_partition(id.partition, operation)?)));
     let results = share_group_state::ask::<C>(peer, group_id, partitions.collect(), limit).await?;
     let results = results.into_iter();
     Ok(results
-        .map(|(id, result)| (id, result.map_or_else(Reply::Failed, C::reply)))
+        .map(|(id, result)| (id, result.map_or_else(Response::Failed, C::response)))
         .collect())
 }
 
 /// Request type of one kind of share state operation.
-trait Carries: StateCall {
+trait OperationCall: StateCall {
     /// Returns `None` for an operation of another kind.
-    fn request_partition(partition: i32, act: StateOperation) -> Option<Self::RequestPartition>;
-    fn reply(result: Self::ResponsePartition) -> Reply;
+    fn request_partition(partition: i32, operation: StateOperation) -> Option<Self::RequestPartition>;
+    fn response(result: Self::ResponsePartition) -> Response;
 }
 
-impl Carries for initialize::Request {
-    fn request_partition(partition: i32, act: StateOperation) -> Option<initialize::Partition> {
+impl OperationCall for initialize::Request {
+    fn request_partition(partition: i32, operation: StateOperation) -> Option<initialize::Partition> {
         let StateOperation::Initialize {
             state_epoch,
             start_offset,
-        } = act
+        } = operation
         else {
             return None;
         };
@@ -68,14 +68,14 @@ impl Carries for initialize::Request {
         })
     }
 
-    fn reply(_: initialize::PartitionResult) -> Reply {
-        Reply::Done
+    fn response(_: initialize::PartitionResult) -> Response {
+        Response::Done
     }
 }
 
-impl Carries for read::Request {
-    fn request_partition(partition: i32, act: StateOperation) -> Option<read::Partition> {
-        let StateOperation::Read { leader_epoch } = act else {
+impl OperationCall for read::Request {
+    fn request_partition(partition: i32, operation: StateOperation) -> Option<read::Partition> {
+        let StateOperation::Read { leader_epoch } = operation else {
             return None;
         };
         Some(read::Partition {
@@ -84,8 +84,8 @@ impl Carries for read::Request {
         })
     }
 
-    fn reply(result: read::PartitionResult) -> Reply {
-        Reply::State(StateRead {
+    fn response(result: read::PartitionResult) -> Response {
+        Response::State(StateRead {
             state_epoch: result.state_epoch,
             start_offset: result.start_offset,
             batches: result.state_batches,
@@ -93,9 +93,9 @@ impl Carries for read::Request {
     }
 }
 
-impl Carries for write::Request {
-    fn request_partition(partition: i32, act: StateOperation) -> Option<write::Partition> {
-        let StateOperation::Write(change) = act else {
+impl OperationCall for write::Request {
+    fn request_partition(partition: i32, operation: StateOperation) -> Option<write::Partition> {
+        let StateOperation::Write(change) = operation else {
             return None;
         };
         Some(write::Partition {
@@ -108,32 +108,32 @@ impl Carries for write::Request {
         })
     }
 
-    fn reply(_: write::PartitionResult) -> Reply {
-        Reply::Done
+    fn response(_: write::PartitionResult) -> Response {
+        Response::Done
     }
 }
 
-impl Carries for delete::Request {
-    fn request_partition(partition: i32, act: StateOperation) -> Option<delete::Partition> {
-        matches!(act, StateOperation::Delete).then_some(delete::Partition { partition })
+impl OperationCall for delete::Request {
+    fn request_partition(partition: i32, operation: StateOperation) -> Option<delete::Partition> {
+        matches!(operation, StateOperation::Delete).then_some(delete::Partition { partition })
     }
 
-    fn reply(_: delete::PartitionResult) -> Reply {
-        Reply::Done
+    fn response(_: delete::PartitionResult) -> Response {
+        Response::Done
     }
 }
 
-impl Carries for summary::Request {
-    fn request_partition(partition: i32, act: StateOperation) -> Option<summary::Partition> {
+impl OperationCall for summary::Request {
+    fn request_partition(partition: i32, operation: StateOperation) -> Option<summary::Partition> {
         // The requester is not the partition leader, so the leader epoch does not matter.
-        matches!(act, StateOperation::Summarize).then_some(summary::Partition {
+        matches!(operation, StateOperation::Summarize).then_some(summary::Partition {
             partition,
             leader_epoch: 0,
         })
     }
 
-    fn reply(result: summary::PartitionResult) -> Reply {
-        Reply::Summary(StateSummary {
+    fn response(result: summary::PartitionResult) -> Response {
+        Response::Summary(StateSummary {
             state_epoch: result.state_epoch,
             leader_epoch: result.leader_epoch,
             start_offset: result.start_offset,

@@ -7,7 +7,7 @@ use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
 use ottla_base::{ErrorCode, TopicIdPartition};
-use ottla_coordinator::share_state::command::{Reply, StateOperation};
+use ottla_coordinator::share_state::command::{Response, StateOperation};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -16,7 +16,7 @@ const PARTITIONS_MAX: usize = 1000;
 
 /// The partitions of one request, each with its operation. All operations are of the same kind.
 pub type BatchedPartitions = Vec<(TopicIdPartition, StateOperation)>;
-pub type Answers = HashMap<TopicIdPartition, Reply>;
+pub type Responses = HashMap<TopicIdPartition, Response>;
 
 /// Key of the operations that can be sent in the same request.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -28,8 +28,8 @@ struct BatchKey {
 
 struct BatchedOperation {
     partition: TopicIdPartition,
-    act: StateOperation,
-    reply_to: oneshot::Sender<Reply>,
+    operation: StateOperation,
+    sender: oneshot::Sender<Response>,
 }
 
 /// Operations that wait for the request in flight. A key has an entry as long as a task sends its requests.
@@ -44,55 +44,55 @@ impl RequestBatcher {
     pub async fn submit<F>(
         self: &Arc<Self>,
         (node_id, group_id): (i32, String),
-        (partition, act): (TopicIdPartition, StateOperation),
+        (partition, operation): (TopicIdPartition, StateOperation),
         send: impl Fn(BatchedPartitions) -> F + Send + 'static,
-    ) -> Reply
+    ) -> Response
     where
-        F: Future<Output = Answers> + Send + 'static,
+        F: Future<Output = Responses> + Send + 'static,
     {
         let line = BatchKey {
             node_id,
             group_id,
-            kind: discriminant(&act),
+            kind: discriminant(&operation),
         };
-        let (reply_to, response) = oneshot::channel();
-        let operation = BatchedOperation {
+        let (sender, response) = oneshot::channel();
+        let batched = BatchedOperation {
             partition,
-            act,
-            reply_to,
+            operation,
+            sender,
         };
         match self.pending.lock().entry(line.clone()) {
-            Entry::Occupied(mut waiting) => waiting.get_mut().push(operation),
+            Entry::Occupied(mut waiting) => waiting.get_mut().push(batched),
             Entry::Vacant(entry) => {
-                entry.insert(vec![operation]);
+                entry.insert(vec![batched]);
                 tokio::spawn(self.clone().serve(line, send));
             }
         }
         // Operations are dropped only when the node is being stopped.
         response
             .await
-            .unwrap_or(Reply::Failed(ErrorCode::CoordinatorNotAvailable))
+            .unwrap_or(Response::Failed(ErrorCode::CoordinatorNotAvailable))
     }
 
     async fn serve<F>(self: Arc<Self>, line: BatchKey, send: impl Fn(BatchedPartitions) -> F + Send + 'static)
     where
-        F: Future<Output = Answers> + Send,
+        F: Future<Output = Responses> + Send,
     {
         while let Some(batch) = self.next(&line) {
             let (operations, waiting): (BatchedPartitions, Vec<_>) = batch
                 .into_iter()
-                .map(|operation| {
+                .map(|batched| {
                     (
-                        (operation.partition, operation.act),
-                        (operation.partition, operation.reply_to),
+                        (batched.partition, batched.operation),
+                        (batched.partition, batched.sender),
                     )
                 })
                 .unzip();
-            let mut replies = send(operations).await;
-            for (partition, reply_to) in waiting {
-                let left_out = Reply::Failed(ErrorCode::UnknownServerError);
+            let mut responses = send(operations).await;
+            for (partition, sender) in waiting {
+                let left_out = Response::Failed(ErrorCode::UnknownServerError);
                 // The caller may have stopped waiting.
-                let _ = reply_to.send(replies.remove(&partition).unwrap_or(left_out));
+                let _ = sender.send(responses.remove(&partition).unwrap_or(left_out));
             }
         }
     }
@@ -146,19 +146,19 @@ mod tests {
                 sent.lock().push(partitions);
                 // The response omits partition 4.
                 let answered = operations.into_iter().filter(|(id, _)| id.partition != 4);
-                answered.map(|(id, _)| (id, Reply::Done)).collect()
+                answered.map(|(id, _)| (id, Response::Done)).collect()
             }
         };
         let calls = partitions.iter().map(|index| {
             let operation = (partition(*index), StateOperation::Delete);
             gathered.submit((1, "g".to_owned()), operation, send.clone())
         });
-        for (index, reply) in partitions.iter().zip(join_all(calls).await) {
+        for (index, response) in partitions.iter().zip(join_all(calls).await) {
             let expected = match index {
-                4 => Reply::Failed(ErrorCode::UnknownServerError),
-                _ => Reply::Done,
+                4 => Response::Failed(ErrorCode::UnknownServerError),
+                _ => Response::Done,
             };
-            assert_eq!(reply, expected, "partition {index}");
+            assert_eq!(response, expected, "partition {index}");
         }
         assert!(gathered.pending.lock().is_empty(), "a line is left behind");
         let sent = sent.lock();

@@ -19,10 +19,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures::FutureExt;
+use futures::future::Either;
 use ottla_base::{Clock, ErrorCode};
 use ottla_config::Settings;
+use ottla_coordinator::request::Request;
 use ottla_coordinator::transaction::command::{EndTransaction, InitProducerId};
-use ottla_coordinator::transaction::{Command, Reply, TransactionConfig, TransactionShard};
+use ottla_coordinator::transaction::{Command, Response, TransactionConfig, TransactionShard};
 use ottla_kraft::producer_ids::ProducerIds;
 use ottla_metadata::features::TRANSACTION_VERSION;
 use ottla_metadata::{Delta, Image};
@@ -113,69 +116,66 @@ impl TransactionCoordinator {
         coordinator
     }
 
-    pub async fn init_producer_id(&self, request: InitProducerId) -> Reply {
+    /// Returns the producer id and epoch.
+    pub async fn init_producer_id(&self, request: InitProducerId) -> Result<(i64, i16), ErrorCode> {
         // An invalid timeout is rejected even by a node that does not coordinate the id.
-        if let Err(error) = self.options.transactions.timeout_ms(&request) {
-            return Reply::Failed(error);
-        }
+        self.options.transactions.timeout_ms(&request)?;
         let partition = self.shards.partition_for(&request.transactional_id);
-        let command = |fresh_producer_id| {
-            Command::InitProducerId(InitProducerId {
-                fresh_producer_id,
-                ..request.clone()
-            })
+        let with_id = |fresh_producer_id| InitProducerId {
+            fresh_producer_id,
+            ..request.clone()
         };
-        self.submit_with_producer_id(partition, command).await
+        self.submit_with_producer_id(partition, with_id).await
     }
 
-    pub async fn end_transaction(&self, request: EndTransaction) -> Reply {
+    /// Returns the producer id and epoch for the next transaction; -1 if the producer keeps its current ones.
+    pub async fn end_transaction(&self, request: EndTransaction) -> Result<(i64, i16), ErrorCode> {
         if request.transactional_id.is_empty() {
-            return Reply::Failed(ErrorCode::InvalidRequest);
+            return Err(ErrorCode::InvalidRequest);
         }
         let partition = self.shards.partition_for(&request.transactional_id);
-        let command = |fresh_producer_id| {
-            Command::EndTransaction(EndTransaction {
-                fresh_producer_id,
-                ..request.clone()
-            })
+        let with_id = |fresh_producer_id| EndTransaction {
+            fresh_producer_id,
+            ..request.clone()
         };
-        self.submit_with_producer_id(partition, command).await
+        self.submit_with_producer_id(partition, with_id).await
     }
 
     /// First submits the command without a new producer id, so that no ids are wasted. In the rare case that the
     /// command needs one, submits it again with a new id.
-    async fn submit_with_producer_id(
+    async fn submit_with_producer_id<R: Request<Command, Response>>(
         &self,
         partition: i32,
-        command: impl Fn(Option<i64>) -> Command,
-    ) -> Reply {
-        match self.shards.submit(partition, command(None)).await {
-            Reply::NeedsProducerId => {}
-            reply => return reply,
+        with_id: impl Fn(Option<i64>) -> R,
+    ) -> Result<R::Response, ErrorCode> {
+        match self.shards.submit(partition, with_id(None).into_command()).await {
+            Response::NeedsProducerId => {}
+            response => return R::response(response),
         }
-        match self.producer_ids.next().await {
-            Ok(producer_id) => self.shards.submit(partition, command(Some(producer_id))).await,
-            Err(error) => Reply::Failed(error),
-        }
+        let producer_id = self.producer_ids.next().await?;
+        self.submit_to(partition, with_id(Some(producer_id))).await
     }
 
     /// Submits a command to the shard of a transactional id. It is in the queue when this returns.
-    pub fn submit(
+    pub fn submit<R: Request<Command, Response>>(
         &self,
         transactional_id: &str,
-        command: Command,
-    ) -> impl Future<Output = Reply> + Send + use<> {
+        request: R,
+    ) -> impl Future<Output = Result<R::Response, ErrorCode>> + Send + use<R> {
         if transactional_id.is_empty() {
-            return futures::future::Either::Left(std::future::ready(Reply::Failed(
-                ErrorCode::InvalidRequest,
-            )));
+            return Either::Left(std::future::ready(Err(ErrorCode::InvalidRequest)));
         }
-        let partition = self.shards.partition_for(transactional_id);
-        futures::future::Either::Right(self.shards.submit(partition, command))
+        Either::Right(self.submit_to(self.shards.partition_for(transactional_id), request))
     }
 
-    pub fn submit_to(&self, partition: i32, command: Command) -> impl Future<Output = Reply> + Send + use<> {
-        self.shards.submit(partition, command)
+    pub fn submit_to<R: Request<Command, Response>>(
+        &self,
+        partition: i32,
+        request: R,
+    ) -> impl Future<Output = Result<R::Response, ErrorCode>> + Send + use<R> {
+        self.shards
+            .submit(partition, request.into_command())
+            .map(R::response)
     }
 
     /// Returns the partition of `__transaction_state` that stores a transactional id.
@@ -240,8 +240,8 @@ impl TransactionCoordinator {
         let config = self.options.transactions.clone();
         let new_machine =
             move || TransactionShard::new(config.clone(), leader_epoch, version).replicated(is_replicated);
-        let journal = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
-        let handle = ShardHandle::open(new_machine, journal, options, &self.runtime);
+        let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
+        let handle = ShardHandle::open(new_machine, log, options, &self.runtime);
         let worker = Worker {
             shard: handle.clone(),
             producer_ids: self.producer_ids.clone(),

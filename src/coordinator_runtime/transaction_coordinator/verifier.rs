@@ -1,9 +1,11 @@
 //! Verification of transactions: partitions check the state of a transaction before they append its first batch.
 
+use std::sync::Arc;
+
 use ottla_base::{ErrorCode, TopicPartition};
+use ottla_coordinator::request::AddOrVerifyPartitions;
 use ottla_coordinator::transaction::command::AddPartitions;
 use ottla_coordinator::transaction::state::{EPOCH_BUMP_VERSION, Partitions};
-use ottla_coordinator::transaction::{Command, Reply};
 use ottla_replica::verification::Verifying;
 use ottla_replica::{TransactionVerifier, VerifyTransaction};
 
@@ -18,13 +20,12 @@ impl TransactionVerifier for TransactionCoordinator {
             let responses = vec![ErrorCode::CoordinatorNotAvailable; verification.partitions.len()];
             return Box::pin(std::future::ready(responses));
         }
-        let command = if verification.adds_partitions {
-            Command::AddPartitions(request(&verification))
-        } else {
-            Command::VerifyPartitions(request(&verification))
+        let command = AddOrVerifyPartitions {
+            add: request(&verification),
+            verify_only: !verification.adds_partitions,
         };
         let response = self.submit(&verification.transactional_id, command);
-        Box::pin(async move { answers(&verification.partitions, response.await) })
+        Box::pin(async move { errors(&verification.partitions, response.await) })
     }
 }
 
@@ -44,12 +45,14 @@ fn request(verification: &VerifyTransaction) -> AddPartitions {
     }
 }
 
-fn answers(partitions: &[TopicPartition], reply: Reply) -> Vec<ErrorCode> {
-    let all = |error| vec![error; partitions.len()];
-    match reply {
-        Reply::Done => all(ErrorCode::None),
-        Reply::Failed(error) => all(error),
-        Reply::Verified(results) => {
+/// Result of each partition of a verification; `None` if the partitions were added.
+type Verified = Option<Vec<(Arc<str>, i32, ErrorCode)>>;
+
+fn errors(partitions: &[TopicPartition], response: Result<Verified, ErrorCode>) -> Vec<ErrorCode> {
+    match response {
+        Ok(None) => vec![ErrorCode::None; partitions.len()],
+        Err(error) => vec![error; partitions.len()],
+        Ok(Some(results)) => {
             let of = |partition: &TopicPartition| {
                 let result = results
                     .iter()
@@ -58,6 +61,5 @@ fn answers(partitions: &[TopicPartition], reply: Reply) -> Vec<ErrorCode> {
             };
             partitions.iter().map(of).collect()
         }
-        _ => all(ErrorCode::UnknownServerError),
     }
 }

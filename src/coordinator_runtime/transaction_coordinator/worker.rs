@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ottla_coordinator::transaction::command::{Markers, MarkersWritten, Work};
-use ottla_coordinator::transaction::{Command, Reply, TransactionShard};
+use ottla_coordinator::transaction::{Command, Response, TransactionShard};
 use ottla_kraft::producer_ids::ProducerIds;
 use ottla_metadata::Image;
 
@@ -22,7 +22,7 @@ pub(super) struct Worker {
 impl Worker {
     /// Runs until the shard is closed.
     pub async fn run(self) {
-        while let Reply::Work(work) = self.shard.submit_after_load(Command::NextWork).await {
+        while let Response::Work(work) = self.shard.submit_after_load(Command::NextWork).await {
             for work in work {
                 // Work items run concurrently, so a partition that does not respond delays only its own transactions.
                 tokio::spawn(self.clone().act(work));

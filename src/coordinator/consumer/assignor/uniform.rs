@@ -167,8 +167,8 @@ impl<'a> Mixed<'a> {
     fn retain_previous(&mut self) {
         for (id, member) in self.members {
             for (topic, partition) in pairs(&member.target) {
-                let is_there = partition < self.topics.partition_count(topic);
-                if is_there
+                let exists = partition < self.topics.partition_count(topic);
+                if exists
                     && member.subscribed.contains(&topic)
                     && !self.owners.contains_key(&(topic, partition))
                 {

@@ -8,7 +8,7 @@ use ottla_base::ids::uuid_to_string;
 
 use super::{MigrationPolicy, downgrade};
 use crate::classic::ClassicGroup;
-use crate::command::{Command, JoinGroup, Joined, Protocol, Reply};
+use crate::command::{Command, JoinGroup, Joined, Protocol, Response};
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::member::{ConsumerMemberDetails, Member};
 use crate::consumer::member_update::MemberUpdate;
@@ -34,8 +34,8 @@ impl GroupShard {
             Ok(joined) => joined,
             Err(error) => (GroupOutcome::default(), Joined::error(&request.member_id, error)),
         };
-        let reply = Some((token, Reply::Joined(joined)));
-        self.write_outcome(id, GroupOutcome { reply, ..step })
+        let response = Some((token, Response::Joined(joined)));
+        self.write_outcome(id, GroupOutcome { response, ..step })
     }
 
     /// Replaces a consumer group without members by a classic group, which the member then joins.
@@ -56,7 +56,7 @@ impl GroupShard {
             ErrorCode::None
         };
         if error != ErrorCode::None {
-            return Outcome::reply(token, Reply::Joined(Joined::error(&request.member_id, error)));
+            return Outcome::respond(token, Response::Joined(Joined::error(&request.member_id, error)));
         }
         let mut records = tombstones;
         records.push(classic.creation_record());

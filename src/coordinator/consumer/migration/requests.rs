@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_base::ErrorCode;
 
-use crate::command::{Heartbeat, LeaveGroup, LeavingMember, LeftMember, Reply, SyncGroup, Synced};
+use crate::command::{Heartbeat, LeaveGroup, LeavingMember, LeftMember, Response, SyncGroup, Synced};
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::member::Member;
 use crate::consumer_protocol::{self, Assignment, PROTOCOL_TYPE};
@@ -24,7 +24,7 @@ impl GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         let synced = self.synced(request, now).unwrap_or_else(Synced::error);
-        Outcome::reply(token, Reply::Synced(synced))
+        Outcome::respond(token, Response::Synced(synced))
     }
 
     fn synced(&mut self, request: SyncGroup, now: Now) -> Result<Synced, ErrorCode> {
@@ -116,8 +116,8 @@ impl GroupShard {
         } else {
             self.without(group, &leaving, now)
         };
-        let reply = Some((token, Reply::Left(left)));
-        self.write_outcome(id, GroupOutcome { reply, ..step })
+        let response = Some((token, Response::Left(left)));
+        self.write_outcome(id, GroupOutcome { response, ..step })
     }
 }
 

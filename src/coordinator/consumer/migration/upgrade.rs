@@ -7,7 +7,7 @@ use ottla_base::schema::SchemaError;
 
 use super::MigrationPolicy;
 use crate::classic::{ClassicGroup, ClassicMember};
-use crate::command::Reply;
+use crate::command::Response;
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::member::{ConsumerMemberDetails, Member};
 use crate::consumer_protocol::{self, Assignment, Subscription};
@@ -182,7 +182,7 @@ impl GroupShard {
         group: &ConsumerGroup,
         joining: &Arc<str>,
         now: Now,
-    ) -> Vec<(Token, Reply)> {
+    ) -> Vec<(Token, Response)> {
         for member in group.members().filter(|member| member.id != *joining) {
             if let Some(timeout_ms) = member.classic_session_timeout_ms() {
                 self.member_timers
@@ -198,6 +198,6 @@ impl GroupShard {
                 .collect();
             ids.iter().for_each(|id| transition.reset_session(id));
         });
-        outcome.unwrap_or_default().replies
+        outcome.unwrap_or_default().responses
     }
 }

@@ -1,7 +1,7 @@
 //! Formats the state of consumer groups as single lines. Topics are shown by their numeric id: `1:0,1` means partitions
 //! 0 and 1 of topic 1.
 
-use ottla_base::{ErrorCode, Uuid};
+use ottla_base::Uuid;
 
 use super::{instance, join, or_none, short_id, streams};
 use crate::GroupShard;
@@ -10,10 +10,7 @@ use crate::consumer::member::Member;
 use crate::modern_group::assignment::{self, Owned, Partitions};
 use crate::records::*;
 
-pub fn answer(response: &ConsumerHeartbeatResponse) -> String {
-    if response.error != ErrorCode::None {
-        return response.error.to_string();
-    }
+pub fn response(response: &ConsumerHeartbeatResponse) -> String {
     let assignment = response
         .assignment
         .as_ref()

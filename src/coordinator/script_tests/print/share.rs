@@ -6,7 +6,7 @@ use crate::command::*;
 use crate::modern_group::assignment;
 use crate::records::*;
 
-pub fn answer(response: &ShareHeartbeatResponse) -> String {
+pub fn response(response: &ShareHeartbeatResponse) -> String {
     let assignment = response.assignment.as_ref();
     let assignment =
         assignment.map_or_else(String::new, |assignment| format!(" [{}]", partitions(assignment)));
@@ -24,16 +24,16 @@ fn new_states(states: &NewStates) -> String {
     )
 }
 
-pub fn states(response: &ShareStatesReply) -> String {
+pub fn states(response: &ShareStatesResponse) -> String {
     match response {
-        ShareStatesReply::Done => "done".to_owned(),
-        ShareStatesReply::NotShare => "no share group".to_owned(),
-        ShareStatesReply::Partitions(states) => format!("[{}]", partitions(states)),
-        ShareStatesReply::Altering(topics, states) => {
+        ShareStatesResponse::Done => "done".to_owned(),
+        ShareStatesResponse::NotShare => "no share group".to_owned(),
+        ShareStatesResponse::Partitions(states) => format!("[{}]", partitions(states)),
+        ShareStatesResponse::Altering(topics, states) => {
             let topic = |(name, errors): &(String, Vec<_>)| format!("{name} {errors:?}");
             format!("{}{}", join(topics, topic), new_states(states))
         }
-        ShareStatesReply::Deleting(nothing, states) => {
+        ShareStatesResponse::Deleting(nothing, states) => {
             let nothing = join(nothing, |topic| format!("nothing of {} ", topic.topic));
             format!("{nothing}delete [{}]", partitions(states))
         }

@@ -10,7 +10,7 @@ use crate::records::*;
 use crate::streams::member::Member;
 use crate::streams::tasks::{self, OwnedTasks, TaskId, TaskSets, Tasks};
 
-pub fn answer(response: &Result<Box<StreamsHeartbeatResponse>, StreamsHeartbeatError>) -> String {
+pub fn response(response: &Result<Box<StreamsHeartbeatResponse>, HeartbeatError>) -> String {
     let response = match response {
         Ok(response) => response,
         Err(refusal) => return format!("{} {:?}", refusal.error, refusal.message),

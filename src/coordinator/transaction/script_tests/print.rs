@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::records::Encoded;
-use crate::transaction::command::{Reply, Work};
+use crate::transaction::command::{Response, Work};
 use crate::transaction::shard::{StateRecord, TransactionShard};
 use crate::transaction::state::{Partitions, State, Transaction};
 
@@ -52,24 +52,24 @@ pub fn state(shard: &TransactionShard) -> Vec<String> {
     lines
 }
 
-pub fn reply(reply: &Reply) -> String {
-    match reply {
-        Reply::Initialized {
+pub fn response(response: &Response) -> String {
+    match response {
+        Response::Initialized {
             producer_id,
             producer_epoch,
         } => format!("is {producer_id}:{producer_epoch}"),
-        Reply::Ended { producer_id: -1, .. } => "ended".to_owned(),
-        Reply::Ended {
+        Response::Ended { producer_id: -1, .. } => "ended".to_owned(),
+        Response::Ended {
             producer_id,
             producer_epoch,
         } => format!("ended, goes on as {producer_id}:{producer_epoch}"),
-        Reply::Verified(results) => {
+        Response::Verified(results) => {
             let each = results
                 .iter()
                 .map(|(topic, index, error)| format!("{topic}-{index} {}", error.name()));
             each.collect::<Vec<_>>().join(", ")
         }
-        Reply::Described(found) => format!(
+        Response::Described(found) => format!(
             "{} {} {}:{} timeout={} since={}{}",
             found.transactional_id,
             found.state,
@@ -79,15 +79,15 @@ pub fn reply(reply: &Reply) -> String {
             found.start_ms,
             partitions(&found.partitions)
         ),
-        Reply::Listed(listed) => {
+        Response::Listed(listed) => {
             let each = listed
                 .iter()
                 .map(|one| format!("{} {} {}", one.transactional_id, one.producer_id, one.state));
             each.collect::<Vec<_>>().join(", ")
         }
-        Reply::Done => "done".to_owned(),
-        Reply::Failed(error) => error.name().to_owned(),
-        Reply::NeedsProducerId | Reply::Work(_) => panic!("answered by the world"),
+        Response::Done => "done".to_owned(),
+        Response::Failed(error) => error.name().to_owned(),
+        Response::NeedsProducerId | Response::Work(_) => panic!("answered by the world"),
     }
 }
 

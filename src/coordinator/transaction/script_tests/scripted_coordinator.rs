@@ -36,7 +36,7 @@ pub struct ScriptedCoordinator {
 
 type UncommittedWrite = (
     Vec<StateRecord>,
-    Vec<(Token, Reply)>,
+    Vec<(Token, Response)>,
     AfterCommit<TransactionShard>,
 );
 
@@ -88,8 +88,8 @@ impl Stage for ScriptedCoordinator {
             "wait" => self.wait(args.name().parse().expect("milliseconds")),
             "restart" => self.restart(),
             "unload" => {
-                let replies = self.shard.unloaded();
-                self.answer(replies);
+                let responses = self.shard.unloaded();
+                self.respond(responses);
             }
             "append" => self.append = append_mode(&args),
             "release" => self.release(),
@@ -288,7 +288,7 @@ impl ScriptedCoordinator {
         self.submit("", Command::MarkersWritten(written));
     }
 
-    /// Replies to requests for producer ids of timed-out transactions, with an id or an error.
+    /// Responses to requests for producer ids of timed-out transactions, with an id or an error.
     fn ids(&mut self, come: bool) {
         for id in std::mem::take(&mut self.wants_ids) {
             self.fresh_ids += 1;
@@ -315,18 +315,22 @@ impl ScriptedCoordinator {
     }
 
     fn settle(&mut self, outcome: Outcome<TransactionShard>) {
-        self.answer(outcome.replies);
+        self.respond(outcome.responses);
         if outcome.records.is_empty() {
             return;
         }
         match self.append {
-            Append::Commits => self.committed(outcome.records, outcome.delayed_replies, outcome.then),
+            Append::Commits => self.committed(outcome.records, outcome.delayed_responses, outcome.then),
             Append::Holds => self
                 .held
-                .push((outcome.records, outcome.delayed_replies, outcome.then)),
+                .push((outcome.records, outcome.delayed_responses, outcome.then)),
             Append::Fails(error) => {
-                let failed = outcome.delayed_replies.into_iter();
-                self.answer(failed.map(|(token, _)| (token, Reply::Failed(error))).collect());
+                let failed = outcome.delayed_responses.into_iter();
+                self.respond(
+                    failed
+                        .map(|(token, _)| (token, Response::Failed(error)))
+                        .collect(),
+                );
                 self.resume(outcome.then, Err(error));
             }
         }
@@ -335,7 +339,7 @@ impl ScriptedCoordinator {
     fn committed(
         &mut self,
         records: Vec<StateRecord>,
-        delayed_replies: Vec<(Token, Reply)>,
+        delayed_responses: Vec<(Token, Response)>,
         then: AfterCommit<TransactionShard>,
     ) {
         for record in records {
@@ -346,7 +350,7 @@ impl ScriptedCoordinator {
             }
         }
         self.resume(then, Ok(0));
-        self.answer(delayed_replies);
+        self.respond(delayed_responses);
     }
 
     fn resume(&mut self, then: AfterCommit<TransactionShard>, appended: Result<i64, ErrorCode>) {
@@ -359,8 +363,8 @@ impl ScriptedCoordinator {
 
     fn release(&mut self) {
         self.append = Append::Commits;
-        for (records, delayed_replies, then) in std::mem::take(&mut self.held) {
-            self.committed(records, delayed_replies, then);
+        for (records, delayed_responses, then) in std::mem::take(&mut self.held) {
+            self.committed(records, delayed_responses, then);
         }
     }
 
@@ -400,16 +404,17 @@ impl ScriptedCoordinator {
         self.happened.push(print::bytes(last));
     }
 
-    fn answer(&mut self, replies: Vec<(Token, Reply)>) {
-        for (token, reply) in replies {
+    fn respond(&mut self, responses: Vec<(Token, Response)>) {
+        for (token, response) in responses {
             let (name, command) = self.waiting.remove(&token).expect("nobody is answered twice");
-            match reply {
-                Reply::NeedsProducerId => self.again_with_fresh_id(&name, command),
-                Reply::Work(work) => self.take(work),
-                Reply::Done if name.is_empty() => {}
-                reply => {
-                    self.learn(&name, &command, &reply);
-                    self.happened.push(format!("{name}: {}", print::reply(&reply)));
+            match response {
+                Response::NeedsProducerId => self.again_with_fresh_id(&name, command),
+                Response::Work(work) => self.take(work),
+                Response::Done if name.is_empty() => {}
+                response => {
+                    self.learn(&name, &command, &response);
+                    self.happened
+                        .push(format!("{name}: {}", print::response(&response)));
                 }
             }
         }
@@ -438,13 +443,13 @@ impl ScriptedCoordinator {
         self.wait_for_work();
     }
 
-    fn learn(&mut self, name: &str, command: &Command, reply: &Reply) {
-        let (id, epoch) = match reply {
-            Reply::Initialized {
+    fn learn(&mut self, name: &str, command: &Command, response: &Response) {
+        let (id, epoch) = match response {
+            Response::Initialized {
                 producer_id,
                 producer_epoch,
             }
-            | Reply::Ended {
+            | Response::Ended {
                 producer_id,
                 producer_epoch,
             } if *producer_id >= 0 => (*producer_id, *producer_epoch),

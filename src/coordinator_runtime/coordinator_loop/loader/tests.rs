@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_base::{ErrorCode, ManualClock};
 use ottla_coordinator::command::FetchOffsets;
 use ottla_coordinator::records::{GroupKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue, Record};
-use ottla_coordinator::{Command, GroupConfig, GroupShard, Reply, Token};
+use ottla_coordinator::{Command, GroupConfig, GroupShard, Response, Token};
 use ottla_storage::AppendOrigin;
 use ottla_storage::batch::control::end_txn_marker;
 use ottla_storage::batch::{BatchBuilder, BatchOptions, Codec, ValidBatch};
@@ -187,7 +187,7 @@ impl LogEntry {
 
 /// Returns all state of the shard that clients can query.
 fn state(shard: &mut GroupShard) -> Vec<String> {
-    let mut ask = |command| format!("{:?}", shard.handle(command, Token(1), NOW).replies);
+    let mut ask = |command| format!("{:?}", shard.handle(command, Token(1), NOW).responses);
     let fetch = |group| FetchOffsets {
         group_id: format!("g{group}"),
         topics: None,
@@ -200,9 +200,9 @@ fn state(shard: &mut GroupShard) -> Vec<String> {
         .collect();
     let ids = (0..GROUPS).map(|group| format!("g{group}")).collect();
     state.push(ask(Command::Describe(ids)));
-    let Some((_, Reply::Listed(mut listed))) = shard
+    let Some((_, Response::Listed(mut listed))) = shard
         .handle(Command::List(Arc::default()), Token(1), NOW)
-        .replies
+        .responses
         .pop()
     else {
         panic!("no list")

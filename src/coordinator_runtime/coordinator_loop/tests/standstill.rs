@@ -35,15 +35,15 @@ fn sync(member_id: &str, assignments: &[&str]) -> Command {
     })
 }
 
-fn joined(reply: Reply) -> Joined {
-    match reply {
-        Reply::Joined(joined) => joined,
+fn joined(response: Response) -> Joined {
+    match response {
+        Response::Joined(joined) => joined,
         other => panic!("{other:?}"),
     }
 }
 
-fn is_assigned(reply: &Reply) -> bool {
-    matches!(reply, Reply::Synced(synced) if synced.error == ErrorCode::None && &synced.assignment[..] == b"a")
+fn is_assigned(response: &Response) -> bool {
+    matches!(response, Response::Synced(synced) if synced.error == ErrorCode::None && &synced.assignment[..] == b"a")
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,8 +70,8 @@ async fn queued_heartbeats_prevent_session_expiry() {
         }));
     }
     log.set(|inner| inner.is_lagging = false);
-    assert_eq!(commit.await, Reply::Failed(ErrorCode::CoordinatorNotAvailable));
-    let late = Reply::Failed(ErrorCode::CoordinatorNotAvailable);
+    assert_eq!(commit.await, Response::Failed(ErrorCode::CoordinatorNotAvailable));
+    let late = Response::Failed(ErrorCode::CoordinatorNotAvailable);
     assert_eq!(fetch.await, late);
     // The last two groups of commands have waited for less than the timeout of five seconds, so they succeed.
     for (at, response) in responses.into_iter().enumerate() {
@@ -80,14 +80,14 @@ async fn queued_heartbeats_prevent_session_expiry() {
         } else {
             assert_eq!(
                 response.await,
-                Reply::Heartbeat(ErrorCode::None),
+                Response::Heartbeat(ErrorCode::None),
                 "heartbeat {at}"
             )
         }
     }
     // The session of a member without heartbeats still expires.
     tokio::time::sleep(Duration::from_millis(SESSION_MS + 1)).await;
-    let Reply::Described(groups) = shard.submit(Command::Describe(vec!["g".to_owned()])).await else {
+    let Response::Described(groups) = shard.submit(Command::Describe(vec!["g".to_owned()])).await else {
         panic!("not described")
     };
     assert_eq!(groups[0].state, "Empty");
@@ -142,7 +142,7 @@ async fn requests_behind_a_slow_record_time_out_but_take_effect() {
     let first = shard.submit(beat("a"));
     tokio::time::sleep(Duration::from_secs(2)).await;
     let started = tokio::time::Instant::now();
-    let late = Reply::Failed(ErrorCode::CoordinatorNotAvailable);
+    let late = Response::Failed(ErrorCode::CoordinatorNotAvailable);
     assert_eq!(shard.submit(beat("b")).await, late);
     let waited = started.elapsed();
     assert!((5..=6).contains(&waited.as_secs()), "{waited:?}");
@@ -163,7 +163,7 @@ fn topic() -> Topic {
 
 async fn members(shard: &Shard) -> BTreeSet<String> {
     let command = Command::DescribeConsumerGroups(vec!["g".to_owned()]);
-    let Reply::DescribedConsumerGroups(groups) = shard.submit(command).await else {
+    let Response::DescribedConsumerGroups(groups) = shard.submit(command).await else {
         panic!("not described")
     };
     groups[0]
@@ -184,12 +184,12 @@ async fn late_commits_determine_the_group_state() {
         .await;
     log.set(|inner| inner.is_lagging = true);
     let late = shard.submit(beat("a")).await;
-    assert_eq!(late, Reply::Failed(ErrorCode::CoordinatorNotAvailable));
+    assert_eq!(late, Response::Failed(ErrorCode::CoordinatorNotAvailable));
     log.set(|inner| inner.is_lagging = false);
-    let Reply::ConsumerHeartbeat(response) = shard.submit(beat("b")).await else {
+    let Response::ConsumerHeartbeat(response) = shard.submit(beat("b")).await else {
         panic!("no heartbeat")
     };
-    assert_eq!(response.error, ErrorCode::None);
+    assert_eq!(response.err(), None);
     let both = BTreeSet::from(["a".to_owned(), "b".to_owned()]);
     assert_eq!(members(&loaded(&log).await).await, both, "in the log");
     assert_eq!(members(&shard).await, both, "in memory");

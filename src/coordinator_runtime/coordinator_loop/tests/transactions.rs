@@ -42,7 +42,7 @@ async fn stable(shard: &Shard, group: &str) -> Result<i64, ErrorCode> {
         name: "t".to_owned(),
         partitions: vec![0],
     };
-    let reply = shard
+    let response = shard
         .submit(Command::FetchOffsets(FetchOffsets {
             group_id: group.to_owned(),
             topics: Some(vec![topic]),
@@ -51,8 +51,8 @@ async fn stable(shard: &Shard, group: &str) -> Result<i64, ErrorCode> {
             member_epoch: -1,
         }))
         .await;
-    let Reply::FetchedOffsets(topics) = reply else {
-        panic!("{reply:?}")
+    let Response::FetchedOffsets(topics) = response else {
+        panic!("{response:?}")
     };
     match topics[0].partitions[0].error {
         ErrorCode::None => Ok(topics[0].partitions[0].offset),
@@ -149,7 +149,7 @@ async fn rejected_offsets_are_not_pending() {
     shard.submit(commit("g", 5, "")).await;
     log.set(|inner| inner.failure = Some(ErrorCode::InvalidProducerEpoch));
     let refused = shard.submit_in(in_transaction(PRODUCER), commit_in_transaction("g", 7));
-    assert_eq!(refused.await, Reply::Failed(ErrorCode::InvalidProducerEpoch));
+    assert_eq!(refused.await, Response::Failed(ErrorCode::InvalidProducerEpoch));
     let refused = shard.end_transaction(marker(PRODUCER, EndTxn::Commit));
     assert_eq!(refused.await, Err(ErrorCode::InvalidProducerEpoch));
     log.set(|inner| inner.failure = None);
@@ -183,7 +183,7 @@ async fn deleting_a_group_removes_pending_offsets() {
     let deleted = shard.submit(Command::DeleteGroups(vec!["g".to_owned()])).await;
     assert_eq!(
         deleted,
-        Reply::DeletedGroups(vec![("g".to_owned(), ErrorCode::None)])
+        Response::DeletedGroups(vec![("g".to_owned(), ErrorCode::None)])
     );
     shard
         .end_transaction(marker(PRODUCER, EndTxn::Commit))

@@ -1,0 +1,205 @@
+//! The response type of each command that a request handler submits.
+//!
+//! A state machine has one enum of commands and one of responses, because it queues and defers all of them alike. The
+//! tables below pair their variants, so that callers never match the response enum.
+
+use std::sync::Arc;
+
+use ottla_base::ErrorCode;
+
+use crate::command::*;
+use crate::share_state::command::{self as state, StateChange, StateOperation, StateRead, StateSummary};
+use crate::transaction::command as txn;
+
+/// A command of the enum `C` whose response is one particular variant of the enum `R`.
+pub trait Request<C, R>: Send + 'static {
+    type Response: Send + 'static;
+
+    fn into_command(self) -> C;
+
+    /// Unpacks the response, or the error of a command that failed.
+    fn response(response: R) -> Result<Self::Response, ErrorCode>;
+}
+
+/// Implements [`Request`]. Each row has the request and response types, the conversion to the command, and the
+/// conversions from the response.
+macro_rules! requests {
+    ($commands:ty, $responses:ident; $(
+        $request:ty => $response:ty { $fields:pat => $command:expr; $($variant:pat => $value:expr;)+ }
+    )+) => {$(
+        impl Request<$commands, $responses> for $request {
+            type Response = $response;
+
+            fn into_command(self) -> $commands {
+                let $fields = self;
+                $command
+            }
+
+            fn response(response: $responses) -> Result<$response, ErrorCode> {
+                match response {
+                    $($variant => Ok($value),)+
+                    $responses::Failed(error) => Err(error),
+                    // Only a bug in the state machine or in the table leads here.
+                    _ => Err(ErrorCode::UnknownServerError),
+                }
+            }
+        }
+    )+};
+}
+
+/// Describes the classic groups with these ids.
+pub struct DescribeGroups(pub Vec<String>);
+pub struct DescribeConsumerGroups(pub Vec<String>);
+pub struct DescribeStreamsGroups(pub Vec<String>);
+pub struct DescribeShareGroups(pub Vec<String>);
+pub struct DeleteGroups(pub Vec<String>);
+/// See [`Command::CountOffsets`].
+pub struct CountOffsets;
+/// [`ShareStatesStep::List`] for a group.
+pub struct ListShareStates(pub String);
+/// [`ShareStatesStep::Alter`] for a group.
+pub struct AlterShareStates(pub String, pub Vec<AlterTopic>);
+/// [`ShareStatesStep::BeginDeletion`] for a group.
+pub struct BeginShareStateDeletion(pub String, pub Vec<String>);
+/// [`ShareStatesStep::BeginGroupDeletion`]. Returns the states to delete; groups of other types have none.
+pub struct BeginShareGroupDeletion(pub String);
+
+fn share_step(group_id: String, step: ShareStatesStep) -> Command {
+    Command::ShareStates(ShareStates { group_id, step })
+}
+
+requests! {
+    Command, Response;
+    JoinGroup => Joined { join => Command::Join(join); Response::Joined(joined) => joined; }
+    SyncGroup => Synced { sync => Command::Sync(sync); Response::Synced(synced) => synced; }
+    Heartbeat => ErrorCode { heartbeat => Command::Heartbeat(heartbeat); Response::Heartbeat(error) => error; }
+    LeaveGroup => Vec<LeftMember> { leave => Command::Leave(leave); Response::Left(members) => members; }
+    Arc<ListGroups> => Vec<ListedGroup> { filter => Command::List(filter); Response::Listed(groups) => groups; }
+    CountOffsets => usize { _ => Command::CountOffsets; Response::OffsetCount(count) => count; }
+    CommitOffsets => Vec<TopicErrors> { commit => Command::CommitOffsets(commit); Response::Offsets(topics) => topics; }
+    DeleteOffsets => Vec<TopicErrors> { delete => Command::DeleteOffsets(delete); Response::Offsets(topics) => topics; }
+    FetchOffsets => Vec<FetchedTopic> { fetch => Command::FetchOffsets(fetch); Response::FetchedOffsets(topics) => topics; }
+    DeleteGroups => Vec<(String, ErrorCode)> {
+        DeleteGroups(ids) => Command::DeleteGroups(ids);
+        Response::DeletedGroups(groups) => groups;
+    }
+    DescribeGroups => Vec<DescribedGroup> {
+        DescribeGroups(ids) => Command::Describe(ids);
+        Response::Described(groups) => groups;
+    }
+    DescribeConsumerGroups => Vec<DescribedConsumerGroup> {
+        DescribeConsumerGroups(ids) => Command::DescribeConsumerGroups(ids);
+        Response::DescribedConsumerGroups(groups) => groups;
+    }
+    DescribeStreamsGroups => Vec<(String, Option<DescribedStreamsGroup>)> {
+        DescribeStreamsGroups(ids) => Command::DescribeStreamsGroups(ids);
+        Response::DescribedStreamsGroups(groups) => groups;
+    }
+    DescribeShareGroups => Vec<(String, Option<DescribedShareGroup>)> {
+        DescribeShareGroups(ids) => Command::DescribeShareGroups(ids);
+        Response::DescribedShareGroups(groups) => groups;
+    }
+    ConsumerHeartbeat => Result<ConsumerHeartbeatResponse, HeartbeatError> {
+        heartbeat => Command::ConsumerHeartbeat(heartbeat);
+        Response::ConsumerHeartbeat(result) => result;
+    }
+    StreamsHeartbeat => Result<Box<StreamsHeartbeatResponse>, HeartbeatError> {
+        heartbeat => Command::StreamsHeartbeat(heartbeat);
+        Response::StreamsHeartbeat(result) => result;
+    }
+    ShareHeartbeat => Result<ShareHeartbeatResponse, HeartbeatError> {
+        heartbeat => Command::ShareHeartbeat(heartbeat);
+        Response::ShareHeartbeat(result) => result;
+    }
+    ShareStates => () {
+        step => Command::ShareStates(step);
+        Response::ShareStates(ShareStatesResponse::Done) => ();
+    }
+    ListShareStates => Partitions {
+        ListShareStates(group_id) => share_step(group_id, ShareStatesStep::List);
+        Response::ShareStates(ShareStatesResponse::Partitions(partitions)) => partitions;
+    }
+    AlterShareStates => (Vec<(String, Vec<(i32, ErrorCode)>)>, NewStates) {
+        AlterShareStates(group_id, topics) => share_step(group_id, ShareStatesStep::Alter(topics));
+        Response::ShareStates(ShareStatesResponse::Altering(results, states)) => (results, states);
+    }
+    BeginShareStateDeletion => (Vec<NothingToDelete>, Partitions) {
+        BeginShareStateDeletion(group_id, topics) => share_step(group_id, ShareStatesStep::BeginDeletion(topics));
+        Response::ShareStates(ShareStatesResponse::Deleting(nothing, partitions)) => (nothing, partitions);
+    }
+    BeginShareGroupDeletion => Partitions {
+        BeginShareGroupDeletion(group_id) => share_step(group_id, ShareStatesStep::BeginGroupDeletion);
+        Response::ShareStates(ShareStatesResponse::Deleting(_, partitions)) => partitions;
+        Response::ShareStates(ShareStatesResponse::NotShare) => Partitions::new();
+    }
+}
+
+/// Describes the transaction with this transactional id.
+pub struct DescribeTransaction(pub String);
+
+/// Adds partitions to a transaction, or verifies that it contains them. Only a verification returns a result for each
+/// partition.
+pub struct AddOrVerifyPartitions {
+    pub add: txn::AddPartitions,
+    pub verify_only: bool,
+}
+
+type TxnResponse = txn::Response;
+
+requests! {
+    txn::Command, TxnResponse;
+    txn::InitProducerId => (i64, i16) {
+        init => txn::Command::InitProducerId(init);
+        TxnResponse::Initialized { producer_id, producer_epoch } => (producer_id, producer_epoch);
+    }
+    txn::EndTransaction => (i64, i16) {
+        end => txn::Command::EndTransaction(end);
+        TxnResponse::Ended { producer_id, producer_epoch } => (producer_id, producer_epoch);
+    }
+    txn::AddPartitions => () { add => txn::Command::AddPartitions(add); TxnResponse::Done => (); }
+    AddOrVerifyPartitions => Option<Vec<(Arc<str>, i32, ErrorCode)>> {
+        AddOrVerifyPartitions { add, verify_only } =>
+            if verify_only { txn::Command::VerifyPartitions(add) } else { txn::Command::AddPartitions(add) };
+        TxnResponse::Verified(results) => Some(results);
+        TxnResponse::Done => None;
+    }
+    DescribeTransaction => txn::Description {
+        DescribeTransaction(id) => txn::Command::Describe(id);
+        TxnResponse::Described(description) => description;
+    }
+    Arc<txn::ListTransactions> => Vec<txn::ListedTransaction> {
+        filter => txn::Command::List(filter);
+        TxnResponse::Listed(transactions) => transactions;
+    }
+}
+
+/// See [`StateOperation::Initialize`].
+pub struct InitializeState {
+    pub state_epoch: i32,
+    pub start_offset: i64,
+}
+
+/// See [`StateOperation::Read`].
+pub struct ReadState {
+    pub leader_epoch: i32,
+}
+
+pub struct DeleteState;
+pub struct SummarizeState;
+
+type StateResponse = state::Response;
+
+requests! {
+    StateOperation, StateResponse;
+    InitializeState => () {
+        InitializeState { state_epoch, start_offset } => StateOperation::Initialize { state_epoch, start_offset };
+        StateResponse::Done => ();
+    }
+    ReadState => StateRead {
+        ReadState { leader_epoch } => StateOperation::Read { leader_epoch };
+        StateResponse::State(state) => state;
+    }
+    StateChange => () { change => StateOperation::Write(change); StateResponse::Done => (); }
+    DeleteState => () { _ => StateOperation::Delete; StateResponse::Done => (); }
+    SummarizeState => StateSummary { _ => StateOperation::Summarize; StateResponse::Summary(summary) => summary; }
+}
