@@ -12,6 +12,7 @@ pub mod ids;
 pub mod limits;
 pub mod log_limit;
 pub mod page_cache;
+pub mod poison;
 pub mod process;
 pub mod retry;
 pub mod schema;

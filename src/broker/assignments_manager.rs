@@ -14,6 +14,7 @@ use ottla_kraft::ControllerLink;
 use ottla_kraft::metadata_publisher::Subscriber;
 use ottla_metadata::{Delta, Image};
 use ottla_replica::ReplicaManager;
+use ottla_supervisor::critical;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 use tracing::warn;
@@ -74,13 +75,13 @@ impl AssignmentsManager {
             return;
         }
         let (broker_id, controller) = (self.replicas.node_id(), self.controller.clone());
-        self.runtime.spawn(async move {
+        self.runtime.spawn(critical("directory assignments", async move {
             let send = || controller.assign_replicas_to_dirs(broker_id, assignments.clone());
             tokio::select! {
                 () = retry_until_accepted(send) => {}
                 () = controller.stopped() => {}
             }
-        });
+        }));
     }
 }
 

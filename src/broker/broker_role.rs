@@ -20,6 +20,7 @@ use ottla_kraft::metadata_publisher::membership::Membership;
 use ottla_replica::log_cleaner::{CleanerSettings, CleanerStats, LogCleaner};
 use ottla_replica::log_manager::{Intervals, LogManager};
 use ottla_replica::replication::Replication;
+use ottla_supervisor::critical;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -106,10 +107,10 @@ impl BrokerRole {
             Duration::from_millis(unacknowledged_max_ms),
         );
         let (lifecycle, dir_failures) = (Arc::new(lifecycle), Arc::new(dir_failures));
-        let heartbeats = tokio::spawn({
+        let heartbeats = tokio::spawn(critical("broker heartbeats", {
             let (lifecycle, dir_failures) = (lifecycle.clone(), dir_failures.clone());
             async move { lifecycle.send_heartbeats(&dir_failures).await }
-        });
+        }));
         let log_manager = LogManager::spawn(log_dirs.data.clone(), clock.clone(), intervals(config));
         let log_cleaner = config
             .bool("log.cleaner.enable")
@@ -119,7 +120,10 @@ impl BrokerRole {
             lifecycle,
             dir_failures,
             heartbeats,
-            unwritable_reports: tokio::spawn(AssignmentsManager::new(node).report_unwritable()),
+            unwritable_reports: tokio::spawn(critical(
+                "unwritable replica reports",
+                AssignmentsManager::new(node).report_unwritable(),
+            )),
             replication,
             log_manager,
             log_cleaner,
@@ -139,6 +143,7 @@ impl BrokerRole {
                 unfenced = published.wait_for(|image| membership.is_unfenced_in(image)) => unfenced.is_ok(),
                 () = controller.stopped() => false,
                 () = self.failed() => false,
+                () = ottla_supervisor::failed() => false,
             }
         });
         loop {

@@ -55,6 +55,7 @@ use ottla_replica::ReplicaManager;
 use ottla_replica::log_config::effective;
 use ottla_storage::dirs::ClusterIdentity;
 use ottla_storage::{LogDirs, StorageError};
+use ottla_supervisor::critical;
 use ottla_wire::service::Service;
 use thiserror::Error;
 use tokio::sync::oneshot;
@@ -262,15 +263,18 @@ impl Broker {
     }
 
     /// Resolves when the node can no longer work and must be closed, because its metadata log or its log directories
-    /// failed.
+    /// failed, or a background task panicked.
     pub async fn failed(&self) {
-        let stopped = self.node.controller.stopped();
-        match &self.broker_role {
-            None => stopped.await,
-            Some(role) => tokio::select! {
-                () = stopped => {}
-                () = role.failed() => {}
-            },
+        let role_failed = async {
+            match &self.broker_role {
+                Some(role) => role.failed().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            () = self.node.controller.stopped() => {}
+            () = role_failed => {}
+            () = ottla_supervisor::failed() => {}
         }
     }
 
@@ -535,7 +539,10 @@ fn coordinators(node: &Arc<Node>) -> impl Subscriber + use<> {
 /// Reloads TLS keys whose files or settings change.
 fn watch_keys(node: &Node) -> JoinHandle<()> {
     let replicas = node.replicas.clone();
-    tokio::spawn(node.tls.clone().watch(move || replicas.config()))
+    tokio::spawn(critical(
+        "key store reload",
+        node.tls.clone().watch(move || replicas.config()),
+    ))
 }
 
 /// Builds the identity that this process registers with.

@@ -9,6 +9,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use ottla_config::{Address, ConsoleSettings};
+use ottla_supervisor::critical;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -69,8 +70,10 @@ impl Console {
                 (Ok(sockets), _) => {
                     for (address, socket) in sockets {
                         addresses.push(address);
-                        self.tasks
-                            .spawn(accept(socket, scope, routes.clone(), connections.clone()));
+                        self.tasks.spawn(critical(
+                            "console acceptor",
+                            accept(socket, scope, routes.clone(), connections.clone()),
+                        ));
                     }
                 }
                 (Err(error), Scope::Console) => {

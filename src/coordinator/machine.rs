@@ -7,8 +7,8 @@
 //!
 //! ```text
 //! command ─► handle ─► Outcome { records ──► appended by the loop ──► committed ─► Replay: replay, delayed responses
-//!                                responses ──► sent at once                          Resume: the machine continues
-//!                                delayed_responses, then }         └──► failed ────► error responses; Resume: undo
+//!                                responses ──► sent at once                        Resume: the machine continues
+//!                                delayed_responses, then }       └──► failed ────► error responses; Resume: undo
 //! ```
 //!
 //! State that is derived from records only changes when the records are committed, so a failed append has no effect on

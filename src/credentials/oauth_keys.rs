@@ -13,6 +13,7 @@ use ottla_config::SettingError;
 use ottla_config::sasl::oauth::{KeyLocation, KeySource};
 use ottla_peers::http_client::{HttpClient, HttpError};
 use ottla_security::oauth::keys::KeySet;
+use ottla_supervisor::critical;
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
@@ -80,7 +81,10 @@ impl WebKeys {
     fn follow(provider: HttpClient, source: KeySource) -> Self {
         let (sender, keys) = watch::channel(None);
         let is_key_missing = Arc::new(Notify::new());
-        let task = tokio::spawn(refresh(provider, source, sender, is_key_missing.clone()));
+        let task = tokio::spawn(critical(
+            "JWKS refresh",
+            refresh(provider, source, sender, is_key_missing.clone()),
+        ));
         Self {
             keys,
             is_key_missing,

@@ -17,6 +17,7 @@ use ottla_metadata::{Controller, Image, Outcome, Problem};
 pub use ottla_peers::Client;
 use ottla_peers::active_controller::{ActiveController, Leader};
 use ottla_peers::{NodeApiVersions, PeerSettings};
+use ottla_supervisor::critical;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
@@ -144,7 +145,7 @@ impl Controllers {
             return Err(ErrorCode::NotController);
         }
         let (this, (reply_to, response)) = (self.clone(), oneshot::channel());
-        tokio::spawn(async move {
+        tokio::spawn(critical("topic creation", async move {
             let creation = this
                 .requests
                 .create_topics(&topics, client.as_ref(), ANSWER_WAIT_MAX);
@@ -159,7 +160,7 @@ impl Controllers {
             // The client repeats its request, and then gets the topics or the error.
             let _ = creation.await;
             this.overdue_creations.fetch_sub(1, Ordering::Relaxed);
-        });
+        }));
         response.await.unwrap_or(Err(ErrorCode::NotController))
     }
 

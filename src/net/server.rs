@@ -8,6 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use ottla_config::Listener;
 use ottla_security::tls::Identity;
+use ottla_supervisor::critical;
 use ottla_wire::service::{ConnectionInfo, Service};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use thiserror::Error;
@@ -152,7 +153,7 @@ impl Server {
                 service: service.clone(),
                 stop: self.stop.subscribe(),
             };
-            self.tasks.spawn(acceptor.run(socket));
+            self.tasks.spawn(critical("acceptor", acceptor.run(socket)));
         }
         Ok(())
     }

@@ -23,6 +23,7 @@ use super::{Admission, NetLimits, Server};
 
 mod listeners;
 mod memory;
+mod panics;
 mod shutdown;
 
 const SHORT: Duration = Duration::from_millis(150);
@@ -70,6 +71,7 @@ impl Service for Words {
                     Reply::later(response)
                 }
             }
+            b"panic" => panic!("on purpose"),
             b"finish" => {
                 let finished = self.finished.clone();
                 Reply::later(async move {

@@ -14,6 +14,7 @@ use ottla_base::Clock;
 use ottla_config::Settings;
 use ottla_storage::LogDirs;
 use ottla_storage::cleaner::{self, CleanerMemory, CleanerThrottle};
+use ottla_supervisor::critical;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -90,7 +91,10 @@ impl LogCleaner {
             metrics: CleanerMetrics::default(),
             is_stopping: AtomicBool::new(false),
         });
-        let task = tokio::spawn(manage_threads(Arc::clone(&shared), stopped));
+        let task = tokio::spawn(critical(
+            "log cleaner",
+            manage_threads(Arc::clone(&shared), stopped),
+        ));
         Self { stop, task, shared }
     }
 
@@ -116,7 +120,10 @@ async fn manage_threads(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
         let settings = (shared.settings)();
         shared.metrics.configured_threads(settings.threads);
         for number in workers.len()..settings.threads {
-            workers.spawn(run_thread(Arc::clone(&shared), number, stopped.clone()));
+            workers.spawn(critical(
+                "log cleaner thread",
+                run_thread(Arc::clone(&shared), number, stopped.clone()),
+            ));
         }
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(settings.backoff_ms)) => {}

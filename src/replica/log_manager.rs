@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use ottla_base::Clock;
 use ottla_storage::dirs::LogDir;
 use ottla_storage::{Log, LogDirs, StorageError};
+use ottla_supervisor::{critical, critical_blocking};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
@@ -59,7 +60,10 @@ impl LogManager {
             .zip(deferred_io_due)
             .map(|(dir, deferred_io_due)| {
                 let rounds = JobSchedule::new(dirs.clone(), dir.clone(), clock.clone(), intervals);
-                tokio::spawn(run(rounds, deferred_io_due, stopped.clone()))
+                tokio::spawn(critical(
+                    "log manager",
+                    run(rounds, deferred_io_due, stopped.clone()),
+                ))
             });
         let tasks = tasks.collect();
         Self { stop, tasks }
@@ -85,10 +89,10 @@ async fn run(mut rounds: JobSchedule, deferred_io_due: Arc<Notify>, mut stopped:
             () = deferred_io_due.notified() => {}
             _ = stopped.changed() => return,
         }
-        let round = tokio::task::spawn_blocking(move || {
+        let round = tokio::task::spawn_blocking(critical_blocking("log manager", move || {
             rounds.run_due_jobs();
             rounds
-        });
+        }));
         match round.await {
             Ok(back) => rounds = back,
             Err(error) => {

@@ -42,18 +42,18 @@ pub fn handle(ctx: &Ctx, request: StreamsGroupHeartbeatRequest) -> Reply<Streams
     let ctx = ctx.clone();
     Reply::later(async move {
         match result.await {
-            Ok(Ok(mut result)) => {
-                let missing = std::mem::take(&mut result.missing_topics);
+            Ok(Ok(mut accepted)) => {
+                let missing = std::mem::take(&mut accepted.missing_topics);
                 if let Some(problem) = create_missing(&ctx, missing).await {
-                    explain(&mut result.status, &problem);
+                    explain(&mut accepted.status, &problem);
                 }
                 if ctx.api_version == 0 {
                     // This status code was added in version 1.
-                    result
+                    accepted
                         .status
                         .retain(|status| status.code != StreamsStatusCode::MissingClientTags);
                 }
-                response(member_id, *result)
+                response(member_id, *accepted)
             }
             Ok(Err(refusal)) => failed(refusal.error, Some(refusal.message)),
             Err(error) => failed(error, None),
@@ -271,24 +271,24 @@ fn explain(status: &mut [StreamsStatus], problem: &str) {
     }
 }
 
-fn response(member_id: String, result: StreamsHeartbeatResponse) -> StreamsGroupHeartbeatResponse {
+fn response(member_id: String, accepted: StreamsHeartbeatResponse) -> StreamsGroupHeartbeatResponse {
     let status = |status: StreamsStatus| Status {
         status_code: status.code as i8,
         status_detail: shortened(status.detail),
     };
-    let tasks = result.tasks.as_ref();
-    let endpoints = result.endpoints;
+    let tasks = accepted.tasks.as_ref();
+    let endpoints = accepted.endpoints;
     StreamsGroupHeartbeatResponse {
         member_id,
-        member_epoch: result.member_epoch,
-        heartbeat_interval_ms: result.heartbeat_interval_ms,
-        task_offset_interval_ms: result.task_offset_interval_ms,
-        acceptable_recovery_lag: result.acceptable_recovery_lag,
-        status: Some(result.status.into_iter().map(status).collect()),
+        member_epoch: accepted.member_epoch,
+        heartbeat_interval_ms: accepted.heartbeat_interval_ms,
+        task_offset_interval_ms: accepted.task_offset_interval_ms,
+        acceptable_recovery_lag: accepted.acceptable_recovery_lag,
+        status: Some(accepted.status.into_iter().map(status).collect()),
         active_tasks: tasks.map(|tasks| task_ids(&tasks.active)),
         standby_tasks: tasks.map(|tasks| task_ids(&tasks.standby)),
         warmup_tasks: tasks.map(|tasks| task_ids(&tasks.warmup)),
-        endpoint_information_epoch: result.endpoint_epoch,
+        endpoint_information_epoch: accepted.endpoint_epoch,
         partitions_by_user_endpoint: endpoints.map(|all| all.into_iter().map(endpoint).collect()),
         ..StreamsGroupHeartbeatResponse::default()
     }

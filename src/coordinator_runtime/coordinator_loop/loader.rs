@@ -41,6 +41,9 @@ pub(super) enum LoadError {
     Short(i64),
     #[error("loading was cancelled")]
     Stopped,
+    /// The replay panicked, or the runtime is shutting down.
+    #[error(transparent)]
+    Task(tokio::task::JoinError),
 }
 
 #[derive(Debug, Default)]

@@ -37,10 +37,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use ottla_base::retry::Backoff;
 use ottla_base::{Clock, ErrorCode};
 use ottla_coordinator::{Machine, Now, Token};
 use ottla_storage::batch::Codec;
+use ottla_supervisor::critical;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::{error, info, warn};
@@ -114,6 +116,11 @@ const ACTIVE: u8 = 1;
 /// The log could not be read, or this node no longer leads the partition. Clients have to look up the coordinator
 /// again.
 const CLOSED: u8 = 2;
+/// The task has panicked. A new shard replaces this one after [`RELOAD_DELAY`].
+const PANICKED: u8 = 3;
+
+/// Limits the rate of reloads if the same command or timer panics each time.
+const RELOAD_DELAY: Duration = Duration::from_secs(1);
 
 impl Phase {
     fn get(&self) -> u8 {
@@ -127,6 +134,13 @@ impl Phase {
             .is_ok()
     }
 
+    /// A shard that is already closed stays closed.
+    fn set_panicked(&self) {
+        let _ = self
+            .now
+            .compare_exchange(ACTIVE, PANICKED, Ordering::AcqRel, Ordering::Acquire);
+    }
+
     fn close(&self) {
         self.now.store(CLOSED, Ordering::Release);
         self.closed.notify_one();
@@ -135,12 +149,13 @@ impl Phase {
 
 impl<M: Machine> ShardHandle<M> {
     /// Loads the partition and serves it until the handle is [closed](Self::close). `new_machine` returns an empty
-    /// machine for each attempt to load it.
+    /// machine for each attempt to load it. If the shard panics, it calls `reload`, which must replace it.
     pub fn open(
         new_machine: impl Fn() -> M + Send + Sync + 'static,
         log: impl CoordinatorLog,
         options: LoopOptions,
         runtime: &tokio::runtime::Handle,
+        reload: impl FnOnce() + Send + 'static,
     ) -> Self {
         let (sender, mut commands) = mpsc::unbounded_channel();
         let phase = Arc::new(Phase::default());
@@ -151,13 +166,15 @@ impl<M: Machine> ShardHandle<M> {
             committed: committed.clone(),
         };
         let log = Arc::new(log);
+        let reload = reload_after_panic(phase.clone(), reload);
         if log.start_offset() == log.end_offset() && phase.activate() {
             // An empty log does not need to be loaded. This is common, because the first request to a coordinator
             // creates the topic and then waits for the coordinator.
-            runtime.spawn(Task::new(new_machine(), log, options, commands, phase).run());
+            let task = Task::new(new_machine(), log, options, commands, phase);
+            runtime.spawn(critical("coordinator", task.run().then(|()| reload)));
             return handle;
         }
-        runtime.spawn(async move {
+        let task = async move {
             let name = options.name.clone();
             // Only this task appends to the log, so the log does not grow while it is loaded.
             let end = log.end_offset();
@@ -182,7 +199,8 @@ impl<M: Machine> ShardHandle<M> {
                     drain(&mut commands).await;
                 }
             }
-        });
+        };
+        runtime.spawn(critical("coordinator", task.then(|()| reload)));
         handle
     }
 
@@ -281,6 +299,10 @@ impl<M: Machine> ShardHandle<M> {
         self.phase.get() == CLOSED
     }
 
+    fn has_panicked(&self) -> bool {
+        self.phase.get() == PANICKED
+    }
+
     /// Closes the shard when this node no longer leads the partition: waiting callers get an error, and the task ends.
     pub fn close(&self) {
         self.phase.close();
@@ -291,7 +313,7 @@ impl<M: Machine> ShardHandle<M> {
         queued: impl FnOnce(oneshot::Sender<R>) -> Queued<M>,
     ) -> Result<oneshot::Receiver<R>, ErrorCode> {
         match self.phase.get() {
-            LOADING => return Err(ErrorCode::CoordinatorLoadInProgress),
+            LOADING | PANICKED => return Err(ErrorCode::CoordinatorLoadInProgress),
             ACTIVE => {}
             _ => return Err(ErrorCode::NotCoordinator),
         }
@@ -300,6 +322,13 @@ impl<M: Machine> ShardHandle<M> {
             .send(queued(sender))
             .map_err(|_| ErrorCode::NotCoordinator)?;
         Ok(response)
+    }
+}
+
+async fn reload_after_panic(phase: Arc<Phase>, reload: impl FnOnce()) {
+    if phase.get() == PANICKED {
+        tokio::time::sleep(RELOAD_DELAY).await;
+        reload();
     }
 }
 
@@ -337,8 +366,8 @@ impl<M: Machine> CommittedState<M> {
             wall_ms: self.clock.now_ms(),
             uptime_ms: 0,
         };
-        let answered = self.machine.handle(command, Token(0), now).responses.pop();
-        let (_, response) = answered.ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+        let first = self.machine.handle(command, Token(0), now).responses.pop();
+        let (_, response) = first.ok_or(ErrorCode::CoordinatorLoadInProgress)?;
         let (sender, receiver) = oneshot::channel();
         // The receiver exists.
         let _ = sender.send(response);
@@ -404,7 +433,7 @@ async fn load<M: Machine>(
 ) -> Result<M, loader::LoadError> {
     let (name, started) = (options.name.clone(), Instant::now());
     let loading = tokio::task::spawn_blocking(move || loader::load(&*new_machine, &*log, end, &options));
-    let (machine, summary) = loading.await.map_err(|_| loader::LoadError::Stopped)??;
+    let (machine, summary) = loading.await.map_err(loader::LoadError::Task)??;
     info!(
         partition = %name,
         records = summary.records,

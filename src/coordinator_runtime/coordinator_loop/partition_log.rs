@@ -8,6 +8,7 @@ use ottla_replica::purgatory::Registration;
 use ottla_replica::{Acks, NO_EPOCH, Partition, ReplicaError};
 use ottla_storage::batch::ValidBatch;
 use ottla_storage::{AppendOrigin, ReadBound, ReadError, ReadOptions};
+use ottla_supervisor::critical;
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -95,11 +96,11 @@ impl CoordinatorLog for PartitionLog {
             // Sync in the background: the high watermark advances after the sync, which wakes the loop.
             let partition = self.partition.clone();
             let first_offset = info.first_offset;
-            self.runtime.spawn(async move {
+            self.runtime.spawn(critical("coordinator log sync", async move {
                 if let Err(error) = partition.sync_if_required(&info).await {
                     warn!(partition = %partition.name(), %error, "failed to sync coordinator records");
                 }
-            });
+            }));
             return Ok(first_offset);
         }
         Ok(info.first_offset)

@@ -28,6 +28,7 @@ pub struct Shards<M: Machine> {
 
 struct Led<M: Machine> {
     topic_id: Uuid,
+    partition: Arc<Partition>,
     leader_epoch: i32,
     handle: ShardHandle<M>,
 }
@@ -121,11 +122,19 @@ impl<M: Machine> Shards<M> {
             let local = leads.and_then(|_| replicas.by_name(self.topic, *index));
             match (leads, local) {
                 (Some(state), Some(partition)) => {
-                    let leader_epoch = state.leader_epoch;
-                    self.lead(*index, topic.id, leader_epoch, || open(partition, leader_epoch));
+                    self.lead(*index, topic.id, partition, state.leader_epoch, &open);
                 }
                 _ => self.resign(*index),
             }
+        }
+    }
+
+    /// Replaces a shard that has panicked with a new one, unless the leadership has changed meanwhile.
+    pub fn reload(&self, index: i32, open: impl FnOnce(Arc<Partition>, i32) -> ShardHandle<M>) {
+        if let Some(shard) = self.shards.write().get_mut(&index)
+            && shard.handle.has_panicked()
+        {
+            shard.handle = open(shard.partition.clone(), shard.leader_epoch);
         }
     }
 
@@ -136,7 +145,14 @@ impl<M: Machine> Shards<M> {
         }
     }
 
-    fn lead(&self, index: i32, topic_id: Uuid, leader_epoch: i32, open: impl FnOnce() -> ShardHandle<M>) {
+    fn lead(
+        &self,
+        index: i32,
+        topic_id: Uuid,
+        partition: Arc<Partition>,
+        leader_epoch: i32,
+        open: impl FnOnce(Arc<Partition>, i32) -> ShardHandle<M>,
+    ) {
         let mut shards = self.shards.write();
         if let Some(shard) = shards.get_mut(&index) {
             let is_stale = leader_epoch < shard.leader_epoch;
@@ -156,7 +172,8 @@ impl<M: Machine> Shards<M> {
         let led = Led {
             topic_id,
             leader_epoch,
-            handle: open(),
+            handle: open(partition.clone(), leader_epoch),
+            partition,
         };
         shards.insert(index, led);
     }

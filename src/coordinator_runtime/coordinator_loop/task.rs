@@ -2,9 +2,11 @@
 //! committed.
 
 use std::collections::{HashMap, VecDeque};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use ottla_base::ErrorCode;
 use ottla_coordinator::{AfterCommit, Machine, Now, Outcome, Token};
 use ottla_replica::scheduler::{release_lifo_slot, run_blocking};
@@ -13,6 +15,7 @@ use ottla_storage::batch::control::EndTxn;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::yield_now;
 use tokio::time::Instant;
+use tracing::error;
 
 use super::batches::{self, Refused, Unit};
 use super::pending_commands::PendingCommands;
@@ -117,7 +120,20 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
+    /// Serves the shard until it is closed or panics, and then fails the pending commands.
     pub(super) async fn run(mut self) {
+        if AssertUnwindSafe(self.serve()).catch_unwind().await.is_err() {
+            self.phase.set_panicked();
+            error!(partition = %self.options.name, "coordinator panicked; reloading it from its log");
+        }
+        for (_, sender) in self.waiting.drain() {
+            let _ = sender.send(M::failure(ErrorCode::NotCoordinator));
+        }
+        self.held.clear();
+        drain(&mut self.commands).await;
+    }
+
+    async fn serve(&mut self) {
         let outcome = self.machine.loaded(self.now());
         self.apply_outcome(outcome);
         self.append_and_complete().await;
@@ -125,7 +141,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             self.wait().await;
             self.round().await;
         }
-        self.unload().await;
+        for (token, response) in self.machine.unloaded() {
+            self.respond(token, response);
+        }
     }
 
     async fn wait(&mut self) {
@@ -467,17 +485,6 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 self.respond(token, M::failure(client_error(ErrorCode::RequestTimedOut)));
             }
         }
-    }
-
-    async fn unload(&mut self) {
-        for (token, response) in self.machine.unloaded() {
-            self.respond(token, response);
-        }
-        for (_, sender) in self.waiting.drain() {
-            let _ = sender.send(M::failure(ErrorCode::NotCoordinator));
-        }
-        self.held.clear();
-        drain(&mut self.commands).await;
     }
 
     fn respond(&mut self, token: Token, response: M::Response) {

@@ -141,6 +141,7 @@ fn open(log: &MemoryLog) -> Shard {
         log.clone(),
         options,
         &tokio::runtime::Handle::current(),
+        || {},
     )
 }
 

@@ -20,6 +20,7 @@ use ottla_coordinator::request::Request;
 use ottla_coordinator::{Command, GroupConfig, GroupShard, Response};
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
+use ottla_supervisor::critical;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -55,9 +56,10 @@ impl GroupCoordinator {
             runtime,
             known: Mutex::default(),
         });
-        coordinator
-            .runtime
-            .spawn(expire_regularly(Arc::downgrade(&coordinator), interval));
+        coordinator.runtime.spawn(critical(
+            "offset expiration",
+            expire_regularly(Arc::downgrade(&coordinator), interval),
+        ));
         coordinator
     }
 
@@ -122,7 +124,7 @@ impl GroupCoordinator {
     /// Loads the partitions that this node now leads, unloads the others, deletes the offsets of
     /// deleted topics, and sends topic and setting changes to the groups. Runs after the replica manager has applied
     /// the same change.
-    pub fn apply(&self, image: &Image, delta: &Delta, replicas: &ReplicaManager) {
+    pub fn apply(self: &Arc<Self>, image: &Image, delta: &Delta, replicas: &ReplicaManager) {
         let deleted: Vec<(Uuid, String)> = delta
             .deleted_topics
             .values()
@@ -148,7 +150,13 @@ impl GroupCoordinator {
         self.shards.close();
     }
 
-    fn open(&self, partition: Arc<Partition>, known: &MetadataView) -> ShardHandle<GroupShard> {
+    fn reload(self: &Arc<Self>, index: i32) {
+        let known = self.known.lock();
+        self.shards
+            .reload(index, |partition, _| self.open(partition, &known));
+    }
+
+    fn open(self: &Arc<Self>, partition: Arc<Partition>, known: &MetadataView) -> ShardHandle<GroupShard> {
         let index = partition.name().partition;
         let options = LoopOptions {
             name: partition.name().to_string().into(),
@@ -157,6 +165,12 @@ impl GroupCoordinator {
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
         };
+        let coordinator = Arc::downgrade(self);
+        let reload = move || {
+            if let Some(coordinator) = coordinator.upgrade() {
+                coordinator.reload(index);
+            }
+        };
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
         let config = GroupConfig {
             managed: known.managed.clone(),
@@ -164,7 +178,7 @@ impl GroupCoordinator {
         };
         let config = Arc::new(config);
         let new_machine = move || GroupShard::new(config.clone());
-        let handle = ShardHandle::open(new_machine, log, options, &self.runtime);
+        let handle = ShardHandle::open(new_machine, log, options, &self.runtime, reload);
         // No other caller can access the shard yet, so the metadata comes before all other commands.
         for command in known.full_state(|group| self.partition_for(group) == index) {
             handle.notify(command);
@@ -173,7 +187,7 @@ impl GroupCoordinator {
             shard: handle.clone(),
             threads: self.regex_threads.clone(),
         };
-        self.runtime.spawn(worker.run());
+        self.runtime.spawn(critical("regex worker", worker.run()));
         handle
     }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use ottla_coordinator::consumer::regex::{RegexResolution, ResolvedRegexes};
 use ottla_coordinator::{Command, GroupShard, Response};
+use ottla_supervisor::critical;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
@@ -28,7 +29,7 @@ impl RegexWorker {
             self.shard.submit_after_load(Command::NextResolutions).await
         {
             for resolution in resolutions {
-                tokio::spawn(self.clone().resolve(resolution));
+                tokio::spawn(critical("regex resolution", self.clone().resolve(resolution)));
             }
         }
     }

@@ -1,9 +1,10 @@
 //! Tests of the coordinator on real partitions: loading after becoming leader, and unloading.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ottla_base::{ErrorCode, ManualClock, Uuid};
+use ottla_base::{Clock, ErrorCode, Uuid};
 use ottla_coordinator::command::*;
 use ottla_coordinator::{Command, GroupConfig, Response};
 use ottla_metadata::Delta;
@@ -17,8 +18,26 @@ use super::{GroupCoordinator, GroupOptions};
 
 const OTHER_TOPIC: Uuid = Uuid::from_u128(0x77);
 
+/// A stopped clock, through which a test makes a shard panic.
+#[derive(Default)]
+struct TestClock {
+    panics_once: AtomicBool,
+}
+
+impl Clock for TestClock {
+    fn now_ms(&self) -> i64 {
+        assert!(!self.panics_once.swap(false, Ordering::SeqCst), "on purpose");
+        1_000
+    }
+
+    fn monotonic_ms(&self) -> i64 {
+        0
+    }
+}
+
 struct Fixture {
     node: TestNode,
+    clock: Arc<TestClock>,
     groups: Arc<GroupCoordinator>,
 }
 
@@ -38,8 +57,9 @@ impl Fixture {
             expiry_interval: Duration::from_secs(600),
             background_threads: 1,
         };
-        let groups = GroupCoordinator::new(options, Arc::new(ManualClock::at(1_000)), Handle::current());
-        Self { node, groups }
+        let clock = Arc::new(TestClock::default());
+        let groups = GroupCoordinator::new(options, clock.clone(), Handle::current());
+        Self { node, clock, groups }
     }
 
     fn with_topic(partitions: usize) -> Self {
@@ -196,4 +216,21 @@ async fn deleting_the_offsets_topic_removes_all_groups() {
         fixture.fetch("g").await,
         Response::Failed(ErrorCode::NotCoordinator)
     );
+}
+
+#[tokio::test]
+async fn a_shard_that_panics_is_reloaded_from_its_log() {
+    let fixture = Fixture::with_topic(1);
+    fixture.commit("g", "t", Uuid::nil(), 7).await;
+    let panicked = fixture.groups.shards.get(0).unwrap();
+    fixture.clock.panics_once.store(true, Ordering::SeqCst);
+    let failed = fixture.commit("g", "t", Uuid::nil(), 8).await;
+    assert_eq!(failed, Response::Failed(ErrorCode::NotCoordinator));
+    assert_eq!(
+        panicked.submit(Command::CountOffsets).await,
+        Response::Failed(ErrorCode::CoordinatorLoadInProgress)
+    );
+    assert_eq!(fixture.offset("g").await, Some(7));
+    fixture.commit("g", "t", Uuid::nil(), 9).await;
+    assert_eq!(fixture.offset("g").await, Some(9));
 }

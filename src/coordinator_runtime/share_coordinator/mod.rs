@@ -24,6 +24,7 @@ use ottla_coordinator::{ShareStateConfig, ShareStateShard};
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
 use ottla_storage::batch::Codec;
+use ottla_supervisor::critical;
 use tokio::runtime::Handle;
 use tracing::{debug, warn};
 
@@ -96,8 +97,12 @@ impl ShareCoordinator {
             replicas,
         });
         let (refreshed, pruned) = (Arc::downgrade(&coordinator), Arc::downgrade(&coordinator));
-        coordinator.runtime.spawn(refresh_regularly(refreshed));
-        coordinator.runtime.spawn(prune_regularly(pruned));
+        coordinator
+            .runtime
+            .spawn(critical("share state snapshots", refresh_regularly(refreshed)));
+        coordinator
+            .runtime
+            .spawn(critical("share state pruning", prune_regularly(pruned)));
         coordinator
     }
 
@@ -139,7 +144,7 @@ impl ShareCoordinator {
 
     /// Applies metadata changes: changed leaders and deleted topics. Runs after the replica manager has applied the
     /// same change.
-    pub fn apply(&self, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {
+    pub fn apply(self: &Arc<Self>, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {
         self.image.store(image.clone());
         let deleted: BTreeSet<Uuid> = delta.deleted_topics.keys().copied().collect();
         if !deleted.is_empty() {
@@ -155,7 +160,11 @@ impl ShareCoordinator {
         self.shards.close();
     }
 
-    fn open(&self, partition: Arc<Partition>) -> ShardHandle<ShareStateShard> {
+    fn reload(self: &Arc<Self>, index: i32) {
+        self.shards.reload(index, |partition, _| self.open(partition));
+    }
+
+    fn open(self: &Arc<Self>, partition: Arc<Partition>) -> ShardHandle<ShareStateShard> {
         let options = LoopOptions {
             name: partition.name().to_string().into(),
             clock: self.clock.clone(),
@@ -163,10 +172,17 @@ impl ShareCoordinator {
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
         };
+        let index = partition.name().partition;
+        let coordinator = Arc::downgrade(self);
+        let reload = move || {
+            if let Some(coordinator) = coordinator.upgrade() {
+                coordinator.reload(index);
+            }
+        };
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
         let config = self.options.states.clone();
         let new_machine = move || ShareStateShard::new(config.clone());
-        ShardHandle::open(new_machine, log, options, &self.runtime)
+        ShardHandle::open(new_machine, log, options, &self.runtime, reload)
     }
 
     /// Deletes obsolete records. The topic is not compacted and would otherwise grow forever.

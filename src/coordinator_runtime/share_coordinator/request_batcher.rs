@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_coordinator::share_state::command::{Response, StateOperation};
+use ottla_supervisor::critical;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -65,7 +66,7 @@ impl RequestBatcher {
             Entry::Occupied(mut waiting) => waiting.get_mut().push(batched),
             Entry::Vacant(entry) => {
                 entry.insert(vec![batched]);
-                tokio::spawn(self.clone().serve(line, send));
+                tokio::spawn(critical("share state requests", self.clone().serve(line, send)));
             }
         }
         // Operations are dropped only when the node is being stopped.

@@ -31,6 +31,7 @@ use ottla_metadata::features::TRANSACTION_VERSION;
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
 use ottla_storage::batch::Codec;
+use ottla_supervisor::critical;
 use tokio::runtime::Handle;
 
 use super::coordinator_loop::partition_log::PartitionLog;
@@ -110,9 +111,10 @@ impl TransactionCoordinator {
             image: Arc::new(ArcSwap::from_pointee(Image::empty())),
             version: AtomicI16::new(0),
         });
-        coordinator
-            .runtime
-            .spawn(expire_regularly(Arc::downgrade(&coordinator), interval));
+        coordinator.runtime.spawn(critical(
+            "transactional id expiration",
+            expire_regularly(Arc::downgrade(&coordinator), interval),
+        ));
         coordinator
     }
 
@@ -198,7 +200,7 @@ impl TransactionCoordinator {
 
     /// Applies metadata changes: changed leaders and the finalized transaction version. Runs after the replica
     /// manager has applied the same change.
-    pub fn apply(&self, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {
+    pub fn apply(self: &Arc<Self>, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {
         self.image.store(image.clone());
         let version = image.features.level(TRANSACTION_VERSION);
         if self.version.swap(version, Ordering::Relaxed) != version {
@@ -221,8 +223,14 @@ impl TransactionCoordinator {
         self.shards.close();
     }
 
+    fn reload(self: &Arc<Self>, index: i32) {
+        self.shards.reload(index, |partition, leader_epoch| {
+            self.open(partition, leader_epoch, self.version.load(Ordering::Relaxed))
+        });
+    }
+
     fn open(
-        &self,
+        self: &Arc<Self>,
         partition: Arc<Partition>,
         leader_epoch: i32,
         version: i16,
@@ -240,15 +248,22 @@ impl TransactionCoordinator {
         let config = self.options.transactions.clone();
         let new_machine =
             move || TransactionShard::new(config.clone(), leader_epoch, version).replicated(is_replicated);
+        let index = partition.name().partition;
+        let coordinator = Arc::downgrade(self);
+        let reload = move || {
+            if let Some(coordinator) = coordinator.upgrade() {
+                coordinator.reload(index);
+            }
+        };
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
-        let handle = ShardHandle::open(new_machine, log, options, &self.runtime);
+        let handle = ShardHandle::open(new_machine, log, options, &self.runtime, reload);
         let worker = Worker {
             shard: handle.clone(),
             producer_ids: self.producer_ids.clone(),
             markers: self.markers.clone(),
             image: self.image.clone(),
         };
-        self.runtime.spawn(worker.run());
+        self.runtime.spawn(critical("transaction worker", worker.run()));
         handle
     }
 }

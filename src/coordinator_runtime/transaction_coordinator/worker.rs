@@ -7,6 +7,7 @@ use ottla_coordinator::transaction::command::{Markers, MarkersWritten, Work};
 use ottla_coordinator::transaction::{Command, Response, TransactionShard};
 use ottla_kraft::producer_ids::ProducerIds;
 use ottla_metadata::Image;
+use ottla_supervisor::critical;
 
 use super::markers::MarkerSender;
 use crate::coordinator_loop::ShardHandle;
@@ -25,12 +26,12 @@ impl Worker {
         while let Response::Work(work) = self.shard.submit_after_load(Command::NextWork).await {
             for work in work {
                 // Work items run concurrently, so a partition that does not respond delays only its own transactions.
-                tokio::spawn(self.clone().act(work));
+                tokio::spawn(critical("transaction work", self.clone().execute(work)));
             }
         }
     }
 
-    async fn act(self, work: Work) {
+    async fn execute(self, work: Work) {
         let done = match work {
             Work::WriteMarkers(markers) => Command::MarkersWritten(self.write(markers).await),
             Work::FetchProducerId(id) => Command::ProducerIdFetched(id, self.producer_ids.next().await),

@@ -14,6 +14,7 @@ use ottla_peers::PeerError;
 use ottla_peers::active_controller::ActiveController;
 use ottla_peers::failure_log::{FailureLog, explain};
 use ottla_peers::fetch::{Fetched, FetchedPartition};
+use ottla_supervisor::{critical, critical_blocking};
 use tracing::{debug, info, warn};
 
 use super::events::Event;
@@ -126,12 +127,12 @@ impl QuorumMember {
         let request = fetcher.next_request(&self.metadata, epoch, &mut self.following.leader_check);
         let (generation, events) = (self.following.generation, self.events.clone());
         self.following.is_pending = true;
-        self.options.runtime.spawn(async move {
+        self.options.runtime.spawn(critical("metadata fetch", async move {
             let response = peer.fetch(&request, fetcher.limit()).await;
             let followed = FetchOutcome::Fetched(generation, address, response);
             // If the controller has stopped, the result is not needed.
             let _ = events.send(Event::Followed(followed)).await;
-        });
+        }));
     }
 
     fn report_first_election(&mut self) {
@@ -337,15 +338,17 @@ impl QuorumMember {
         self.following.is_pending = true;
         let runtime = self.options.runtime.clone();
         // Writes to the disk, which must not block a thread that handles requests.
-        self.options.runtime.spawn_blocking(move || {
-            runtime.block_on(async {
-                let on_piece =
-                    || drop(events.try_send(Event::Followed(FetchOutcome::SnapshotPiece(generation))));
-                let fetched = fetcher.fetch_snapshot(&peer, epoch, id, &path, on_piece);
-                let followed = FetchOutcome::Snapshot(generation, id, fetched.await);
-                let _ = events.send(Event::Followed(followed)).await;
-            });
-        });
+        self.options
+            .runtime
+            .spawn_blocking(critical_blocking("metadata snapshot fetch", move || {
+                runtime.block_on(async {
+                    let on_piece =
+                        || drop(events.try_send(Event::Followed(FetchOutcome::SnapshotPiece(generation))));
+                    let fetched = fetcher.fetch_snapshot(&peer, epoch, id, &path, on_piece);
+                    let followed = FetchOutcome::Snapshot(generation, id, fetched.await);
+                    let _ = events.send(Event::Followed(followed)).await;
+                });
+            }));
     }
 
     fn install_snapshot(
@@ -409,11 +412,13 @@ impl QuorumMember {
         let controller = ActiveController::new(self.leader.subscribe(), settings.clone());
         let (registration, events) = (self.registration.clone(), self.events.clone());
         self.following.is_registering = true;
-        self.options.runtime.spawn(async move {
-            let registered = controller.register_controller(&registration, REGISTRATION_WAIT_MAX);
-            let followed = FetchOutcome::Registered(registered.await);
-            let _ = events.send(Event::Followed(followed)).await;
-        });
+        self.options
+            .runtime
+            .spawn(critical("controller registration", async move {
+                let registered = controller.register_controller(&registration, REGISTRATION_WAIT_MAX);
+                let followed = FetchOutcome::Registered(registered.await);
+                let _ = events.send(Event::Followed(followed)).await;
+            }));
     }
 }
 

@@ -41,6 +41,7 @@ use ottla_metadata::image::{Endpoint, Voter};
 use ottla_metadata::raft::{LeaderAnnouncement, PartitionResponse, ReplicaKey, VoteRequest};
 use ottla_metadata::{Controller, Image, Outcome, Problem, Record};
 use ottla_storage::Log;
+use ottla_supervisor::critical;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -383,8 +384,14 @@ impl ControllerLoop {
         };
         // A broker that has never been reached is never suspected.
         if fences_early {
-            runtime.spawn(ended_brokers::reach_new_brokers(handle.clone(), own_id));
-            runtime.spawn(ended_brokers::check_after_elections(handle.clone(), own_id));
+            runtime.spawn(critical(
+                "early fencing",
+                ended_brokers::reach_new_brokers(handle.clone(), own_id),
+            ));
+            runtime.spawn(critical(
+                "early fencing",
+                ended_brokers::check_after_elections(handle.clone(), own_id),
+            ));
         }
         let this = Self {
             member,

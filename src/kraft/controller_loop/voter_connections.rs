@@ -10,6 +10,7 @@ use ottla_metadata::features::KRAFT_VERSION;
 use ottla_metadata::raft::{Call, ReplicaKey, Response};
 use ottla_peers::Peer;
 use ottla_peers::quorum::Caller;
+use ottla_supervisor::critical;
 use tokio::sync::mpsc;
 
 use super::events::Event;
@@ -41,11 +42,11 @@ impl VoterConnections {
             key: election::own_key(options),
             endpoints: election::endpoints(options),
         };
-        options.runtime.spawn(async move {
+        options.runtime.spawn(critical("quorum request", async move {
             let response = peer.call_voter(&me, &call, limit).await;
             // If the controller has stopped, the result is not needed.
             let _ = events.send(Event::Answered(call, response)).await;
-        });
+        }));
     }
 
     /// Requests the `kraft.version` levels that a prospective voter supports.
@@ -60,10 +61,10 @@ impl VoterConnections {
             return;
         };
         let (events, limit) = (events.clone(), limit(options));
-        options.runtime.spawn(async move {
+        options.runtime.spawn(critical("quorum request", async move {
             let levels = peer.feature_levels(KRAFT_VERSION, limit).await;
             let _ = events.send(Event::Levels(key, levels)).await;
-        });
+        }));
     }
 
     fn voter(&mut self, options: &Options, address: &Address) -> Option<Arc<Peer>> {

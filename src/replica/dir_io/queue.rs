@@ -128,6 +128,7 @@ impl Queue {
         drop(state);
         for job in ready {
             *self.last_progress.lock() = Instant::now();
+            // A job that panics while it changes a log has taken the directory offline.
             if catch_unwind(AssertUnwindSafe(|| job.run())).is_err() {
                 tracing::error!(thread = %self.thread_name, "log directory write panicked");
             }

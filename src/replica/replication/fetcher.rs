@@ -18,6 +18,7 @@ use ottla_peers::PeerError;
 use ottla_peers::failure_log::FailureLog;
 use ottla_peers::fetch::{Fetch, Fetched, FetchedPartition, From};
 use ottla_peers::list_offsets::OffsetSpec;
+use ottla_supervisor::critical;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -187,7 +188,7 @@ impl Fetcher {
             };
             let mut work = Box::pin(self.clone().process_response(requested, response, leader.clone()));
             if (&mut work).now_or_never().is_none() {
-                busy.push(tokio::spawn(work));
+                busy.push(tokio::spawn(critical("replica fetcher", work)));
             }
         }
         if !busy.is_empty() {

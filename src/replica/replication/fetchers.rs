@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use ottla_base::TopicIdPartition;
+use ottla_supervisor::critical;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
@@ -102,14 +103,14 @@ impl Fetchers {
             self.settings.clone(),
         );
         let (all, own) = (self.clone(), fetcher.clone());
-        let task = self.runtime.spawn(async move {
+        let task = self.runtime.spawn(critical("replica fetcher", async move {
             loop {
                 own.run().await;
                 if all.leave(key) {
                     return;
                 }
             }
-        });
+        }));
         let task = task.abort_handle();
         Running { fetcher, task }
     }

@@ -31,6 +31,7 @@ use ottla_peers::PeerError;
 use ottla_peers::fetch::{Fetch, Fetched};
 use ottla_peers::fetch_session::FollowedPeer;
 use ottla_peers::list_offsets::OffsetSpec;
+use ottla_supervisor::critical;
 use tokio::task::JoinHandle;
 
 use super::ReplicaManager;
@@ -127,8 +128,11 @@ impl Replication {
         let fetchers = Fetchers::new(manager.cluster.clone(), links.connect, settings);
         let fetchers = manager.fetchers.get_or_init(|| fetchers).clone();
         let tasks = vec![
-            tokio::spawn(isr_changes::run(manager.cluster.clone(), links.controller)),
-            tokio::spawn(isr_changes::watch(manager.clone())),
+            tokio::spawn(critical(
+                "ISR changes",
+                isr_changes::run(manager.cluster.clone(), links.controller),
+            )),
+            tokio::spawn(critical("ISR expiration", isr_changes::watch(manager.clone()))),
         ];
         Self { fetchers, tasks }
     }

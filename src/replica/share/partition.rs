@@ -2,16 +2,19 @@
 //! [`super::records`] to a log, a clock, a coordinator and a dead-letter queue.
 //!
 //! A share partition exists for at most one leader epoch. It ends earlier if the coordinator reports that the state was
-//! changed elsewhere. Later requests create a new one ([`super::partitions`]).
+//! changed elsewhere, or after a panic. Later requests create a new one ([`super::partitions`]).
 //!
 //! The lock of `state` is held during computations, but never while the log is read or the state is written. Therefore
 //! two members may read the same records; the first one acquires them.
 
+use std::ops::DerefMut;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use ottla_base::{Clock, ErrorCode};
+use ottla_base::{Clock, ErrorCode, poison};
 use ottla_config::ShareOffsetReset;
 use ottla_storage::Blocking;
 use parking_lot::Mutex;
@@ -106,7 +109,7 @@ impl SharePartition {
             state: Mutex::new(State::Loading),
             waiters: Arc::default(),
         });
-        tokio::spawn(Arc::clone(&share).start_load(settings));
+        share.spawn(Arc::clone(&share).start_load(settings));
         share
     }
 
@@ -123,7 +126,7 @@ impl SharePartition {
 
     /// Whether this share partition can still serve requests.
     pub(super) fn is_current(&self) -> bool {
-        self.led().is_ok() && !matches!(*self.state.lock(), State::Over(_))
+        self.led().is_ok() && !matches!(*self.lock_state(), State::Over(_))
     }
 
     /// Returns the partition if this node still leads it in the same leader epoch.
@@ -139,7 +142,7 @@ impl SharePartition {
     /// Returns the offset from which to read for the next fetch, or `None` if no records can be acquired now.
     pub fn next_read_offset(&self, settings: &ShareSettings) -> Result<Option<i64>, ErrorCode> {
         let log_start = self.led()?.log().log_start_offset();
-        match &mut *self.state.lock() {
+        match &mut *self.lock_state() {
             State::Loading => Ok(None),
             // The next fetch loads the state again. Share consumers would treat this error as fatal.
             State::Over(ErrorCode::CoordinatorNotAvailable) => Ok(None),
@@ -161,7 +164,7 @@ impl SharePartition {
         from: i64,
         batches: &[LogBatch],
     ) -> Vec<AcquiredRecords> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         let State::Active(active) = &mut *state else {
             return Vec::new();
         };
@@ -178,7 +181,7 @@ impl SharePartition {
         batches: &[AcknowledgedBatch],
         settings: &ShareSettings,
     ) -> impl Future<Output = Result<(), AcknowledgeError>> + Send + use<> {
-        let result = match &mut *self.state.lock() {
+        let result = match &mut *self.lock_state() {
             State::Active(active) => {
                 active.settings = *settings;
                 let now_ms = self.clock.monotonic_ms();
@@ -200,7 +203,7 @@ impl SharePartition {
 
     /// Releases the records of a member that has left. Returns when other members can acquire them.
     pub fn release(self: &Arc<Self>, member: &str) -> impl Future<Output = ()> + Send + use<> {
-        let written = match &mut *self.state.lock() {
+        let written = match &mut *self.lock_state() {
             State::Active(active) => {
                 let settings = active.settings;
                 let write = active.records.release(member, &settings);
@@ -220,12 +223,12 @@ impl SharePartition {
     /// group's offsets, so members that return must load the state from the coordinator again. Returns false if a write
     /// must finish first.
     pub(super) fn leave(self: &Arc<Self>) -> bool {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         if let State::Active(active) = &mut *state
             && !active.records.has_no_pending_writes()
         {
             if !std::mem::replace(&mut active.is_left, true) {
-                tokio::spawn(Arc::clone(self).end_if_queue_is_slow());
+                self.spawn(Arc::clone(self).end_if_queue_is_slow());
             }
             return false;
         }
@@ -238,13 +241,32 @@ impl SharePartition {
     async fn end_if_queue_is_slow(self: Arc<Self>) {
         loop {
             sleep(DEAD_LETTER_WAIT).await;
-            match &*self.state.lock() {
+            match &*self.lock_state() {
                 State::Active(active) if active.is_left && active.records.is_writing_dead_letters() => break,
                 State::Active(active) if active.is_left => {}
                 _ => return,
             }
         }
         self.retire_and_remove();
+    }
+
+    /// Locks the state. A panic under this lock ends the share partition, so the next request loads the stored state.
+    fn lock_state(&self) -> impl DerefMut<Target = State> {
+        poison::on_panic(self.state.lock(), move |state: &mut State| {
+            *state = State::Over(ErrorCode::NotLeaderOrFollower);
+            self.waiters.wake();
+        })
+    }
+
+    /// Starts a task of this share partition. If the task panics, the share partition ends.
+    fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+        let share = Arc::clone(self);
+        tokio::spawn(AssertUnwindSafe(task).catch_unwind().map(move |result| {
+if result.is_err() {
+tracing::error!(group_id = %share.key.group_id, partition = ?share.key.partition, "share partition panicked; unloading it");
+share.retire_and_remove();
+}
+}));
     }
 
     fn retire_and_remove(self: &Arc<Self>) {
@@ -256,7 +278,7 @@ impl SharePartition {
 
     /// Ends this share partition after its leader epoch has ended or a new one has replaced it.
     pub(super) fn retire(&self) {
-        *self.state.lock() = State::Over(ErrorCode::NotLeaderOrFollower);
+        *self.lock_state() = State::Over(ErrorCode::NotLeaderOrFollower);
         self.waiters.wake();
     }
 
@@ -273,7 +295,7 @@ impl SharePartition {
         if let (Err(error), Some(owner)) = (&begun, self.registry.upgrade()) {
             owner.log_failed_load(&self.key, *error);
         }
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         if matches!(*state, State::Loading) {
             *state = match begun {
                 Ok((records, state_epoch)) => State::Active(Active {
@@ -317,7 +339,7 @@ impl SharePartition {
             && active.watched_ms.is_none_or(|watched_ms| next_ms < watched_ms)
         {
             active.watched_ms = Some(next_ms);
-            tokio::spawn(Arc::clone(self).end_locks(next_ms));
+            self.spawn(Arc::clone(self).end_locks(next_ms));
         }
     }
 
@@ -335,7 +357,7 @@ impl SharePartition {
     /// Releases records with expired locks. Returns the expiry time of the next lock, or `None` if there is none or
     /// another task handles it. The latter happens if the group's lock duration was reduced.
     fn expire(self: &Arc<Self>, watched_ms: i64) -> Option<i64> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         let State::Active(active) = &mut *state else {
             return None;
         };
@@ -383,7 +405,7 @@ impl SharePartition {
             batches,
         };
         let written = self.states.clone().write(self.key.clone(), change);
-        tokio::spawn(Arc::clone(self).follow(number, written));
+        self.spawn(Arc::clone(self).follow(number, written));
     }
 
     async fn follow(self: Arc<Self>, number: u64, written: BoxFuture<'static, Result<(), ErrorCode>>) {
@@ -398,7 +420,7 @@ impl SharePartition {
 
     /// Completes a write and notifies the waiting requests. Returns true if the share partition has ended.
     fn end_write(self: &Arc<Self>, number: u64, written: Result<(), ErrorCode>) -> bool {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         let State::Active(active) = &mut *state else {
             return false;
         };
@@ -426,7 +448,7 @@ impl SharePartition {
     /// Sends records to the dead-letter queue. If such a write is in flight, they wait until it finishes.
     fn write_dead_letters(self: &Arc<Self>, active: &mut Active) {
         if let Some(ranges) = active.records.take_dead_letters() {
-            tokio::spawn(Arc::clone(self).archive(ranges));
+            self.spawn(Arc::clone(self).archive(ranges));
         }
     }
 
@@ -443,7 +465,7 @@ impl SharePartition {
         if self.led().is_err() {
             // The write may have stopped early. The records keep their state, so that the next leader writes them.
             self.retire_and_remove();
-        } else if let State::Active(active) = &mut *self.state.lock() {
+        } else if let State::Active(active) = &mut *self.lock_state() {
             active.records.dead_letters_written();
             self.write(active);
             self.write_dead_letters(active);

@@ -101,7 +101,7 @@ impl Log {
             });
         }
         let marker = marker_of(&batch)?;
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         self.check_open()?;
         let checked = self.check_producer(&writer, &config, &batch.header, marker, origin);
         if follows_failed_write(&writer, &batch.header, &checked, now_ms) {
@@ -143,7 +143,7 @@ impl Log {
             return Err(BatchError::OffsetsOutOfOrder.into());
         }
         let config = self.config.load();
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         self.check_open()?;
         // Later batches were written by a leader with a later epoch than the one that this follower knows. The follower
         // must learn about that epoch first (KAFKA-20130).

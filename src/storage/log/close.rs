@@ -22,7 +22,7 @@ impl Log {
         if self.is_deleted() || self.is_as_closed() {
             return Ok(false);
         }
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         self.write_snapshot(&mut writer, self.log_end_offset())?;
         if let Some(active) = self.active() {
             active.seal()?;
@@ -62,7 +62,7 @@ impl Log {
     fn is_as_closed(&self) -> bool {
         let end = self.log_end_offset();
         self.dir.is_synced()
-            && self.writer.lock().snapshot_offset >= end
+            && self.lock_writer().snapshot_offset >= end
             && self.recovery_point() >= end
             && self.epochs.lock().is_persisted(end)
             && self.active().is_some_and(|active| active.has_all_indexes())

@@ -241,14 +241,14 @@ impl Log {
         if !recheck && !segment.integrity().has_unchecked_batches() {
             return Ok(());
         }
-        let writer = self.writer.lock();
+        let writer = self.lock_writer();
         let (truncations, extent) = (self.truncations(), self.extent_of(segment));
         drop(writer);
         let Some((size, end_offset)) = extent else {
             return Ok(());
         };
         let found = recovery::find_damage(segment, size, end_offset, self.is_gapless());
-        let _writer = self.writer.lock();
+        let _writer = self.lock_writer();
         if self.extent_of(segment).is_none() || self.truncations() != truncations {
             return Ok(());
         }

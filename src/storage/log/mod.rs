@@ -32,13 +32,14 @@ mod segment_swap;
 mod timestamps;
 mod truncate;
 
+use std::ops::DerefMut;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use ottla_base::{TopicPartition, Uuid};
+use ottla_base::{TopicPartition, Uuid, poison};
 use parking_lot::Mutex;
 
 use crate::batch::ValidationRules;
@@ -48,6 +49,7 @@ use crate::config::LogConfig;
 use crate::deferred_io::DeferredIo;
 use crate::disk::Disk;
 use crate::epoch_cache::{self, EpochCache, EpochStart};
+use crate::error::StorageError;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::{ProducerEntry, ProducerState, Verifications};
 use crate::segment::{Segment, SegmentLimits};
@@ -263,13 +265,22 @@ impl Log {
     /// Advances the last stable offset past transactions whose markers are below the high watermark. Blocks while an
     /// append holds the lock of the log.
     pub fn advance_last_stable_offset(&self) {
-        self.settle(&mut self.writer.lock());
+        self.settle(&mut self.lock_writer());
     }
 
     /// Like [`Log::advance_last_stable_offset`]. Returns false if the lock is not available within `timeout`.
     pub fn try_advance_last_stable_offset(&self, timeout: Duration) -> bool {
         let writer = self.writer.try_lock_for(timeout);
         writer.map(|mut writer| self.settle(&mut writer)).is_some()
+    }
+
+    /// Takes the append lock. After a panic under this lock, the files and the state in memory may disagree, so the
+    /// log directory goes offline and is recovered at the next start.
+    fn lock_writer(&self) -> impl DerefMut<Target = Writer> {
+        poison::on_panic(self.writer.lock(), move |_: &mut Writer| {
+            self.disk()
+                .go_offline(&StorageError::Directory("a write to a log panicked".to_owned()));
+        })
     }
 
     fn settle(&self, writer: &mut Writer) {
@@ -333,7 +344,7 @@ impl Log {
     }
 
     pub fn active_producers(&self) -> Vec<ProducerSummary> {
-        let writer = self.writer.lock();
+        let writer = self.lock_writer();
         let mut all: Vec<_> = writer.producers.entries().map(ProducerSummary::from).collect();
         all.sort_unstable_by_key(|producer| producer.producer_id);
         all
@@ -342,7 +353,7 @@ impl Log {
     /// Removes expired producers and returns their number.
     pub fn expire_producers(&self, now_ms: i64) -> usize {
         let expiration_ms = self.config.load().producer_id_expiration_ms;
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         writer.verifications.expire(now_ms, expiration_ms);
         writer.producers.expire(now_ms, expiration_ms)
     }
@@ -384,7 +395,7 @@ impl Log {
     pub(crate) fn close_for_appends(&self) {
         self.closed.store(true, Ordering::Release);
         // Wait for an append that is in progress. Later ones are rejected, because the log is marked as closed.
-        drop(self.writer.lock());
+        drop(self.lock_writer());
     }
 
     pub fn disk(&self) -> &Arc<Disk> {

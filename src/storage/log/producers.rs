@@ -80,7 +80,7 @@ pub(crate) struct LastRecord {
 impl Log {
     /// Returns the last offset and epoch of each known producer.
     pub(crate) fn last_records(&self) -> HashMap<i64, LastRecord> {
-        let writer = self.writer.lock();
+        let writer = self.lock_writer();
         let entries = writer.producers.entries();
         entries
             .map(|entry| {
@@ -100,7 +100,7 @@ impl Log {
         start: &TransactionStart,
         now_ms: i64,
     ) -> Result<Option<VerificationGuard>, AppendError> {
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         let begins = writer
             .producers
             .starts_transaction(start.producer_id, start.producer_epoch)?;
@@ -109,13 +109,13 @@ impl Log {
 
     /// Takes over the pending verifications of `from`, which this log replaces.
     pub fn move_verifications(&self, from: &Log) {
-        let mut writer = self.writer.lock();
-        std::mem::swap(&mut writer.verifications, &mut from.writer.lock().verifications);
+        let mut writer = self.lock_writer();
+        std::mem::swap(&mut writer.verifications, &mut from.lock_writer().verifications);
     }
 
     /// Loads the producer state at the log end.
     pub(super) fn load_producers(&self, mut snapshots: BTreeSet<i64>, now_ms: i64) -> Result<()> {
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         let end = self.log_end_offset();
         remove_stray_snapshots(&self.dir, &mut snapshots, &self.segments.load(), end)?;
         self.build_producers(&mut writer, &mut snapshots, end)?;

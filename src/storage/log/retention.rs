@@ -35,7 +35,7 @@ impl Log {
                 high_watermark,
             });
         }
-        let writer = self.writer.lock();
+        let writer = self.lock_writer();
         self.raise_log_start(&writer, offset)?;
         Ok(self.log_start_offset())
     }
@@ -48,7 +48,7 @@ impl Log {
             Err(error) if error.is_not_found() => {}
             checked => checked?,
         }
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         if self.is_closed() {
             return Ok(0);
         }

@@ -211,7 +211,7 @@ impl Log {
 
     /// Closes all file descriptors and memory maps. They are opened again on use.
     pub fn release(&self) {
-        let _writer = self.writer.lock();
+        let _writer = self.lock_writer();
         for segment in self.segments.load().iter() {
             segment.release();
         }
@@ -229,7 +229,7 @@ impl Log {
     /// Closes the files of completed segments. A log that rolls often would otherwise keep all of them open for
     /// minutes.
     pub(crate) fn release_rolled(&self) {
-        let _writer = self.writer.lock();
+        let _writer = self.lock_writer();
         if let Some((_active, rolled)) = self.segments.load().split_last() {
             rolled.iter().for_each(|segment| segment.release());
         }
@@ -237,7 +237,7 @@ impl Log {
 
     /// Closes the files of segments that were not used since the last call. Called by the log manager.
     pub fn close_unused_files(&self) -> Result<()> {
-        let _writer = self.writer.lock();
+        let _writer = self.lock_writer();
         // Do not create files in a closed log: its files are complete or about to be deleted.
         if self.is_closed() {
             return Ok(());

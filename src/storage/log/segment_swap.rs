@@ -47,7 +47,7 @@ impl Log {
         self.disk().sync_dir(&self.dir.path())?;
         self.rename_files(base_offset, CLEANED_SUFFIX, SWAP_SUFFIX)?;
         let synced = self.disk().sync_dir(&self.dir.path());
-        let writer = self.writer.lock();
+        let writer = self.lock_writer();
         let pin = || old.iter().try_for_each(|segment| segment.pin());
         let is_ready = self
             .check_unchanged(old, truncations)
@@ -73,7 +73,7 @@ impl Log {
     /// contain open transactions whose markers compaction removes; recovery would then treat these transactions as open
     /// forever. Later snapshots include all earlier state.
     pub(crate) fn remove_snapshots_before(&self, offset: i64) -> Result<()> {
-        let _writer = self.writer.lock();
+        let _writer = self.lock_writer();
         for old in offsets_of(&self.dir, FileKind::Snapshot)?.range(..offset) {
             self.disk().remove(&self.dir.file(FileKind::Snapshot, *old))?;
         }
@@ -129,7 +129,7 @@ impl Log {
 
     /// Stores the offset up to which the log is compacted, unless the log was truncated in the meantime.
     pub(crate) fn set_cleaned_offset(&self, cleaned_to: i64, truncations: u64) -> Result<(), CleanError> {
-        let _writer = self.writer.lock();
+        let _writer = self.lock_writer();
         if self.truncations() != truncations {
             return Err(CleanError::Aborted);
         }

@@ -29,7 +29,7 @@ impl Log {
             )?;
         }
         let _no_flush = self.flushing.lock();
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         if offset >= self.log_end_offset() {
             return self.remove_empty_epochs();
         }
@@ -119,7 +119,7 @@ impl Log {
     /// this follower needs next.
     pub fn truncate_fully_and_start_at(&self, offset: i64) -> Result<()> {
         let _no_flush = self.flushing.lock();
-        let mut writer = self.writer.lock();
+        let mut writer = self.lock_writer();
         self.check_resources(NO_SEGMENT)?;
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.complete_or_offline(self.restart_at(&mut writer, offset))

@@ -1,5 +1,6 @@
 //! Tests of share partitions with a real log and an in-memory coordinator.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use ottla_base::{Clock, ErrorCode};
@@ -366,4 +367,60 @@ async fn the_next_leader_repeats_an_interrupted_write_to_the_dead_letter_queue()
     let next = bench.share().await;
     assert_eq!(bench.queue.recv().await.unwrap().0, ranges);
     assert_eq!(bench.stored_state(&next).await, 4);
+}
+
+/// A clock that panics when a share partition reads it.
+struct PanickingClock;
+
+impl Clock for PanickingClock {
+    fn now_ms(&self) -> i64 {
+        panic!("on purpose")
+    }
+
+    fn monotonic_ms(&self) -> i64 {
+        panic!("on purpose")
+    }
+}
+
+#[tokio::test]
+async fn a_panic_in_its_task_ends_the_share_partition() {
+    let mut bench = Bench::new(1);
+    let queue = Arc::new(ManualQueue(mpsc::channel(1).0));
+    bench.shares = SharePartitions::new(Arc::new(bench.states.clone()), queue, Arc::new(PanickingClock));
+
+    // The task that loads the state reads the wall clock if the group has no start offset.
+    let loading = bench.share().await;
+    assert_eq!(
+        loading.next_read_offset(&bench.settings),
+        Err(ErrorCode::NotLeaderOrFollower)
+    );
+    assert!(!Arc::ptr_eq(&loading, &bench.share().await));
+}
+
+#[tokio::test]
+async fn a_panic_in_a_request_ends_the_share_partition() {
+    /// A clock that panics in an acknowledgement, under the lock of the state.
+    struct WallClockOnly;
+
+    impl Clock for WallClockOnly {
+        fn now_ms(&self) -> i64 {
+            0
+        }
+
+        fn monotonic_ms(&self) -> i64 {
+            panic!("on purpose")
+        }
+    }
+
+    let mut bench = Bench::new(1);
+    let queue = Arc::new(ManualQueue(mpsc::channel(1).0));
+    bench.shares = SharePartitions::new(Arc::new(bench.states.clone()), queue, Arc::new(WallClockOnly));
+    let share = bench.share().await;
+    let acknowledge = || drop(share.acknowledge("a", &[], &bench.settings));
+    assert!(catch_unwind(AssertUnwindSafe(acknowledge)).is_err());
+    assert_eq!(
+        share.next_read_offset(&bench.settings),
+        Err(ErrorCode::NotLeaderOrFollower)
+    );
+    assert_eq!(bench.share().await.next_read_offset(&bench.settings), Ok(Some(0)));
 }

@@ -2,7 +2,8 @@
 //! unacknowledged batch must be complete or absent.
 
 use std::io;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use super::*;
 use crate::disk::{DiskOp, Faults};
@@ -120,4 +121,33 @@ fn a_disk_that_is_full_for_a_moment() {
 #[test]
 fn a_disk_that_stays_full() {
     run(io::ErrorKind::StorageFull, false);
+}
+
+/// Panics in the next disk operation once it is set.
+struct PanicOnce(AtomicBool);
+
+impl Faults for PanicOnce {
+    fn before(&self, _: DiskOp, _: &Path) -> io::Result<()> {
+        assert!(!self.0.swap(false, Ordering::SeqCst), "on purpose");
+        Ok(())
+    }
+}
+
+#[test]
+fn a_panic_during_an_append_takes_the_directory_offline() {
+    let dir = tempfile::tempdir().unwrap();
+    let faults = Arc::new(PanicOnce(AtomicBool::new(false)));
+    let log = open_on(
+        Disk::with_faults(dir.path(), faults.clone()),
+        Checkpointed::NOTHING,
+    );
+    let append = || {
+        log.append_as_leader(batch_of(0, &["a"]), 0, AppendOrigin::Client, 0)
+            .is_ok()
+    };
+    assert!(append());
+    faults.0.store(true, Ordering::SeqCst);
+    assert!(catch_unwind(AssertUnwindSafe(append)).is_err());
+    assert!(log.is_offline());
+    assert!(!append());
 }

@@ -1,0 +1,76 @@
+//! Stops a node if one of the background tasks that it needs panics (decision 22).
+//!
+//! tokio catches the panic of a task and continues without the task. A task that is wrapped in [`critical`] reports its
+//! panic to [`failed`] instead. Each node has its own runtime, so the runtime identifies the node, and other nodes in the
+//! same process are not affected.
+
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::LazyLock;
+
+use futures::FutureExt;
+use tokio::runtime::{Handle, Id};
+use tokio::sync::watch;
+
+/// The runtimes on which a critical task has panicked.
+static FAILED_RUNTIMES: LazyLock<watch::Sender<Vec<Id>>> = LazyLock::new(|| watch::Sender::new(Vec::new()));
+
+/// Wraps a task without which the node cannot work correctly. `name` appears in the log.
+pub fn critical<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::Output> {
+    AssertUnwindSafe(task)
+        .catch_unwind()
+        .map(move |result| result.unwrap_or_else(|panic| fail(name, panic)))
+}
+
+/// Like [`critical`], for work on a blocking thread of the runtime.
+pub fn critical_blocking<T>(name: &'static str, work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    move || catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| fail(name, panic))
+}
+
+/// Resolves when a critical task on the current runtime has panicked.
+pub async fn failed() {
+    let runtime = Handle::current().id();
+    let mut failures = FAILED_RUNTIMES.subscribe();
+    // The sender is never dropped.
+    let _ = failures.wait_for(|failed| failed.contains(&runtime)).await;
+}
+
+fn fail(name: &str, panic: Box<dyn Any + Send>) -> ! {
+    tracing::error!(task = name, "background task panicked; the node must stop");
+    FAILED_RUNTIMES.send_modify(|failed| failed.push(Handle::current().id()));
+    resume_unwind(panic)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::runtime::{Builder, Runtime};
+
+    use super::*;
+
+    fn has_failed(runtime: &Runtime) -> bool {
+        runtime.block_on(async { failed().now_or_never().is_some() })
+    }
+
+    fn bug() {
+        panic!("on purpose");
+    }
+
+    #[test]
+    fn only_the_panic_of_a_critical_task_fails_its_node() {
+        let [first, second] = [(); 2].map(|()| Builder::new_current_thread().build().unwrap());
+        first.block_on(first.spawn(async { bug() })).unwrap_err();
+        first.block_on(first.spawn(critical("test", async {}))).unwrap();
+        assert!(!has_failed(&first));
+
+        first
+            .block_on(first.spawn(critical("test", async { bug() })))
+            .unwrap_err();
+        assert!(has_failed(&first));
+        assert!(!has_failed(&second));
+
+        second
+            .block_on(second.spawn_blocking(critical_blocking("test", bug)))
+            .unwrap_err();
+        assert!(has_failed(&second));
+    }
+}
