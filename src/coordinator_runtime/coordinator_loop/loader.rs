@@ -34,13 +34,16 @@ const FEW_OFFSETS: i64 = 1000;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
     #[error(transparent)]
-    Journal(#[from] CoordinatorLogError),
+    Log(#[from] CoordinatorLogError),
     #[error("the batch at offset {offset}: {error}")]
     Batch { offset: i64, error: BatchError },
     #[error("the log ends early, at offset {0}")]
     Short(i64),
     #[error("loading was cancelled")]
     Stopped,
+    /// The replay panicked, or the runtime is shutting down.
+    #[error(transparent)]
+    Task(tokio::task::JoinError),
 }
 
 #[derive(Debug, Default)]

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_coordinator::consumer::regex::{RegexResolution, ResolvedRegexes};
-use ottla_coordinator::{Command, GroupShard, Reply};
+use ottla_coordinator::{Command, GroupShard, Response};
+use ottla_supervisor::critical;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
@@ -24,11 +25,11 @@ pub(super) struct RegexWorker {
 impl RegexWorker {
     /// Runs until the shard is closed.
     pub async fn run(self) {
-        while let Reply::ResolveRegexes(resolutions) =
+        while let Response::ResolveRegexes(resolutions) =
             self.shard.submit_after_load(Command::NextResolutions).await
         {
             for resolution in resolutions {
-                tokio::spawn(self.clone().resolve(resolution));
+                tokio::spawn(critical("regex resolution", self.clone().resolve(resolution)));
             }
         }
     }

@@ -19,11 +19,12 @@ use ottla_base::ids::uuid_to_string;
 use ottla_base::{Clock, Uuid};
 use ottla_config::Settings;
 use ottla_coordinator::records::share_state::ShareStateKey;
-use ottla_coordinator::share_state::command::{Command, PartitionCommand, Reply, StateOperation};
+use ottla_coordinator::share_state::command::{Command, PartitionCommand, Response, StateOperation};
 use ottla_coordinator::{ShareStateConfig, ShareStateShard};
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
 use ottla_storage::batch::Codec;
+use ottla_supervisor::critical;
 use tokio::runtime::Handle;
 use tracing::{debug, warn};
 
@@ -96,8 +97,12 @@ impl ShareCoordinator {
             replicas,
         });
         let (refreshed, pruned) = (Arc::downgrade(&coordinator), Arc::downgrade(&coordinator));
-        coordinator.runtime.spawn(refresh_regularly(refreshed));
-        coordinator.runtime.spawn(prune_regularly(pruned));
+        coordinator
+            .runtime
+            .spawn(critical("share state snapshots", refresh_regularly(refreshed)));
+        coordinator
+            .runtime
+            .spawn(critical("share state pruning", prune_regularly(pruned)));
         coordinator
     }
 
@@ -105,15 +110,15 @@ impl ShareCoordinator {
     pub fn submit(
         &self,
         key: ShareStateKey,
-        act: StateOperation,
-    ) -> impl Future<Output = Reply> + Send + use<> {
+        operation: StateOperation,
+    ) -> impl Future<Output = Response> + Send + use<> {
         let partition = self.partition_for(&key);
         let image = self.image.load();
         let topic = image.topics.by_id(key.topic_id);
         let command = PartitionCommand {
-            is_there: topic.is_some_and(|topic| topic.partitions.contains_key(&key.partition)),
+            exists: topic.is_some_and(|topic| topic.partitions.contains_key(&key.partition)),
             key,
-            act,
+            operation,
         };
         self.shards.submit(partition, Command::OfPartition(command))
     }
@@ -139,7 +144,7 @@ impl ShareCoordinator {
 
     /// Applies metadata changes: changed leaders and deleted topics. Runs after the replica manager has applied the
     /// same change.
-    pub fn apply(&self, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {
+    pub fn apply(self: &Arc<Self>, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {
         self.image.store(image.clone());
         let deleted: BTreeSet<Uuid> = delta.deleted_topics.keys().copied().collect();
         if !deleted.is_empty() {
@@ -155,7 +160,11 @@ impl ShareCoordinator {
         self.shards.close();
     }
 
-    fn open(&self, partition: Arc<Partition>) -> ShardHandle<ShareStateShard> {
+    fn reload(self: &Arc<Self>, index: i32) {
+        self.shards.reload(index, |partition, _| self.open(partition));
+    }
+
+    fn open(self: &Arc<Self>, partition: Arc<Partition>) -> ShardHandle<ShareStateShard> {
         let options = LoopOptions {
             name: partition.name().to_string().into(),
             clock: self.clock.clone(),
@@ -163,10 +172,17 @@ impl ShareCoordinator {
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
         };
-        let journal = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
+        let index = partition.name().partition;
+        let coordinator = Arc::downgrade(self);
+        let reload = move || {
+            if let Some(coordinator) = coordinator.upgrade() {
+                coordinator.reload(index);
+            }
+        };
+        let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
         let config = self.options.states.clone();
         let new_machine = move || ShareStateShard::new(config.clone());
-        ShardHandle::open(new_machine, journal, options, &self.runtime)
+        ShardHandle::open(new_machine, log, options, &self.runtime, reload)
     }
 
     /// Deletes obsolete records. The topic is not compacted and would otherwise grow forever.
@@ -174,7 +190,7 @@ impl ShareCoordinator {
         for index in self.shards.led() {
             let needed = self.shards.submit(index, Command::FindFirstNeeded).await;
             let partition = self.replicas.by_name(SHARE_GROUP_STATE, index);
-            let (Reply::FirstNeeded(Some(offset)), Some(partition)) = (needed, partition) else {
+            let (Response::FirstNeeded(Some(offset)), Some(partition)) = (needed, partition) else {
                 continue;
             };
             // Runs on a blocking thread, because the log may be rolling or syncing.
