@@ -62,7 +62,7 @@ pub async fn list(
     let groups = client.list_groups().await?.into_iter().filter(|group| {
         // Brokers that do not report the type only have classic groups.
         let found = group.kind.unwrap_or(GroupKind::Classic);
-        kind.is_none_or(|kind| found == expected) && state.is_none_or(|state| group.state == Some(state))
+        kind.is_none_or(|expected| found == expected) && state.is_none_or(|state| group.state == Some(state))
     });
     let groups = groups.map(|group| ListedGroup {
         group: group.id,

@@ -102,7 +102,7 @@ fn unverified(error: ErrorCode) -> ErrorCode {
         ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::UnknownTopicOrPartition => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
-        Err(error) => other,
+        other => other,
     }
 }
 
@@ -111,7 +111,7 @@ fn client_code(error: ErrorCode, version: i16) -> ErrorCode {
         ErrorCode::CoordinatorLoadInProgress if version < LOADING_KNOWN_FROM => {
             ErrorCode::CoordinatorNotAvailable
         }
-        Err(error) => other,
+        other => other,
     }
 }
 

@@ -94,7 +94,7 @@ async fn describe_resources(
 async fn exists(client: &Client, kind: ResourceKind, name: &str) -> Result<bool, Stop> {
     Ok(match kind {
         ResourceKind::Topic => {
-            let topics = client.retry(|| client.topics(&[name])).await?;
+            let topics = client.retry(|| async { client.topics(&[name]).await }).await?;
             topics.iter().any(|(_, topic)| topic.is_ok())
         }
         ResourceKind::Broker | ResourceKind::BrokerLogger => {
