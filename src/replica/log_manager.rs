@@ -174,10 +174,6 @@ impl JobSchedule {
 
     fn run_due_jobs(&mut self) {
         let (elapsed_ms, now_ms) = (self.elapsed_ms(), self.clock.now_ms());
-        // This comes first, because the recovery point in the file may be above the end of a truncated log.
-        if self.dirs.deferred_io().take_checkpoint(self.dir.disk()) {
-            self.perform(MaintenanceJob::Checkpoints, now_ms);
-        }
         self.dirs.deferred_io().run_due(self.dir.disk(), now_ms);
         for (job, due_ms) in std::mem::take(&mut self.due) {
             if due_ms > elapsed_ms {

@@ -243,6 +243,7 @@ impl Partition {
             // Flush records that a crash left unsynced. Otherwise they would be invisible until the next append.
             log.flush()?;
         }
+        log.try_lower_checkpoints();
         log.keep_damage();
         log.assign_epoch(state.leader_epoch, epoch_start);
         let (node_id, now_ms) = (self.cluster.node_id, self.cluster.now_ms());

@@ -29,8 +29,8 @@ struct Lists {
     dirs_to_sync: Vec<Weak<Log>>,
     flushes: Vec<Weak<Log>>,
     unlinks: Vec<Unlink>,
-    /// Disks whose checkpoints must be rewritten, because a log was truncated below the offsets in them.
-    checkpoints: Vec<Arc<Disk>>,
+    /// Logs whose checkpoint entries may be above their end.
+    truncated: Vec<Weak<Log>>,
     wake: Option<Wake>,
 }
 
@@ -55,21 +55,8 @@ impl DeferredIo {
         self.add(|lists| lists.flushes.push(log));
     }
 
-    pub(crate) fn checkpoint_later(&self, disk: &Arc<Disk>) {
-        self.add(|lists| {
-            if !lists.checkpoints.iter().any(|other| Arc::ptr_eq(other, disk)) {
-                lists.checkpoints.push(Arc::clone(disk));
-            }
-        });
-    }
-
-    /// Returns whether the checkpoints of a disk must be rewritten, and clears the request. The caller must then
-    /// rewrite them.
-    pub fn take_checkpoint(&self, disk: &Arc<Disk>) -> bool {
-        let mut lists = self.lists.lock();
-        let before = lists.checkpoints.len();
-        lists.checkpoints.retain(|other| !Arc::ptr_eq(other, disk));
-        lists.checkpoints.len() < before
+    pub(crate) fn lower_checkpoints_later(&self, log: Weak<Log>) {
+        self.add(|lists| lists.truncated.push(log));
     }
 
     /// Schedules files for deletion `delay_ms` after `now_ms`.
@@ -100,10 +87,12 @@ impl DeferredIo {
     /// Performs all deferred I/O that is due for a disk. Blocks.
     pub fn run_due(&self, disk: &Arc<Disk>, now_ms: i64) {
         let Due {
+            truncated,
             dirs_to_sync,
             flushes,
             unlinks,
         } = self.take_due(disk, now_ms);
+        truncated.iter().for_each(|log| log.try_lower_checkpoints());
         if let Err(error) = sync_dirs(dirs_to_sync) {
             tracing::error!(%error, "failed to sync new directories");
         }
@@ -151,6 +140,7 @@ impl DeferredIo {
             .partition(|unlink| unlink.due_ms <= now_ms && Arc::ptr_eq(&unlink.disk, disk));
         lists.unlinks = later;
         Due {
+            truncated: take_for_disk(&mut lists.truncated, disk),
             dirs_to_sync: take_for_disk(&mut lists.dirs_to_sync, disk),
             flushes: take_for_disk(&mut lists.flushes, disk),
             unlinks,
@@ -160,6 +150,7 @@ impl DeferredIo {
 
 /// Work that is due for a disk.
 struct Due {
+    truncated: Vec<Arc<Log>>,
     dirs_to_sync: Vec<Arc<Log>>,
     flushes: Vec<Arc<Log>>,
     unlinks: Vec<Unlink>,

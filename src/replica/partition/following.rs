@@ -176,6 +176,11 @@ impl Partition {
         Ok(Some(done))
     }
 
+    /// Whether the next append may sync checkpoint files, so that it must not run on a runtime thread.
+    pub(crate) fn has_outdated_checkpoints(&self) -> bool {
+        self.log.load().has_outdated_checkpoints()
+    }
+
     /// Whether the response contains records or new offsets.
     pub(crate) fn has_changes(&self, data: &LeaderData) -> bool {
         let log = self.log.load();

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::schedule::{BUSY_WAIT_MAX, FetchSchedule, NextFetch, RequestedPartition, SessionChanges, Step};
 use super::{Connect, FetchSettings, Leader, OffsetQuery};
 use crate::cluster_view::Cluster;
-use crate::{LeaderData, Partition, ReplicaError};
+use crate::{LeaderData, Partition, ReplicaError, SubmittedJob};
 
 /// Delay before a fetch is repeated because one of the brokers has not received new metadata yet. It doubles with each
 /// attempt, up to `replica.fetch.backoff.ms`.
@@ -394,7 +394,12 @@ impl Fetcher {
         if !partition.has_changes(&data) {
             return Ok(());
         }
-        let taken = partition.run_in_dir_queue(move || here.append_fetched(&position, &data, now_ms));
+        let append = move || here.append_fetched(&position, &data, now_ms);
+        let taken = if partition.has_outdated_checkpoints() {
+            SubmittedJob::Queued(partition.queue(append))
+        } else {
+            partition.run_in_dir_queue(append)
+        };
         match taken.done().await.unwrap_or(Err(ReplicaError::Offline))? {
             // If required, sync the records before the next fetch, which confirms to the leader that this replica has
             // them.

@@ -1,85 +1,151 @@
 //! Writes the checkpoints of log directories if their content has changed.
+//!
+//! An entry that is too low is safe. An entry that is too high describes records that no longer exist, and recovery would
+//! apply it to the records that replace them. Therefore a truncated log lowers its entries before its next append, and a
+//! new log removes the entries of an earlier log with the same name.
+//!
+//! The lock of the directory's files is held from reading the offsets to the end of the write, so older offsets never
+//! replace newer ones. Its holder takes no lock of a log.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Weak};
 
-use super::{LogDir, LogDirs};
-use crate::checkpoints::{self, Offsets};
+use ottla_base::TopicPartition;
+
+use super::{LogDir, LogDirs, Logs};
+use crate::checkpoints::{self, CLEANER, HIGH_WATERMARK, LOG_START, Offsets, RECOVERY_POINT};
 use crate::error::Result;
 use crate::log::Log;
+
+/// A checkpoint file of a log directory.
+pub(super) struct CheckpointFile {
+    name: &'static str,
+    offset_of: fn(&Log) -> Option<i64>,
+    /// The highest entries that the file can contain after a power failure.
+    entries: Offsets,
+    /// Whether this process has written exactly `entries`.
+    is_written: bool,
+}
+
+impl CheckpointFile {
+    pub(super) fn all() -> [Self; 4] {
+        [
+            Self::new(RECOVERY_POINT, |log| Some(log.recovery_checkpoint())),
+            Self::new(HIGH_WATERMARK, |log| Some(log.high_watermark())),
+            Self::new(CLEANER, Log::cleaned_to),
+            Self::new(LOG_START, log_start_inside_a_segment),
+        ]
+    }
+
+    fn new(name: &'static str, offset_of: fn(&Log) -> Option<i64>) -> Self {
+        Self {
+            name,
+            offset_of,
+            entries: Offsets::new(),
+            is_written: false,
+        }
+    }
+
+    fn write(&mut self, dir: &LogDir, logs: &Logs) -> Result<()> {
+        let offsets: Offsets = logs
+            .read()
+            .values()
+            .filter(|log| log.dir_id() == dir.id())
+            .filter_map(|log| Some((log.topic_partition().clone(), (self.offset_of)(log)?)))
+            .collect();
+        if self.is_written && self.entries == offsets {
+            return Ok(());
+        }
+        let written = checkpoints::write_offsets(dir.disk(), &dir.path().join(self.name), &offsets);
+        self.is_written = written.is_ok();
+        match &written {
+            Ok(()) => self.entries = offsets,
+            // The file now has either its old or its new content.
+            Err(error) if error.is_transient() => {
+                for (partition, offset) in offsets {
+                    let entry = self.entries.entry(partition).or_insert(offset);
+                    *entry = offset.max(*entry);
+                }
+            }
+            // The directory has been unmounted, deleted or made inaccessible. Appends to open segments would still succeed.
+            Err(error) => dir.disk().go_offline(error),
+        }
+        written
+    }
+}
+
+impl LogDir {
+    /// Records the entries that a checkpoint file has at startup.
+    pub(super) fn set_checkpoint_entries(&self, name: &str, entries: Offsets) {
+        let mut files = self.checkpoints.lock();
+        if let Some(file) = files.iter_mut().find(|file| file.name == name) {
+            file.entries = entries;
+        }
+    }
+
+    /// Writes the selected checkpoint files, unless the directory is offline.
+    fn write_checkpoints(&self, logs: &Logs, is_selected: impl Fn(&CheckpointFile) -> bool) -> Result<()> {
+        if self.is_offline() {
+            return Ok(());
+        }
+        let mut files = self.checkpoints.lock();
+        let mut selected = files.iter_mut().filter(|file| is_selected(file));
+        selected.try_for_each(|file| file.write(self, logs))
+    }
+}
+
+/// Access of a log to the checkpoints of its directory.
+pub(crate) struct DirCheckpoints {
+    dir: Weak<LogDir>,
+    logs: Weak<Logs>,
+}
+
+impl DirCheckpoints {
+    pub(super) fn new(dir: &Arc<LogDir>, logs: &Arc<Logs>) -> Self {
+        Self {
+            dir: Arc::downgrade(dir),
+            logs: Arc::downgrade(logs),
+        }
+    }
+
+    /// Writes the files whose entry for `log` is too high. This also lowers the entries of all other truncated logs.
+    pub(crate) fn lower(&self, log: &Log) -> Result<()> {
+        let (Some(dir), Some(logs)) = (self.dir.upgrade(), self.logs.upgrade()) else {
+            return Ok(());
+        };
+        dir.write_checkpoints(&logs, |file| {
+            file.entries.get(log.topic_partition()).copied() > (file.offset_of)(log)
+        })
+    }
+}
 
 impl LogDirs {
     /// Writes all checkpoints of a directory, unless it is offline.
     pub fn checkpoint(&self, dir: &LogDir) -> Result<()> {
-        if dir.is_offline() {
-            return Ok(());
-        }
-        let stale = std::mem::take(&mut *dir.stale.lock());
-        let written = self.checkpoint_dir(dir);
-        if written.is_err() {
-            dir.stale.lock().extend(stale);
-        }
-        written
+        dir.write_checkpoints(&self.logs, |_| true)
     }
 
     /// Writes the high watermarks. Called every `replica.high.watermark.checkpoint.interval.ms`, because they change
     /// with every append.
     pub fn checkpoint_high_watermarks(&self, dir: &LogDir) -> Result<()> {
-        if dir.is_offline() {
-            Ok(())
-        } else {
-            self.write(dir, checkpoints::HIGH_WATERMARK, |log| Some(log.high_watermark()))
-        }
+        dir.write_checkpoints(&self.logs, |file| file.name == HIGH_WATERMARK)
     }
 
     /// Writes the log start offsets. If the process crashes before that, records removed by DeleteRecords reappear.
     pub fn checkpoint_log_starts(&self, dir: &LogDir) -> Result<()> {
-        if dir.is_offline() {
-            Ok(())
-        } else {
-            self.write(dir, checkpoints::LOG_START, log_start_inside_a_segment)
-        }
+        dir.write_checkpoints(&self.logs, |file| file.name == LOG_START)
     }
 
     /// Writes the cleaned offsets of the directory that contains `log`.
     pub(crate) fn checkpoint_cleaned(&self, log: &Log) -> Result<()> {
         match self.dir(log.dir_id()) {
-            Some(dir) => self.write(dir, checkpoints::CLEANER, Log::cleaned_to),
+            Some(dir) => dir.write_checkpoints(&self.logs, |file| file.name == CLEANER),
             None => Ok(()),
         }
     }
 
-    pub(super) fn checkpoint_dir(&self, dir: &LogDir) -> Result<()> {
-        self.write(dir, checkpoints::RECOVERY_POINT, |log| {
-            Some(log.recovery_checkpoint())
-        })?;
-        self.write(dir, checkpoints::HIGH_WATERMARK, |log| Some(log.high_watermark()))?;
-        self.write(dir, checkpoints::CLEANER, Log::cleaned_to)?;
-        self.write(dir, checkpoints::LOG_START, log_start_inside_a_segment)
-    }
-
-    fn write(&self, dir: &LogDir, name: &'static str, offset_of: impl Fn(&Log) -> Option<i64>) -> Result<()> {
-        let mut offsets = Offsets::new();
-        for log in self.logs().iter().filter(|log| log.dir_id() == dir.id()) {
-            if let Some(offset) = offset_of(log) {
-                offsets.insert(log.topic_partition().clone(), offset);
-            }
-        }
-        let mut hasher = DefaultHasher::new();
-        offsets.hash(&mut hasher);
-        let content = (name, hasher.finish());
-        let mut written = dir.written.lock();
-        if written.contains(&content) {
-            return Ok(());
-        }
-        checkpoints::write_offsets(dir.disk(), &dir.path().join(name), &offsets).inspect_err(|error| {
-            // The directory has been unmounted, deleted or made inaccessible. Appends to open segments would still succeed.
-            if !error.is_transient() {
-                dir.disk().go_offline(error);
-            }
-        })?;
-        written.retain(|(other, _)| *other != name);
-        written.push(content);
-        Ok(())
+    /// Removes the entries that a deleted or moved log has left, so that a new log with the same name does not use them.
+    pub(super) fn remove_old_checkpoints(&self, partition: &TopicPartition, dir: &LogDir) -> Result<()> {
+        dir.write_checkpoints(&self.logs, |file| file.entries.contains_key(partition))
     }
 }
 

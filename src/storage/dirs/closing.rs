@@ -33,7 +33,7 @@ impl LogDirs {
     fn close_dir(&self, dir: &LogDir, broker_epoch: i64) -> Result<()> {
         dir.disk().check()?;
         self.close_logs(dir)?;
-        self.checkpoint_dir(dir)?;
+        self.checkpoint(dir)?;
         if dir.is_loaded() {
             clean_shutdown::write(dir.disk(), broker_epoch)?;
         }

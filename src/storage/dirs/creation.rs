@@ -90,12 +90,6 @@ impl LogDirs {
         Ok(log)
     }
 
-    /// Removes checkpoint entries of a deleted log with the same name, so that the new log does not use them.
-    pub(super) fn remove_old_checkpoints(&self, partition: &TopicPartition, dir: &LogDir) -> Result<()> {
-        let is_stale = dir.stale.lock().contains(partition);
-        if is_stale { self.checkpoint(dir) } else { Ok(()) }
-    }
-
     /// Opens or creates the metadata log. It is always recovered completely and has no checkpoint entries.
     pub fn open_metadata_log(&self, config: Arc<LogConfig>, now_ms: i64) -> Result<Arc<Log>> {
         let dir = self.choose_dir(self.dirs.first().map(|dir| dir.id()), None)?;

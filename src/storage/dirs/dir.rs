@@ -1,13 +1,13 @@
 //! A log directory.
 
-use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 
-use ottla_base::{TopicPartition, Uuid};
+use ottla_base::Uuid;
 use parking_lot::Mutex;
 
+use super::checkpointing::CheckpointFile;
 use super::clean_shutdown::{self, CleanShutdown};
 use super::lock::DirLock;
 use super::meta_properties::{ClusterIdentity, MetaProperties, new_directory_id};
@@ -25,13 +25,9 @@ pub struct LogDir {
     /// Whether the directory is cordoned: it receives no new replicas (KIP-1066).
     pub(super) cordoned: AtomicBool,
     lock: Mutex<Option<DirLock>>,
-    /// Hash of the last written content of each checkpoint file, to avoid unnecessary writes.
-    pub(super) written: Mutex<Vec<(&'static str, u64)>>,
+    pub(super) checkpoints: Mutex<[CheckpointFile; 4]>,
     /// Number of logs in the directory. New logs are created in the directory with the fewest.
     pub(super) log_count: AtomicIsize,
-    /// Partitions that were deleted after the checkpoints were written. A new log with the same name must not use their
-    /// checkpoint entries.
-    pub(super) stale: Mutex<HashSet<TopicPartition>>,
 }
 
 impl LogDir {
@@ -69,9 +65,8 @@ impl LogDir {
             loaded: AtomicBool::new(false),
             cordoned: AtomicBool::new(false),
             lock: Mutex::new(None),
-            written: Mutex::default(),
+            checkpoints: Mutex::new(CheckpointFile::all()),
             log_count: AtomicIsize::new(0),
-            stale: Mutex::default(),
         }
     }
 

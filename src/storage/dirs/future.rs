@@ -116,8 +116,7 @@ impl LogDirs {
         Ok(Some(to))
     }
 
-    /// Renames the directory of a replaced log to `-delete` and schedules its deletion. The checkpoint entries remain,
-    /// because they are also valid for the log that replaces it.
+    /// Renames the directory of a replaced log to `-delete` and schedules its deletion.
     fn discard(&self, log: &Arc<Log>, now_ms: i64) -> Result<()> {
         log.close_for_appends();
         let from = log.path();

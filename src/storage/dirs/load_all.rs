@@ -94,19 +94,12 @@ impl LogDirs {
             workers.into_iter().map(join).collect()
         });
         outcomes.into_iter().collect::<Result<()>>()?;
-        self.log_stale_checkpoints(dir, &known);
+        dir.set_checkpoint_entries(checkpoints::RECOVERY_POINT, known.recovery_points);
+        dir.set_checkpoint_entries(checkpoints::LOG_START, known.log_starts);
+        dir.set_checkpoint_entries(checkpoints::HIGH_WATERMARK, known.high_watermarks);
+        dir.set_checkpoint_entries(checkpoints::CLEANER, known.cleaned_to);
         dir.set_loaded();
         Ok(())
-    }
-
-    /// Marks the checkpoint entries of partitions that have no log in this directory as stale. Such entries remain if a
-    /// partition was deleted or renamed after the last checkpoint.
-    fn log_stale_checkpoints(&self, dir: &LogDir, known: &Known) {
-        let logs = self.logs.read();
-        let lies_here =
-            |partition: &&TopicPartition| logs.get(*partition).is_some_and(|log| log.dir_id() == dir.id());
-        let gone = known.partitions().filter(|partition| !lies_here(partition));
-        dir.stale.lock().extend(gone.cloned());
     }
 
     /// Returns the partition directories to load, and schedules the removal of those marked as deleted.
@@ -181,17 +174,17 @@ impl LogDirs {
         };
         let partition_dir = PartitionDir::new(Arc::clone(dir.disk()), path.clone());
         let config = (options.config_of)(&partition);
-        let log = self.open_log(
-            partition_dir,
-            identity,
-            config,
-            known.of(&partition),
-            options.now_ms,
-        )?;
-        match self.register_log(&log) {
-            None => Ok(()),
-            Some(other) => Err(in_two_directories(&partition, &other.path(), &path)),
+        let known = known.of(&partition);
+        let log = self.open_log(partition_dir, identity, config, known, options.now_ms)?;
+        if let Some(other) = self.register_log(&log) {
+            return Err(in_two_directories(&partition, &other.path(), &path));
         }
+        // The process has crashed after a truncation, or a power failure has removed records.
+        let highest = known.recovery_point.max(known.high_watermark);
+        if highest.max(known.cleaned_to.unwrap_or(0)) > log.log_end_offset() {
+            log.invalidate_checkpoints();
+        }
+        Ok(())
     }
 
     /// Renames the directory of a stray partition, or removes it if it is left over from an interrupted creation.
@@ -225,17 +218,6 @@ impl Known {
             high_watermarks: read_checkpoint(dir.path(), checkpoints::HIGH_WATERMARK)?,
             cleaned_to: read_checkpoint(dir.path(), checkpoints::CLEANER)?,
         })
-    }
-
-    /// Returns the partitions that occur in any of the checkpoints.
-    fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
-        let checkpoints = [
-            &self.recovery_points,
-            &self.log_starts,
-            &self.high_watermarks,
-            &self.cleaned_to,
-        ];
-        checkpoints.into_iter().flat_map(|offsets| offsets.keys())
     }
 
     fn of(&self, partition: &TopicPartition) -> Checkpointed {

@@ -35,6 +35,7 @@ use crate::error::{Result, StorageError};
 use crate::log::Log;
 use crate::names::{PartitionDirName, file_name, suffixed_dir_name};
 
+pub(crate) use checkpointing::DirCheckpoints;
 pub use clean_shutdown::{CleanShutdown, was_closed_cleanly};
 pub use dir::LogDir;
 pub use inspection::Inspection;
@@ -139,6 +140,9 @@ impl LogDirs {
     }
 
     fn register_log(&self, log: &Arc<Log>) -> Option<Arc<Log>> {
+        if let Some(dir) = self.dir(log.dir_id()) {
+            log.set_checkpoints(DirCheckpoints::new(dir, &self.logs));
+        }
         let other = self
             .logs
             .write()
@@ -216,12 +220,6 @@ impl LogDirs {
         let partition = log.topic_partition();
         log.close_for_appends();
         self.delist(partition);
-        // Mark the checkpoint entries of the partition as stale in all directories, because the log may have been
-        // moved. This must happen after the log was removed from the list, because a concurrent checkpoint includes all
-        // listed logs.
-        for dir in &self.dirs {
-            dir.stale.lock().insert(partition.clone());
-        }
         let from = log.path();
         let name = suffixed_dir_name(partition, Uuid::new_v4(), suffix);
         let to = from.parent().map(|parent| parent.join(name)).unwrap_or_default();
@@ -313,6 +311,8 @@ fn partition_dirs(dir: &LogDir) -> Result<Vec<(PathBuf, PartitionDirName)>> {
     Ok(found)
 }
 
+#[cfg(test)]
+mod checkpoint_tests;
 #[cfg(test)]
 mod exhaustion_tests;
 #[cfg(test)]

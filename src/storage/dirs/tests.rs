@@ -20,7 +20,7 @@ fn open(paths: &[&Path]) -> Result<LogDirs> {
     LogDirs::open(&paths, None)
 }
 
-fn load(dirs: &LogDirs, is_stray: bool) -> Result<Loaded> {
+pub(super) fn load(dirs: &LogDirs, is_stray: bool) -> Result<Loaded> {
     dirs.load_all(&LoadOptions {
         threads_per_dir: 2,
         now_ms: 0,
@@ -31,7 +31,7 @@ fn load(dirs: &LogDirs, is_stray: bool) -> Result<Loaded> {
     })
 }
 
-fn append(log: &Log, count: usize) {
+pub(super) fn append(log: &Log, count: usize) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for _ in 0..count {
         builder.append(0, None, Some(b"x"), &[]);

@@ -102,7 +102,7 @@ impl Log {
         }
         let marker = marker_of(&batch)?;
         let mut writer = self.writer.lock();
-        self.check_open()?;
+        self.prepare_append(&writer)?;
         let checked = self.check_producer(&writer, &config, &batch.header, marker, origin);
         if follows_failed_write(&writer, &batch.header, &checked, now_ms) {
             return Err(AppendError::AfterFailedWrite);
@@ -144,7 +144,7 @@ impl Log {
         }
         let config = self.config.load();
         let mut writer = self.writer.lock();
-        self.check_open()?;
+        self.prepare_append(&writer)?;
         // Later batches were written by a leader with a later epoch than the one that this follower knows. The follower
         // must learn about that epoch first (KAFKA-20130).
         let is_known = |header: &&BatchHeader| header.leader_epoch <= leader_epoch;
@@ -303,9 +303,13 @@ impl Log {
         Ok(first_time)
     }
 
-    fn check_open(&self) -> Result<(), AppendError> {
+    #[inline]
+    fn prepare_append(&self, writer: &Writer) -> Result<(), AppendError> {
         if self.is_closed() {
             return Err(AppendError::Closed);
+        }
+        if self.has_outdated_checkpoints() {
+            self.lower_checkpoints(writer)?;
         }
         Ok(self.disk().check()?)
     }

@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use ottla_base::{TopicPartition, Uuid};
@@ -134,7 +134,6 @@ impl UnrecoveredLog {
         if end_offset < known.recovery_point {
             tracing::warn!(%partition, end_offset, recovery_point = known.recovery_point,
                 "log ends before its recovery point; synced records may be lost");
-            deferred_io.checkpoint_later(&self.dir.disk);
         }
         if end_offset < known.log_start {
             tracing::warn!(%partition, end_offset, log_start = known.log_start,
@@ -174,6 +173,8 @@ impl UnrecoveredLog {
         };
         let log = self.build(recovered, &known, deferred_io, now_ms);
         if let Some(offset) = known.cleaned_to {
+            // An offset after the log end would apply to the next appended records.
+            let offset = if offset > end_offset { log_start } else { offset };
             log.cleaning().set_cleaned_to(offset);
         }
         log.load_producers(snapshots, now_ms)?;
@@ -271,6 +272,8 @@ impl UnrecoveredLog {
             indexed_point: AtomicI64::new(indexed_point),
             last_flush_ms: AtomicI64::new(now_ms),
             truncations: AtomicU64::new(0),
+            checkpoints: OnceLock::new(),
+            has_outdated_checkpoints: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             known_epochs: ArcSwap::new(Arc::clone(parts.epochs.entries())),
             epochs: Mutex::new(parts.epochs),

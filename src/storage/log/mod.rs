@@ -8,8 +8,8 @@
 //! Invariants: log start <= last stable offset <= high watermark <= log end. Everything below the recovery point is
 //! synced. Only the last segment grows.
 //!
-//! Locks: `writer` is held for appends, rolls, truncations and the removal of segments; `epochs` may be locked while
-//! `writer` is held. `flushing` is held for a flush, which also locks `epochs`. Readers take no lock: the segment list
+//! Locks: `writer` is held for appends, rolls, truncations and the removal of segments; `epochs` and the checkpoint files may be
+//! locked while `writer` is held. `flushing` is held for a flush, which also locks `epochs`. Readers take no lock: the segment list
 //! is in an `ArcSwap`, offsets are atomics, and the log end is published consistently ([`end::LogEnd`]).
 //!
 //! A log is created empty or by [`load`]. Reading order: [`append`], [`read`], [`timestamps`], [`roll`] (and flushing),
@@ -34,7 +34,7 @@ mod truncate;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -46,6 +46,7 @@ use crate::batch_iter::DamagedRange;
 use crate::cleaner::CompactionState;
 use crate::config::LogConfig;
 use crate::deferred_io::DeferredIo;
+use crate::dirs::DirCheckpoints;
 use crate::disk::Disk;
 use crate::epoch_cache::{self, EpochCache, EpochStart};
 use crate::partition_dir::PartitionDir;
@@ -90,6 +91,9 @@ pub struct Log {
     indexed_point: AtomicI64,
     last_flush_ms: AtomicI64,
     truncations: AtomicU64,
+    /// Not set for the metadata log and for future replicas, which have no checkpoint entries.
+    checkpoints: OnceLock<DirCheckpoints>,
+    has_outdated_checkpoints: AtomicBool,
     /// Set when the partition is deleted or the log is closed. Appends are then rejected.
     closed: AtomicBool,
     epochs: Mutex<EpochCache>,

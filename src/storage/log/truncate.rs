@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use super::end::{End, LastBatch};
 use super::read::look_twice;
 use super::{Log, Writer, limits_of};
+use crate::dirs::DirCheckpoints;
 use crate::error::{Result, StorageError};
 use crate::names::{DELETED_SUFFIX, FileKind};
 use crate::segment::Segment;
@@ -127,12 +128,15 @@ impl Log {
 
     fn restart_at(&self, writer: &mut Writer, offset: i64) -> Result<()> {
         let old = self.segments.load_full();
+        self.lower_checkpointed_offsets(offset);
+        // Remove the old files first, because the new segment may have the same name.
+        self.unlink_now(&old)?;
+        // The offsets may rise only when a power failure can no longer restore the old segments or lose the topic id.
+        self.disk().sync_dir(&self.dir.path())?;
+        self.dir.sync_new_dir()?;
         self.high_watermark.store(offset, Ordering::Release);
         self.recovery_point.store(offset, Ordering::Release);
         self.indexed_point.store(offset, Ordering::Release);
-        self.cleaning.truncated(offset);
-        // Remove the old files first, because the new segment may have the same name.
-        self.unlink_now(&old)?;
         let limits = limits_of(&self.config.load());
         let segment = Arc::new(Segment::create(&self.dir, offset, limits, 0)?);
         self.segments.store(Arc::new(vec![Arc::clone(&segment)]));
@@ -158,20 +162,60 @@ impl Log {
         self.rebuild_producers(writer, offset)?;
         self.try_mark_damaged_segments();
         self.disk().sync_dir(&self.dir.path())?;
-        // The recovery point in the checkpoint file may be above `offset`. After a crash, recovery would then not
-        // verify the records that replace the truncated ones.
-        self.deferred_io.checkpoint_later(self.disk());
+        self.invalidate_checkpoints();
         Ok(())
     }
 
-    /// Lowers the high watermark and the other offsets to `offset`. Called before records are removed, so that readers
-    /// do not access them.
-    fn lower_bounds(&self, offset: i64) {
+    pub(crate) fn set_checkpoints(&self, checkpoints: DirCheckpoints) {
+        self.checkpoints.get_or_init(|| checkpoints);
+    }
+
+    /// Records that the checkpoint entries may be above the log end. Deferred I/O lowers them, or the next append if it comes
+    /// first, so logs that are truncated together share the writes.
+    pub(crate) fn invalidate_checkpoints(&self) {
+        if self.checkpoints.get().is_some() {
+            self.has_outdated_checkpoints.store(true, Ordering::Release);
+            self.deferred_io.lower_checkpoints_later(self.me.clone());
+        }
+    }
+
+    /// Returns whether the next append may have to write and sync checkpoint files.
+    pub fn has_outdated_checkpoints(&self) -> bool {
+        self.has_outdated_checkpoints.load(Ordering::Acquire)
+    }
+
+    /// Lowers the checkpoint entries after a truncation, so that the next append need not wait for it. After a failure, that
+    /// append tries again. Blocks.
+    pub fn try_lower_checkpoints(&self) {
+        if self.has_outdated_checkpoints()
+            && let Err(error) = self.lower_checkpoints(&self.writer.lock())
+        {
+            tracing::error!(partition = %self.topic_partition, %error, "failed to write the checkpoints after a truncation");
+        }
+    }
+
+    /// Requires the lock of the log, which excludes another truncation.
+    #[cold]
+    pub(super) fn lower_checkpoints(&self, _writer: &Writer) -> Result<()> {
+        if let Some(checkpoints) = self.checkpoints.get() {
+            checkpoints.lower(self)?;
+        }
+        self.has_outdated_checkpoints.store(false, Ordering::Release);
+        Ok(())
+    }
+
+    fn lower_checkpointed_offsets(&self, offset: i64) {
         self.high_watermark.fetch_min(offset, Ordering::AcqRel);
         self.recovery_point.fetch_min(offset, Ordering::AcqRel);
         self.indexed_point.fetch_min(offset, Ordering::AcqRel);
         self.log_start.fetch_min(offset, Ordering::AcqRel);
         self.cleaning.truncated(offset);
+    }
+
+    /// Lowers the high watermark and the other offsets to `offset`. Called before records are removed, so that readers
+    /// do not access them.
+    fn lower_bounds(&self, offset: i64) {
+        self.lower_checkpointed_offsets(offset);
         let end = self.end.load();
         self.end.store(End {
             offset: end.offset.min(offset),

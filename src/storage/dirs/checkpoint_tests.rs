@@ -1,0 +1,169 @@
+//! Tests that no checkpoint entry that survives a power failure describes records that were replaced.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use super::tests::{append, format, load};
+use super::*;
+use crate::checkpoints::{CLEANER, HIGH_WATERMARK, LOG_START, RECOVERY_POINT, read_offsets};
+use crate::disk::{DiskOp, Faults};
+
+const FILES: [&str; 4] = [RECOVERY_POINT, HIGH_WATERMARK, CLEANER, LOG_START];
+
+/// Tracks the checkpoint entries that survive a power failure: those of the last sync of their directory.
+#[derive(Default)]
+struct SimulatedDisk {
+    durable: Mutex<HashMap<PathBuf, [Option<i64>; 4]>>,
+    checkpoint_writes: AtomicUsize,
+    is_full: AtomicBool,
+    operations: Mutex<Vec<(DiskOp, PathBuf)>>,
+}
+
+impl Faults for SimulatedDisk {
+    fn before(&self, op: DiskOp, path: &Path) -> io::Result<()> {
+        self.operations.lock().push((op, path.to_owned()));
+        if op == DiskOp::SyncDir {
+            let entry = |name| read_offsets(&path.join(name)).unwrap().remove(&partition(0));
+            self.durable.lock().insert(path.to_owned(), FILES.map(entry));
+        }
+        if op == DiskOp::Write && file_name(path).ends_with("offset-checkpoint.tmp") {
+            if self.is_full.load(Ordering::SeqCst) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            self.checkpoint_writes.fetch_add(1, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+}
+
+struct Node {
+    folders: [tempfile::TempDir; 2],
+    disk: Arc<SimulatedDisk>,
+}
+
+impl Node {
+    fn new() -> Self {
+        let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        folders.iter().for_each(|folder| format(folder.path(), 1));
+        Self {
+            folders,
+            disk: Arc::default(),
+        }
+    }
+
+    fn start(&self) -> LogDirs {
+        let paths = self.folders.each_ref().map(|folder| folder.path().to_owned());
+        let dirs = LogDirs::open_on(&paths, None, |path| Disk::with_faults(path, self.disk.clone())).unwrap();
+        load(&dirs, false).unwrap();
+        dirs
+    }
+
+    /// Returns the durable entries of partition 0 in the first directory, in the order of [`FILES`].
+    fn durable(&self) -> [Option<i64>; 4] {
+        self.disk.durable.lock()[self.folders[0].path()]
+    }
+}
+
+fn partition(n: i32) -> TopicPartition {
+    TopicPartition::new("t", n)
+}
+
+fn create(dirs: &LogDirs, n: i32) -> Arc<Log> {
+    let dir = Some(dirs.dirs()[0].id());
+    dirs.create_log(&partition(n), Uuid::from_u128(77), dir, Arc::default(), 0)
+        .unwrap()
+}
+
+/// Creates a log with the offsets 4 to 9, and an entry in each checkpoint.
+fn checkpointed(dirs: &LogDirs, n: i32) -> Arc<Log> {
+    let log = create(dirs, n);
+    (0..10).for_each(|_| append(&log, 1));
+    log.flush().unwrap();
+    log.delete_records_before(4).unwrap();
+    log.cleaning().set_cleaned_to(8);
+    dirs.checkpoint(&dirs.dirs()[0]).unwrap();
+    log
+}
+
+#[test]
+fn checkpoints_are_lowered_before_the_append_after_a_truncation() {
+    for is_full_truncation in [false, true] {
+        let node = Node::new();
+        let dirs = node.start();
+        let log = checkpointed(&dirs, 0);
+        assert_eq!(node.durable(), [9, 10, 8, 4].map(Some));
+        let expected = if is_full_truncation {
+            log.truncate_fully_and_start_at(3).unwrap();
+            [Some(3), Some(3), Some(3), None]
+        } else {
+            log.truncate_to(3).unwrap();
+            [2, 3, 3, 3].map(Some)
+        };
+        append(&log, 20);
+        assert_eq!(node.durable(), expected);
+    }
+}
+
+#[test]
+fn checkpoints_are_lowered_after_a_crash_that_follows_a_truncation() {
+    let node = Node::new();
+    checkpointed(&node.start(), 0).truncate_to(6).unwrap();
+    let dirs = node.start();
+    append(&dirs.get(&partition(0)).unwrap(), 20);
+    assert_eq!(node.durable(), [5, 6, 4, 4].map(Some));
+}
+
+#[test]
+fn appends_fail_until_the_checkpoints_are_lowered() {
+    let node = Node::new();
+    let dirs = node.start();
+    let log = checkpointed(&dirs, 0);
+    log.truncate_to(6).unwrap();
+    node.disk.is_full.store(true, Ordering::SeqCst);
+    assert!(log.append_as_follower(&[], 0, 0).is_err());
+    node.disk.is_full.store(false, Ordering::SeqCst);
+    append(&log, 20);
+    assert_eq!(node.durable(), [5, 6, 6, 4].map(Some));
+}
+
+#[test]
+fn truncated_logs_share_one_write_of_each_outdated_file() {
+    let node = Node::new();
+    let dirs = node.start();
+    let logs: Vec<_> = (0..5).map(|n| checkpointed(&dirs, n)).collect();
+    node.disk.checkpoint_writes.store(0, Ordering::SeqCst);
+    logs.iter().for_each(|log| log.truncate_to(6).unwrap());
+    logs.iter().for_each(|log| append(log, 20));
+    assert_eq!(node.disk.checkpoint_writes.load(Ordering::SeqCst), 3);
+}
+
+#[test]
+fn a_log_that_moves_back_does_not_use_its_old_entries() {
+    let node = Node::new();
+    let dirs = node.start();
+    let log = checkpointed(&dirs, 0);
+    let moved = dirs.create_future(&log, dirs.dirs()[1].id(), 0).unwrap();
+    dirs.promote_future(&moved, &log, 0).unwrap();
+    dirs.create_future(&moved, dirs.dirs()[0].id(), 0).unwrap();
+    assert_eq!(node.durable(), [None; 4]);
+}
+
+#[test]
+fn a_full_truncation_syncs_the_directory_before_it_creates_a_segment() {
+    let node = Node::new();
+    let dirs = node.start();
+    let log = create(&dirs, 0);
+    append(&log, 10);
+    node.disk.operations.lock().clear();
+    log.truncate_fully_and_start_at(50).unwrap();
+    assert!(log.partition_dir().is_synced());
+    let operations = node.disk.operations.lock();
+    let position = |op, path: PathBuf| {
+        let wanted = (op, path);
+        operations.iter().position(|done| *done == wanted).unwrap()
+    };
+    let segment = |base: i64| log.path().join(format!("{base:020}.log"));
+    let removed = position(DiskOp::Remove, segment(0));
+    let created = position(DiskOp::Create, segment(50));
+    assert!(operations[removed..created].contains(&(DiskOp::SyncDir, log.path())));
+}
