@@ -173,9 +173,7 @@ impl UnrecoveredLog {
         };
         let log = self.build(recovered, &known, deferred_io, now_ms);
         if let Some(offset) = known.cleaned_to {
-            // An offset after the log end would apply to the next appended records.
-            let offset = if offset > end_offset { log_start } else { offset };
-            log.cleaning().set_cleaned_to(offset);
+            log.restore_cleaned_offset(offset);
         }
         log.load_producers(snapshots, now_ms)?;
         if !log.gaps().is_empty() || !marked.is_empty() {

@@ -137,6 +137,13 @@ impl Log {
         Ok(())
     }
 
+    /// Applies the cleaner's checkpoint at startup. An offset after the log end would apply to the next appended records.
+    pub(super) fn restore_cleaned_offset(&self, offset: i64) {
+        let is_valid = offset <= self.log_end_offset();
+        self.cleaning
+            .set_cleaned_to(if is_valid { offset } else { self.log_start_offset() });
+    }
+
     fn rename_files(&self, base_offset: i64, from: &str, to: &str) -> Result<()> {
         for kind in FILES {
             let plain = self.dir.file(kind, base_offset);
