@@ -27,6 +27,7 @@ pub mod replication;
 pub mod scheduler;
 pub mod share;
 pub mod startup;
+mod sync;
 mod throttle;
 pub mod tiered;
 mod topic_metrics;
@@ -48,6 +49,10 @@ mod damage_tests;
 mod group_commit_tests;
 #[cfg(test)]
 mod isr_tests;
+#[cfg(test)]
+mod loom_tests;
+#[cfg(test)]
+mod purgatory_tests;
 #[cfg(test)]
 mod sim_tests;
 #[cfg(any(test, feature = "test-util"))]

@@ -38,6 +38,7 @@ pub(super) use queued_jobs::QueuedJobs;
 use watch::Watch;
 
 use crate::scheduler::release_lifo_slot;
+use crate::sync;
 
 /// Maximum number of concurrent lookups per directory. Each may hold a batch and a decoder, whose window is up to 128
 /// MiB.

@@ -12,13 +12,13 @@
 //! first marks itself as inactive and then checks the slots again.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::{self, Thread};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
+use super::sync::thread::{self, Thread};
+use super::sync::{AtomicBool, AtomicU64, Instant, Mutex};
 use crate::scheduler::wake_idle_thread;
 
 const BUSY_CHECK_MS: u64 = 2;
@@ -170,7 +170,7 @@ impl Watch {
 
     /// Sleeps until a thread takes a slot. Returns true if the sleep lasted so long that the watchdog thread must exit.
     fn sleep_until_used(&self) -> bool {
-        let begun = std::time::Instant::now();
+        let begun = Instant::now();
         while !self.is_watching.load(Ordering::SeqCst) {
             thread::park_timeout(REST_MAX);
             let mut thread = self.thread.lock();
