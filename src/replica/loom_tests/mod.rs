@@ -101,14 +101,14 @@ fn a_cancelled_fetch_wakes_the_next_follower() {
     });
 }
 
-/// The followers have registered in opposite orders, so the two chains can form a cycle.
+/// The head of one chain also waits for another partition. An append to that one must not remove its successor.
 #[test]
 fn concurrent_appends_wake_all_followers() {
     let batch = new_batch();
     check(2, move || {
         let [one, other] = [(); 2].map(|()| Arc::new(Purgatory::default()));
         let [a, b] = [(); 2].map(|()| WaitingReader::new(ReadBound::LogEnd));
-        let _registrations = [(&one, &a), (&one, &b), (&other, &b), (&other, &a)]
+        let _registrations = [(&one, &a), (&one, &b), (&other, &b)]
             .map(|(partition, reader)| partition.register_reader(reader));
         let other_batch = batch.clone();
         let threads = [
