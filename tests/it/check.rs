@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 use crate::cluster::until;
+use crate::history::extract;
 
 const FILE: &str = "server.properties";
 const NODE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\nlog.dirs=a,b\n\
@@ -332,12 +333,7 @@ fn damage_in_the_metadata_log_is_reported_unless_it_is_a_torn_tail() {
 #[test]
 fn replicas_of_tiered_topics_are_refused_before_anything_is_written() {
     let folder = Folder::new("log.dirs=tiered/data");
-    let archive = golden("tiered.tar.gz");
-    let unpacked = Command::new("tar")
-        .current_dir(folder.0.path())
-        .args(["-xzf", &archive])
-        .status();
-    assert!(unpacked.unwrap().success());
+    extract(&golden("tiered.tar.gz"), folder.0.path());
     let before = files(folder.0.path());
     folder.assert_refused("remote.storage.enable=true: t.");
     assert!(

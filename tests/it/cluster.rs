@@ -1,7 +1,7 @@
 //! Tests with several nodes: one is the controller, the others join through its controller listener, and replicated
 //! data survives the restart of each node.
 
-use std::net::TcpListener;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use ottla_base::ids::METADATA_TOPIC_ID;
 use ottla_base::{Clock, ErrorCode, ManualClock, SystemClock};
 use ottla_broker::Environment;
+use tokio::net::TcpSocket;
 
 use crate::client::{Client, TIMEOUT};
 use crate::frozen_dir::{ALL, Freezer, Thaw};
@@ -34,10 +35,16 @@ pub const INTERNAL: [(&str, &str); 2] = [
     ("broker.heartbeat.interval.ms", "200"),
 ];
 
-/// Returns an address for a controller that stays the same after a restart.
+/// Returns an address for a controller that stays the same after a restart. The port is reserved until the process ends,
+/// so that the system gives it to no other test while the node is down.
 pub fn free_address() -> String {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap();
-    free.local_addr().unwrap().to_string()
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    // Allows the node to bind the port, too. The socket does not listen, so it receives no connections.
+    socket.set_reuseaddr(true).unwrap();
+    let address = socket.local_addr().unwrap();
+    std::mem::forget(socket);
+    address.to_string()
 }
 
 fn controller(at: &str, roles: &str) -> Node {

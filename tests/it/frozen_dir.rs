@@ -25,8 +25,9 @@ use crate::records::{Topic, batch, create_topic, fetch_request, produce_request,
 const PRODUCERS: usize = 40;
 const REQUESTS_EACH: usize = 5;
 const TOPICS_EACH: usize = 3;
-/// Maximum time of a request that does not wait for the frozen disk. Such requests are usually much faster.
-const SOON: Duration = Duration::from_secs(1);
+/// Maximum time of a request that does not wait for the frozen disk. A request that does wait takes longer on any
+/// machine, because the disk thaws only after the response, and a fetch waits for 15 s.
+const SOON: Duration = Duration::from_secs(10);
 const VERSION: i16 = 12;
 
 /// Fault injection that freezes a disk.

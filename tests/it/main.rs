@@ -1,4 +1,5 @@
-//! Integration tests: a real broker in the test process, real sockets, and a client that implements only the protocol.
+//! Integration tests: a real broker in the test process, real sockets, and as clients librdkafka and one that implements only
+//! the protocol.
 
 // This whole crate is test code, so helper functions may panic too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -23,6 +24,7 @@ mod groups;
 mod history;
 mod hostile;
 mod invalid_records;
+mod librdkafka;
 mod links;
 mod monitoring;
 mod node;

@@ -7,11 +7,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use flate2::read::GzDecoder;
 use tempfile::TempDir;
 
 use crate::node::Node;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/history");
+
+/// Extracts a `.tar.gz` file into a directory.
+pub fn extract(archive: &str, into: &Path) {
+    let file = fs::File::open(archive).unwrap();
+    tar::Archive::new(GzDecoder::new(file)).unpack(into).unwrap();
+}
 
 /// An unpacked archive. It must outlive the nodes that run on it.
 pub struct Archive {
@@ -23,9 +30,7 @@ impl Archive {
     /// Unpacks `NAME.tar.gz` into a temporary directory.
     pub fn unpack(name: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let mut tar = Command::new("tar");
-        tar.args(["--no-same-owner", "-xzf", &format!("{GOLDEN}/{name}.tar.gz")]);
-        assert!(tar.current_dir(&folder).status().unwrap().success());
+        extract(&format!("{GOLDEN}/{name}.tar.gz"), folder.path());
         Self {
             root: folder.path().join(name),
             _folder: folder,
