@@ -268,7 +268,6 @@ fn unsafe_blocks_have_a_safety_comment() {
 /// Files with unsafe code: system calls and memory maps that no dependency offers as a safe function.
 const UNSAFE_FILES: &[&str] = &[
     "src/base/page_cache.rs",
-    "src/program/startup_code.rs",
     "src/program/write_errors.rs",
     "src/client_commands/top/screen.rs",
     "src/net/page_residency.rs",
@@ -334,7 +333,6 @@ fn deliberate_bugs_match_the_source() {
     );
 }
 
-/// No other check runs `cargo run --release`, because it needs a build of its own.
 #[test]
 fn cargo_run_selects_the_broker() {
     let output = Command::new(env!("CARGO"))

@@ -37,6 +37,12 @@ impl Banner<'_> {
         lines.extend(self.console());
         let dirs: Vec<String> = self.config.log_dirs.iter().map(|dir| absolute(dir)).collect();
         lines.push(line("data in", &dirs.join(", ")));
+        if cfg!(debug_assertions) {
+            lines.push(line(
+                "note",
+                "this debug build is several times slower than `cargo run --release`",
+            ));
+        }
         lines.extend(self.first_commands());
         lines.push(line("stop", "Ctrl-C, or SIGTERM: everything is flushed first"));
         lines.join("\n")

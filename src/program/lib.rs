@@ -19,11 +19,9 @@ mod log_rate_limit;
 mod logging;
 mod man;
 mod open_file_limit;
-mod panic_timeout;
 mod ready;
 mod serve;
 mod server_stop;
-mod startup_code;
 mod system_error;
 mod systemd;
 mod test_cluster;
@@ -34,7 +32,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use kafka_names::Called;
 use ottla_base::ids::{random_id, uuid_to_string};
 
@@ -80,7 +78,12 @@ pub fn main() -> ExitCode {
         Command::Complete(arguments) => completion::complete(arguments),
         Command::Man(arguments) => man::run(&arguments),
         Command::Version => {
-            print!("{}", Cli::command().render_version());
+            let build = if cfg!(debug_assertions) {
+                " (debug build)"
+            } else {
+                ""
+            };
+            println!("ottla {}{build}", env!("CARGO_PKG_VERSION"));
             ExitCode::SUCCESS
         }
         Command::Cluster(command) => {
@@ -203,6 +206,8 @@ enum Command {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
 
     #[test]

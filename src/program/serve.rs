@@ -22,7 +22,7 @@ use super::container::Container;
 use super::directories::{ConfigSource, prepare_directories};
 use super::logging::{self, LogFormat};
 use super::system_error::explain;
-use super::{config, full_disk, open_file_limit, panic_timeout, startup_code, systemd};
+use super::{config, full_disk, open_file_limit, systemd};
 
 #[derive(clap::Args, Default)]
 pub(super) struct Serve {
@@ -94,7 +94,6 @@ impl Serve {
 
 pub(super) fn run(arguments: &Serve) -> ExitCode {
     logging::init(arguments.log_format);
-    panic_timeout::install();
     open_file_limit::raise_open_files();
     match try_run(arguments) {
         Ok(()) => ExitCode::SUCCESS,
@@ -177,7 +176,6 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
         warn!(%error, "failed to print the addresses of the node");
     }
     systemd::notify(systemd::READY);
-    startup_code::release_pages();
     let failed = tokio::select! {
         name = stop.next() => {
             info!(signal = name, "shutting down; SIGINT stops immediately");

@@ -1,6 +1,7 @@
 //! Tests of the binary from an operator's view: format, start, stop and refused starts.
 
 use std::io::{BufRead, BufReader, Read};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use crate::client::Client;
+use crate::cluster::until;
 
 fn ottla(folder: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
@@ -144,6 +146,19 @@ fn a_node_without_a_file_formats_itself_and_stops_cleanly() {
         "{}",
         text(&info.stdout)
     );
+}
+
+#[test]
+fn only_a_debug_build_calls_itself_one() {
+    let folder = folder();
+    let running = Running::start(folder.path(), &FREE_PORTS);
+    let version = text(&run(folder.path(), &["version"]).stdout);
+    for output in [running.banner.join("\n"), version] {
+        assert_eq!(output.contains("debug build"), cfg!(debug_assertions), "{output}");
+    }
+    // The packaging scripts parse this line.
+    let plain = text(&run(folder.path(), &["--version"]).stdout);
+    assert_eq!(plain, format!("ottla {}\n", env!("CARGO_PKG_VERSION")));
 }
 
 #[test]
@@ -384,8 +399,12 @@ fn a_directory_belongs_to_one_process() {
 #[test]
 fn nodes_can_be_stopped_during_startup() {
     let folder = folder();
-    let file = "process.roles=broker\nnode.id=5\ncontroller.listener.names=CONTROLLER\nlisteners=PLAINTEXT://127.0.0.1:0\n\
-                controller.quorum.bootstrap.servers=127.0.0.1:1\nlog.dirs=data\n";
+    let controller = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = controller.local_addr().expect("an address");
+    let file = format!(
+        "process.roles=broker\nnode.id=5\ncontroller.listener.names=CONTROLLER\nlisteners=PLAINTEXT://127.0.0.1:0\n\
+                controller.quorum.bootstrap.servers={address}\nlog.dirs=data\n"
+    );
     std::fs::write(folder.path().join("server.properties"), file).expect("written");
     let format = [
         "format",
@@ -398,8 +417,11 @@ fn nodes_can_be_stopped_during_startup() {
     let mut command = ottla(folder.path(), &["serve", "server.properties"]);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let child = child.expect("the binary runs");
-    // Wait until the node is trying to connect to a controller that does not exist.
-    std::thread::sleep(Duration::from_secs(1));
+    controller.set_nonblocking(true).expect("a socket");
+    until("the node connects to the controller", || {
+        controller.accept().is_ok()
+    });
+    drop(controller);
     let pid = Pid::from_raw(i32::try_from(child.id()).expect("a pid"));
     kill(pid, Signal::SIGTERM).expect("it runs");
     let ended = child.wait_with_output().expect("it ends");
