@@ -10,14 +10,14 @@ ARG BINARY
 # The builder without BuildKit runs every stage, so one stage handles both the source and a given binary.
 ARG BUILDER=${BINARY:+$BASE}
 
-FROM ${BUILDER:-rust:1.95-bookworm} AS build
+FROM ${BUILDER:-rust:1.95.0-bookworm} AS build
 ARG BINARY
 WORKDIR /src
 COPY . .
-RUN if [ -z "$BINARY" ]; then cargo build --profile dist --locked --bin ottla; fi
+RUN if [ -z "$BINARY" ]; then cargo build --release --locked --bin ottla; fi
 # The binary is linked dynamically: musl's allocator makes busy threads wait for each other, and a static glibc resolves
 # host names differently from its host.
-RUN install -D "${BINARY:-target/dist/ottla}" /image/ottla \
+RUN install -D "${BINARY:-target/release/ottla}" /image/ottla \
     && /image/ottla version \
     && ldd /image/ottla | grep -o '/[^ ]*' | xargs cp --dereference --parents --target-directory=/image \
     && mkdir /data

@@ -18,9 +18,6 @@ jobs:
     timeout-minutes: 90
     # The image determines the compiler, and the oldest glibc on which the binary runs.
     container: rust:1.95.0-bookworm
-    env:
-      # Overrides "stable" in rust-toolchain.toml.
-      RUSTUP_TOOLCHAIN: 1.95.0
     steps:
       - uses: actions/checkout@v5
         with:

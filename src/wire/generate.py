@@ -2,6 +2,7 @@
 """Generates the protocol code that supplements the crate kafka-protocol, from the message schemas in Kafka's clients jar.
 
     src/wire/generate.py kafka-clients-4.4.0.jar
+    src/wire/generate.py --check kafka-clients-4.4.0.jar    changes nothing, and fails if the output is not current
 
 The jar is on Maven Central; `compat/lib/kafka-home.sh` downloads it to `compat/target/kafka-home/libs`. The output is:
 
@@ -12,17 +13,19 @@ The jar is on Maven Central; `compat/lib/kafka-home.sh` downloads it to `compat/
 Only facts are taken: field names, types, defaults, and the versions that have them.
 """
 
+import argparse
 import json
 import pathlib
 import re
 import shutil
 import subprocess
 import sys
+import tempfile
 import zipfile
 
 HERE = pathlib.Path(__file__).resolve().parent
-TABLES = HERE / "schema/tables"
-MESSAGES = HERE / "messages/generated"
+TABLES = "schema/tables"
+MESSAGES = "messages/generated"
 
 KEYS_PER_TABLE = 20
 MAX = 32767
@@ -46,28 +49,41 @@ EXTENSIONS = {
 
 
 def main():
-    if len(sys.argv) != 2:
-        sys.exit(__doc__)
-    jar = zipfile.ZipFile(sys.argv[1])
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--check", action="store_true")
+    parser.add_argument("jar", type=zipfile.ZipFile)
+    arguments = parser.parse_args()
+    if not arguments.check:
+        generate(arguments.jar, HERE)
+        return
+    with tempfile.TemporaryDirectory() as root:
+        generate(arguments.jar, pathlib.Path(root))
+        for folder in (TABLES, MESSAGES):
+            if subprocess.run(["diff", "-ru", HERE / folder, f"{root}/{folder}"], check=False).returncode != 0:
+                sys.exit(f"src/wire/{folder} is not current; run this script without --check")
+
+
+def generate(jar, root):
     release = re.search(r"version=(\S+)", jar.read("kafka/kafka-version.properties").decode())[1]
     schemas = [Schema(jar.read(name).decode()) for name in jar.namelist() if re.search("(Request|Response).json$", name)]
     schemas = sorted((s for s in schemas if s.versions), key=lambda s: (s.key, s.kind))
     # A response has the versions of its request, but only the request tells which one is unstable.
     unstable = {s.key for s in schemas if s.has_unstable_version}
-    for folder in (TABLES, MESSAGES):
+    tables, messages = root / TABLES, root / MESSAGES
+    for folder in (tables, messages):
         shutil.rmtree(folder, ignore_errors=True)
-        folder.mkdir()
-    write_tables(schemas, release)
-    write_messages(schemas, release, unstable)
-    subprocess.run(["rustfmt", "--edition", "2024", TABLES / "mod.rs", MESSAGES / "mod.rs"], check=True)
+        folder.mkdir(parents=True)
+    write_tables(tables, schemas, release)
+    write_messages(messages, schemas, release, unstable)
+    subprocess.run(["rustfmt", "--edition", "2024", "--config-path", HERE.parents[1], tables / "mod.rs", messages / "mod.rs"], check=True)
 
 
 class Schema:
     """The schema of a request or a response."""
 
     def __init__(self, text):
-        text = re.sub(r"^\s*//.*$", "", text, flags=re.M)
-        schema = json.loads(re.sub(r'(?<=[,\[\{\]\}"0-9a-z])\s+//.*$', "", text, flags=re.M))
+        text = re.sub(r"^\s*//.*$", "", text, flags=re.MULTILINE)
+        schema = json.loads(re.sub(r'(?<=[,\[\{\]\}"0-9a-z])\s+//.*$', "", text, flags=re.MULTILINE))
         self.name, self.key, self.kind = schema["name"], schema["apiKey"], schema["type"]
         self.api = self.name.removesuffix("Request").removesuffix("Response")
         self.module = snake_case(self.api)
@@ -126,7 +142,7 @@ def write(path, text):
 # Tables
 
 
-def write_tables(schemas, release):
+def write_tables(folder, schemas, release):
     names = {"request": [], "response": []}
     for kind, tables in names.items():
         of_kind = [s for s in schemas if s.kind == kind]
@@ -136,15 +152,15 @@ def write_tables(schemas, release):
             kinds = ", ".join(used(["Blob", "Code", "Fixed", "List", "Text"], text))
             makers = ", ".join(used(["MAX", "field", "new_message", "record", "rows"], text))
             write(
-                TABLES / f"{tables[-1]}.rs",
+                folder / f"{tables[-1]}.rs",
                 f"//! Structure of the {kind}s with API keys {first}-{first + KEYS_PER_TABLE - 1}. Written by `generate.py`.\n\n"
                 f"use crate::schema::Kind::{{{kinds}}};\nuse crate::schema::{{Message, {makers}}};\n\n"
                 f"pub const MESSAGES: &[Message] = &[\n{text}\n];\n",
             )
     write(
-        TABLES / "mod.rs",
+        folder / "mod.rs",
         f"//! Structure of all requests and responses of Apache Kafka {release}. Written by `generate.py`.\n\n"
-        + "".join(f"mod {name};\n" for name in sum(names.values(), []))
+        + "".join(f"mod {name};\n" for tables in names.values() for name in tables)
         + "\nuse super::Message;\n"
         + "".join(
             f"\npub const {kind.upper()}S: &[&[Message]] = &[{', '.join(f'{name}::MESSAGES' for name in tables)}];\n"
@@ -204,7 +220,7 @@ def table_kind(type_name, name):
 # Messages
 
 
-def write_messages(schemas, release, unstable):
+def write_messages(folder, schemas, release, unstable):
     crate, known = kafka_protocol()
     generated, aliases = [], {"request": [], "response": []}
     for schema in schemas:
@@ -220,10 +236,10 @@ def write_messages(schemas, release, unstable):
             aliases[schema.kind] += [f"({schema.key}, {v}) => {last_known}, // {schema.api}" for v in later]
     modules = sorted({schema.module for schema in generated})
     for module in modules:
-        write_module(module, [schema for schema in generated if schema.module == module])
+        write_module(folder, module, [schema for schema in generated if schema.module == module])
     names = {schema.name for schema in generated}
     write(
-        MESSAGES / "mod.rs",
+        folder / "mod.rs",
         f"//! Messages of Apache Kafka {release} that kafka-protocol {crate} lacks or has only in older versions. Written by\n"
         "//! `generate.py`.\n\n"
         + "".join(f"pub mod {module};\n" for module in modules)
@@ -252,7 +268,7 @@ def kafka_protocol():
     for path in pathlib.Path(crate["manifest_path"]).parent.glob("src/messages/*.rs"):
         text = path.read_text("utf-8")
         found = re.findall(r"impl Message for (\w+) \{\s*const VERSIONS.*max: (-?\d+) \}", text)
-        fields = set(re.findall(r"^    pub (\w+):", text, flags=re.M))
+        fields = set(re.findall(r"^    pub (\w+):", text, flags=re.MULTILINE))
         known |= {name: (int(last), fields) for name, last in found}
     return crate["version"], known
 
@@ -262,7 +278,7 @@ def response_of(request, generated):
     return f"{request.module}::{name}" if name in generated else f"kafka_protocol::messages::{name}"
 
 
-def write_module(module, schemas):
+def write_module(folder, module, schemas):
     structs = {}
     for schema in schemas:
         add_struct(schema, schema.name, schema.fields, structs)
@@ -272,7 +288,7 @@ def write_module(module, schemas):
     first, last = schemas[0].versions[0], schemas[0].versions[-1]
     span = f"version {first}" if first == last else f"versions {first}-{last}"
     write(
-        MESSAGES / f"{module}.rs",
+        folder / f"{module}.rs",
         f"//! {schemas[0].api}, {span}. Written by `generate.py`.\n\n"
         + ("use bytes::Bytes;\n" if used(["Bytes"], text) else "")
         + f"use ottla_base::{{{', '.join(used(['Uuid'], text) + ['record_schema'])}}};\n"

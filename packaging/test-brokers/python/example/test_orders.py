@@ -2,10 +2,9 @@
 
 from datetime import timedelta
 
+import ottla
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-
-import ottla
 
 TOPIC = "orders"
 TIMEOUT_S = 60

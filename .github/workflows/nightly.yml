@@ -1,0 +1,34 @@
+# The recipes of `just full` and the audit of the dependencies, as parallel jobs.
+name: nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: 0
+  CARGO_PROFILE_DEV_DEBUG: 0
+
+jobs:
+  full:
+    strategy:
+      fail-fast: false
+      matrix:
+        recipe: [audit, check, test, count, compat-full, containers, bench-smoke, fuzz]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - if: matrix.recipe == 'fuzz'
+        run: |
+          rustup toolchain install nightly --profile minimal
+          cargo install --locked cargo-fuzz
+      # Some checks need root for network namespaces, loop devices and debootstrap.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" just ${{ matrix.recipe }}

@@ -1,0 +1,93 @@
+# The entry point for contributors and for CI. Each recipe consists of plain commands, which also work without `just`.
+# CONTRIBUTING.md lists the programs that the recipes need.
+
+set positional-arguments
+
+# List the recipes.
+help:
+    @just --list --unsorted
+
+# Format the Rust code, and apply ruff's fixes to the Python code.
+fmt:
+    cargo fmt --all
+    ruff check --fix
+
+# Run all static checks.
+check: lint generated clippy doc
+
+# Check the format, the Python code, and the licences and sources of the dependencies.
+lint:
+    cargo fmt --all --check
+    ruff check
+    cargo deny --locked check licenses bans sources
+
+# Check that the generated protocol code is current.
+generated:
+    src/wire/generate.py --check "$(compat/lib/kafka-home.sh)"/libs/kafka-clients-*.jar
+
+# Run clippy, with warnings as errors.
+clippy:
+    cargo clippy --workspace --all-targets --locked -- -D warnings
+
+# Build the documentation of the crates, with warnings as errors.
+doc:
+    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
+
+# Look up the dependencies in the RustSec advisory database.
+audit:
+    cargo deny --locked check advisories
+
+# Run the Rust tests. The arguments are those of `cargo test`.
+test *arguments:
+    cargo test "$@"
+
+# Build ottla, ottla-checker and bench-driver with the release profile.
+build:
+    cargo build --release --bins
+
+# Test with Apache Kafka's tools and the common clients. The arguments are those of pytest.
+compat *arguments:
+    compat/run "$@"
+
+# Run the compat checks that cover each client and feature once, also with Ottla's own tools.
+compat-ci: build
+    OTTLA_BIN=target/release/ottla compat/run -m ci -n 4 --junitxml="$PWD/target/ci/compat.xml"
+    OTTLA_BIN=target/release/ottla OTTLA_TOOLS="$PWD/target/release/ottla" compat/run -m "ci and ottla_tools" -n 4 --junitxml="$PWD/target/ci/tools.xml"
+
+# Run all compat checks, except those that need Docker or programs from outside the package registries.
+compat-full: build
+    compat/run -m "not (alone or containers or outside)" -n 4
+    compat/run -m "alone and not (containers or outside)"
+    OTTLA_TOOLS="$PWD/target/release/ottla" compat/run -m "ottla_tools and not alone" -n 4
+
+# Build and test the container images and the packages.
+containers:
+    compat/run -m "containers and not outside"
+
+# Run each fuzzer for this number of seconds.
+fuzz seconds="60":
+    cp Cargo.lock fuzz/
+    for target in $(ls fuzz/fuzz_targets); do cargo +nightly fuzz run "${target%.rs}" -- -max_total_time={{ seconds }} || exit; done
+
+# Compare the instructions per request with benches/count.json.
+count *arguments:
+    benches/count "$@"
+
+# Measure Ottla beside Apache Kafka. The arguments are those of benches/vs_kafka.
+bench *arguments:
+    benches/vs_kafka "$@"
+
+# Run the benchmarks briefly, which finds broken scripts and large regressions.
+bench-smoke:
+    benches/vs_kafka --smoke --out target/bench-smoke
+    benches/scale --smoke
+    benches/transactions --smoke
+    benches/replication --smoke
+    benches/failover --rounds 1 --broker ottla --client java --scenario controller --scenario transactions
+
+# Build the Debian package and the tarball in target/packages.
+package *arguments:
+    packaging/release "$@"
+
+# Run everything except the audit. This takes hours and needs root.
+full: check test count compat-full containers bench-smoke fuzz
