@@ -325,7 +325,7 @@ impl Partition {
     }
 
     /// Appends a batch as the leader. If no other replica is in the ISR, the batch is visible to readers when this
-    /// returns. If [`AppendInfo::flush_due`] is set, the caller must await [`Partition::wait_committed`] before acknowledging
+    /// returns. If [`AppendInfo::flush_due`] is set, the caller must await [`Self::sync_if_required`] before acknowledging
     /// the append.
     pub fn append_blocking(
         &self,
