@@ -188,7 +188,7 @@ impl Log {
     /// append tries again. Blocks.
     pub fn try_lower_checkpoints(&self) {
         if self.has_outdated_checkpoints()
-            && let Err(error) = self.lower_checkpoints(&self.writer.lock())
+            && let Err(error) = self.lower_checkpoints(&self.lock_writer())
         {
             tracing::error!(partition = %self.topic_partition, %error, "failed to write the checkpoints after a truncation");
         }
