@@ -9,7 +9,7 @@ use ottla_security::kerberos::ap_exchange::ApReplyRandom;
 use ottla_security::kerberos::cipher::{Cipher, Key};
 use ottla_security::kerberos::keytab::Keytab;
 use ottla_security::kerberos::messages::{
-    ApRequest, Encrypted, Numbered, PrincipalName, REQUEST, Text, Ticket, wrap_token,
+    ApRequest, Application, EncryptedData, PrincipalName, REQUEST, Text, Ticket, wrap_token,
 };
 use ottla_security::kerberos::replay_cache::ReplayCache;
 use ottla_security::sasl::gssapi::{Context, Service};
@@ -32,8 +32,8 @@ fn request(ticket: &[u8], authenticator: &[u8]) -> der::Result<Vec<u8>> {
     let key = Key::new(Cipher::Aes256Sha1, &[7; 32]).ok_or(der::ErrorKind::Failed)?;
     let [ticket, authenticator] =
         [(2, ticket), (11, authenticator)].map(|(usage, text)| key.encrypt(usage, &[1; 16], text));
-    let sealed = |message| {
-        Ok::<_, der::Error>(Encrypted {
+    let encrypted = |message| {
+        Ok::<_, der::Error>(EncryptedData {
             cipher: 18,
             key_version: None,
             message: OctetStringRef::new(message)?,
@@ -46,16 +46,16 @@ fn request(ticket: &[u8], authenticator: &[u8]) -> der::Result<Vec<u8>> {
             kind: 1,
             parts: vec![Text(b"k")],
         },
-        sealed: sealed(&ticket)?,
+        enc_part: encrypted(&ticket)?,
     };
     let request = ApRequest {
         version: 5,
         kind: 14,
         options: BitStringRef::from_bytes(&[0; 4])?,
-        ticket: Numbered(ticket),
-        authenticator: sealed(&authenticator)?,
+        ticket: Application(ticket),
+        authenticator: encrypted(&authenticator)?,
     };
-    wrap_token(REQUEST, &Numbered::<14, _>(request).to_der()?)
+    wrap_token(REQUEST, &Application::<14, _>(request).to_der()?)
 }
 
 fuzz_target!(|data: &[u8]| {
@@ -72,7 +72,7 @@ fuzz_target!(|data: &[u8]| {
     assert!(Context::accept(data, &service, &RANDOM).is_err());
     let (ticket, authenticator) = data.split_at(data.len() / 2);
     let Ok(token) = request(ticket, authenticator) else {
-        panic!("whatever is sealed, the request around it is well formed");
+        panic!("the request is well formed for any ciphertext");
     };
     if let Ok((context, _)) = Context::accept(&token, &service, &RANDOM) {
         let _ = context.offer();

@@ -202,10 +202,10 @@ impl Login<'_> {
         let (sequence, confounder) = random().zip(random()).ok_or_else(no_random_numbers)?;
         // Some servers use signed sequence numbers and reject values that reach the sign bit.
         let sequence = u32::from_be_bytes(sequence) >> 2;
-        let (shown, token) = ticket.show(SystemClock.now_ms(), sequence, &confounder)?;
+        let (pending, token) = ticket.create_ap_request(SystemClock.now_ms(), sequence, &confounder)?;
         // If the login fails, discard the ticket. The service may have new keys, which require a new ticket.
         let reply = self.send(token).await.inspect_err(|_| tickets.discard(host))?;
-        let (key, is_acceptors) = shown.check(&reply.auth_bytes)?;
+        let (key, is_acceptors) = pending.check(&reply.auth_bytes)?;
         let offer = self.send(Vec::new()).await?.auth_bytes;
         self.send(gssapi::choose(&key, is_acceptors, sequence, &offer)?)
             .await

@@ -8,30 +8,30 @@ use ring::digest::{SHA256, digest};
 use super::cipher::{self, BLOCK_BYTES, Cipher, Key};
 use super::keytab::Keytab;
 use super::messages::{
-    self, ApReply, ApReplyPart, ApRequest, Authenticator, Encrypted, Numbered, PrincipalName, Text,
-    TicketPart, Typed,
+    self, ApReply, ApRequest, Application, Authenticator, EncApRepPart, EncTicketPart, EncryptedData,
+    PrincipalName, Text, Typed,
 };
 use super::replay_cache::Fingerprint;
 use super::{Principal, Refusal};
 
 /// Key usage numbers of the encrypted parts (RFC 4120, section 7.5.1).
-const USE_TICKET: u32 = 2;
-pub(super) const USE_AUTHENTICATOR: u32 = 11;
-pub(super) const USE_REPLY: u32 = 12;
-pub(super) const REQUEST_KIND: i32 = 14;
+const KEY_USAGE_TICKET: u32 = 2;
+pub(super) const KEY_USAGE_AUTHENTICATOR: u32 = 11;
+pub(super) const KEY_USAGE_AP_REP: u32 = 12;
+pub(super) const KRB_AP_REQ: i32 = 14;
 /// Request option: the ticket is encrypted with the session key of another ticket.
 const OPTION_USE_SESSION_KEY: usize = 1;
 /// Ticket flag: postdated and not validated yet.
 const FLAG_INVALID: usize = 7;
 /// Type of the GSS-API checksum, which contains the client's flags (RFC 4121, section 4.1.1).
-pub(super) const WANTS_KIND: i32 = 0x8003;
-pub(super) const WANTS_REPLY: u8 = 2;
+pub(super) const GSS_CHECKSUM_TYPE: i32 = 0x8003;
+pub(super) const GSS_C_MUTUAL_FLAG: u8 = 2;
 
 /// A client with a valid ticket and authenticator.
 pub struct Login {
     pub client: Principal,
     /// Session key of the ticket.
-    ticket_key: Key,
+    session_key: Key,
     /// Key chosen by the client in place of the session key.
     pub subkey: Option<Key>,
     /// The client requests mutual authentication.
@@ -40,7 +40,7 @@ pub struct Login {
     time: GeneralizedTime,
     microseconds: i32,
     pub(super) fingerprint: Fingerprint,
-    pub(super) proof_ends_ms: i64,
+    pub(super) authenticator_expiry_ms: i64,
 }
 
 /// Random values for the AP-REP that the service sends.
@@ -50,69 +50,72 @@ pub struct ApReplyRandom {
     pub sequence: u32,
 }
 
-fn damaged(what: &'static str) -> impl Fn(der::Error) -> Refusal {
+fn malformed(what: &'static str) -> impl Fn(der::Error) -> Refusal {
     move |_| Refusal::Message(what)
 }
 
 impl Login {
     /// Reads and validates an AP-REQ. Clocks may differ by `skew_ms`.
     pub fn read(message: &[u8], keytab: &Keytab, now_ms: i64, skew_ms: i64) -> Result<Self, Refusal> {
-        let request = Numbered::<14, ApRequest>::from_der(message).map_err(damaged("the request"))?;
+        let request = Application::<14, ApRequest>::from_der(message).map_err(malformed("the request"))?;
         let ApRequest {
             version,
             kind,
             options,
-            ticket: Numbered(ticket),
-            authenticator: sealed,
+            ticket: Application(ticket),
+            authenticator: encrypted,
         } = request.0;
-        let is_ours = [version, ticket.version] == [messages::VERSION; 2] && kind == REQUEST_KIND;
+        let is_ours = [version, ticket.version] == [messages::VERSION; 2] && kind == KRB_AP_REQ;
         if !is_ours || has_bit(options.raw_bytes(), OPTION_USE_SESSION_KEY) {
             return Err(Refusal::Message("unexpected message type"));
         }
         let service = principal(&ticket.service, &ticket.realm)?;
-        let part = open_ticket(&ticket.sealed, keytab, service)?;
-        let part = Numbered::<3, TicketPart>::from_der(&part)
-            .map_err(damaged("the ticket"))?
+        let part = decrypt_ticket(&ticket.enc_part, keytab, service)?;
+        let part = Application::<3, EncTicketPart>::from_der(&part)
+            .map_err(malformed("the ticket"))?
             .0;
         let client = principal(&part.client, &part.realm)?;
-        let ticket_key = key(&part.key, "the ticket's session")?;
+        let session_key = key(&part.key, "the ticket's session")?;
 
-        let proof = ticket_key.decrypt(USE_AUTHENTICATOR, sealed.message.as_bytes());
-        let proof = proof.ok_or_else(|| Refusal::Owner(client.clone()))?;
-        let proof = Numbered::<2, Authenticator>::from_der(&proof)
-            .map_err(damaged("the authenticator"))?
+        let authenticator = session_key.decrypt(KEY_USAGE_AUTHENTICATOR, encrypted.message.as_bytes());
+        let authenticator = authenticator.ok_or_else(|| Refusal::Owner(client.clone()))?;
+        let authenticator = Application::<2, Authenticator>::from_der(&authenticator)
+            .map_err(malformed("the authenticator"))?
             .0;
-        if principal(&proof.client, &proof.realm)? != client {
+        if principal(&authenticator.client, &authenticator.realm)? != client {
             return Err(Refusal::Owner(client));
         }
-        let proved_ms = unix_ms(&proof.time) + i64::from(proof.microseconds / 1000);
-        check_times(&client, &part, proved_ms, now_ms, skew_ms)?;
+        let client_time_ms = unix_ms(&authenticator.time) + i64::from(authenticator.microseconds / 1000);
+        check_times(&client, &part, client_time_ms, now_ms, skew_ms)?;
         if part.addresses.is_some() {
             return Err(Refusal::Addresses(client));
         }
-        let subkey = proof.subkey.as_ref().map(|subkey| key(subkey, "the session"));
+        let subkey = authenticator
+            .subkey
+            .as_ref()
+            .map(|subkey| key(subkey, "the session"));
         Ok(Self {
             client,
-            ticket_key,
+            session_key,
             subkey: subkey.transpose()?,
-            requires_reply: requires_reply(proof.checksum.as_ref())?,
+            requires_reply: requires_reply(authenticator.checksum.as_ref())?,
             // Some clients encode the sequence number as a negative integer, so only its low 32 bits are used.
-            sequence: proof.sequence.unwrap_or(0) as u32,
-            time: proof.time,
-            microseconds: proof.microseconds,
-            fingerprint: fingerprint(sealed.message),
-            proof_ends_ms: proved_ms.saturating_add(skew_ms),
+            sequence: authenticator.sequence.unwrap_or(0) as u32,
+            time: authenticator.time,
+            microseconds: authenticator.microseconds,
+            fingerprint: fingerprint(encrypted.message),
+            authenticator_expiry_ms: client_time_ms.saturating_add(skew_ms),
         })
     }
 
     /// The key for all further messages, unless the service chooses another one.
     pub fn key(&self) -> &Key {
-        self.subkey.as_ref().unwrap_or(&self.ticket_key)
+        self.subkey.as_ref().unwrap_or(&self.session_key)
     }
 
     /// Returns the AP-REP, which proves that this service can decrypt the ticket, and the key that the AP-REP contains.
     pub fn reply(&self, fresh: &ApReplyRandom) -> Result<(Vec<u8>, Key), Refusal> {
-        self.try_reply(fresh).map_err(damaged("the reply"))
+        self.try_reply(fresh).map_err(malformed("the reply"))
     }
 
     fn try_reply(&self, fresh: &ApReplyRandom) -> der::Result<(Vec<u8>, Key)> {
@@ -121,7 +124,7 @@ impl Login {
         let cipher = self.key().cipher();
         let key_bytes = fresh.key.get(..cipher.key_bytes()).unwrap_or_default();
         let key = Key::new(cipher, key_bytes).ok_or(der::ErrorKind::Failed)?;
-        let part = ApReplyPart {
+        let part = EncApRepPart {
             time: self.time,
             microseconds: self.microseconds,
             subkey: Some(Typed {
@@ -130,55 +133,61 @@ impl Login {
             }),
             sequence: Some(i64::from(fresh.sequence)),
         };
-        let part = Numbered::<27, _>(part).to_der()?;
-        let sealed = self.ticket_key.encrypt(USE_REPLY, &fresh.confounder, &part);
+        let part = Application::<27, _>(part).to_der()?;
+        let ciphertext = self
+            .session_key
+            .encrypt(KEY_USAGE_AP_REP, &fresh.confounder, &part);
         let reply = ApReply {
             version: messages::VERSION,
-            kind: messages::REPLY_KIND,
-            sealed: Encrypted {
-                cipher: self.ticket_key.cipher().number(),
+            kind: messages::KRB_AP_REP,
+            enc_part: EncryptedData {
+                cipher: self.session_key.cipher().number(),
                 key_version: None,
-                message: OctetStringRef::new(&sealed)?,
+                message: OctetStringRef::new(&ciphertext)?,
             },
         };
-        Ok((Numbered::<15, _>(reply).to_der()?, key))
+        Ok((Application::<15, _>(reply).to_der()?, key))
     }
 }
 
-fn open_ticket(sealed: &Encrypted<'_>, keytab: &Keytab, service: Principal) -> Result<Vec<u8>, Refusal> {
-    let name = cipher::name(sealed.cipher);
-    let cipher = Cipher::from_number(sealed.cipher).ok_or_else(|| Refusal::Cipher {
+fn decrypt_ticket(
+    enc_part: &EncryptedData<'_>,
+    keytab: &Keytab,
+    service: Principal,
+) -> Result<Vec<u8>, Refusal> {
+    let name = cipher::name(enc_part.cipher);
+    let cipher = Cipher::from_number(enc_part.cipher).ok_or_else(|| Refusal::Cipher {
         what: "the ticket",
         cipher: name.clone(),
     })?;
-    let mut keys = keytab.keys(cipher, sealed.key_version);
-    let opened = keys.find_map(|key| key.decrypt(USE_TICKET, sealed.message.as_bytes()));
-    opened.ok_or_else(|| Refusal::Key {
+    let mut keys = keytab.keys(cipher, enc_part.key_version);
+    let plaintext = keys.find_map(|key| key.decrypt(KEY_USAGE_TICKET, enc_part.message.as_bytes()));
+    plaintext.ok_or_else(|| Refusal::Key {
         service,
         cipher: name,
-        version: sealed.key_version.unwrap_or(0),
+        version: enc_part.key_version.unwrap_or(0),
     })
 }
 
 fn check_times(
     client: &Principal,
-    part: &TicketPart<'_>,
-    proved_ms: i64,
+    part: &EncTicketPart<'_>,
+    client_time_ms: i64,
     now_ms: i64,
     skew_ms: i64,
 ) -> Result<(), Refusal> {
-    let apart_ms = now_ms.saturating_sub(proved_ms);
-    if apart_ms.saturating_abs() > skew_ms {
+    let clock_skew_ms = now_ms.saturating_sub(client_time_ms);
+    if clock_skew_ms.saturating_abs() > skew_ms {
         return Err(Refusal::Clock {
             client: client.clone(),
-            seconds: apart_ms / 1000,
+            seconds: clock_skew_ms / 1000,
         });
     }
-    let starts_ms = unix_ms(part.starts.as_ref().unwrap_or(&part.authenticated));
+    let starts_ms = unix_ms(part.start_time.as_ref().unwrap_or(&part.auth_time));
     if starts_ms > now_ms.saturating_add(skew_ms) || has_bit(part.flags.raw_bytes(), FLAG_INVALID) {
         return Err(Refusal::NotYet(client.clone()));
     }
-    if now_ms > unix_ms(&part.ends).saturating_add(skew_ms) {
+    if now_ms > unix_ms(&part.end_time).saturating_add(skew_ms) {
         return Err(Refusal::Expired(client.clone()));
     }
     Ok(())
@@ -187,10 +196,10 @@ fn check_times(
 /// Returns whether the client requests mutual authentication. The GSS-API checksum consists of a length, 16 bytes for
 /// channel bindings (ignored), and the flags in little-endian order.
 fn requires_reply(checksum: Option<&Typed<'_>>) -> Result<bool, Refusal> {
-    let wants = checksum.filter(|checksum| checksum.kind == WANTS_KIND);
-    let flags = wants.and_then(|wants| wants.bytes.as_bytes().get(20..24)?.first());
+    let checksum = checksum.filter(|checksum| checksum.kind == GSS_CHECKSUM_TYPE);
+    let flags = checksum.and_then(|checksum| checksum.bytes.as_bytes().get(20..24)?.first());
     flags
-        .map(|flags| flags & WANTS_REPLY != 0)
+        .map(|flags| flags & GSS_C_MUTUAL_FLAG != 0)
         .ok_or(Refusal::Message("not a GSS-API authenticator"))
 }
 

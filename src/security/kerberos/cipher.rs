@@ -25,8 +25,8 @@ pub enum Cipher {
 #[derive(Clone, Copy)]
 enum Purpose {
     Encrypt = 0xaa,
-    Guard = 0x55,
-    Sign = 0x99,
+    Integrity = 0x55,
+    Checksum = 0x99,
 }
 
 impl Cipher {
@@ -120,7 +120,7 @@ impl Key {
         }
         let aes = Aes::new(&self.derive(usage, Purpose::Encrypt))?;
         let plain = aes.decrypt(encrypted);
-        let expected = self.guard(usage, encrypted, &plain);
+        let expected = self.integrity_tag(usage, encrypted, &plain);
         bool::from(expected.ct_eq(mac)).then(|| plain.get(BLOCK_BYTES..).unwrap_or_default().to_vec())
     }
 
@@ -130,20 +130,20 @@ impl Key {
         // A derived key always has a length that AES accepts.
         let aes = Aes::new(&self.derive(usage, Purpose::Encrypt));
         let mut message = aes.map_or_else(Vec::new, |aes| aes.encrypt(&plain));
-        let mac = self.guard(usage, &message, &plain);
+        let mac = self.integrity_tag(usage, &message, &plain);
         message.extend(mac);
         message
     }
 
     /// Returns the checksum for this usage.
     pub fn sign(&self, usage: u32, parts: &[&[u8]]) -> Vec<u8> {
-        self.mac(&self.derive(usage, Purpose::Sign), parts)
+        self.mac(&self.derive(usage, Purpose::Checksum), parts)
     }
 
     /// Computes the HMAC of a message. The RFC 3962 types authenticate the plaintext, the RFC 8009 types the
     /// initialization vector and the ciphertext.
-    fn guard(&self, usage: u32, encrypted: &[u8], plain: &[u8]) -> Vec<u8> {
-        let key = self.derive(usage, Purpose::Guard);
+    fn integrity_tag(&self, usage: u32, encrypted: &[u8], plain: &[u8]) -> Vec<u8> {
+        let key = self.derive(usage, Purpose::Integrity);
         match self.cipher {
             Cipher::Aes128Sha1 | Cipher::Aes256Sha1 => self.mac(&key, &[plain]),
             Cipher::Aes128Sha256 | Cipher::Aes256Sha384 => self.mac(&key, &[&[0; BLOCK_BYTES], encrypted]),
@@ -188,7 +188,7 @@ impl Key {
     fn derive_by_hmac(&self, label: &[u8; 5], purpose: Purpose) -> Vec<u8> {
         let derived_bytes = match purpose {
             Purpose::Encrypt => self.cipher.key_bytes(),
-            Purpose::Guard | Purpose::Sign => self.cipher.mac_bytes(),
+            Purpose::Integrity | Purpose::Checksum => self.cipher.mac_bytes(),
         };
         let bits = u32::try_from(derived_bytes * 8).unwrap_or(0).to_be_bytes();
         let key = hmac::Key::new(self.cipher.algorithm(), &self.bytes);

@@ -9,25 +9,27 @@ use der::{Decode, Encode};
 use thiserror::Error;
 
 use super::Principal;
-use super::ap_exchange::{REQUEST_KIND, USE_AUTHENTICATOR, USE_REPLY, WANTS_KIND, WANTS_REPLY, unix_ms};
+use super::ap_exchange::{
+    GSS_C_MUTUAL_FLAG, GSS_CHECKSUM_TYPE, KEY_USAGE_AP_REP, KEY_USAGE_AUTHENTICATOR, KRB_AP_REQ, unix_ms,
+};
 use super::cipher::{BLOCK_BYTES, Cipher, Key};
 use super::keytab::Keytab;
 use super::messages::{
-    self, ApReply, ApReplyPart, ApRequest, AsReply, AsRequest, AsRequestBody, Authenticator, Encrypted,
-    KdcError, Numbered, PreAuthentication, PrincipalName, REPLY, REQUEST, ReplyPart, Text, Ticket, TimeStamp,
-    Typed, unwrap_token, wrap_token,
+    self, ApReply, ApRequest, Application, AsReply, AsRequest, AsRequestBody, Authenticator, EncApRepPart,
+    EncKdcRepPart, EncryptedData, KdcError, PreAuthentication, PrincipalName, REPLY, REQUEST, Text, Ticket,
+    TimeStamp, Typed, unwrap_token, wrap_token,
 };
 
 /// Key usage numbers (RFC 4120, section 7.5.1).
-const USE_TIME_STAMP: u32 = 1;
-const USE_KDC_REPLY: u32 = 3;
-const AS_REQUEST_KIND: i32 = 10;
-const PROOF_BY_TIME_STAMP: i32 = 2;
+const KEY_USAGE_PA_ENC_TIMESTAMP: u32 = 1;
+const KEY_USAGE_AS_REP: u32 = 3;
+const KRB_AS_REQ: i32 = 10;
+const PA_ENC_TIMESTAMP: i32 = 2;
 /// Option of the AP-REQ that requests mutual authentication.
-const OPTION_MUTUAL: [u8; 4] = [0x20, 0, 0, 0];
+const OPTION_MUTUAL_REQUIRED: [u8; 4] = [0x20, 0, 0, 0];
 /// GSS-API flag that requests integrity protection.
-const WANTS_INTEGRITY: u8 = 32;
-const TICKET_MS_WANTED: i64 = 24 * 3600 * 1000;
+const GSS_C_INTEG_FLAG: u8 = 32;
+const REQUESTED_LIFETIME_MS: i64 = 24 * 3600 * 1000;
 
 /// Reason for a failed ticket request, or for rejecting the response of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -84,52 +86,52 @@ impl TicketRequest {
         let key = *keys.first().ok_or(TicketError::Key)?;
         let (time, microseconds) = time(now_ms)?;
         let stamp = TimeStamp { time, microseconds }.to_der()?;
-        let stamp = key.encrypt(USE_TIME_STAMP, confounder, &stamp);
-        let proof = Encrypted {
+        let stamp = key.encrypt(KEY_USAGE_PA_ENC_TIMESTAMP, confounder, &stamp);
+        let enc_timestamp = EncryptedData {
             cipher: key.cipher().number(),
             key_version: None,
             message: OctetStringRef::new(&stamp)?,
         };
-        let proof = proof.to_der()?;
+        let enc_timestamp = enc_timestamp.to_der()?;
         let request = AsRequest {
             version: messages::VERSION,
-            kind: AS_REQUEST_KIND,
-            proofs: vec![PreAuthentication {
-                kind: PROOF_BY_TIME_STAMP,
-                value: OctetStringRef::new(&proof)?,
+            kind: KRB_AS_REQ,
+            padata: vec![PreAuthentication {
+                kind: PA_ENC_TIMESTAMP,
+                value: OctetStringRef::new(&enc_timestamp)?,
             }],
             body: AsRequestBody {
                 options: BitStringRef::from_bytes(&[0; 4])?,
                 client: PrincipalName::of(&client),
                 realm: Text(client.realm.as_bytes()),
                 service: PrincipalName::of(service),
-                till: time_of(now_ms.saturating_add(TICKET_MS_WANTED))?,
+                till: time_of(now_ms.saturating_add(REQUESTED_LIFETIME_MS))?,
                 nonce,
                 ciphers: keys.iter().map(|key| key.cipher().number()).collect(),
             },
         };
-        let message = Numbered::<10, _>(request).to_der()?;
+        let message = Application::<10, _>(request).to_der()?;
         Ok((Self { client, nonce }, message))
     }
 
     pub fn read(self, response: &[u8], keytab: &Keytab) -> Result<ClientTicket, TicketError> {
-        if let Ok(Numbered(error)) = Numbered::<30, KdcError>::from_der(response) {
+        if let Ok(Application(error)) = Application::<30, KdcError>::from_der(response) {
             return Err(TicketError::Refused(error.describe()));
         }
-        let reply = Numbered::<11, AsReply>::from_der(response)?.0;
-        let Encrypted {
+        let reply = Application::<11, AsReply>::from_der(response)?.0;
+        let EncryptedData {
             cipher,
             key_version,
             message,
-        } = reply.sealed;
+        } = reply.enc_part;
         let cipher = Cipher::from_number(cipher).ok_or(TicketError::Key)?;
         let mut keys = keytab.keys(cipher, key_version);
-        let part = keys.find_map(|key| key.decrypt(USE_KDC_REPLY, message.as_bytes()));
+        let part = keys.find_map(|key| key.decrypt(KEY_USAGE_AS_REP, message.as_bytes()));
         let part = part.ok_or(TicketError::Key)?;
         // Some key distribution centers use the tag of TGS responses (26) in AS responses.
-        let part = Numbered::<25, ReplyPart>::from_der(&part)
+        let part = Application::<25, EncKdcRepPart>::from_der(&part)
             .map(|part| part.0)
-            .or_else(|_| Numbered::<26, ReplyPart>::from_der(&part).map(|part| part.0))?;
+            .or_else(|_| Application::<26, EncKdcRepPart>::from_der(&part).map(|part| part.0))?;
         if part.nonce as u32 != self.nonce {
             return Err(TicketError::Message);
         }
@@ -138,14 +140,14 @@ impl TicketRequest {
             client: self.client,
             ticket: reply.ticket.to_der()?,
             key: Key::new(cipher, part.key.bytes.as_bytes()).ok_or(TicketError::Message)?,
-            ends_ms: unix_ms(&part.ends),
+            ends_ms: unix_ms(&part.end_time),
         })
     }
 }
 
 impl ClientTicket {
     /// Returns the first token of an authentication, which contains the ticket.
-    pub fn show(
+    pub fn create_ap_request(
         &self,
         now_ms: i64,
         sequence: u32,
@@ -153,16 +155,16 @@ impl ClientTicket {
     ) -> Result<(PendingAuthentication, Vec<u8>), TicketError> {
         let (time, microseconds) = time(now_ms)?;
         // No channel bindings.
-        let mut wants = [0; 24];
-        wants[0] = 16;
-        wants[20] = WANTS_REPLY | WANTS_INTEGRITY;
+        let mut checksum = [0; 24];
+        checksum[0] = 16;
+        checksum[20] = GSS_C_MUTUAL_FLAG | GSS_C_INTEG_FLAG;
         let authenticator = Authenticator {
             version: messages::VERSION,
             realm: Text(self.client.realm.as_bytes()),
             client: PrincipalName::of(&self.client),
             checksum: Some(Typed {
-                kind: WANTS_KIND,
-                bytes: OctetStringRef::new(&wants)?,
+                kind: GSS_CHECKSUM_TYPE,
+                bytes: OctetStringRef::new(&checksum)?,
             }),
             microseconds,
             time,
@@ -170,37 +172,41 @@ impl ClientTicket {
             sequence: Some(i64::from(sequence)),
             authorization: None,
         };
-        let authenticator = Numbered::<2, _>(authenticator).to_der()?;
-        let authenticator = self.key.encrypt(USE_AUTHENTICATOR, confounder, &authenticator);
+        let authenticator = Application::<2, _>(authenticator).to_der()?;
+        let authenticator = self
+            .key
+            .encrypt(KEY_USAGE_AUTHENTICATOR, confounder, &authenticator);
         let request = ApRequest {
             version: messages::VERSION,
-            kind: REQUEST_KIND,
-            options: BitStringRef::from_bytes(&OPTION_MUTUAL)?,
-            ticket: Numbered::<1, Ticket>::from_der(&self.ticket)?,
-            authenticator: Encrypted {
+            kind: KRB_AP_REQ,
+            options: BitStringRef::from_bytes(&OPTION_MUTUAL_REQUIRED)?,
+            ticket: Application::<1, Ticket>::from_der(&self.ticket)?,
+            authenticator: EncryptedData {
                 cipher: self.key.cipher().number(),
                 key_version: None,
                 message: OctetStringRef::new(&authenticator)?,
             },
         };
-        let token = wrap_token(REQUEST, &Numbered::<14, _>(request).to_der()?)?;
+        let token = wrap_token(REQUEST, &Application::<14, _>(request).to_der()?)?;
         let key = self.key.clone();
-        let shown = PendingAuthentication {
+        let pending = PendingAuthentication {
             key,
             time,
             microseconds,
         };
-        Ok((shown, token))
+        Ok((pending, token))
     }
 }
 
 impl PendingAuthentication {
     /// Checks the AP-REP. Returns the key for further messages, and whether the service chose this key.
     pub fn check(self, token: &[u8]) -> Result<(Key, bool), TicketError> {
-        let reply = Numbered::<15, ApReply>::from_der(unwrap_token(token, REPLY)?)?.0;
-        let part = self.key.decrypt(USE_REPLY, reply.sealed.message.as_bytes());
+        let reply = Application::<15, ApReply>::from_der(unwrap_token(token, REPLY)?)?.0;
+        let part = self
+            .key
+            .decrypt(KEY_USAGE_AP_REP, reply.enc_part.message.as_bytes());
         let part = part.ok_or(TicketError::Service)?;
-        let part = Numbered::<27, ApReplyPart>::from_der(&part)?.0;
+        let part = Application::<27, EncApRepPart>::from_der(&part)?.0;
         if (part.time, part.microseconds) != (self.time, self.microseconds) {
             return Err(TicketError::Service);
         }

@@ -22,7 +22,7 @@ pub const REPLY: [u8; 2] = [2, 0];
 
 /// Protocol version, contained in all messages.
 pub const VERSION: i32 = 5;
-pub const REPLY_KIND: i32 = 15;
+pub const KRB_AP_REP: i32 = 15;
 
 /// A Kerberos name or a component of one. Key distribution centers do not restrict the characters, so it may contain
 /// any bytes.
@@ -31,7 +31,7 @@ pub struct Text<'a>(pub &'a [u8]);
 
 /// A sequence with an `[APPLICATION N]` tag.
 #[derive(Clone, Debug)]
-pub struct Numbered<const N: u32, T>(pub T);
+pub struct Application<const N: u32, T>(pub T);
 
 sequence! {
     pub struct PrincipalName<'a> {
@@ -39,7 +39,7 @@ sequence! {
         [1] parts: Vec<Text<'a>>,
     }
 
-    pub struct Encrypted<'a> {
+    pub struct EncryptedData<'a> {
         [0] cipher: i32,
         [1?] key_version: Option<i64>,
         [2] message: &'a OctetStringRef,
@@ -55,28 +55,28 @@ sequence! {
         [0] version: i32,
         [1] kind: i32,
         [2] options: BitStringRef<'a>,
-        [3] ticket: Numbered<1, Ticket<'a>>,
-        [4] authenticator: Encrypted<'a>,
+        [3] ticket: Application<1, Ticket<'a>>,
+        [4] authenticator: EncryptedData<'a>,
     }
 
     pub struct Ticket<'a> {
         [0] version: i32,
         [1] realm: Text<'a>,
         [2] service: PrincipalName<'a>,
-        [3] sealed: Encrypted<'a>,
+        [3] enc_part: EncryptedData<'a>,
     }
 
     /// Encrypted part of a ticket, readable by the service only.
-    pub struct TicketPart<'a> {
+    pub struct EncTicketPart<'a> {
         [0] flags: BitStringRef<'a>,
         [1] key: Typed<'a>,
         [2] realm: Text<'a>,
         [3] client: PrincipalName<'a>,
         [4] transited: AnyRef<'a>,
-        [5] authenticated: GeneralizedTime,
-        [6?] starts: Option<GeneralizedTime>,
-        [7] ends: GeneralizedTime,
-        [8?] renewable_till: Option<GeneralizedTime>,
+        [5] auth_time: GeneralizedTime,
+        [6?] start_time: Option<GeneralizedTime>,
+        [7] end_time: GeneralizedTime,
+        [8?] renew_till: Option<GeneralizedTime>,
         [9?] addresses: Option<AnyRef<'a>>,
         [10?] authorization: Option<AnyRef<'a>>,
     }
@@ -98,10 +98,10 @@ sequence! {
     pub struct ApReply<'a> {
         [0] version: i32,
         [1] kind: i32,
-        [2] sealed: Encrypted<'a>,
+        [2] enc_part: EncryptedData<'a>,
     }
 
-    pub struct ApReplyPart<'a> {
+    pub struct EncApRepPart<'a> {
         [0] time: GeneralizedTime,
         [1] microseconds: i32,
         [2?] subkey: Option<Typed<'a>>,
@@ -112,7 +112,7 @@ sequence! {
     pub struct AsRequest<'a> {
         [1] version: i32,
         [2] kind: i32,
-        [3] proofs: Vec<PreAuthentication<'a>>,
+        [3] padata: Vec<PreAuthentication<'a>>,
         [4] body: AsRequestBody<'a>,
     }
 
@@ -139,29 +139,29 @@ sequence! {
     pub struct AsReply<'a> {
         [0] version: i32,
         [1] kind: i32,
-        [2?] hints: Option<AnyRef<'a>>,
+        [2?] padata: Option<AnyRef<'a>>,
         [3] realm: Text<'a>,
         [4] client: PrincipalName<'a>,
         /// Opaque ticket, forwarded to the service.
         [5] ticket: AnyRef<'a>,
-        [6] sealed: Encrypted<'a>,
+        [6] enc_part: EncryptedData<'a>,
     }
 
     /// Encrypted part of the response, readable by the client only.
-    pub struct ReplyPart<'a> {
+    pub struct EncKdcRepPart<'a> {
         [0] key: Typed<'a>,
         [1] last_requests: AnyRef<'a>,
         [2] nonce: i64,
         [3?] key_expires: Option<GeneralizedTime>,
         [4] flags: BitStringRef<'a>,
-        [5] authenticated: GeneralizedTime,
-        [6?] starts: Option<GeneralizedTime>,
-        [7] ends: GeneralizedTime,
-        [8?] renewable_till: Option<GeneralizedTime>,
+        [5] auth_time: GeneralizedTime,
+        [6?] start_time: Option<GeneralizedTime>,
+        [7] end_time: GeneralizedTime,
+        [8?] renew_till: Option<GeneralizedTime>,
         [9] realm: Text<'a>,
         [10] service: PrincipalName<'a>,
         [11?] addresses: Option<AnyRef<'a>>,
-        [12?] proofs: Option<AnyRef<'a>>,
+        [12?] padata: Option<AnyRef<'a>>,
     }
 
     pub struct KdcError<'a> {
@@ -254,14 +254,14 @@ impl KdcError<'_> {
     }
 }
 
-impl<const N: u32, T> FixedTag for Numbered<N, T> {
+impl<const N: u32, T> FixedTag for Application<N, T> {
     const TAG: Tag = Tag::Application {
         constructed: true,
         number: TagNumber(N),
     };
 }
 
-impl<'a, const N: u32, T: Decode<'a, Error = der::Error>> DecodeValue<'a> for Numbered<N, T> {
+impl<'a, const N: u32, T: Decode<'a, Error = der::Error>> DecodeValue<'a> for Application<N, T> {
     type Error = der::Error;
 
     fn decode_value<R: Reader<'a>>(reader: &mut R, _header: Header) -> der::Result<Self> {
@@ -269,7 +269,7 @@ impl<'a, const N: u32, T: Decode<'a, Error = der::Error>> DecodeValue<'a> for Nu
     }
 }
 
-impl<const N: u32, T: Encode> EncodeValue for Numbered<N, T> {
+impl<const N: u32, T: Encode> EncodeValue for Application<N, T> {
     fn value_len(&self) -> der::Result<Length> {
         self.0.encoded_len()
     }

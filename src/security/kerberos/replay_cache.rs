@@ -28,7 +28,7 @@ impl ReplayCache {
     /// Accepts an authenticator if it was not used before.
     pub fn check(&self, login: &Login, now_ms: i64) -> Result<(), Refusal> {
         let mut remembered = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if remembered.is_new(login.fingerprint, login.proof_ends_ms, now_ms) {
+        if remembered.is_new(login.fingerprint, login.authenticator_expiry_ms, now_ms) {
             Ok(())
         } else {
             Err(Refusal::Replay(login.client.clone()))

@@ -23,11 +23,11 @@ use crate::kerberos::{Principal, Refusal};
 
 const WRAP: [u8; 2] = [5, 4];
 const HEADER_BYTES: usize = 16;
-const FLAG_BY_ACCEPTOR: u8 = 1;
-const FLAG_ACCEPTORS_KEY: u8 = 4;
+const FLAG_SENT_BY_ACCEPTOR: u8 = 1;
+const FLAG_ACCEPTOR_SUBKEY: u8 = 4;
 /// Key usage numbers of the checksums (RFC 4121, section 2).
-const USE_BY_ACCEPTOR: u32 = 22;
-const USE_BY_INITIATOR: u32 = 24;
+const KG_USAGE_ACCEPTOR_SEAL: u32 = 22;
+const KG_USAGE_INITIATOR_SEAL: u32 = 24;
 
 /// No security layer, and therefore no maximum message size.
 const NO_LAYER: u8 = 1;
@@ -38,7 +38,7 @@ pub struct Context {
     client: Principal,
     key: Key,
     /// Whether the service chose the key.
-    is_acceptors_key: bool,
+    is_acceptor_subkey: bool,
     /// Sequence number of the first signed message that this side sends.
     sequence: u32,
 }
@@ -68,7 +68,7 @@ impl Context {
                 key: login.key().clone(),
                 sequence: login.sequence,
                 client: login.client,
-                is_acceptors_key: false,
+                is_acceptor_subkey: false,
             };
             return Ok((context, None));
         }
@@ -77,7 +77,7 @@ impl Context {
         let context = Self {
             client: login.client,
             key,
-            is_acceptors_key: true,
+            is_acceptor_subkey: true,
             sequence: fresh.sequence,
         };
         Ok((context, Some(response)))
@@ -85,13 +85,13 @@ impl Context {
 
     /// Returns the supported security layers.
     pub fn offer(&self) -> Vec<u8> {
-        let flags = FLAG_BY_ACCEPTOR | self.key_flag();
-        wrap(&self.key, USE_BY_ACCEPTOR, flags, self.sequence, &OFFER)
+        let flags = FLAG_SENT_BY_ACCEPTOR | self.key_flag();
+        wrap(&self.key, KG_USAGE_ACCEPTOR_SEAL, flags, self.sequence, &OFFER)
     }
 
     /// Accepts the client's choice. Kafka ignores the authorization id that follows it.
     pub fn finish(self, token: &[u8]) -> Result<Principal, Refusal> {
-        let text = unwrap(&self.key, USE_BY_INITIATOR, self.key_flag(), token);
+        let text = unwrap(&self.key, KG_USAGE_INITIATOR_SEAL, self.key_flag(), token);
         match text
             .ok_or(Refusal::Message("the choice of a security layer"))?
             .as_slice()
@@ -102,8 +102,8 @@ impl Context {
     }
 
     fn key_flag(&self) -> u8 {
-        if self.is_acceptors_key {
-            FLAG_ACCEPTORS_KEY
+        if self.is_acceptor_subkey {
+            FLAG_ACCEPTOR_SUBKEY
         } else {
             0
         }
@@ -113,14 +113,21 @@ impl Context {
 /// Client: answers the offer of the service, which must include no security layer. The authorization id is empty.
 pub fn choose(
     key: &Key,
-    is_acceptors_key: bool,
+    is_acceptor_subkey: bool,
     sequence: u32,
     offer: &[u8],
 ) -> Result<Vec<u8>, TicketError> {
-    let flag = if is_acceptors_key { FLAG_ACCEPTORS_KEY } else { 0 };
-    let offered = unwrap(key, USE_BY_ACCEPTOR, FLAG_BY_ACCEPTOR | flag, offer).ok_or(TicketError::Service)?;
+    let flag = if is_acceptor_subkey {
+        FLAG_ACCEPTOR_SUBKEY
+    } else {
+        0
+    };
+    let offered = unwrap(key, KG_USAGE_ACCEPTOR_SEAL, FLAG_SENT_BY_ACCEPTOR | flag, offer)
+        .ok_or(TicketError::Service)?;
     match offered.first() {
-        Some(layers) if layers & NO_LAYER != 0 => Ok(wrap(key, USE_BY_INITIATOR, flag, sequence, &OFFER)),
+        Some(layers) if layers & NO_LAYER != 0 => {
+            Ok(wrap(key, KG_USAGE_INITIATOR_SEAL, flag, sequence, &OFFER))
+        }
         _ => Err(TicketError::Layer),
     }
 }
@@ -151,8 +158,8 @@ fn unwrap(key: &Key, usage: u32, flags: u8, token: &[u8]) -> Option<Vec<u8>> {
         return None;
     }
     let mut rest = rest.to_vec();
-    let turned_bytes = usize::from(u16::from_be_bytes([t0, t1])) % rest.len().max(1);
-    rest.rotate_left(turned_bytes);
+    let right_rotation_count = usize::from(u16::from_be_bytes([t0, t1])) % rest.len().max(1);
+    rest.rotate_left(right_rotation_count);
     let signature_bytes = usize::from(u16::from_be_bytes([s0, s1]));
     let signature = rest.split_off(rest.len().checked_sub(signature_bytes)?);
     let expected = key.sign(usage, &[&rest, &signed]);

@@ -27,18 +27,18 @@ pub fn aes256(bytes: [u8; 32]) -> Key {
 #[derive(Clone)]
 pub struct Forged {
     pub owner: &'static str,
-    pub shown_by: &'static str,
+    pub authenticator_client: &'static str,
     pub service_key: [u8; 32],
-    pub shown_key: [u8; 32],
+    pub authenticator_key: [u8; 32],
     pub ticket_cipher: i32,
     pub key_cipher: i32,
     pub starts_ms: i64,
     pub ends_ms: i64,
-    pub shown_ms: i64,
+    pub authenticator_ms: i64,
     pub flags: [u8; 4],
     pub has_addresses: bool,
-    pub checksum_kind: i32,
-    pub wants: u8,
+    pub checksum_type: i32,
+    pub gss_flags: u8,
     pub subkey: Option<[u8; 32]>,
 }
 
@@ -46,18 +46,18 @@ impl Default for Forged {
     fn default() -> Self {
         Self {
             owner: "alice",
-            shown_by: "alice",
+            authenticator_client: "alice",
             service_key: SERVICE_KEY,
-            shown_key: SESSION_KEY,
+            authenticator_key: SESSION_KEY,
             ticket_cipher: 18,
             key_cipher: 18,
             starts_ms: NOW_MS - 3_600_000,
             ends_ms: NOW_MS + 3_600_000,
-            shown_ms: NOW_MS,
+            authenticator_ms: NOW_MS,
             flags: [0; 4],
             has_addresses: false,
-            checksum_kind: WANTS_KIND,
-            wants: WANTS_REPLY,
+            checksum_type: GSS_CHECKSUM_TYPE,
+            gss_flags: GSS_C_MUTUAL_FLAG,
             subkey: None,
         }
     }
@@ -87,49 +87,49 @@ impl Forged {
             kind: self.key_cipher,
             bytes: octets(&SESSION_KEY),
         };
-        let part = TicketPart {
+        let part = EncTicketPart {
             flags: BitStringRef::from_bytes(&self.flags).unwrap(),
             key,
             realm: text("REALM"),
             client: name(self.owner),
             transited: addresses,
-            authenticated: time(self.starts_ms),
-            starts: None,
-            ends: time(self.ends_ms),
-            renewable_till: None,
+            auth_time: time(self.starts_ms),
+            start_time: None,
+            end_time: time(self.ends_ms),
+            renew_till: None,
             addresses: self.has_addresses.then_some(addresses),
             authorization: None,
         };
-        let part = Numbered::<3, _>(part).to_der().unwrap();
-        let sealed = aes256(self.service_key).encrypt(USE_TICKET, &[1; 16], &part);
+        let part = Application::<3, _>(part).to_der().unwrap();
+        let ciphertext = aes256(self.service_key).encrypt(KEY_USAGE_TICKET, &[1; 16], &part);
         let ticket = Ticket {
             version: 5,
             realm: text("REALM"),
             service: name("kafka/host"),
-            sealed: Encrypted {
+            enc_part: EncryptedData {
                 cipher: self.ticket_cipher,
                 key_version: Some(2),
-                message: octets(&sealed),
+                message: octets(&ciphertext),
             },
         };
-        Numbered::<1, _>(ticket).to_der().unwrap()
+        Application::<1, _>(ticket).to_der().unwrap()
     }
 
     /// Returns the AP-REQ message.
     pub fn message(&self) -> Vec<u8> {
         let ticket = self.ticket();
-        let mut wants = [0; 24];
-        wants[20] = self.wants;
+        let mut checksum = [0; 24];
+        checksum[20] = self.gss_flags;
         let authenticator = Authenticator {
             version: 5,
             realm: text("REALM"),
-            client: name(self.shown_by),
+            client: name(self.authenticator_client),
             checksum: Some(Typed {
-                kind: self.checksum_kind,
-                bytes: octets(&wants),
+                kind: self.checksum_type,
+                bytes: octets(&checksum),
             }),
             microseconds: 1000,
-            time: time(self.shown_ms),
+            time: time(self.authenticator_ms),
             subkey: self.subkey.as_ref().map(|key| Typed {
                 kind: 18,
                 bytes: octets(key),
@@ -137,20 +137,21 @@ impl Forged {
             sequence: Some(-2),
             authorization: None,
         };
-        let authenticator = Numbered::<2, _>(authenticator).to_der().unwrap();
-        let authenticator = aes256(self.shown_key).encrypt(USE_AUTHENTICATOR, &[2; 16], &authenticator);
+        let authenticator = Application::<2, _>(authenticator).to_der().unwrap();
+        let authenticator =
+            aes256(self.authenticator_key).encrypt(KEY_USAGE_AUTHENTICATOR, &[2; 16], &authenticator);
         let request = ApRequest {
             version: 5,
-            kind: REQUEST_KIND,
+            kind: KRB_AP_REQ,
             options: BitStringRef::from_bytes(&[0; 4]).unwrap(),
-            ticket: Numbered::<1, Ticket>::from_der(&ticket).unwrap(),
-            authenticator: Encrypted {
+            ticket: Application::<1, Ticket>::from_der(&ticket).unwrap(),
+            authenticator: EncryptedData {
                 cipher: 18,
                 key_version: None,
                 message: octets(&authenticator),
             },
         };
-        Numbered::<14, _>(request).to_der().unwrap()
+        Application::<14, _>(request).to_der().unwrap()
     }
 
     fn read(&self) -> Result<Login, Refusal> {
@@ -166,7 +167,7 @@ fn valid_tickets_identify_the_client() {
     assert_eq!(login.key().bytes(), SESSION_KEY);
     let own = Forged {
         subkey: Some([9; 32]),
-        wants: 0,
+        gss_flags: 0,
         ..Forged::default()
     };
     let login = own.read().unwrap_or_else(|why| panic!("{why}"));
@@ -191,8 +192,14 @@ fn ticket_errors_are_distinguished() {
             "the ticket's session is encrypted with des",
         ),
         (|it| it.key_cipher = 17, "the length of a key"),
-        (|it| it.shown_key = [1; 32], "does not match the session key"),
-        (|it| it.shown_by = "bob", "the authenticator for alice@REALM"),
+        (
+            |it| it.authenticator_key = [1; 32],
+            "does not match the session key",
+        ),
+        (
+            |it| it.authenticator_client = "bob",
+            "the authenticator for alice@REALM",
+        ),
         (
             |it| it.ends_ms = NOW_MS - SKEW_MS - 1000,
             "the ticket of alice@REALM has expired",
@@ -200,15 +207,15 @@ fn ticket_errors_are_distinguished() {
         (|it| it.starts_ms = NOW_MS + SKEW_MS + 1000, "not valid yet"),
         (|it| it.flags = [1, 0, 0, 0], "not valid yet"),
         (
-            |it| it.shown_ms = NOW_MS - SKEW_MS - 1000,
+            |it| it.authenticator_ms = NOW_MS - SKEW_MS - 1000,
             "differs by 300 seconds",
         ),
         (
-            |it| it.shown_ms = NOW_MS + SKEW_MS + 1000,
+            |it| it.authenticator_ms = NOW_MS + SKEW_MS + 1000,
             "differs by -301 seconds",
         ),
         (|it| it.has_addresses = true, "restricted to addresses"),
-        (|it| it.checksum_kind = 16, "not a GSS-API authenticator"),
+        (|it| it.checksum_type = 16, "not a GSS-API authenticator"),
         (|it| it.owner = "al\nice", "authenticator for al\\nice@REALM"),
     ];
     for (spoil, part) in cases {
@@ -228,11 +235,11 @@ fn the_reply_proves_that_the_ticket_could_be_read() {
         sequence: 7,
     };
     let (reply, key) = login.reply(&fresh).unwrap();
-    let reply = Numbered::<15, ApReply>::from_der(&reply).unwrap().0;
+    let reply = Application::<15, ApReply>::from_der(&reply).unwrap().0;
     let part = aes256(SESSION_KEY)
-        .decrypt(USE_REPLY, reply.sealed.message.as_bytes())
+        .decrypt(KEY_USAGE_AP_REP, reply.enc_part.message.as_bytes())
         .unwrap();
-    let part = Numbered::<27, ApReplyPart>::from_der(&part).unwrap().0;
+    let part = Application::<27, EncApRepPart>::from_der(&part).unwrap().0;
     assert_eq!(
         (part.time, part.microseconds, part.sequence),
         (time(NOW_MS), 1000, Some(7))

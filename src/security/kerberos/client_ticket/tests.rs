@@ -33,7 +33,7 @@ fn ask() -> (TicketRequest, Vec<u8>) {
 /// Returns the response of a key distribution center, encrypted with `key`.
 fn answer(key: &Key, nonce: u32) -> Vec<u8> {
     let nothing = AnyRef::from_der(&[0x30, 0]).unwrap();
-    let part = ReplyPart {
+    let part = EncKdcRepPart {
         key: Typed {
             kind: 18,
             bytes: octets(&SESSION_KEY),
@@ -42,48 +42,48 @@ fn answer(key: &Key, nonce: u32) -> Vec<u8> {
         nonce: i64::from(nonce),
         key_expires: None,
         flags: BitStringRef::from_bytes(&[0; 4]).unwrap(),
-        authenticated: time(NOW_MS),
-        starts: None,
-        ends: time(NOW_MS + 1000),
-        renewable_till: None,
+        auth_time: time(NOW_MS),
+        start_time: None,
+        end_time: time(NOW_MS + 1000),
+        renew_till: None,
         realm: text("REALM"),
         service: name("kafka/host"),
         addresses: None,
-        proofs: None,
+        padata: None,
     };
-    let sealed = key.encrypt(
-        USE_KDC_REPLY,
+    let ciphertext = key.encrypt(
+        KEY_USAGE_AS_REP,
         &[2; 16],
-        &Numbered::<25, _>(part).to_der().unwrap(),
+        &Application::<25, _>(part).to_der().unwrap(),
     );
     let ticket = Forged::default().ticket();
     let reply = AsReply {
         version: 5,
         kind: 11,
-        hints: None,
+        padata: None,
         realm: text("REALM"),
         client: name("alice"),
         ticket: AnyRef::from_der(&ticket).unwrap(),
-        sealed: Encrypted {
+        enc_part: EncryptedData {
             cipher: 18,
             key_version: Some(2),
-            message: octets(&sealed),
+            message: octets(&ciphertext),
         },
     };
-    Numbered::<11, _>(reply).to_der().unwrap()
+    Application::<11, _>(reply).to_der().unwrap()
 }
 
 #[test]
 fn the_request_contains_pre_authentication() {
     let (_, message) = ask();
-    let request = Numbered::<10, AsRequest>::from_der(&message).unwrap().0;
+    let request = Application::<10, AsRequest>::from_der(&message).unwrap().0;
     assert_eq!(
         (request.body.nonce, &request.body.ciphers[..]),
         (NONCE, &[18, 17][..])
     );
-    let proof = Encrypted::from_der(request.proofs[0].value.as_bytes()).unwrap();
+    let enc_timestamp = EncryptedData::from_der(request.padata[0].value.as_bytes()).unwrap();
     let stamp = aes256(OWN_KEY)
-        .decrypt(USE_TIME_STAMP, proof.message.as_bytes())
+        .decrypt(KEY_USAGE_PA_ENC_TIMESTAMP, enc_timestamp.message.as_bytes())
         .unwrap();
     let stamp = TimeStamp::from_der(&stamp).unwrap();
     assert_eq!((stamp.time, stamp.microseconds), (time(NOW_MS), 250_000));
@@ -97,7 +97,7 @@ fn with_its_ticket_this_node_is_let_in() {
         .read(&answer(&aes256(OWN_KEY), NONCE), &own_keytab())
         .unwrap_or_else(|doubt| panic!("{doubt}"));
     assert_eq!(ticket.ends_ms, NOW_MS + 1000);
-    let (shown, token) = ticket.show(NOW_MS + 1, 9, &[3; 16]).unwrap();
+    let (pending, token) = ticket.create_ap_request(NOW_MS + 1, 9, &[3; 16]).unwrap();
     let service = Service {
         keytab: &keytab(),
         replays: &ReplayCache::default(),
@@ -110,11 +110,11 @@ fn with_its_ticket_this_node_is_let_in() {
         sequence: 7,
     };
     let (context, reply) = Context::accept(&token, &service, &fresh).unwrap_or_else(|why| panic!("{why}"));
-    let (key, is_acceptors) = shown.check(&reply.unwrap()).unwrap();
-    assert!(is_acceptors);
+    let (key, is_acceptor_subkey) = pending.check(&reply.unwrap()).unwrap();
+    assert!(is_acceptor_subkey);
     let offer = context.offer();
     assert_eq!(choose(&key, false, 9, &offer), Err(TicketError::Service));
-    let choice = choose(&key, is_acceptors, 9, &offer).unwrap();
+    let choice = choose(&key, is_acceptor_subkey, 9, &offer).unwrap();
     assert_eq!(context.finish(&choice).unwrap().name(), "alice@REALM");
 }
 
@@ -142,6 +142,6 @@ fn an_answer_that_is_not_for_this_request_is_refused() {
         text: Some(text("LOOKING_UP_SERVER")),
         data: None,
     };
-    let refused = read(&Numbered::<30, _>(error).to_der().unwrap()).map(|doubt| doubt.to_string());
+    let refused = read(&Application::<30, _>(error).to_der().unwrap()).map(|doubt| doubt.to_string());
     assert!(refused.is_some_and(|why| why.contains("unknown service principal (error 7)")));
 }

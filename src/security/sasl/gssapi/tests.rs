@@ -29,7 +29,7 @@ fn accepted(forged: &Forged) -> (Context, Option<Vec<u8>>) {
 /// Clients with mutual authentication, without it, and with a key chosen by the client.
 fn clients() -> [(Forged, Key, u8, u64); 3] {
     let quiet = Forged {
-        wants: 0,
+        gss_flags: 0,
         ..Forged::default()
     };
     let own = Forged {
@@ -37,7 +37,7 @@ fn clients() -> [(Forged, Key, u8, u64); 3] {
         ..quiet.clone()
     };
     [
-        (Forged::default(), aes256(FRESH.key), FLAG_ACCEPTORS_KEY, 7),
+        (Forged::default(), aes256(FRESH.key), FLAG_ACCEPTOR_SUBKEY, 7),
         (quiet, aes256(SESSION_KEY), 0, u64::from(u32::MAX - 1)),
         (own, aes256([9; 32]), 0, u64::from(u32::MAX - 1)),
     ]
@@ -50,10 +50,10 @@ fn both_agree_that_nothing_more_is_protected() {
         assert_eq!(response.is_some(), flag != 0);
         let offer = context.offer();
         assert_eq!(offer[8..16], sequence.to_be_bytes());
-        let offered = unwrap(&key, USE_BY_ACCEPTOR, flag | FLAG_BY_ACCEPTOR, &offer);
+        let offered = unwrap(&key, KG_USAGE_ACCEPTOR_SEAL, flag | FLAG_SENT_BY_ACCEPTOR, &offer);
         assert_eq!(offered.as_deref(), Some(&[1, 0, 0, 0][..]));
 
-        let mut choice = wrap(&key, USE_BY_INITIATOR, flag, 3, b"\x01\0\0\0root@REALM");
+        let mut choice = wrap(&key, KG_USAGE_INITIATOR_SEAL, flag, 3, b"\x01\0\0\0root@REALM");
         // Some implementations rotate the data after the header.
         choice[HEADER_BYTES..].rotate_right(12);
         choice[7] = 12;
@@ -70,8 +70,8 @@ fn other_security_layers_are_rejected() {
         let (context, _) = accepted(&Forged::default());
         let choice = wrap(
             &aes256(FRESH.key),
-            USE_BY_INITIATOR,
-            FLAG_ACCEPTORS_KEY,
+            KG_USAGE_INITIATOR_SEAL,
+            FLAG_ACCEPTOR_SUBKEY,
             0,
             choice,
         );
@@ -86,8 +86,8 @@ fn other_security_layers_are_rejected() {
     let (context, _) = accepted(&Forged::default());
     let old = wrap(
         &aes256(SESSION_KEY),
-        USE_BY_INITIATOR,
-        FLAG_ACCEPTORS_KEY,
+        KG_USAGE_INITIATOR_SEAL,
+        FLAG_ACCEPTOR_SUBKEY,
         0,
         &OFFER,
     );
