@@ -55,6 +55,14 @@ struct Answer {
     expires_in: serde_json::Value,
 }
 
+impl Answer {
+    /// Returns the lifetime of the token in seconds, or 0 if the response contains none.
+    fn lifetime_s(&self) -> u64 {
+        let from_string = || self.expires_in.as_str()?.parse().ok();
+        self.expires_in.as_u64().or_else(from_string).unwrap_or(0)
+    }
+}
+
 impl OauthToken {
     /// Blocks.
     pub fn open(tokens: OauthClientSettings) -> Result<Self, SettingError> {
@@ -120,11 +128,11 @@ impl OauthToken {
         }
         let response = provider.post(authorization, form.to_owned()).await?;
         let response: Answer = serde_json::from_slice(&response).map_err(HttpError::invalid)?;
+        let lifetime_s = response.lifetime_s();
         let token = response.access_token.or(response.id_token);
         let token = token.ok_or_else(|| HttpError::invalid("the response contains no token"))?;
         // Reuse the token for 80 % of its lifetime. A token without an expiry time is only used once.
-        let counts_s = response.expires_in.as_u64().unwrap_or(0);
-        let renewal = Instant::now().checked_add(Duration::from_secs(counts_s / 10 * 8));
+        let renewal = Instant::now().checked_add(Duration::from_secs(lifetime_s / 10 * 8));
         *self.cached.lock() = renewal.map(|renewal| Given {
             token: token.clone(),
             renewal,
@@ -135,5 +143,24 @@ impl OauthToken {
     /// Discards the cached token after the server has rejected it, so that the next login requests a new one.
     pub fn discard(&self) {
         *self.cached.lock() = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lifetime_is_a_number_or_a_string() {
+        for (json, lifetime_s) in [
+            (r#"{"access_token": "t", "expires_in": 3599}"#, 3599),
+            // Azure AD v1.
+            (r#"{"access_token": "t", "expires_in": "3599"}"#, 3599),
+            (r#"{"access_token": "t", "expires_in": "soon"}"#, 0),
+            (r#"{"access_token": "t"}"#, 0),
+        ] {
+            let response: Answer = serde_json::from_str(json).expect("a token response");
+            assert_eq!(response.lifetime_s(), lifetime_s, "{json}");
+        }
     }
 }
