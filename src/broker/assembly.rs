@@ -15,7 +15,7 @@ use ottla_api::sasl::Logins;
 use ottla_api::share::ShareFetchState;
 use ottla_api::telemetry::PatternCache;
 use ottla_base::Clock;
-use ottla_config::{Address, BrokerConfig, Settings};
+use ottla_config::{Address, BrokerConfig, Settings, keys};
 use ottla_coordinator_runtime::transaction_coordinator::cluster::{ClusterMarkers, ClusterVerifier};
 use ottla_coordinator_runtime::transaction_coordinator::markers::{LocalMarkers, MarkerSender};
 use ottla_coordinator_runtime::{
@@ -117,12 +117,12 @@ pub(super) fn assemble(
 fn client_quotas(config: &BrokerConfig) -> ClientQuotas {
     ClientQuotas::new(
         Windows::new(
-            config.i32("quota.window.num"),
-            config.i32("quota.window.size.seconds"),
+            config.get(keys::QUOTA_WINDOW_NUM),
+            config.get(keys::QUOTA_WINDOW_SIZE_SECONDS),
         ),
         Windows::new(
-            config.i32("controller.quota.window.num"),
-            config.i32("controller.quota.window.size.seconds"),
+            config.get(keys::CONTROLLER_QUOTA_WINDOW_NUM),
+            config.get(keys::CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS),
         ),
     )
 }
@@ -151,7 +151,7 @@ pub(super) fn replicate(
 }
 
 fn request_timeout(config: &BrokerConfig) -> Duration {
-    Duration::from_millis(u64::try_from(config.i32("request.timeout.ms")).unwrap_or(0))
+    Duration::from_millis(u64::try_from(config.get(keys::REQUEST_TIMEOUT_MS)).unwrap_or(0))
 }
 
 /// Creates the persister for the state of share partitions, on this node and on others.

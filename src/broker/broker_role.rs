@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use ottla_api::Node;
 use ottla_base::Clock;
-use ottla_config::{BrokerConfig, Settings};
+use ottla_config::{BrokerConfig, Settings, keys};
 use ottla_kraft::ControllerLink;
 use ottla_kraft::failed_dirs::FailedDirs;
 use ottla_kraft::lifecycle::{BrokerLifecycle, Identity};
@@ -100,7 +100,7 @@ impl BrokerRole {
         log_dirs: &LogDirSet,
     ) -> Self {
         let (config, clock) = (&node.config, node.clock.clone());
-        let unacknowledged_max_ms = config.i64("log.dir.failure.timeout.ms").unsigned_abs();
+        let unacknowledged_max_ms = config.get(keys::LOG_DIR_FAILURE_TIMEOUT_MS).unsigned_abs();
         let dir_failures = FailedDirs::watch(
             log_dirs.data.clone(),
             Duration::from_millis(unacknowledged_max_ms),
@@ -112,7 +112,7 @@ impl BrokerRole {
         });
         let log_manager = LogManager::spawn(log_dirs.data.clone(), clock.clone(), intervals(config));
         let log_cleaner = config
-            .bool("log.cleaner.enable")
+            .get(keys::LOG_CLEANER_ENABLE)
             .then(|| start_cleaner(node, log_dirs, clock));
         Self {
             membership,
@@ -167,7 +167,7 @@ impl BrokerRole {
     /// Performs the controlled shutdown, if it is enabled: serves requests until other brokers have taken over the partitions and
     /// the clients have moved to them. Then stops replication.
     pub async fn leave(&mut self, node: &Node) {
-        if !node.config.bool("controlled.shutdown.enable") {
+        if !node.config.get(keys::CONTROLLED_SHUTDOWN_ENABLE) {
             return self.abort().await;
         }
         let redirects_clients = client_redirection::is_needed(node);
@@ -222,16 +222,18 @@ fn start_cleaner(node: &Arc<Node>, log_dirs: &LogDirSet, clock: Arc<dyn Clock>) 
 
 fn intervals(config: &BrokerConfig) -> Intervals {
     Intervals {
-        log_retention_check_interval_ms: config.i64("log.retention.check.interval.ms"),
-        log_flush_offset_checkpoint_interval_ms: config.i32("log.flush.offset.checkpoint.interval.ms").into(),
+        log_retention_check_interval_ms: config.get(keys::LOG_RETENTION_CHECK_INTERVAL_MS),
+        log_flush_offset_checkpoint_interval_ms: config
+            .get(keys::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS)
+            .into(),
         log_flush_start_offset_checkpoint_interval_ms: config
-            .i32("log.flush.start.offset.checkpoint.interval.ms")
+            .get(keys::LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS)
             .into(),
         replica_high_watermark_checkpoint_interval_ms: config
-            .i64("replica.high.watermark.checkpoint.interval.ms"),
-        log_initial_task_delay_ms: config.i64("log.initial.task.delay.ms"),
+            .get(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS),
+        log_initial_task_delay_ms: config.get(keys::LOG_INITIAL_TASK_DELAY_MS),
         producer_id_expiration_check_interval_ms: config
-            .i32("producer.id.expiration.check.interval.ms")
+            .get(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS)
             .into(),
     }
 }

@@ -40,7 +40,7 @@ use ottla_api::dispatch::Dispatch;
 use ottla_api::sasl::Logins;
 use ottla_base::ids::is_internal_topic;
 use ottla_base::{Clock, Uuid, process};
-use ottla_config::{BrokerConfig, EffectiveConfig, Listener, SettingError, Settings};
+use ottla_config::{BrokerConfig, EffectiveConfig, Key, Listener, SettingError, Settings, keys};
 use ottla_console::Console;
 use ottla_credentials::TlsListeners;
 use ottla_kraft::controller_loop;
@@ -547,7 +547,7 @@ fn identify(
     previous_broker_epoch: i64,
 ) -> Identity {
     let dirs = log_dirs.data.dirs().iter().filter(|dir| !dir.is_offline());
-    let duration_ms = |key| config.i32(key).max(1).unsigned_abs().into();
+    let duration_ms = |key: Key<i32>| config.get(key).max(1).unsigned_abs().into();
     Identity {
         broker_id: membership.broker_id,
         incarnation_id: membership.incarnation_id,
@@ -556,8 +556,8 @@ fn identify(
         log_dirs: dirs.clone().map(|dir| dir.id()).collect(),
         dirs: dirs.cloned().collect(),
         previous_broker_epoch,
-        heartbeat_interval_ms: duration_ms("broker.heartbeat.interval.ms"),
-        registration_timeout_ms: duration_ms("initial.broker.registration.timeout.ms"),
+        heartbeat_interval_ms: duration_ms(keys::BROKER_HEARTBEAT_INTERVAL_MS),
+        registration_timeout_ms: duration_ms(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS),
     }
 }
 

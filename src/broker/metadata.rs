@@ -5,7 +5,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ottla_base::{Clock, Uuid};
-use ottla_config::{BrokerConfig, Listener, Settings};
+use ottla_config::{BrokerConfig, Listener, Settings, keys};
 use ottla_kraft::controller_client::{ControllerLink, Controllers};
 use ottla_kraft::controller_loop::{self, ControllerHandle, ControllerLoop};
 use ottla_kraft::format::BOOTSTRAP_FILE;
@@ -141,7 +141,7 @@ pub(super) fn open(
 }
 
 fn socket_timeout(config: &BrokerConfig) -> Duration {
-    Duration::from_millis(u64::try_from(config.i32("controller.socket.timeout.ms")).unwrap_or(0))
+    Duration::from_millis(u64::try_from(config.get(keys::CONTROLLER_SOCKET_TIMEOUT_MS)).unwrap_or(0))
 }
 
 fn open_controller(

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{BrokerConfig, EffectiveConfig, Listener, Settings};
+use ottla_config::{BrokerConfig, EffectiveConfig, Key, Listener, Settings, keys};
 use ottla_net::{Admission, ListenerAdmission, NetLimits};
 use ottla_quota::Windows;
 use tracing::warn;
@@ -19,30 +19,30 @@ const UNSENT_PART: usize = 8;
 /// The connection limits of broker and controller listeners are each the limit on open files divided by this number.
 const CONNECTIONS_PART: usize = 3;
 
-const SEND_BUFFER: &str = "socket.send.buffer.bytes";
+const SEND_BUFFER: Key<i32> = keys::SOCKET_SEND_BUFFER_BYTES;
 
 pub(super) fn of(config: &Arc<BrokerConfig>) -> NetLimits {
-    let count = |key: &str| usize::try_from(config.i32(key)).unwrap_or(usize::MAX);
+    let count = |key: Key<i32>| usize::try_from(config.get(key)).unwrap_or(usize::MAX);
     let defaults = NetLimits::default();
     let memory_bytes = machine::memory_bytes();
     NetLimits {
-        request_bytes_max: count("socket.request.max.bytes"),
+        request_bytes_max: count(keys::SOCKET_REQUEST_MAX_BYTES),
         // Zero and negative values mean the derived limit.
-        all_request_bytes_max: usize::try_from(config.i64("queued.max.request.bytes"))
+        all_request_bytes_max: usize::try_from(config.get(keys::QUEUED_MAX_REQUEST_BYTES))
             .ok()
             .filter(|bytes| *bytes > 0)
             .or(memory_bytes.map(|bytes| bytes / REQUESTS_PART)),
         all_unsent_bytes_max: memory_bytes.map_or(usize::MAX, |bytes| bytes / UNSENT_PART),
         admission: ConnectionLimits::default().of(&EffectiveConfig::of_file(config.clone())),
-        idle_max: idle_max(config.i64("connections.max.idle.ms")),
+        idle_max: idle_max(config.get(keys::CONNECTIONS_MAX_IDLE_MS)),
         send_buffer_bytes: buffer_bytes(config, SEND_BUFFER),
-        local_send_buffer_bytes: match config.raw_value(SEND_BUFFER) {
+        local_send_buffer_bytes: match config.raw_value(SEND_BUFFER.name()) {
             None => defaults.local_send_buffer_bytes,
             // Any explicit value, including -1 for the system default, also applies to connections from the same
             // machine.
             Some(_) => None,
         },
-        receive_buffer_bytes: buffer_bytes(config, "socket.receive.buffer.bytes"),
+        receive_buffer_bytes: buffer_bytes(config, keys::SOCKET_RECEIVE_BUFFER_BYTES),
         listen_backlog: listen_backlog(config).unwrap_or(defaults.listen_backlog),
         is_dual_stack: !config.prefers_ipv4_stack(),
         ..defaults
@@ -58,9 +58,7 @@ pub(super) struct ConnectionLimits {
 
 impl ConnectionLimits {
     pub fn of(&mut self, config: &EffectiveConfig) -> Admission {
-        let text = config
-            .string("max.connections.per.ip.overrides")
-            .unwrap_or_default();
+        let text = config.get(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES);
         if text != self.overrides_text {
             self.overrides = overrides(&text);
             self.overrides_text = text;
@@ -72,8 +70,11 @@ impl ConnectionLimits {
 fn admission(config: &EffectiveConfig, connections_per_ip_overrides: HashMap<IpAddr, usize>) -> Admission {
     let listeners = &config.node().listeners;
     let of_listener = |listener: &Listener| {
-        let own = |key: &str| config.of_listener_i32(&listener.name, key);
-        let limits = listener_admission(own("max.connections"), own("max.connection.creation.rate"));
+        let own = |key: Key<i32>| config.of_listener(&listener.name, key);
+        let limits = listener_admission(
+            own(keys::MAX_CONNECTIONS),
+            own(keys::MAX_CONNECTION_CREATION_RATE),
+        );
         (listener.name.clone(), limits)
     };
     // As in Kafka, the inter-broker listener is only protected from the connections of other listeners, so a single
@@ -81,17 +82,18 @@ fn admission(config: &EffectiveConfig, connections_per_ip_overrides: HashMap<IpA
     let protects = listeners.broker().count() > 1;
     Admission {
         all: listener_admission(
-            config.i32("max.connections"),
-            config.i32("max.connection.creation.rate"),
+            config.get(keys::MAX_CONNECTIONS),
+            config.get(keys::MAX_CONNECTION_CREATION_RATE),
         ),
         listeners: listeners.all.iter().map(of_listener).collect(),
         protected_listener: protects.then(|| listeners.inter_broker.clone()),
-        connections_per_ip_max: usize::try_from(config.i32("max.connections.per.ip")).unwrap_or(usize::MAX),
+        connections_per_ip_max: usize::try_from(config.get(keys::MAX_CONNECTIONS_PER_IP))
+            .unwrap_or(usize::MAX),
         connections_per_ip_overrides,
         open_connections_max: machine::open_files_max() / CONNECTIONS_PART,
         windows: Windows::new(
-            config.i32("quota.window.num"),
-            config.i32("quota.window.size.seconds"),
+            config.get(keys::QUOTA_WINDOW_NUM),
+            config.get(keys::QUOTA_WINDOW_SIZE_SECONDS),
         ),
     }
 }
@@ -105,16 +107,16 @@ fn listener_admission(connections_max: i32, new_a_second_max: i32) -> ListenerAd
 
 /// Kafka's default of 100 KiB disables the kernel's automatic buffer sizing, which performs better on every network. So
 /// only an explicitly configured size is applied.
-fn buffer_bytes(config: &BrokerConfig, key: &str) -> Option<usize> {
-    config.raw_value(key)?;
-    usize::try_from(config.i32(key)).ok()
+fn buffer_bytes(config: &BrokerConfig, key: Key<i32>) -> Option<usize> {
+    config.raw_value(key.name())?;
+    usize::try_from(config.get(key)).ok()
 }
 
 /// Kafka's default of 50 drops connections when all clients of a broker reconnect at once; each of them then waits a
 /// second before it tries again. So only an explicitly configured number is applied.
 fn listen_backlog(config: &BrokerConfig) -> Option<i32> {
-    const KEY: &str = "socket.listen.backlog.size";
-    config.raw_value(KEY).map(|_| config.i32(KEY))
+    const KEY: Key<i32> = keys::SOCKET_LISTEN_BACKLOG_SIZE;
+    config.raw_value(KEY.name()).map(|_| config.get(KEY))
 }
 
 fn idle_max(ms: i64) -> Duration {

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::broker::BrokerConfig;
+use super::keys;
 use super::settings::Settings;
 
-pub(super) const CLASS: &str = "authorizer.class.name";
 pub(super) const SUPER_USERS: &str = "super.users";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
@@ -25,7 +25,7 @@ pub struct AuthorizerSettings {
 impl AuthorizerSettings {
     /// Returns `None` if no authorizer is configured. All operations are allowed then.
     pub fn of(config: &BrokerConfig) -> Option<Self> {
-        let is_configured = !config.string(CLASS).unwrap_or_default().is_empty();
+        let is_configured = !config.get(keys::AUTHORIZER_CLASS_NAME).is_empty();
         is_configured.then(|| Self {
             super_users: super_users(config).map(str::to_owned).collect(),
             allows_without_acls: config

@@ -14,6 +14,7 @@ use super::def::{ConfigDef, Default};
 use super::defs::{self, Scope};
 use super::error::SettingError;
 use super::java_options::JavaOptions;
+use super::keys;
 use super::listeners::{self, ListenerSettings, Listeners};
 use super::peer_connections;
 use super::properties;
@@ -292,31 +293,31 @@ impl BrokerConfig {
         java: JavaOptions,
     ) -> Result<Self, StartError> {
         let values = Values(&originals);
-        let roles = values.list("process.roles");
+        let roles = values.get(keys::PROCESS_ROLES);
         let is_broker = roles.iter().any(|role| role == "broker");
         let is_controller = roles.iter().any(|role| role == "controller");
         let listeners = listeners::parse(&listener_settings(&originals, is_broker, is_controller))
             .map_err(|error| StartError::new(locate(&originals, error)))?;
-        let log_dirs = match values.list("log.dirs") {
-            dirs if dirs.is_empty() => values.list("log.dir"),
+        let log_dirs = match values.get(keys::LOG_DIRS) {
+            dirs if dirs.is_empty() => values.get(keys::LOG_DIR),
             dirs => dirs,
         };
         let log_dirs: Vec<PathBuf> = log_dirs.into_iter().map(PathBuf::from).collect();
-        let metadata_log_dir = values.string("metadata.log.dir").map(PathBuf::from);
-        let bootstrap = values.list("controller.quorum.bootstrap.servers");
+        let metadata_log_dir = values.get(keys::METADATA_LOG_DIR).map(PathBuf::from);
+        let bootstrap = values.get(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS);
         let split = |entry: &String| split_host_port(entry).map(|(host, port)| (host.to_owned(), port));
         Ok(Self {
-            node_id: values.i32("node.id"),
+            node_id: values.get(keys::NODE_ID),
             is_broker,
             is_controller,
-            rack: values.string("broker.rack"),
+            rack: values.get(keys::BROKER_RACK),
             listeners,
             metadata_log_dir: metadata_log_dir
                 .or_else(|| log_dirs.first().cloned())
                 .unwrap_or_default(),
             log_dirs,
             voters: values
-                .list("controller.quorum.voters")
+                .get(keys::CONTROLLER_QUORUM_VOTERS)
                 .iter()
                 .filter_map(|text| parse_voter(text))
                 .collect(),
@@ -334,17 +335,16 @@ impl BrokerConfig {
 }
 
 impl Settings for BrokerConfig {
-    fn value(&self, key: &str) -> Option<Value> {
-        Values(&self.originals).value(key)
+    fn value(&self, def: &ConfigDef) -> Option<Value> {
+        Values(&self.originals).value(def)
     }
 }
 
 struct Values<'a>(&'a BTreeMap<String, OriginalValue>);
 
 impl Settings for Values<'_> {
-    fn value(&self, key: &str) -> Option<Value> {
-        let def = defs::find(Scope::Broker, key)?;
-        value_or_default(def, self.0.get(key).map(|original| original.value.as_str()))
+    fn value(&self, def: &ConfigDef) -> Option<Value> {
+        value_or_default(def, self.0.get(def.name).map(|original| original.value.as_str()))
     }
 }
 
@@ -464,7 +464,7 @@ pub(super) fn resolve_references(
         .map_err(|error| StartError::new(locate(originals, error)))?;
     for (key, text) in texts
         .iter()
-        .filter(|(key, _)| !key.starts_with("config.providers"))
+        .filter(|(key, _)| !key.starts_with(keys::CONFIG_PROVIDERS.name()))
     {
         let value = providers
             .resolve(text)
@@ -478,7 +478,8 @@ pub(super) fn resolve_references(
 
 /// Copies `node.id` to `broker.id` or vice versa. `broker.id` is the old name of the same setting.
 fn copy_node_id(originals: &mut BTreeMap<String, OriginalValue>) {
-    for (from, to) in [("node.id", "broker.id"), ("broker.id", "node.id")] {
+    let (node_id, broker_id) = (keys::NODE_ID.name(), keys::BROKER_ID.name());
+    for (from, to) in [(node_id, broker_id), (broker_id, node_id)] {
         if let (Some(value), false) = (originals.get(from).cloned(), originals.contains_key(to)) {
             originals.insert(to.to_owned(), value);
         }
@@ -551,17 +552,16 @@ fn listener_settings(
     is_controller: bool,
 ) -> ListenerSettings {
     let values = Values(originals);
-    let text = |key: &str| values.string(key).unwrap_or_default();
     ListenerSettings {
-        listeners: values.list("listeners"),
+        listeners: values.get(keys::LISTENERS),
         advertised: originals
             .contains_key("advertised.listeners")
-            .then(|| values.list("advertised.listeners")),
-        controller_names: values.list("controller.listener.names"),
-        protocol_map: text("listener.security.protocol.map"),
+            .then(|| values.get(keys::ADVERTISED_LISTENERS)),
+        controller_names: values.get(keys::CONTROLLER_LISTENER_NAMES),
+        protocol_map: values.get(keys::LISTENER_SECURITY_PROTOCOL_MAP),
         protocol_map_given: originals.contains_key("listener.security.protocol.map"),
-        inter_broker_name: values.string("inter.broker.listener.name"),
-        inter_broker_protocol: text("security.inter.broker.protocol"),
+        inter_broker_name: values.get(keys::INTER_BROKER_LISTENER_NAME),
+        inter_broker_protocol: values.get(keys::SECURITY_INTER_BROKER_PROTOCOL),
         inter_broker_protocol_given: originals.contains_key("security.inter.broker.protocol"),
         is_broker,
         is_controller,

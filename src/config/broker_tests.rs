@@ -1,8 +1,9 @@
 //! Tests of the startup configuration: precedence, synonyms, sources in error messages, rejected values and warnings.
 
 use super::super::AuthorizerSettings;
-use super::super::settings::Settings;
+use super::super::settings::{Settings, log_retention_ms, log_roll_ms};
 use super::*;
+use crate::keys;
 
 fn no_environment(_: &str) -> Option<String> {
     None
@@ -51,8 +52,8 @@ fn without_a_file_a_node_serves_this_machine() {
     assert_eq!(config.metadata_log_dir, PathBuf::from("./ottla-data"));
     let client = config.listeners.broker().next().expect("a client listener");
     assert_eq!((client.host.as_str(), client.port), ("localhost", 9092));
-    assert_eq!(config.i32("offsets.topic.replication.factor"), 1);
-    assert_eq!(config.i32("group.initial.rebalance.delay.ms"), 0);
+    assert_eq!(config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR), 1);
+    assert_eq!(config.get(keys::GROUP_INITIAL_REBALANCE_DELAY_MS), 0);
     assert!(config.notices().is_empty(), "{:?}", config.notices());
 }
 
@@ -79,11 +80,11 @@ fn overriding_only_the_client_listener_keeps_a_controller() {
 fn overrides_win_over_the_file_and_the_file_over_defaults() {
     let file = format!("{COMBINED}num.partitions=3\nlog.retention.hours=2\n");
     let config = load(Some(&file), &[("num.partitions", "5")]).expect("starts");
-    assert_eq!(config.i32("num.partitions"), 5);
-    assert_eq!(config.log_retention_ms(), 2 * 3_600_000);
-    assert_eq!(config.log_roll_ms(), 168 * 3_600_000);
+    assert_eq!(config.get(keys::NUM_PARTITIONS), 5);
+    assert_eq!(log_retention_ms(&config), 2 * 3_600_000);
+    assert_eq!(log_roll_ms(&config), 168 * 3_600_000);
     assert_eq!(config.raw_value("num.io.threads"), None);
-    assert_eq!(config.i32("num.io.threads"), 8);
+    assert_eq!(config.get(keys::NUM_IO_THREADS), 8);
     assert_eq!(config.voters.first().map(|voter| voter.id), Some(7));
 }
 
@@ -98,11 +99,11 @@ fn broker_id_is_a_synonym_of_node_id() {
 fn milliseconds_take_precedence_over_minutes_and_hours() {
     let file = format!("{COMBINED}log.retention.minutes=5\nlog.retention.hours=2\n");
     assert_eq!(
-        load(Some(&file), &[]).expect("starts").log_retention_ms(),
+        log_retention_ms(&load(Some(&file), &[]).expect("starts")),
         300_000
     );
     let file = format!("{file}log.retention.ms=-7\n");
-    assert_eq!(load(Some(&file), &[]).expect("starts").log_retention_ms(), -1);
+    assert_eq!(log_retention_ms(&load(Some(&file), &[]).expect("starts")), -1);
 }
 
 #[test]
@@ -139,12 +140,12 @@ fn missing_keys_are_named() {
 #[test]
 fn a_file_that_names_no_node_changes_the_defaults() {
     let config = load(Some("log.retention.hours=48\n"), &[]).expect("starts");
-    assert_eq!(config.log_retention_ms(), 48 * 3_600_000);
+    assert_eq!(log_retention_ms(&config), 48 * 3_600_000);
     assert_eq!(
         (config.node_id, config.is_broker, config.is_controller),
         (1, true, true)
     );
-    assert_eq!(config.list("ottla.console.listeners"), ["localhost:9644"]);
+    assert_eq!(config.get(keys::OTTLA_CONSOLE_LISTENERS), ["localhost:9644"]);
     for node in ["node.id=2\n", "controller.quorum.voters=1@a:9093\n"] {
         let message = load(Some(node), &[]).expect_err("a refusal").to_string();
         assert!(message.contains("required settings are missing"), "{message}");
@@ -157,7 +158,7 @@ fn a_file_that_names_no_node_changes_the_defaults() {
 #[test]
 fn a_byte_order_mark_is_skipped() {
     let config = load(Some("\u{feff}log.retention.hours=48\n"), &[]).expect("starts");
-    assert_eq!(config.log_retention_ms(), 48 * 3_600_000);
+    assert_eq!(log_retention_ms(&config), 48 * 3_600_000);
     assert!(config.notices().is_empty(), "{:?}", config.notices());
 }
 
@@ -344,7 +345,7 @@ fn containers_are_configured_by_variables() {
         "{message}"
     );
     let changed = load(&[("KAFKA_NUM_PARTITIONS", "num.partitions", "3")], None).expect("starts");
-    assert_eq!((changed.i32("num.partitions"), changed.node_id), (3, 1));
+    assert_eq!((changed.get(keys::NUM_PARTITIONS), changed.node_id), (3, 1));
     assert_eq!(changed.rack.as_deref(), Some("single"));
     let message = load(&[("KAFKA_NODE_ID", "node.id", "2")], None).expect_err("a refusal");
     assert!(
@@ -356,7 +357,7 @@ fn containers_are_configured_by_variables() {
     let config = load(&[("KAFKA_NUM_PARTITIONS", "num.partitions", "3")], Some(&file));
     std::fs::remove_file(&file).expect("removed");
     let config = config.expect("starts");
-    assert_eq!((config.i32("num.partitions"), config.node_id), (3, 7));
+    assert_eq!((config.get(keys::NUM_PARTITIONS), config.node_id), (3, 7));
     assert_eq!(config.log_dirs, [PathBuf::from("/there")]);
     assert_eq!(config.rack, None);
 }
@@ -421,7 +422,9 @@ fn references_are_resolved_before_values_are_checked() {
         environment: &environment,
     };
     assert_eq!(
-        BrokerConfig::load(&source).expect("starts").i32("num.partitions"),
+        BrokerConfig::load(&source)
+            .expect("starts")
+            .get(keys::NUM_PARTITIONS),
         12
     );
 }

@@ -8,7 +8,8 @@ use super::broker::BrokerConfig;
 use super::classes;
 use super::error::SettingError;
 use super::group_rules;
-use super::settings::Settings;
+use super::keys::{self, Key};
+use super::settings::{Settings, log_retention_ms, log_roll_jitter_ms, log_roll_ms};
 use super::value::split_list;
 
 /// Validates the startup configuration as a whole. Individual values are already validated.
@@ -37,7 +38,7 @@ fn require(holds: bool, key: &'static str, why: &str, problems: &mut Vec<Setting
 }
 
 fn node_ids(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
-    let same = config.i32("broker.id") == config.node_id;
+    let same = config.get(keys::BROKER_ID) == config.node_id;
     require(
         same,
         "broker.id",
@@ -47,20 +48,20 @@ fn node_ids(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
 }
 
 fn numbers(config: &impl Settings, problems: &mut Vec<SettingError>) {
-    let retention_ms = config.log_retention_ms();
-    let threads = i64::from(config.i32("log.cleaner.threads").max(1));
-    let fetch_wait_ms = config.i64("replica.fetch.wait.max.ms");
-    let protocols = config.list("group.coordinator.rebalance.protocols");
-    let lag_fits =
-        config.i64("log.cleaner.min.compaction.lag.ms") <= config.i64("log.cleaner.max.compaction.lag.ms");
+    let retention_ms = log_retention_ms(config);
+    let threads = i64::from(config.get(keys::LOG_CLEANER_THREADS).max(1));
+    let fetch_wait_ms = i64::from(config.get(keys::REPLICA_FETCH_WAIT_MAX_MS));
+    let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
+    let lag_fits = config.get(keys::LOG_CLEANER_MIN_COMPACTION_LAG_MS)
+        <= config.get(keys::LOG_CLEANER_MAX_COMPACTION_LAG_MS);
     let rules = [
         (
-            config.log_roll_ms() >= 1,
+            log_roll_ms(config) >= 1,
             "log.roll.ms",
             "log.roll.ms must be greater than or equal to 1",
         ),
         (
-            config.log_roll_jitter_ms() >= 0,
+            log_roll_jitter_ms(config) >= 0,
             "log.roll.jitter.ms",
             "log.roll.jitter.ms must be greater than or equal to 0",
         ),
@@ -70,17 +71,17 @@ fn numbers(config: &impl Settings, problems: &mut Vec<SettingError>) {
             "log.retention.ms must be unlimited (-1) or, greater than or equal to 1",
         ),
         (
-            config.i64("log.cleaner.dedupe.buffer.size") / threads > 1024 * 1024,
+            config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE) / threads > 1024 * 1024,
             "log.cleaner.dedupe.buffer.size",
             "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.",
         ),
         (
-            fetch_wait_ms <= config.i64("replica.socket.timeout.ms"),
+            fetch_wait_ms <= i64::from(config.get(keys::REPLICA_SOCKET_TIMEOUT_MS)),
             "replica.socket.timeout.ms",
             "replica.socket.timeout.ms should always be at least replica.fetch.wait.max.ms",
         ),
         (
-            fetch_wait_ms <= config.i64("replica.lag.time.max.ms"),
+            fetch_wait_ms <= config.get(keys::REPLICA_LAG_TIME_MAX_MS),
             "replica.fetch.wait.max.ms",
             "replica.fetch.wait.max.ms should always be less than or equal to replica.lag.time.max.ms",
         ),
@@ -122,15 +123,15 @@ fn quorum(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
         );
         problems.push(SettingError::new(VOTERS, why));
     }
-    let joins = config.bool("controller.quorum.auto.join.enable") && !config.is_controller;
+    let joins = config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE) && !config.is_controller;
     let why = "is only supported when process.roles contains the 'controller' role";
     require(!joins, "controller.quorum.auto.join.enable", why, problems);
 }
 
 /// Validates `cordoned.log.dirs`, which can be changed dynamically, against the node's log directories, which cannot.
 pub(super) fn cordoned(node: &BrokerConfig, config: &impl Settings) -> Option<SettingError> {
-    const KEY: &str = "cordoned.log.dirs";
-    let cordoned = config.list(KEY);
+    const KEY: Key<Vec<String>> = keys::CORDONED_LOG_DIRS;
+    let cordoned = config.get(KEY);
     let is_listed = |dir: &String| {
         node.log_dirs
             .iter()
@@ -148,8 +149,8 @@ pub(super) fn cordoned(node: &BrokerConfig, config: &impl Settings) -> Option<Se
 }
 
 fn connections(config: &impl Settings, problems: &mut Vec<SettingError>) {
-    const OVERRIDES: &str = "max.connections.per.ip.overrides";
-    let overrides = split_list(&config.string(OVERRIDES).unwrap_or_default());
+    const OVERRIDES: Key<String> = keys::MAX_CONNECTIONS_PER_IP_OVERRIDES;
+    let overrides = split_list(&config.get(OVERRIDES));
     let fits = |entry: &&String| {
         entry
             .rsplit_once(':')
@@ -161,16 +162,18 @@ fn connections(config: &impl Settings, problems: &mut Vec<SettingError>) {
             format!("'{entry}' is not of the form address:count"),
         ));
     }
-    let none_allowed = config.i32("max.connections.per.ip") == 0 && overrides.is_empty();
+    let none_allowed = config.get(keys::MAX_CONNECTIONS_PER_IP) == 0 && overrides.is_empty();
     let why =
         "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set.";
     require(!none_allowed, "max.connections.per.ip", why, problems);
-    let queued_bytes = config.i64("queued.max.request.bytes");
-    let queue_fits = queued_bytes <= 0 || queued_bytes >= config.i64("socket.request.max.bytes");
+    let queued_bytes = config.get(keys::QUEUED_MAX_REQUEST_BYTES);
+    let queue_fits =
+        queued_bytes <= 0 || queued_bytes >= i64::from(config.get(keys::SOCKET_REQUEST_MAX_BYTES));
     let why = "queued.max.request.bytes must be larger or equal to socket.request.max.bytes";
     require(queue_fits, "queued.max.request.bytes", why, problems);
-    let idle_ms = config.i64("connections.max.idle.ms");
-    let delay_fits = idle_ms < 0 || config.i64("connection.failed.authentication.delay.ms") < idle_ms;
+    let idle_ms = config.get(keys::CONNECTIONS_MAX_IDLE_MS);
+    let delay_fits =
+        idle_ms < 0 || i64::from(config.get(keys::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS)) < idle_ms;
     let why = "should always be less than connections.max.idle.ms";
     require(
         delay_fits,
@@ -184,12 +187,16 @@ fn connections(config: &impl Settings, problems: &mut Vec<SettingError>) {
 /// Kafka, a super user without a principal type is an error.
 fn authorizer(config: &BrokerConfig) -> Option<SettingError> {
     const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    let class = config.string(authorizer::CLASS).unwrap_or_default();
+    let class = config.get(keys::AUTHORIZER_CLASS_NAME);
     if class.is_empty() {
         return None;
     }
     if class != STANDARD {
-        return Some(classes::unsupported(authorizer::CLASS, &class, STANDARD));
+        return Some(classes::unsupported(
+            keys::AUTHORIZER_CLASS_NAME,
+            &class,
+            STANDARD,
+        ));
     }
     let user = authorizer::super_users(config).find(|user| !user.contains(':'))?;
     let why = format!("expected type:name, as in User:admin, but got {user}");
@@ -201,7 +208,7 @@ pub(super) fn refusals(config: &BrokerConfig) -> Vec<SettingError> {
     let mut problems = classes::problems(config);
     problems.extend(authorizer(config));
     problems.extend(group_rules::assignor_problems(config));
-    if config.bool("remote.log.storage.system.enable") {
+    if config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
         let why = "Ottla does not support tiered storage; records that exist only in remote storage would be missing. Keep \
                    this node on Apache Kafka while it has replicas of topics with remote.storage.enable=true";
         problems.push(SettingError::new("remote.log.storage.system.enable", why));

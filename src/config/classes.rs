@@ -4,6 +4,7 @@
 
 use super::broker::BrokerConfig;
 use super::error::SettingError;
+use super::keys;
 use super::settings::Settings as _;
 use super::synonyms::listener_base;
 
@@ -23,12 +24,15 @@ pub(super) fn unsupported(key: impl Into<String>, class: &str, replacement: &str
 /// Rejects policies, quota callbacks and principal builders, the latter also with the prefix of a listener.
 pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
     let plugins = [
-        ("create.topic.policy.class.name", "ACLs"),
-        ("alter.config.policy.class.name", "ACLs"),
-        ("client.quota.callback.class", "the quotas of kafka-configs.sh"),
+        (keys::CREATE_TOPIC_POLICY_CLASS_NAME, "ACLs"),
+        (keys::ALTER_CONFIG_POLICY_CLASS_NAME, "ACLs"),
+        (
+            keys::CLIENT_QUOTA_CALLBACK_CLASS,
+            "the quotas of kafka-configs.sh",
+        ),
     ];
     let plugins = plugins.into_iter().filter_map(|(key, replacement)| {
-        let class = config.string(key).filter(|class| !class.is_empty())?;
+        let class = config.get(key).filter(|class| !class.is_empty())?;
         Some(unsupported(key, &class, replacement))
     });
     let builders = config.raw_values().filter_map(|(key, class)| {

@@ -10,6 +10,7 @@ use super::broker::{self, BrokerConfig, OriginalValue, StartError, ValueLocation
 use super::client_keys;
 use super::error::SettingError;
 use super::java_options::JavaOptions;
+use super::keys::{self, Key};
 use super::listeners::{Listener, SecurityProtocol};
 use super::peer_connections::PeerConnectionSettings;
 use super::providers::Environment;
@@ -26,7 +27,7 @@ const USERNAME: &str = "sasl.username";
 const PASSWORD: &str = "sasl.password";
 const CA_LOCATION: &str = "ssl.ca.location";
 const TRUSTSTORE: &str = "ssl.truststore.";
-const NODE_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+const NODE_MECHANISM: Key<String> = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL;
 
 /// Values of a `client.properties` file and of the command line. References to config providers are resolved.
 #[derive(Clone, Debug, Default)]
@@ -144,7 +145,7 @@ impl ClientConfig {
                     .find("sasl.")
                     .and_then(|start| rest.get(start..))
                     .unwrap_or(rest),
-                None if error.key == NODE_MECHANISM => MECHANISM,
+                None if error.key == NODE_MECHANISM.name() => MECHANISM,
                 None => &error.key,
             };
             StartError::new(self.locate(SettingError::new(key, client_problem(&error.problem))))
@@ -227,7 +228,7 @@ impl ClientConfig {
         let mechanism = self.mechanism();
         for (key, entry) in &self.originals {
             let key = match key.as_str() {
-                MECHANISM => NODE_MECHANISM.to_owned(),
+                MECHANISM => NODE_MECHANISM.into(),
                 USERNAME | PASSWORD | CA_LOCATION => continue,
                 // Nodes read these keys only with the listener and the mechanism.
                 JAAS | "sasl.login.callback.handler.class" => {

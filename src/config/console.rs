@@ -3,18 +3,14 @@
 //! The console requires no login. By default, it therefore shows only data that any client on this machine can read.
 //! The operator can configure a principal to show more.
 
-use super::authorizer::{self, ANONYMOUS};
+use super::authorizer::ANONYMOUS;
 use super::broker::BrokerConfig;
 use super::compound_values::split_host_port;
 use super::error::SettingError;
+use super::keys;
 use super::listeners::{Address, SecurityProtocol};
 use super::sasl::Findings;
 use super::settings::Settings;
-
-const LISTENERS: &str = "ottla.console.listeners";
-const METRICS_LISTENERS: &str = "ottla.metrics.listeners";
-const ALLOWED_HOSTS: &str = "ottla.console.allowed.hosts";
-const PRINCIPAL: &str = "ottla.console.principal";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsoleSettings {
@@ -36,25 +32,31 @@ impl ConsoleSettings {
         };
         let open = || is_open(config).then(|| ANONYMOUS.to_owned());
         Self {
-            listeners: config.list(LISTENERS).iter().filter_map(address).collect(),
-            metrics_listeners: config
-                .list(METRICS_LISTENERS)
+            listeners: config
+                .get(keys::OTTLA_CONSOLE_LISTENERS)
                 .iter()
                 .filter_map(address)
                 .collect(),
-            allowed_hosts: config.list(ALLOWED_HOSTS),
+            metrics_listeners: config
+                .get(keys::OTTLA_METRICS_LISTENERS)
+                .iter()
+                .filter_map(address)
+                .collect(),
+            allowed_hosts: config.get(keys::OTTLA_CONSOLE_ALLOWED_HOSTS),
             principal: principal(config).or_else(open),
         }
     }
 }
 
 fn principal(config: &BrokerConfig) -> Option<String> {
-    config.string(PRINCIPAL).filter(|principal| !principal.is_empty())
+    config
+        .get(keys::OTTLA_CONSOLE_PRINCIPAL)
+        .filter(|principal| !principal.is_empty())
 }
 
 /// Returns whether unauthenticated clients are allowed all operations.
 fn is_open(config: &BrokerConfig) -> bool {
-    let has_authorizer = !config.string(authorizer::CLASS).unwrap_or_default().is_empty();
+    let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).is_empty();
     let mut listeners = config.listeners.all.iter();
     !has_authorizer && listeners.all(|listener| listener.protocol == SecurityProtocol::Plaintext)
 }
@@ -63,7 +65,9 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
     let mut findings = Findings::default();
     if let Some(principal) = principal(config).filter(|principal| !principal.contains(':')) {
         let why = format!("expected type:name, as in User:console, but got {principal}");
-        findings.problems.push(SettingError::new(PRINCIPAL, why));
+        findings
+            .problems
+            .push(SettingError::new(keys::OTTLA_CONSOLE_PRINCIPAL, why));
     }
     findings
 }
@@ -95,14 +99,14 @@ mod tests {
         };
         assert_eq!(listener.to_string(), "localhost:9644");
         assert_eq!(settings.principal.as_deref(), Some(ANONYMOUS));
-        let off = load(&[(LISTENERS, "")]).expect("no console");
+        let off = load(&[("ottla.console.listeners", "")]).expect("no console");
         assert!(off.listeners.is_empty());
     }
 
     #[test]
     fn the_console_shows_no_data_of_secured_clusters_by_default() {
         const AUTHORIZER: (&str, &str) = (
-            authorizer::CLASS,
+            "authorizer.class.name",
             "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         );
         let scram = [
@@ -116,7 +120,7 @@ mod tests {
             ),
             ("sasl.enabled.mechanisms", "SCRAM-SHA-256"),
         ];
-        let named = (PRINCIPAL, "User:console");
+        let named = ("ottla.console.principal", "User:console");
         let principal = |settings: &[(&str, &str)]| load(settings).expect("a good file").principal;
         assert_eq!(principal(&[AUTHORIZER]), None);
         assert_eq!(principal(&scram), None);
@@ -129,12 +133,12 @@ mod tests {
 
     #[test]
     fn errors_contain_the_key() {
-        let principal = load(&[(PRINCIPAL, "console")]).expect_err("no type");
+        let principal = load(&[("ottla.console.principal", "console")]).expect_err("no type");
         assert!(
             principal.contains("ottla.console.principal: expected type:name"),
             "{principal}"
         );
-        let listener = load(&[(LISTENERS, "9644")]).expect_err("no host");
+        let listener = load(&[("ottla.console.listeners", "9644")]).expect_err("no host");
         assert!(listener.contains("ottla.console.listeners"), "{listener}");
     }
 }

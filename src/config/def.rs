@@ -1,7 +1,7 @@
 //! Definition of a configuration key: type, default, allowed values, update mode, and whether Ottla supports it.
 //!
 //! Each key is defined exactly once, in the tables of [`super::defs`]. DescribeConfigs, the validation of AlterConfigs,
-//! the parser of `server.properties` and `docs/configs.md` all use these tables.
+//! the parser of `server.properties`, the constants in [`crate::keys`] and `docs/configs.md` all use these tables.
 
 use std::fmt;
 
@@ -190,31 +190,50 @@ impl ConfigDef {
     }
 }
 
-/// Declares a table of keys. Each entry has the form `"name" Kind = default, valid, Importance UpdateMode Support,
-/// "doc";`. The default is a string, `null` or `required`. `internal` can follow the support level.
+/// Declares a table of keys for a resource type, and a module `keys` with a typed constant for each key. Each entry has
+/// the form `CONSTANT "name" Kind = default, valid, Importance UpdateMode Support, "doc";`. The default is a string,
+/// `null` or `required`. `internal` can follow the support level.
 macro_rules! config_defs {
-    ($(#[$meta:meta])* $table:ident:
-     $($name:literal $kind:ident = $default:tt, $valid:expr,
+    ($table:ident for $resource:ident:
+     $($constant:ident $name:literal $kind:ident = $default:tt, $valid:expr,
        $importance:ident $mode:ident $support:ident $($internal:ident)?, $doc:literal;)*) => {
-        $(#[$meta])*
-        pub static $table: &[$crate::def::ConfigDef] = {
-            #[allow(unused_imports)]
+        pub static $table: &[$crate::def::ConfigDef] = &[$(*keys::$constant.def,)*];
+
+        /// Typed constants for the keys of one table.
+        pub mod keys {
             use $crate::def::Valid::*;
-            &[$($crate::def::ConfigDef {
-                name: $name,
-                kind: $crate::def::Kind::$kind,
-                default: $crate::def::config_defs!(@default $default),
-                valid: $valid,
-                importance: $crate::def::Importance::$importance,
-                update_mode: $crate::def::UpdateMode::$mode,
-                internal: false,
-                support: $crate::def::Support::$support,
-                doc: $doc,
-            }$(.$internal())?,)*]
-        };
+            use $crate::def::config_defs;
+            use $crate::keys::{Key, $resource};
+
+            $(#[doc = concat!("`", $name, "`")]
+            pub const $constant: Key<config_defs!(@type $kind $default), $resource> = Key {
+                def: &$crate::def::ConfigDef {
+                    name: $name,
+                    kind: $crate::def::Kind::$kind,
+                    default: config_defs!(@default $default),
+                    valid: $valid,
+                    importance: $crate::def::Importance::$importance,
+                    update_mode: $crate::def::UpdateMode::$mode,
+                    internal: false,
+                    support: $crate::def::Support::$support,
+                    doc: $doc,
+                }$(.$internal())?,
+                types: std::marker::PhantomData,
+            };)*
+        }
     };
     (@default null) => { $crate::def::Default::Null };
     (@default required) => { $crate::def::Default::Required };
     (@default $text:literal) => { $crate::def::Default::Value($text) };
+    (@type List $default:tt) => { Vec<String> };
+    (@type $kind:ident null) => { Option<config_defs!(@type $kind required)> };
+    (@type Boolean $default:tt) => { bool };
+    (@type Short $default:tt) => { i16 };
+    (@type Int $default:tt) => { i32 };
+    (@type Long $default:tt) => { i64 };
+    (@type Double $default:tt) => { f64 };
+    (@type String $default:tt) => { String };
+    (@type Class $default:tt) => { String };
+    (@type Password $default:tt) => { String };
 }
 pub(crate) use config_defs;

@@ -34,7 +34,7 @@ pub struct Synonym {
 
 /// Describes a topic with these overrides.
 pub fn topic(effective: &EffectiveConfig, own: &BTreeMap<&str, &str>) -> Vec<Entry> {
-    let default = |def: &ConfigDef| topic_default(effective, def.name);
+    let default = |def: &ConfigDef| topic_default(effective, def);
     let inherited = |def: &ConfigDef| match synonyms::topic_default(def.name) {
         Some(broker_key) => broker_synonyms(effective, broker_key, def.is_sensitive()),
         None => Vec::new(),
@@ -44,7 +44,7 @@ pub fn topic(effective: &EffectiveConfig, own: &BTreeMap<&str, &str>) -> Vec<Ent
 
 /// Describes a group with these overrides. A group without configuration has the defaults.
 pub fn group(effective: &EffectiveConfig, own: &BTreeMap<&str, &str>) -> Vec<Entry> {
-    let default = |def: &ConfigDef| group_default(effective, def.name);
+    let default = |def: &ConfigDef| group_default(effective, def);
     let inherited = |def: &ConfigDef| match synonyms::group_default(def.name) {
         Some(broker_key) => broker_synonyms(effective, &broker_key, def.is_sensitive()),
         None => own_default(def),
@@ -63,7 +63,7 @@ pub fn client_metrics(own: &BTreeMap<&str, &str>) -> Vec<Entry> {
 /// Describes this broker: all keys with their effective values, and all other keys that are set.
 pub fn broker(effective: &EffectiveConfig) -> Vec<Entry> {
     let defined = defs::broker().filter(|def| !def.internal).map(|def| {
-        let value = effective.value(def.name).map(|value| value.to_text());
+        let value = effective.value(def).map(|value| value.to_text());
         broker_entry(effective, def.name, value)
     });
     let is_shown = |name: &str| defs::broker().any(|def| def.name == name && !def.internal);

@@ -2,6 +2,7 @@
 //!
 //! `OTTLA_WRITE_DOCS=1 cargo test -p ottla-config docs_page` updates the page.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use super::broker::NO_FILE;
@@ -174,22 +175,32 @@ fn supported_keys_are_read() {
             .expect("the crate is in src"),
         &mut sources,
     );
-    let is_read = |key: &str| sources.contains(&format!("\"{key}\""));
-    let gives_default = |key: &str| {
-        let topics = defs::all(Scope::Topic).filter(|def| synonyms::topic_default(def.name) == Some(key));
-        let groups =
-            defs::all(Scope::Group).filter(|def| synonyms::group_default(def.name).as_deref() == Some(key));
-        topics.chain(groups).any(|def| is_read(def.name))
+    let words: HashSet<&str> = sources
+        .split(|c: char| !c.is_ascii_alphanumeric() && !"_:".contains(c))
+        .collect();
+    let is_read = |scope: Scope, name: &str| {
+        let module = match scope {
+            Scope::Broker => "keys",
+            Scope::Topic => "keys::topic",
+            Scope::Group => "keys::group",
+            Scope::ClientMetrics => "keys::client_metrics",
+        };
+        words.contains(format!("{module}::{}", name.to_uppercase().replace('.', "_")).as_str())
     };
-    let scopes = [Scope::Topic, Scope::Broker, Scope::Group, Scope::ClientMetrics];
-    let used = scopes
+    let gives_default = |key: &str| {
+        let mut topics = defs::all(Scope::Topic).filter(|def| synonyms::topic_default(def.name) == Some(key));
+        let mut groups =
+            defs::all(Scope::Group).filter(|def| synonyms::group_default(def.name).as_deref() == Some(key));
+        topics.any(|def| is_read(Scope::Topic, def.name)) || groups.any(|def| is_read(Scope::Group, def.name))
+    };
+    let others = defs::DYNAMIC_ONLY.iter().chain(defs::OTTLA);
+    let idle: Vec<_> = [Scope::Topic, Scope::Broker, Scope::Group, Scope::ClientMetrics]
         .into_iter()
-        .flat_map(defs::all)
-        .chain(defs::OTTLA)
-        .filter(|def| def.support == Support::Used);
-    let idle: Vec<_> = used
-        .map(|def| def.name)
-        .filter(|key| !is_read(key) && !gives_default(key))
+        .flat_map(|scope| defs::all(scope).map(move |def| (scope, def)))
+        .chain(others.map(|def| (Scope::Broker, def)))
+        .filter(|(_, def)| def.support == Support::Used)
+        .map(|(scope, def)| (scope, def.name))
+        .filter(|&(scope, name)| !(is_read(scope, name) || scope == Scope::Broker && gives_default(name)))
         .collect();
     assert!(
         idle.is_empty(),

@@ -10,10 +10,11 @@ use std::sync::Arc;
 
 use super::broker::BrokerConfig;
 use super::check::value_rules;
-use super::def::UpdateMode;
+use super::def::{ConfigDef, UpdateMode};
 use super::defs::{self, Scope};
 use super::group_rules;
-use super::settings::{Settings, group_default, topic_default, value_or_default};
+use super::keys::{self, Key};
+use super::settings::{FromValue, Settings, group_default, topic_default, value_or_default};
 use super::synonyms::{broker_synonyms, broker_synonyms_without_listeners, listener_base};
 use super::value::{Value, parse_value};
 
@@ -162,15 +163,11 @@ impl EffectiveConfig {
         }
     }
 
-    /// Returns the value of a numeric key for a listener: the listener-specific value if it is set, otherwise the
-    /// general one.
-    pub fn of_listener_i32(&self, listener: &str, key: &str) -> i32 {
-        let own = format!("listener.name.{}.{key}", listener.to_lowercase());
-        let def = defs::find(Scope::Broker, key);
-        match def.and_then(|def| parse_value(def, self.text(&own)?).ok()) {
-            Some(Value::Int(number)) => number,
-            _ => self.i32(key),
-        }
+    /// Returns the value of a key for a listener: the listener-specific value if it is set, otherwise the general one.
+    pub fn of_listener<T: FromValue>(&self, listener: &str, key: Key<T>) -> T {
+        let own = self.text(&format!("listener.name.{}.{key}", listener.to_lowercase()));
+        let own = own.and_then(|text| parse_value(key.def, text).ok());
+        T::from_value(own.or_else(|| self.value(key.def)))
     }
 
     pub(super) fn cluster_pairs(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -228,8 +225,8 @@ impl EffectiveConfig {
 }
 
 impl Settings for EffectiveConfig {
-    fn value(&self, key: &str) -> Option<Value> {
-        value_or_default(defs::find(Scope::Broker, key)?, self.text(key))
+    fn value(&self, def: &ConfigDef) -> Option<Value> {
+        value_or_default(def, self.text(def.name))
     }
 }
 
@@ -251,11 +248,13 @@ pub struct TopicSettings<'a> {
     own: BTreeMap<&'a str, &'a str>,
 }
 
-impl Settings for TopicSettings<'_> {
-    fn value(&self, key: &str) -> Option<Value> {
-        let def = defs::find(Scope::Topic, key)?;
-        let own = self.own.get(key).and_then(|text| parse_value(def, text).ok());
-        own.or_else(|| topic_default(self.broker, key))
+impl Settings<keys::Topic> for TopicSettings<'_> {
+    fn value(&self, def: &ConfigDef) -> Option<Value> {
+        let own = self
+            .own
+            .get(def.name)
+            .and_then(|text| parse_value(def, text).ok());
+        own.or_else(|| topic_default(self.broker, def))
     }
 }
 
@@ -265,11 +264,32 @@ pub struct GroupSettings<'a> {
     own: BTreeMap<&'a str, &'a str>,
 }
 
-impl Settings for GroupSettings<'_> {
-    fn value(&self, key: &str) -> Option<Value> {
-        let def = defs::find(Scope::Group, key)?;
-        let own = self.own.get(key).and_then(|text| parse_value(def, text).ok());
-        own.or_else(|| group_default(self.broker, key))
+impl Settings<keys::Group> for GroupSettings<'_> {
+    fn value(&self, def: &ConfigDef) -> Option<Value> {
+        let own = self
+            .own
+            .get(def.name)
+            .and_then(|text| parse_value(def, text).ok());
+        own.or_else(|| group_default(self.broker, def))
+    }
+}
+
+/// Effective settings of a client-metrics subscription.
+pub struct ClientMetricsSettings<'a> {
+    own: BTreeMap<&'a str, &'a str>,
+}
+
+impl<'a> ClientMetricsSettings<'a> {
+    pub fn new(own: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+        Self {
+            own: own.into_iter().collect(),
+        }
+    }
+}
+
+impl Settings<keys::ClientMetrics> for ClientMetricsSettings<'_> {
+    fn value(&self, def: &ConfigDef) -> Option<Value> {
+        value_or_default(def, self.own.get(def.name).copied())
     }
 }
 
@@ -315,6 +335,7 @@ fn may_count(key: &str, value: &str, is_per_broker: bool) -> bool {
 mod tests {
     use super::super::broker::Source;
     use super::*;
+    use crate::settings::{log_retention_ms, log_roll_ms};
 
     fn node(overrides: &[(&str, &str)]) -> Arc<BrokerConfig> {
         let overrides: Vec<_> = overrides
@@ -333,17 +354,17 @@ mod tests {
     fn layers_win_from_the_inside_out() {
         let node = node(&[("log.retention.ms", "1000"), ("message.max.bytes", "5000")]);
         let file = EffectiveConfig::of_file(node.clone());
-        assert_eq!(file.topic([]).i64("retention.ms"), 1000);
+        assert_eq!(file.topic([]).get(keys::topic::RETENTION_MS), 1000);
         let both = EffectiveConfig::new(
             node,
             [("log.retention.ms", "2000"), ("message.max.bytes", "6000")],
             [("message.max.bytes", "7000")],
         );
-        assert_eq!(both.topic([]).i64("retention.ms"), 2000);
-        assert_eq!(both.i32("message.max.bytes"), 7000);
+        assert_eq!(both.topic([]).get(keys::topic::RETENTION_MS), 2000);
+        assert_eq!(both.get(keys::MESSAGE_MAX_BYTES), 7000);
         assert_eq!(
             both.topic([("max.message.bytes", "8000")])
-                .i32("max.message.bytes"),
+                .get(keys::topic::MAX_MESSAGE_BYTES),
             8000
         );
     }
@@ -357,8 +378,8 @@ mod tests {
         ];
         let effective = EffectiveConfig::new(node(&[]), [("log.retention.ms", "-1")], broker);
         assert_eq!(effective.ignored_keys(), ["log.retention.ms"]);
-        assert_eq!(effective.log_retention_ms(), -1);
-        assert_eq!(effective.i32("max.connections.per.ip"), 0);
+        assert_eq!(log_retention_ms(&effective), -1);
+        assert_eq!(effective.get(keys::MAX_CONNECTIONS_PER_IP), 0);
     }
 
     #[test]
@@ -379,9 +400,9 @@ mod tests {
     fn a_dynamic_value_hides_its_synonyms_in_the_file() {
         let node = node(&[("log.flush.interval.ms", "10")]);
         let effective = EffectiveConfig::new(node, [("log.retention.ms", "60000")], []);
-        assert_eq!(effective.log_retention_ms(), 60_000);
-        assert_eq!(effective.topic([]).i64("flush.ms"), 10);
-        assert_eq!(effective.log_roll_ms(), 7 * 24 * 3_600_000);
+        assert_eq!(log_retention_ms(&effective), 60_000);
+        assert_eq!(effective.topic([]).get(keys::topic::FLUSH_MS), 10);
+        assert_eq!(log_roll_ms(&effective), 7 * 24 * 3_600_000);
     }
 
     #[test]
@@ -396,8 +417,8 @@ mod tests {
             ],
             [("ssl.keystore.location", "/k"), ("node.id", "4")],
         );
-        assert_eq!(effective.i32("num.partitions"), 1);
-        assert_eq!(effective.log_retention_ms(), 7 * 24 * 3_600_000);
+        assert_eq!(effective.get(keys::NUM_PARTITIONS), 1);
+        assert_eq!(log_retention_ms(&effective), 7 * 24 * 3_600_000);
         assert!(effective.cluster.is_empty() && effective.broker.is_empty());
     }
 
@@ -406,7 +427,7 @@ mod tests {
         let own = "listener.name.plaintext.max.connections";
         let node = node(&[("max.connections", "100"), (own, "10")]);
         let file = EffectiveConfig::of_file(node.clone());
-        let of = |config: &EffectiveConfig, listener| config.of_listener_i32(listener, "max.connections");
+        let of = |config: &EffectiveConfig, listener| config.of_listener(listener, keys::MAX_CONNECTIONS);
         assert_eq!((of(&file, "PLAINTEXT"), of(&file, "CONTROLLER")), (10, 100));
         let dynamic = EffectiveConfig::new(node, [("max.connections", "50"), (own, "5")], [(own, "6")]);
         assert_eq!((of(&dynamic, "PLAINTEXT"), of(&dynamic, "CONTROLLER")), (6, 50));
@@ -416,20 +437,25 @@ mod tests {
     fn invalid_topic_values_are_ignored() {
         let effective = EffectiveConfig::of_file(node(&[]));
         assert_eq!(
-            effective.topic([("retention.ms", "soon")]).i64("retention.ms"),
+            effective
+                .topic([("retention.ms", "soon")])
+                .get(keys::topic::RETENTION_MS),
             604_800_000
         );
-        assert_eq!(effective.topic([]).value("internal.segment.bytes"), None);
-        assert_eq!(effective.topic([]).i64("flush.ms"), i64::MAX);
+        assert_eq!(effective.topic([]).get(keys::topic::INTERNAL_SEGMENT_BYTES), None);
+        assert_eq!(effective.topic([]).get(keys::topic::FLUSH_MS), i64::MAX);
     }
 
     #[test]
     fn groups_fall_back_to_the_broker() {
         let effective = EffectiveConfig::of_file(node(&[("group.consumer.session.timeout.ms", "50000")]));
-        assert_eq!(effective.group([]).i32("consumer.session.timeout.ms"), 50_000);
         assert_eq!(
-            effective.group([]).string("share.auto.offset.reset").as_deref(),
-            Some("latest")
+            effective.group([]).get(keys::group::CONSUMER_SESSION_TIMEOUT_MS),
+            50_000
+        );
+        assert_eq!(
+            effective.group([]).get(keys::group::SHARE_AUTO_OFFSET_RESET),
+            "latest"
         );
     }
 }

@@ -6,10 +6,58 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::broker::BrokerConfig;
 use super::error::SettingError;
+use super::keys::{self, Key};
 use super::settings::Settings;
 use super::value::split_list;
 
-const PROTOCOLS: [&str; 3] = ["consumer", "share", "streams"];
+/// Keys with the keys of their minimum and maximum.
+const RANGES: &[[Key<i32>; 3]] = &[
+    [
+        keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
+    ],
+    [
+        keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
+        keys::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS,
+        keys::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS,
+    ],
+    [
+        keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
+    ],
+    [
+        keys::GROUP_SHARE_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_SHARE_MIN_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_SHARE_MAX_HEARTBEAT_INTERVAL_MS,
+    ],
+    [
+        keys::GROUP_SHARE_SESSION_TIMEOUT_MS,
+        keys::GROUP_SHARE_MIN_SESSION_TIMEOUT_MS,
+        keys::GROUP_SHARE_MAX_SESSION_TIMEOUT_MS,
+    ],
+    [
+        keys::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,
+    ],
+    [
+        keys::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS,
+    ],
+    [
+        keys::GROUP_STREAMS_SESSION_TIMEOUT_MS,
+        keys::GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS,
+        keys::GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS,
+    ],
+    [
+        keys::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
+    ],
+];
 
 /// Name and Java class of one of Kafka's built-in assignors. Kafka also accepts custom classes, which Ottla cannot load.
 type Assignor = (&'static str, &'static str);
@@ -31,40 +79,44 @@ const STREAMS_ASSIGNORS: &[Assignor] = &[(
 
 pub(super) fn problems(config: &impl Settings) -> Vec<SettingError> {
     let mut problems = Vec::new();
-    let mut at_least = |key: String, least: String| {
-        if config.i32(&key) < config.i32(&least) {
+    let mut at_least = |key: Key<i32>, least: Key<i32>| {
+        if config.get(key) < config.get(least) {
             let why = format!("{key} must be greater than or equal to {least}");
             problems.push(SettingError::new(key, why));
         }
     };
-    for protocol in PROTOCOLS {
-        for what in [
-            "heartbeat.interval.ms",
-            "session.timeout.ms",
-            "assignment.interval.ms",
-        ] {
-            let key = |bound: &str| format!("group.{protocol}.{bound}{what}");
-            at_least(key("max."), key("min."));
-            at_least(key(""), key("min."));
-            at_least(key("max."), key(""));
-        }
+    for &[key, min, max] in RANGES {
+        at_least(max, min);
+        at_least(key, min);
+        at_least(max, key);
     }
     at_least(
-        "group.streams.max.standby.replicas".to_owned(),
-        "group.streams.num.standby.replicas".to_owned(),
+        keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS,
+        keys::GROUP_STREAMS_NUM_STANDBY_REPLICAS,
     );
     at_least(
-        "group.streams.max.warmup.replicas".to_owned(),
-        "group.streams.num.warmup.replicas".to_owned(),
+        keys::GROUP_STREAMS_MAX_WARMUP_REPLICAS,
+        keys::GROUP_STREAMS_NUM_WARMUP_REPLICAS,
     );
     at_least(
-        "group.streams.task.offset.interval.ms".to_owned(),
-        "group.streams.min.task.offset.interval.ms".to_owned(),
+        keys::GROUP_STREAMS_TASK_OFFSET_INTERVAL_MS,
+        keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS,
     );
-    for protocol in PROTOCOLS {
-        let heartbeat = format!("group.{protocol}.heartbeat.interval.ms");
-        let session = format!("group.{protocol}.session.timeout.ms");
-        if config.i32(&heartbeat) >= config.i32(&session) {
+    for (heartbeat, session) in [
+        (
+            keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
+        ),
+        (
+            keys::GROUP_SHARE_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_SHARE_SESSION_TIMEOUT_MS,
+        ),
+        (
+            keys::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_STREAMS_SESSION_TIMEOUT_MS,
+        ),
+    ] {
+        if config.get(heartbeat) >= config.get(session) {
             let why = format!("{heartbeat} must be less than {session}");
             problems.push(SettingError::new(heartbeat, why));
         }
@@ -90,11 +142,11 @@ pub(super) fn duplicate_tags(key: &str, text: &str) -> Option<String> {
 pub(super) fn assignor_problems(config: &impl Settings) -> Vec<SettingError> {
     let mut problems = Vec::new();
     for (key, known) in [
-        ("group.consumer.assignors", CONSUMER_ASSIGNORS),
-        ("group.streams.assignors", STREAMS_ASSIGNORS),
+        (keys::GROUP_CONSUMER_ASSIGNORS, CONSUMER_ASSIGNORS),
+        (keys::GROUP_STREAMS_ASSIGNORS, STREAMS_ASSIGNORS),
     ] {
         let mut seen = HashSet::new();
-        for entry in config.list(key) {
+        for entry in config.get(key) {
             let why = match assignor_name(known, &entry) {
                 Some(name) if seen.insert(name) => continue,
                 Some(name) => format!("the assignor {name} is listed twice; remove one of the entries"),
@@ -114,9 +166,9 @@ pub(super) fn assignor_problems(config: &impl Settings) -> Vec<SettingError> {
 
 /// Returns an error message if the values of a group select a task assignor that the broker does not list.
 pub(super) fn unknown_streams_assignor(own: &BTreeMap<&str, &str>, broker: &impl Settings) -> Option<String> {
-    let key = "streams.assignor.name";
+    let key = keys::group::STREAMS_ASSIGNOR_NAME.name();
     let name = own.get(key)?.trim();
-    let entries = broker.list("group.streams.assignors");
+    let entries = broker.get(keys::GROUP_STREAMS_ASSIGNORS);
     let names: Vec<&str> = entries
         .iter()
         .filter_map(|entry| assignor_name(STREAMS_ASSIGNORS, entry))

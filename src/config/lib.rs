@@ -1,6 +1,7 @@
 //! Configuration: all keys of Apache Kafka 4.4.0, the sources of their values, and the rules for changing them.
 //!
-//! Reading order: [`def`] (definition of a key), [`defs`] (the tables), [`value`] (parsing and formatting),
+//! Reading order: [`def`] (definition of a key), [`defs`] (the tables), [`keys`] (their typed constants),
+//! [`value`] (parsing and formatting),
 //! [`synonyms`], [`properties`] and [`providers`] (the file), `java_options` (JVM settings), [`broker`] (validated
 //! startup configuration), `startup_warnings`, [`listeners`], [`tls`], [`sasl`], [`peer_connections`] (connections to
 //! other nodes), `authorizer`, `console`, `check` (rules that involve several keys), [`effective`] (the file with
@@ -31,6 +32,7 @@ mod error;
 mod group_rules;
 mod jaas;
 mod java_options;
+pub mod keys;
 mod listeners;
 mod peer_connections;
 pub mod properties;
@@ -52,12 +54,13 @@ pub use compound_values::ShareOffsetReset;
 pub use console::ConsoleSettings;
 pub use def::{ConfigDef, Kind, Support, UpdateMode, Valid};
 pub use defs::{Scope, find};
-pub use effective::{EffectiveConfig, GroupSettings};
+pub use effective::{ClientMetricsSettings, EffectiveConfig, GroupSettings};
 pub use error::{ConfigError, SettingError};
+pub use keys::Key;
 pub use listeners::{Address, Listener, Listeners, SecurityProtocol};
 pub use peer_connections::{LoginSettings, PeerConnectionSettings, Proof};
 pub use sasl::{SaslMechanism, SaslSettings};
-pub use settings::Settings;
+pub use settings::{FromValue, Settings};
 pub use suggestions::{nearest_key, similar_key_in};
 pub use tls::TlsSettings;
 pub use tls::client::TlsClientSettings;

@@ -8,6 +8,7 @@
 use super::broker::BrokerConfig;
 use super::effective::EffectiveConfig;
 use super::error::SettingError;
+use super::keys::{self, Key};
 use super::listeners::{Address, Listener, SecurityProtocol};
 use super::sasl::SaslMechanism;
 use super::sasl::kerberos::{KerberosClientSettings, client_settings};
@@ -96,7 +97,7 @@ impl BrokerConfig {
             advertised: None,
             is_controller: true,
         };
-        self.client_link(listener, "sasl.mechanism.controller.protocol")
+        self.client_link(listener, keys::SASL_MECHANISM_CONTROLLER_PROTOCOL)
     }
 
     /// Settings for connections to other brokers.
@@ -105,14 +106,14 @@ impl BrokerConfig {
         let listener = self.listeners.by_name(name).ok_or_else(|| {
             SettingError::new("inter.broker.listener.name", format!("unknown listener {name}"))
         })?;
-        self.client_link(listener.clone(), "sasl.mechanism.inter.broker.protocol")
+        self.client_link(listener.clone(), keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL)
     }
 
     /// Settings for connections to a listener, with the SASL mechanism in `mechanism_key`.
     pub(super) fn client_link(
         &self,
         listener: Listener,
-        mechanism_key: &str,
+        mechanism_key: Key<String>,
     ) -> Result<PeerConnectionSettings, SettingError> {
         let lookup = |key: &str| self.raw_value(key);
         let tls = listener.protocol.has_tls();
@@ -125,8 +126,8 @@ impl BrokerConfig {
         Ok(PeerConnectionSettings { listener, tls, login })
     }
 
-    fn login(&self, listener: &Listener, mechanism_key: &str) -> Result<LoginSettings, SettingError> {
-        let name = self.string(mechanism_key).unwrap_or_default();
+    fn login(&self, listener: &Listener, mechanism_key: Key<String>) -> Result<LoginSettings, SettingError> {
+        let name = self.get(mechanism_key);
         let mechanism = SaslMechanism::from_name(&name).ok_or_else(|| {
             let ours = SaslMechanism::ALL.map(SaslMechanism::name).join(", ");
             let why = format!(

@@ -15,12 +15,11 @@ use self::kerberos::KerberosSettings;
 use self::oauth::TokenRules;
 use super::broker::BrokerConfig;
 use super::classes;
-use super::defs::{self, Scope};
 use super::error::SettingError;
 use super::jaas::Options;
+use super::keys::{self, Key};
 use super::listeners::Listener;
-use super::settings::Settings as _;
-use super::value::{Value, parse_value};
+use super::settings::{FromValue, Settings as _, value_or_default};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaslMechanism {
@@ -112,7 +111,7 @@ fn is_local(host: &str) -> bool {
 }
 
 /// Key for a Java class that authenticates clients.
-const HANDLER: &str = "sasl.server.callback.handler.class";
+const HANDLER: Key<Option<String>> = keys::SASL_SERVER_CALLBACK_HANDLER_CLASS;
 
 /// Returns whether the class is the handler that Kafka uses for a mechanism with passwords or tickets if none is set.
 fn is_default_handler(mechanism: SaslMechanism, class: &str) -> bool {
@@ -147,7 +146,7 @@ impl Reader<'_> {
         }
         let offer = |mechanism: SaslMechanism| ListenerMechanisms {
             mechanism,
-            session_ms_max: u64::try_from(self.number(Some(mechanism), "connections.max.reauth.ms"))
+            session_ms_max: u64::try_from(self.get(Some(mechanism), keys::CONNECTIONS_MAX_REAUTH_MS))
                 .unwrap_or(0),
         };
         SaslSettings {
@@ -156,16 +155,14 @@ impl Reader<'_> {
             tokens,
             kerberos,
             // A negative size means no limit.
-            message_bytes_max: usize::try_from(self.number(None, "sasl.server.max.receive.size"))
+            message_bytes_max: usize::try_from(self.get(None, keys::SASL_SERVER_MAX_RECEIVE_SIZE))
                 .unwrap_or(usize::MAX),
         }
     }
 
     fn mechanisms(&self, findings: &mut Findings) -> Vec<SaslMechanism> {
-        let (key, value) = self.value(None, "sasl.enabled.mechanisms");
-        let Some(Value::List(names)) = value else {
-            return Vec::new();
-        };
+        let key = self.source_key(None, keys::SASL_ENABLED_MECHANISMS);
+        let names = self.get(None, keys::SASL_ENABLED_MECHANISMS);
         let mechanisms: Vec<SaslMechanism> = names
             .iter()
             .filter_map(|name| SaslMechanism::from_name(name))
@@ -207,8 +204,8 @@ impl Reader<'_> {
     /// Checks that the inter-broker mechanism is enabled, as Kafka does. A single-node cluster does not use it, but the
     /// same file must remain valid for Apache Kafka.
     fn check_inter_broker(&self, enabled: &[String], findings: &mut Findings) {
-        const KEY: &str = "sasl.mechanism.inter.broker.protocol";
-        let mechanism = self.config.string(KEY).unwrap_or_default();
+        const KEY: Key<String> = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL;
+        let mechanism = self.config.get(KEY);
         if self.listener.name == self.config.listeners.inter_broker && !enabled.contains(&mechanism) {
             let why = format!(
                 "{KEY} must be included in sasl.enabled.mechanisms when SASL is used for inter-broker communication"
@@ -235,7 +232,7 @@ impl Reader<'_> {
                     "listener {} enables PLAIN: define its users here, or in a JAAS file named by -Djava.security.auth.login.config in KAFKA_OPTS",
                     self.listener.name
                 );
-                let key = self.key(Some(mechanism), "sasl.jaas.config");
+                let key = self.key(Some(mechanism), keys::SASL_JAAS_CONFIG);
                 findings.problems.push(SettingError::new(key, why));
                 None
             }
@@ -247,7 +244,7 @@ impl Reader<'_> {
         }
     }
 
-    fn key(&self, mechanism: Option<SaslMechanism>, key: &str) -> String {
+    fn key<T>(&self, mechanism: Option<SaslMechanism>, key: Key<T>) -> String {
         let listener = self.listener.name.to_lowercase();
         match mechanism {
             Some(mechanism) => format!(
@@ -258,26 +255,16 @@ impl Reader<'_> {
         }
     }
 
-    /// Returns the effective value and the key that sets it.
-    fn value(&self, mechanism: Option<SaslMechanism>, key: &str) -> (String, Option<Value>) {
+    /// Returns the name of the key that sets the effective value.
+    fn source_key<T>(&self, mechanism: Option<SaslMechanism>, key: Key<T>) -> String {
         let own = mechanism.map(|_| self.key(mechanism, key));
-        let candidates = own.into_iter().chain([self.key(None, key), key.to_owned()]);
-        let source_key = candidates
-            .into_iter()
-            .find(|source_key| self.config.raw_value(source_key).is_some());
-        let source_key = source_key.unwrap_or_else(|| key.to_owned());
-        let value = defs::find(Scope::Broker, key).and_then(|def| {
-            let text = self.config.raw_value(&source_key).or_else(|| def.default.value());
-            parse_value(def, text?).ok()
-        });
-        (source_key, value)
+        let mut prefixed = own.into_iter().chain([self.key(None, key)]);
+        let source_key = prefixed.find(|name| self.config.raw_value(name).is_some());
+        source_key.unwrap_or_else(|| key.into())
     }
 
-    fn number(&self, mechanism: Option<SaslMechanism>, key: &str) -> i64 {
-        match self.value(mechanism, key).1 {
-            Some(Value::Long(number)) => number,
-            Some(Value::Int(number)) => number.into(),
-            _ => 0,
-        }
+    fn get<T: FromValue>(&self, mechanism: Option<SaslMechanism>, key: Key<T>) -> T {
+        let text = self.config.raw_value(&self.source_key(mechanism, key));
+        T::from_value(value_or_default(key.def, text))
     }
 }

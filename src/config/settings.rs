@@ -1,111 +1,97 @@
-//! Typed access to configuration values by key.
+//! Typed access to configuration values, and the defaults that topics and groups inherit from the broker.
 
 use super::def::ConfigDef;
 use super::defs::{self, Scope};
+use super::keys::{self, Broker, Key};
 use super::synonyms;
 use super::value::{Value, parse_value};
 
-/// A source of configuration values: the startup configuration, the effective configuration, or a topic's settings.
-///
-/// The typed getters are meant for keys that are defined in the tables. They cannot fail, because values are validated
-/// when they are set. An unknown key or a wrong type is a programming error that panics in debug builds; release builds
-/// return zero.
-pub trait Settings {
-    /// Returns the effective value, or `None` if the key has no value.
-    fn value(&self, key: &str) -> Option<Value>;
+/// A source of configuration values for resources of type `R`: the startup configuration, the effective configuration,
+/// or the settings of a topic, group or client-metrics subscription.
+pub trait Settings<R = Broker> {
+    /// Returns the untyped effective value, or `None` if the key has no value.
+    fn value(&self, def: &ConfigDef) -> Option<Value>;
 
-    fn bool(&self, key: &str) -> bool {
-        matches!(self.value(key), Some(Value::Boolean(true)))
+    /// Returns the effective value. It cannot fail, because values are validated when they are set.
+    fn get<T: FromValue>(&self, key: Key<T, R>) -> T {
+        T::from_value(self.value(key.def))
     }
+}
 
-    fn i32(&self, key: &str) -> i32 {
-        let value = self.opt_i32(key);
-        debug_assert!(value.is_some(), "{key} is not an int");
-        value.unwrap_or_default()
-    }
+/// The Rust type of a key's values.
+pub trait FromValue {
+    /// Converts a value that was parsed with the definition of a key of this type.
+    fn from_value(value: Option<Value>) -> Self;
+}
 
-    fn i64(&self, key: &str) -> i64 {
-        let value = self.opt_i64(key);
-        debug_assert!(value.is_some(), "{key} is not a long");
-        value.unwrap_or_default()
-    }
-
-    fn f64(&self, key: &str) -> f64 {
-        match self.value(key) {
-            Some(Value::Double(value)) => value,
-            other => {
-                debug_assert!(false, "{key} is not a double: {other:?}");
-                0.0
+macro_rules! from_value {
+    ($($variant:ident => $type:ty,)*) => {$(
+        impl FromValue for $type {
+            fn from_value(value: Option<Value>) -> Self {
+                match value {
+                    Some(Value::$variant(value)) => value,
+                    _ => Self::default(),
+                }
             }
         }
-    }
+    )*};
+}
 
-    /// For keys of type int and short.
-    fn opt_i32(&self, key: &str) -> Option<i32> {
-        match self.value(key)? {
-            Value::Int(value) => Some(value),
-            Value::Short(value) => Some(i32::from(value)),
-            _ => None,
+from_value! {
+    Boolean => bool,
+    Short => i16,
+    Int => i32,
+    Long => i64,
+    Double => f64,
+    List => Vec<String>,
+}
+
+impl FromValue for String {
+    fn from_value(value: Option<Value>) -> Self {
+        match value {
+            Some(Value::Text(text)) => text,
+            // `streams.assignor.name` inherits a list.
+            Some(other) => other.to_text(),
+            None => Self::new(),
         }
     }
+}
 
-    /// For all integer types.
-    fn opt_i64(&self, key: &str) -> Option<i64> {
-        match self.value(key)? {
-            Value::Long(value) => Some(value),
-            Value::Int(value) => Some(i64::from(value)),
-            Value::Short(value) => Some(i64::from(value)),
-            _ => None,
-        }
-    }
-
-    fn string(&self, key: &str) -> Option<String> {
-        match self.value(key)? {
-            Value::Text(text) => Some(text),
-            other => Some(other.to_text()),
-        }
-    }
-
-    fn list(&self, key: &str) -> Vec<String> {
-        match self.value(key) {
-            Some(Value::List(items)) => items,
-            _ => Vec::new(),
-        }
-    }
-
-    /// Retention time of segments, from the three `log.retention.*` keys with different units. −1 means unlimited. Only
-    /// for brokers.
-    fn log_retention_ms(&self) -> i64 {
-        let minutes = || Some(self.opt_i64("log.retention.minutes")?.saturating_mul(MINUTE_MS));
-        let hours = || self.i64("log.retention.hours").saturating_mul(HOUR_MS);
-        let ms = self
-            .opt_i64("log.retention.ms")
-            .or_else(minutes)
-            .unwrap_or_else(hours);
-        if ms < 0 { -1 } else { ms }
-    }
-
-    /// Age at which the active segment is rolled, from `log.roll.ms` or `log.roll.hours`. Only for brokers.
-    fn log_roll_ms(&self) -> i64 {
-        let hours = || self.i64("log.roll.hours").saturating_mul(HOUR_MS);
-        self.opt_i64("log.roll.ms").unwrap_or_else(hours)
-    }
-
-    /// Only for brokers.
-    fn log_roll_jitter_ms(&self) -> i64 {
-        let hours = || self.i64("log.roll.jitter.hours").saturating_mul(HOUR_MS);
-        self.opt_i64("log.roll.jitter.ms").unwrap_or_else(hours)
-    }
-
-    /// Only for brokers.
-    fn log_flush_interval_ms(&self) -> i64 {
-        let scheduler = || self.i64("log.flush.scheduler.interval.ms");
-        self.opt_i64("log.flush.interval.ms").unwrap_or_else(scheduler)
+impl<T: FromValue> FromValue for Option<T> {
+    fn from_value(value: Option<Value>) -> Self {
+        value.is_some().then(|| T::from_value(value))
     }
 }
 
 const MINUTE_MS: i64 = 60 * 1000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
+
+/// Retention time of segments, from the three `log.retention.*` keys with different units. −1 means unlimited.
+pub(super) fn log_retention_ms(broker: &impl Settings) -> i64 {
+    let minutes = || Some(i64::from(broker.get(keys::LOG_RETENTION_MINUTES)?) * MINUTE_MS);
+    let hours = || i64::from(broker.get(keys::LOG_RETENTION_HOURS)) * HOUR_MS;
+    let ms = broker
+        .get(keys::LOG_RETENTION_MS)
+        .or_else(minutes)
+        .unwrap_or_else(hours);
+    if ms < 0 { -1 } else { ms }
+}
+
+/// Age at which the active segment is rolled, from `log.roll.ms` or `log.roll.hours`.
+pub(super) fn log_roll_ms(broker: &impl Settings) -> i64 {
+    let hours = || i64::from(broker.get(keys::LOG_ROLL_HOURS)) * HOUR_MS;
+    broker.get(keys::LOG_ROLL_MS).unwrap_or_else(hours)
+}
+
+pub(super) fn log_roll_jitter_ms(broker: &impl Settings) -> i64 {
+    let hours = || i64::from(broker.get(keys::LOG_ROLL_JITTER_HOURS)) * HOUR_MS;
+    broker.get(keys::LOG_ROLL_JITTER_MS).unwrap_or_else(hours)
+}
+
+fn log_flush_interval_ms(broker: &impl Settings) -> i64 {
+    let scheduler = || broker.get(keys::LOG_FLUSH_SCHEDULER_INTERVAL_MS);
+    broker.get(keys::LOG_FLUSH_INTERVAL_MS).unwrap_or_else(scheduler)
+}
 
 /// Parses a value, or returns the default of the key. Invalid values are treated as not set: values are validated when
 /// they are set, so an invalid one can only come from the metadata of a newer version.
@@ -115,25 +101,45 @@ pub(super) fn value_or_default(def: &ConfigDef, text: Option<&str>) -> Option<Va
 }
 
 /// Returns the value of a topic key that the topic does not override.
-pub(super) fn topic_default(broker: &(impl Settings + ?Sized), key: &str) -> Option<Value> {
-    let def = defs::find(Scope::Topic, key)?;
-    match key {
-        "retention.ms" => Some(Value::Long(broker.log_retention_ms())),
-        "segment.ms" => Some(Value::Long(broker.log_roll_ms())),
-        "segment.jitter.ms" => Some(Value::Long(broker.log_roll_jitter_ms())),
-        "flush.ms" => Some(Value::Long(broker.log_flush_interval_ms())),
-        _ => match synonyms::topic_default(key) {
-            Some(broker_key) => broker.value(broker_key),
+pub(super) fn topic_default(broker: &impl Settings, def: &ConfigDef) -> Option<Value> {
+    match def.name {
+        "retention.ms" => Some(Value::Long(log_retention_ms(broker))),
+        "segment.ms" => Some(Value::Long(log_roll_ms(broker))),
+        "segment.jitter.ms" => Some(Value::Long(log_roll_jitter_ms(broker))),
+        "flush.ms" => Some(Value::Long(log_flush_interval_ms(broker))),
+        name => match synonyms::topic_default(name) {
+            Some(broker_key) => broker.value(defs::find(Scope::Broker, broker_key)?),
             None => value_or_default(def, None),
         },
     }
 }
 
 /// Returns the value of a group key that the group does not override.
-pub(super) fn group_default(broker: &(impl Settings + ?Sized), key: &str) -> Option<Value> {
-    let def = defs::find(Scope::Group, key)?;
-    match synonyms::group_default(key) {
-        Some(broker_key) => broker.value(&broker_key),
+pub(super) fn group_default(broker: &impl Settings, def: &ConfigDef) -> Option<Value> {
+    match synonyms::group_default(def.name) {
+        Some(broker_key) => broker.value(defs::find(Scope::Broker, &broker_key)?),
         None => value_or_default(def, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::mem::discriminant;
+
+    use super::*;
+    use crate::test_config;
+
+    /// The compiler cannot check this, because the broker key is found by name.
+    #[test]
+    fn inherited_values_have_the_type_of_their_key() {
+        let broker = test_config::load(&[], &[], None).expect("the defaults");
+        let topics = defs::all(Scope::Topic).map(|def| (def, topic_default(&broker, def)));
+        let groups = defs::all(Scope::Group).map(|def| (def, group_default(&broker, def)));
+        for (def, inherited) in topics.chain(groups) {
+            if let Some(own) = value_or_default(def, None) {
+                let inherited = inherited.as_ref().map(discriminant);
+                assert_eq!(inherited, Some(discriminant(&own)), "{}", def.name);
+            }
+        }
     }
 }

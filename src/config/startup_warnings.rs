@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use super::broker::{BrokerConfig, OriginalValue, ValueLocation, definition};
 use super::def::{ConfigDef, Support};
+use super::keys::{self, Key};
 use super::providers::Environment;
 use super::settings::Settings;
 use super::suggestions;
 use super::value::parse_value;
 
-const CONSOLE: &str = "ottla.console.listeners";
-const METRICS: &str = "ottla.metrics.listeners";
+const CONSOLE: Key<Vec<String>> = keys::OTTLA_CONSOLE_LISTENERS;
+const METRICS: Key<Vec<String>> = keys::OTTLA_METRICS_LISTENERS;
 const REPORTERS: [&str; 2] = ["metric.reporters", "kafka.metrics.reporters"];
 
 #[derive(Clone, Debug, Default)]
@@ -33,9 +34,11 @@ impl StartupWarnings {
 pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings {
     let mut warnings = Vec::new();
     let (mut unknown, mut not_applicable) = (Vec::new(), Vec::new());
-    let is_served = [CONSOLE, METRICS]
-        .iter()
-        .any(|key| originals.get(*key).is_some_and(|entry| !entry.value.is_empty()));
+    let is_served = [CONSOLE, METRICS].iter().any(|key| {
+        originals
+            .get(key.name())
+            .is_some_and(|entry| !entry.value.is_empty())
+    });
     for (key, entry) in originals
         .iter()
         .filter(|(_, entry)| entry.location != ValueLocation::BuiltIn)
@@ -97,7 +100,7 @@ fn without_effect(def: &ConfigDef, key: &str, entry: &OriginalValue) -> String {
 /// Warns if a Java agent for monitoring is configured, and explains how to get the metrics from Ottla. The suggested
 /// address has the agent's port if it is known.
 pub(super) fn of_java(config: &BrokerConfig, environment: Environment<'_>) -> Option<String> {
-    let is_served = [CONSOLE, METRICS].iter().any(|key| !config.list(key).is_empty());
+    let is_served = [CONSOLE, METRICS].iter().any(|key| !config.get(*key).is_empty());
     let agent = |name: &&str| {
         let options = environment(name)?;
         let agent = options

@@ -13,12 +13,14 @@ use std::time::SystemTime;
 
 use super::broker::BrokerConfig;
 use super::classes;
-use super::defs::{self, Scope};
+use super::def::ConfigDef;
 use super::effective::EffectiveConfig;
 use super::error::SettingError;
+use super::keys::{self, Key};
 use super::listeners::{Listener, SecurityProtocol};
 use super::providers::resolve_tls_secret;
 use super::sasl::Findings;
+use super::settings::Settings;
 use super::synonyms::listener_base;
 use super::value::{Value, parse_value};
 
@@ -104,9 +106,9 @@ const PROTOCOLS: &[&str] = &[
     "TLS", "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3", "SSL", "SSLv2", "SSLv3",
 ];
 const DEFAULT_ENGINE: &str = "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory";
-const VERSIONS: &str = "ssl.enabled.protocols";
-const SUITES: &str = "ssl.cipher.suites";
-const CLIENT_AUTH: &str = "ssl.client.auth";
+const VERSIONS: Key<Vec<String>> = keys::SSL_ENABLED_PROTOCOLS;
+const SUITES: Key<Vec<String>> = keys::SSL_CIPHER_SUITES;
+const CLIENT_AUTH: Key<String> = keys::SSL_CLIENT_AUTH;
 
 /// Validates the settings of all TLS listeners.
 pub(super) fn check(config: &BrokerConfig) -> Findings {
@@ -193,24 +195,24 @@ impl Reader<'_> {
         })?;
         Ok(TlsSettings {
             keystore,
-            key_password: self.text("ssl.key.password"),
+            key_password: self.get(keys::SSL_KEY_PASSWORD),
             truststore,
             client_auth,
             versions: self.versions()?,
             cipher_suites: self.cipher_suites()?,
-            principal_rules: self.text("ssl.principal.mapping.rules").unwrap_or_default(),
-            allows_dn_changes: self.is_true("ssl.allow.dn.changes"),
-            allows_san_changes: self.is_true("ssl.allow.san.changes"),
+            principal_rules: self.get(keys::SSL_PRINCIPAL_MAPPING_RULES),
+            allows_dn_changes: self.get(keys::SSL_ALLOW_DN_CHANGES),
+            allows_san_changes: self.get(keys::SSL_ALLOW_SAN_CHANGES),
         })
     }
 
     /// Validates the settings that refer to Java's TLS implementation.
     fn check_engine(&self) -> Result<(), SettingError> {
-        const KEY: &str = "ssl.engine.factory.class";
-        if let Some(class) = self.text(KEY).filter(|class| class != DEFAULT_ENGINE) {
+        const KEY: Key<Option<String>> = keys::SSL_ENGINE_FACTORY_CLASS;
+        if let Some(class) = self.get(KEY).filter(|class| class != DEFAULT_ENGINE) {
             return Err(classes::unsupported(KEY, &class, "key stores and trust stores"));
         }
-        let protocol = self.text("ssl.protocol").unwrap_or_default();
+        let protocol = self.get(keys::SSL_PROTOCOL);
         if !PROTOCOLS.contains(&protocol.as_str()) {
             return Err(SettingError::new(
                 "ssl.protocol",
@@ -224,11 +226,11 @@ impl Reader<'_> {
     }
 
     fn keystore(&self) -> Result<Option<StoreLocation>, SettingError> {
-        const KEY: &str = "ssl.keystore.key";
-        const CHAIN: &str = "ssl.keystore.certificate.chain";
-        match (self.text(KEY), self.text(CHAIN)) {
+        const KEY: Key<Option<String>> = keys::SSL_KEYSTORE_KEY;
+        const CHAIN: Key<Option<String>> = keys::SSL_KEYSTORE_CERTIFICATE_CHAIN;
+        match (self.get(KEY), self.get(CHAIN)) {
             (Some(key), Some(certificates)) => {
-                self.check_text("ssl.keystore", KEY)?;
+                self.check_text(&KEYSTORE, KEY)?;
                 Ok(Some(StoreLocation::Text { certificates, key }))
             }
             (Some(_), None) => Err(SettingError::new(
@@ -244,10 +246,10 @@ impl Reader<'_> {
     }
 
     fn truststore(&self) -> Result<Option<StoreLocation>, SettingError> {
-        const CERTIFICATES: &str = "ssl.truststore.certificates";
-        match self.text(CERTIFICATES) {
+        const CERTIFICATES: Key<Option<String>> = keys::SSL_TRUSTSTORE_CERTIFICATES;
+        match self.get(CERTIFICATES) {
             Some(certificates) => {
-                self.check_text("ssl.truststore", CERTIFICATES)?;
+                self.check_text(&TRUSTSTORE, CERTIFICATES)?;
                 let key = String::new();
                 Ok(Some(StoreLocation::Text { certificates, key }))
             }
@@ -256,26 +258,22 @@ impl Reader<'_> {
     }
 
     /// Checks that PEM text in the configuration is not combined with a file, a password or another store type.
-    fn check_text(&self, store: &str, key: &'static str) -> Result<(), SettingError> {
-        let other = |what: &str| self.text(&format!("{store}.{what}"));
-        if other("type").as_deref() != Some(PEM) {
-            return Err(SettingError::new(key, format!("requires {store}.type=PEM")));
+    fn check_text(&self, store: &StoreKeys, key: Key<Option<String>>) -> Result<(), SettingError> {
+        if self.get(store.kind) != PEM {
+            return Err(SettingError::new(key, format!("requires {}=PEM", store.kind)));
         }
-        let both = ["location", "password"]
+        let both = [store.location, store.password]
             .into_iter()
-            .find(|what| other(what).is_some());
-        both.map_or(Ok(()), |what| {
-            Err(SettingError::new(
-                key,
-                format!("cannot be combined with {store}.{what}"),
-            ))
+            .find(|other| self.get(*other).is_some());
+        both.map_or(Ok(()), |other| {
+            Err(SettingError::new(key, format!("cannot be combined with {other}")))
         })
     }
 
     fn file(&self, keys: &StoreKeys) -> Result<Option<StoreLocation>, SettingError> {
-        let kind = self.text(keys.kind).unwrap_or_default();
-        let location = self.text(keys.location).filter(|path| !path.is_empty());
-        let password = self.text(keys.password);
+        let kind = self.get(keys.kind);
+        let location = self.get(keys.location).filter(|path| !path.is_empty());
+        let password = self.get(keys.password);
         let Some(path) = location.map(PathBuf::from) else {
             let why = format!("the password is set, but not {}", keys.location);
             return password.map_or(Ok(None), |_| Err(SettingError::new(keys.password, why)));
@@ -306,8 +304,8 @@ impl Reader<'_> {
     /// Returns the client authentication mode. As in Kafka, SASL_SSL listeners only use the listener-specific key.
     fn client_auth(&self) -> ClientAuth {
         let text = match self.listener.protocol {
-            SecurityProtocol::SaslSsl => (self.lookup)(&self.own(CLIENT_AUTH)).map(str::to_owned),
-            _ => self.text(CLIENT_AUTH),
+            SecurityProtocol::SaslSsl => (self.lookup)(&self.own(CLIENT_AUTH.name())).map(str::to_owned),
+            _ => Some(self.get(CLIENT_AUTH)),
         };
         match text.as_deref() {
             Some("required") => ClientAuth::Required,
@@ -317,7 +315,7 @@ impl Reader<'_> {
     }
 
     fn versions(&self) -> Result<Vec<TlsVersion>, SettingError> {
-        let names = self.list(VERSIONS);
+        let names = self.get(VERSIONS);
         let version = |name: &String| match name.as_str() {
             "TLSv1.2" => Some(TlsVersion::Tls12),
             "TLSv1.3" => Some(TlsVersion::Tls13),
@@ -342,7 +340,7 @@ impl Reader<'_> {
     }
 
     fn cipher_suites(&self) -> Result<Vec<String>, SettingError> {
-        let names = self.list(SUITES);
+        let names = self.get(SUITES);
         let suites: Vec<String> = names.iter().filter(|name| is_suite(name)).cloned().collect();
         if suites.is_empty() && !names.is_empty() {
             let why = format!(
@@ -362,14 +360,14 @@ impl Reader<'_> {
         let left_out = [
             (
                 VERSIONS,
-                self.list(VERSIONS)
+                self.get(VERSIONS)
                     .into_iter()
                     .filter(|name| is_old(name))
                     .collect::<Vec<_>>(),
             ),
             (
                 SUITES,
-                self.list(SUITES)
+                self.get(SUITES)
                     .into_iter()
                     .filter(|name| !is_suite(name))
                     .collect(),
@@ -384,10 +382,10 @@ impl Reader<'_> {
                 ),
             ));
         }
-        let is_general = (self.lookup)(&self.own(CLIENT_AUTH)).is_none();
+        let is_general = (self.lookup)(&self.own(CLIENT_AUTH.name())).is_none();
         if self.listener.protocol == SecurityProtocol::SaslSsl
             && is_general
-            && self.text(CLIENT_AUTH).is_some_and(|text| text != "none")
+            && self.get(CLIENT_AUTH) != "none"
         {
             let why = format!(
                 "listener {listener} uses SASL and requests client certificates only if ssl.client.auth is set for this listener"
@@ -409,29 +407,12 @@ impl Reader<'_> {
             None => error,
         }
     }
+}
 
-    fn value(&self, key: &str) -> Option<Value> {
-        let def = defs::find(Scope::Broker, key)?;
-        let text = (self.lookup)(&self.own(key)).or_else(|| (self.lookup)(key));
+impl Settings for Reader<'_> {
+    fn value(&self, def: &ConfigDef) -> Option<Value> {
+        let text = (self.lookup)(&self.own(def.name)).or_else(|| (self.lookup)(def.name));
         parse_value(def, text.or_else(|| def.default.value())?).ok()
-    }
-
-    fn text(&self, key: &str) -> Option<String> {
-        match self.value(key)? {
-            Value::Text(text) => Some(text),
-            _ => None,
-        }
-    }
-
-    fn list(&self, key: &str) -> Vec<String> {
-        match self.value(key) {
-            Some(Value::List(items)) => items,
-            _ => Vec::new(),
-        }
-    }
-
-    fn is_true(&self, key: &str) -> bool {
-        self.value(key) == Some(Value::Boolean(true))
     }
 }
 
@@ -439,22 +420,22 @@ const PEM: &str = "PEM";
 
 /// Keys that define the location of a store.
 struct StoreKeys {
-    kind: &'static str,
-    location: &'static str,
-    password: &'static str,
+    kind: Key<String>,
+    location: Key<Option<String>>,
+    password: Key<Option<String>>,
     needs_password: bool,
 }
 
 const KEYSTORE: StoreKeys = StoreKeys {
-    kind: "ssl.keystore.type",
-    location: "ssl.keystore.location",
-    password: "ssl.keystore.password",
+    kind: keys::SSL_KEYSTORE_TYPE,
+    location: keys::SSL_KEYSTORE_LOCATION,
+    password: keys::SSL_KEYSTORE_PASSWORD,
     needs_password: true,
 };
 const TRUSTSTORE: StoreKeys = StoreKeys {
-    kind: "ssl.truststore.type",
-    location: "ssl.truststore.location",
-    password: "ssl.truststore.password",
+    kind: keys::SSL_TRUSTSTORE_TYPE,
+    location: keys::SSL_TRUSTSTORE_LOCATION,
+    password: keys::SSL_TRUSTSTORE_PASSWORD,
     needs_password: false,
 };
 

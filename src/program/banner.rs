@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use ottla_config::{BrokerConfig, Listener, SecurityProtocol, Settings as _};
+use ottla_config::{BrokerConfig, Key, Listener, SecurityProtocol, Settings as _, keys};
 
-const CONSOLE: &str = "ottla.console.listeners";
+const CONSOLE: Key<Vec<String>> = keys::OTTLA_CONSOLE_LISTENERS;
 /// Broker to which the commands connect by default.
 const DEFAULT_SERVER: &str = "localhost:9092";
 
@@ -63,7 +63,7 @@ impl Banner<'_> {
 
     fn console(&self) -> Option<String> {
         let Some(at) = self.console.first() else {
-            let is_left_off = !self.config.is_set(CONSOLE) && self.config.list(CONSOLE).is_empty();
+            let is_left_off = !self.config.is_set(CONSOLE.name()) && self.config.get(CONSOLE).is_empty();
             return is_left_off
                 .then(|| line("console", &format!("off; {CONSOLE}=localhost:9644 turns it on")));
         };

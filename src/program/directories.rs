@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use ottla_base::ids::uuid_to_string;
-use ottla_config::{BrokerConfig, SettingError, Settings as _};
+use ottla_config::{BrokerConfig, SettingError, Settings as _, keys};
 use ottla_storage::dirs::MetaProperties;
 use ottla_storage::names::{FileKind, file_name};
 use tracing::{info, warn};
@@ -84,12 +84,16 @@ pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_
 }
 
 fn not_a_directory(config: &BrokerConfig, path: &Path) -> SettingError {
-    let keys = ["log.dirs", "log.dir", "metadata.log.dir"];
-    let names_it = |key: &&str| {
-        let dirs = config.string(key).unwrap_or_default();
-        dirs.split(',').any(|dir| Path::new(dir.trim()) == path)
+    let is_path = |dir: &String| Path::new(dir) == path;
+    let key = if config.get(keys::LOG_DIRS).iter().any(is_path) {
+        keys::LOG_DIRS.name()
+    } else if config.get(keys::LOG_DIR).iter().any(is_path) {
+        keys::LOG_DIR.name()
+    } else if config.get(keys::METADATA_LOG_DIR).iter().any(is_path) {
+        keys::METADATA_LOG_DIR.name()
+    } else {
+        keys::LOG_DIRS.name()
     };
-    let key = keys.into_iter().find(names_it).unwrap_or("log.dirs");
     let why = format!("{} is a file, not a directory", path.display());
     config.locate(SettingError::new(key, why))
 }

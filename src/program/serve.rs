@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use ottla_broker::{Broker, Environment, Listening};
-use ottla_config::{BrokerConfig, Settings as _, StartError};
+use ottla_config::{BrokerConfig, Settings as _, StartError, keys};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
@@ -139,7 +139,7 @@ async fn open(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<Bro
 async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()> {
     let mut stop =
         StopSignals::listen().map_err(|error| anyhow!("failed to register signal handlers: {error}"))?;
-    let limit_ms = config.i64("server.max.startup.time.ms").unsigned_abs();
+    let limit_ms = config.get(keys::SERVER_MAX_STARTUP_TIME_MS).unsigned_abs();
     let mut startup_limit = pin!(sleep(Duration::from_millis(limit_ms)));
     let too_slow = || anyhow!("the node was not ready within {limit_ms} ms (server.max.startup.time.ms)");
     let mut broker = tokio::select! {

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_base::Clock;
-use ottla_config::Settings;
+use ottla_config::{Settings, keys};
 use ottla_storage::LogDirs;
 use ottla_storage::cleaner::{self, CleanerMemory, CleanerThrottle};
 use parking_lot::Mutex;
@@ -35,12 +35,12 @@ impl CleanerSettings {
     pub fn of(config: &impl Settings) -> Self {
         let bytes = |value: i64| usize::try_from(value).unwrap_or(0);
         Self {
-            threads: usize::try_from(config.i32("log.cleaner.threads")).unwrap_or(0),
-            backoff_ms: config.i64("log.cleaner.backoff.ms").max(1).unsigned_abs(),
-            dedupe_buffer_bytes: bytes(config.i64("log.cleaner.dedupe.buffer.size")),
-            load_factor: config.f64("log.cleaner.io.buffer.load.factor"),
-            io_buffer_bytes: bytes(config.i32("log.cleaner.io.buffer.size").into()),
-            io_bytes_per_second_max: config.f64("log.cleaner.io.max.bytes.per.second"),
+            threads: usize::try_from(config.get(keys::LOG_CLEANER_THREADS)).unwrap_or(0),
+            backoff_ms: config.get(keys::LOG_CLEANER_BACKOFF_MS).max(1).unsigned_abs(),
+            dedupe_buffer_bytes: bytes(config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE)),
+            load_factor: config.get(keys::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
+            io_buffer_bytes: bytes(config.get(keys::LOG_CLEANER_IO_BUFFER_SIZE).into()),
+            io_bytes_per_second_max: config.get(keys::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Derives the configuration of logs from the effective broker and topic configuration.
 
-use ottla_config::Settings;
 use ottla_config::effective::EffectiveConfig;
+use ottla_config::{Key, Settings, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::ConfigResource;
 use ottla_storage::LogConfig;
@@ -21,53 +21,53 @@ pub fn effective(file: &EffectiveConfig, image: &Image) -> EffectiveConfig {
 pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogConfig {
     let own = image.configs.get(&ConfigResource::topic(topic));
     let topic = broker.topic(pairs(own));
-    let policy = topic.list("cleanup.policy");
+    let policy = topic.get(keys::topic::CLEANUP_POLICY);
     LogConfig {
-        segment_bytes: topic.i32("segment.bytes"),
-        segment_ms: topic.i64("segment.ms"),
-        segment_jitter_ms: topic.i64("segment.jitter.ms"),
-        segment_index_bytes: topic.i32("segment.index.bytes"),
-        index_interval_bytes: topic.i32("index.interval.bytes"),
-        retention_ms: topic.i64("retention.ms"),
-        retention_bytes: topic.i64("retention.bytes"),
+        segment_bytes: topic.get(keys::topic::SEGMENT_BYTES),
+        segment_ms: topic.get(keys::topic::SEGMENT_MS),
+        segment_jitter_ms: topic.get(keys::topic::SEGMENT_JITTER_MS),
+        segment_index_bytes: topic.get(keys::topic::SEGMENT_INDEX_BYTES),
+        index_interval_bytes: topic.get(keys::topic::INDEX_INTERVAL_BYTES),
+        retention_ms: topic.get(keys::topic::RETENTION_MS),
+        retention_bytes: topic.get(keys::topic::RETENTION_BYTES),
         cleanup_delete: policy.iter().any(|policy| policy == "delete"),
         cleanup_compact: policy.iter().any(|policy| policy == "compact"),
-        flush_messages: topic.i64("flush.messages"),
-        flush_ms: topic.i64("flush.ms"),
-        file_delete_delay_ms: topic.i64("file.delete.delay.ms"),
-        max_message_bytes: topic.i32("max.message.bytes"),
-        max_decompressed_message_bytes: topic.i32("max.decompressed.message.bytes"),
-        preallocate: topic.bool("preallocate"),
-        min_compaction_lag_ms: topic.i64("min.compaction.lag.ms"),
-        max_compaction_lag_ms: topic.i64("max.compaction.lag.ms"),
-        delete_retention_ms: topic.i64("delete.retention.ms"),
-        min_cleanable_dirty_ratio: topic.f64("min.cleanable.dirty.ratio"),
+        flush_messages: topic.get(keys::topic::FLUSH_MESSAGES),
+        flush_ms: topic.get(keys::topic::FLUSH_MS),
+        file_delete_delay_ms: topic.get(keys::topic::FILE_DELETE_DELAY_MS),
+        max_message_bytes: topic.get(keys::topic::MAX_MESSAGE_BYTES),
+        max_decompressed_message_bytes: topic.get(keys::topic::MAX_DECOMPRESSED_MESSAGE_BYTES),
+        preallocate: topic.get(keys::topic::PREALLOCATE),
+        min_compaction_lag_ms: topic.get(keys::topic::MIN_COMPACTION_LAG_MS),
+        max_compaction_lag_ms: topic.get(keys::topic::MAX_COMPACTION_LAG_MS),
+        delete_retention_ms: topic.get(keys::topic::DELETE_RETENTION_MS),
+        min_cleanable_dirty_ratio: topic.get(keys::topic::MIN_CLEANABLE_DIRTY_RATIO),
         compression: compression(&topic),
-        timestamp_type: match topic.string("message.timestamp.type").as_deref() {
-            Some("LogAppendTime") => TimestampType::LogAppendTime,
+        timestamp_type: match topic.get(keys::topic::MESSAGE_TIMESTAMP_TYPE).as_str() {
+            "LogAppendTime" => TimestampType::LogAppendTime,
             _ => TimestampType::CreateTime,
         },
-        timestamp_before_max_ms: topic.i64("message.timestamp.before.max.ms"),
-        timestamp_after_max_ms: topic.i64("message.timestamp.after.max.ms"),
-        min_insync_replicas: topic.i32("min.insync.replicas"),
-        producer_id_expiration_ms: broker.i64("producer.id.expiration.ms"),
-        transaction_verification: broker.bool("transaction.partition.verification.enable"),
+        timestamp_before_max_ms: topic.get(keys::topic::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
+        timestamp_after_max_ms: topic.get(keys::topic::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
+        min_insync_replicas: topic.get(keys::topic::MIN_INSYNC_REPLICAS),
+        producer_id_expiration_ms: i64::from(broker.get(keys::PRODUCER_ID_EXPIRATION_MS)),
+        transaction_verification: broker.get(keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE),
     }
 }
 
-fn compression(topic: &impl Settings) -> CompressionType {
-    let fixed = |codec, level_key: Option<&str>| {
+fn compression(topic: &impl Settings<keys::Topic>) -> CompressionType {
+    let fixed = |codec, level_key: Option<Key<i32, keys::Topic>>| {
         CompressionType::Fixed(Compression {
             codec,
-            level: level_key.and_then(|key| topic.opt_i32(key)),
+            level: level_key.map(|key| topic.get(key)),
         })
     };
-    match topic.string("compression.type").as_deref() {
-        Some("uncompressed") => fixed(Codec::None, None),
-        Some("gzip") => fixed(Codec::Gzip, Some("compression.gzip.level")),
-        Some("snappy") => fixed(Codec::Snappy, None),
-        Some("lz4") => fixed(Codec::Lz4, Some("compression.lz4.level")),
-        Some("zstd") => fixed(Codec::Zstd, Some("compression.zstd.level")),
+    match topic.get(keys::topic::COMPRESSION_TYPE).as_str() {
+        "uncompressed" => fixed(Codec::None, None),
+        "gzip" => fixed(Codec::Gzip, Some(keys::topic::COMPRESSION_GZIP_LEVEL)),
+        "snappy" => fixed(Codec::Snappy, None),
+        "lz4" => fixed(Codec::Lz4, Some(keys::topic::COMPRESSION_LZ4_LEVEL)),
+        "zstd" => fixed(Codec::Zstd, Some(keys::topic::COMPRESSION_ZSTD_LEVEL)),
         _ => CompressionType::Producer,
     }
 }

@@ -9,8 +9,8 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use ottla_base::{Clock, TopicIdPartition, TopicPartition, Uuid};
-use ottla_config::Settings;
 use ottla_config::effective::EffectiveConfig;
+use ottla_config::{Settings, keys};
 use ottla_metadata::image::{self, ConfigKind, Topic};
 use ottla_metadata::{Delta, Image};
 use ottla_storage::dirs::Loaded;
@@ -117,7 +117,7 @@ impl ReplicaManager {
     /// Creates a manager without partitions. They are added with the first image.
     pub fn new(file: EffectiveConfig, dirs: Arc<LogDirs>, clock: Arc<dyn Clock>) -> Arc<Self> {
         let dir_ids: Vec<Uuid> = dirs.dirs().iter().map(|dir| dir.id()).collect();
-        let lag_max_ms = file.i64("replica.lag.time.max.ms");
+        let lag_max_ms = file.get(keys::REPLICA_LAG_TIME_MAX_MS);
         Arc::new(Self {
             cluster: Arc::new(Cluster::new(file.node().node_id, lag_max_ms, clock.clone())),
             fetchers: OnceLock::new(),
@@ -174,7 +174,7 @@ impl ReplicaManager {
 
     fn set_config(&self, config: EffectiveConfig) {
         self.cluster.throttles.set_limits(&config);
-        self.dirs.set_cordoned(&config.list("cordoned.log.dirs"));
+        self.dirs.set_cordoned(&config.get(keys::CORDONED_LOG_DIRS));
         self.config.store(Arc::new(config));
     }
 
@@ -458,7 +458,7 @@ impl ReplicaManager {
         }
         let broker = self.config.load();
         if let Some(fetchers) = self.fetchers.get().filter(|_| broker_changed) {
-            fetchers.spread(broker.i32("num.replica.fetchers"));
+            fetchers.spread(broker.get(keys::NUM_REPLICA_FETCHERS));
         }
         for partition in self.all() {
             let name = &partition.name().topic;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_base::TopicPartition;
-use ottla_config::{EffectiveConfig, Settings as _};
+use ottla_config::{EffectiveConfig, Settings as _, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::Partition;
 use ottla_storage::dirs::LoadOptions;
@@ -22,7 +22,7 @@ pub fn with_load_options<T>(
     tiered::check_directories(config.node(), image)?;
     let node_id = config.node().node_id;
     load(&LoadOptions {
-        threads_per_dir: usize::try_from(config.i32("num.recovery.threads.per.data.dir")).unwrap_or(1),
+        threads_per_dir: usize::try_from(config.get(keys::NUM_RECOVERY_THREADS_PER_DATA_DIR)).unwrap_or(1),
         now_ms,
         config_of: &|partition| Arc::new(log_config(config, image, &partition.topic)),
         is_stray: &|partition, topic_id| {
@@ -35,7 +35,7 @@ pub fn with_load_options<T>(
             let state = topic.partitions.get(&partition.partition)?;
             (state.replicas.contains(&node_id) && !is_replaceable(state, node_id)).then_some(topic.id)
         },
-        file_delete_delay_ms: config.i64("log.segment.delete.delay.ms"),
+        file_delete_delay_ms: config.get(keys::LOG_SEGMENT_DELETE_DELAY_MS),
     })
 }
 

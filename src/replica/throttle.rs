@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ottla_config::Settings;
+use ottla_config::{Key, Settings, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::ConfigResource;
 use parking_lot::Mutex;
@@ -24,11 +24,11 @@ struct Memory {
 }
 
 impl Memory {
-    fn of(config: &impl Settings, windows_key: &str, window_seconds_key: &str) -> Self {
-        let burst_max_s = f64::from(config.i32(window_seconds_key));
+    fn of(config: &impl Settings, windows_key: Key<i32>, window_seconds_key: Key<i32>) -> Self {
+        let burst_max_s = f64::from(config.get(window_seconds_key));
         Self {
             burst_max_s,
-            delay_max_s: burst_max_s * f64::from(config.i32(windows_key)),
+            delay_max_s: burst_max_s * f64::from(config.get(windows_key)),
         }
     }
 }
@@ -48,20 +48,20 @@ impl Throttles {
     pub fn set_limits(&self, broker: &impl Settings) {
         let replication = Memory::of(
             broker,
-            "replication.quota.window.num",
-            "replication.quota.window.size.seconds",
+            keys::REPLICATION_QUOTA_WINDOW_NUM,
+            keys::REPLICATION_QUOTA_WINDOW_SIZE_SECONDS,
         );
         let moves = Memory::of(
             broker,
-            "alter.log.dirs.replication.quota.window.num",
-            "alter.log.dirs.replication.quota.window.size.seconds",
+            keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_NUM,
+            keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_SIZE_SECONDS,
         );
         self.sent
-            .set_limit(broker.i64("leader.replication.throttled.rate"), replication);
+            .set_limit(broker.get(keys::LEADER_REPLICATION_THROTTLED_RATE), replication);
         self.fetched
-            .set_limit(broker.i64("follower.replication.throttled.rate"), replication);
+            .set_limit(broker.get(keys::FOLLOWER_REPLICATION_THROTTLED_RATE), replication);
         self.moved.set_limit(
-            broker.i64("replica.alter.log.dirs.io.max.bytes.per.second"),
+            broker.get(keys::REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND),
             moves,
         );
     }
@@ -135,8 +135,8 @@ impl Throttled {
     pub fn update(&self, image: &Image, topic: &str, partition: i32, node_id: i32) {
         let own = image.configs.get(&ConfigResource::topic(topic));
         let is_named = |key: &str| own.get(key).is_some_and(|list| names(list, partition, node_id));
-        let as_leader = is_named("leader.replication.throttled.replicas");
-        let as_follower = is_named("follower.replication.throttled.replicas");
+        let as_leader = is_named(keys::topic::LEADER_REPLICATION_THROTTLED_REPLICAS.name());
+        let as_follower = is_named(keys::topic::FOLLOWER_REPLICATION_THROTTLED_REPLICAS.name());
         self.as_leader.store(as_leader, Ordering::Relaxed);
         self.as_follower.store(as_follower, Ordering::Relaxed);
     }

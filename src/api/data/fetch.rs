@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_base::ErrorCode;
-use ottla_config::{BrokerConfig, Settings};
+use ottla_config::{BrokerConfig, Settings, keys};
 use ottla_metadata::Image;
 use ottla_replica::purgatory::Registration;
 use ottla_replica::{NewBatch, Partition, WaitingReader};
@@ -60,8 +60,8 @@ pub struct FetchState {
 
 impl FetchState {
     pub fn new(config: &BrokerConfig) -> Self {
-        let slots = config.i32("max.incremental.fetch.session.cache.slots");
-        let selector = config.string("replica.selector.class");
+        let slots = config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS);
+        let selector = config.get(keys::REPLICA_SELECTOR_CLASS);
         let is_rack_aware = selector.as_deref() == Some(RACK_AWARE_SELECTOR);
         if let Some(class) = selector.filter(|_| !is_rack_aware) {
             tracing::warn!(
@@ -71,9 +71,9 @@ impl FetchState {
         }
         Self {
             sessions: FetchSessionCache::new(usize::try_from(slots).unwrap_or(0)),
-            bytes_max: config.i32("fetch.max.bytes"),
+            bytes_max: config.get(keys::FETCH_MAX_BYTES),
             is_rack_aware,
-            idle_max_ms: config.i64("replica.lag.time.max.ms") / 10,
+            idle_max_ms: config.get(keys::REPLICA_LAG_TIME_MAX_MS) / 10,
         }
     }
 

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::OptionFuture;
-use ottla_config::{BrokerConfig, Listener, SaslMechanism, SettingError, Settings};
+use ottla_config::{BrokerConfig, Listener, SaslMechanism, SettingError, Settings, keys};
 use ottla_security::sasl::plain::Users;
 use ottla_security::tokens::TokenKey;
 use ottla_wire::Body;
@@ -79,7 +79,7 @@ impl Logins {
             })
         };
         let listeners = config.listeners.all.iter();
-        let delay_ms = config.i32("connection.failed.authentication.delay.ms");
+        let delay_ms = config.get(keys::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);
         let mut decoy_secret = [0; 32];
         for half in decoy_secret.chunks_exact_mut(16) {
             half.copy_from_slice(Uuid::new_v4().as_bytes());
@@ -91,7 +91,7 @@ impl Logins {
             failure_delay: Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0)),
             decoy_secret,
             token_key: config
-                .string("delegation.token.secret.key")
+                .get(keys::DELEGATION_TOKEN_SECRET_KEY)
                 .and_then(|key| TokenKey::new(&key)),
         })
     }

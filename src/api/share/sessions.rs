@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use ottla_base::{ErrorCode, TopicIdPartition};
-use ottla_config::{BrokerConfig, Settings};
+use ottla_config::{BrokerConfig, Settings, keys};
 use ottla_replica::share::SharePartitions;
 use ottla_wire::service::ConnectionInfo;
 use parking_lot::Mutex;
@@ -66,7 +66,7 @@ pub struct PartitionResult {
 impl ShareFetchState {
     /// Must be called within the Tokio runtime that runs the tasks of the sessions.
     pub fn new(config: &BrokerConfig, partitions: Arc<SharePartitions>) -> Arc<Self> {
-        let max = config.i32("group.share.max.share.sessions");
+        let max = config.get(keys::GROUP_SHARE_MAX_SHARE_SESSIONS);
         Arc::new(Self {
             partitions,
             sessions: Mutex::new(Sessions {

@@ -4,7 +4,7 @@ use kafka_protocol::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySub
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_base::ids::random_id;
-use ottla_config::Settings;
+use ottla_config::{Settings, keys};
 
 use super::instance::Instance;
 use super::subscription::{ACCEPTED_CODECS, Subscription};
@@ -31,7 +31,7 @@ pub fn handle(
             .with_subscription_id(subscription.id)
             .with_accepted_compression_types(ACCEPTED_CODECS.to_vec())
             .with_push_interval_ms(subscription.interval_ms)
-            .with_telemetry_max_bytes(ctx.node.config.i32("telemetry.max.bytes"))
+            .with_telemetry_max_bytes(ctx.node.config.get(keys::TELEMETRY_MAX_BYTES))
             .with_delta_temporality(true)
             .with_requested_metrics(metrics.collect()),
     )

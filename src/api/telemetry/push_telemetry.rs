@@ -3,7 +3,7 @@
 
 use kafka_protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};
 use ottla_base::ErrorCode;
-use ottla_config::Settings;
+use ottla_config::{Settings, keys};
 use ottla_storage::batch::{Codec, compression};
 
 use super::instance::Instance;
@@ -24,7 +24,7 @@ fn check(ctx: &Ctx, request: &PushTelemetryRequest) -> Result<(), ErrorCode> {
         return Err(ErrorCode::InvalidRequest);
     }
     let subscription = Subscription::of_client(ctx, id);
-    let bytes_max = usize::try_from(ctx.node.config.i64("telemetry.max.bytes")).unwrap_or(0);
+    let bytes_max = usize::try_from(ctx.node.config.get(keys::TELEMETRY_MAX_BYTES)).unwrap_or(0);
     let content = || {
         let codec = request.compression_type;
         if request.subscription_id != subscription.id {

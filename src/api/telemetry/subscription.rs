@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_base::Uuid;
-use ottla_config::def::Default;
-use ottla_config::{Scope, Value, find, parse_value};
+use ottla_config::{ClientMetricsSettings, Settings, keys};
 use ottla_metadata::image::{ConfigKind, Configs};
 
 use super::patterns::PatternCache;
@@ -57,17 +56,18 @@ impl Subscription {
         let mut metrics = BTreeSet::new();
         let mut interval_ms = None;
         for (_, values) in configs.of_kind(ConfigKind::ClientMetrics) {
-            let value = |key: &str| read(key, values.get(key).map(String::as_str));
-            if !list(value("match"))
+            let own = values.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+            let settings = ClientMetricsSettings::new(own);
+            if !settings
+                .get(keys::client_metrics::MATCH)
                 .iter()
                 .all(|pair| client.matches(pair, patterns))
             {
                 continue;
             }
-            metrics.extend(list(value("metrics")));
-            if let Some(Value::Int(own_ms)) = value("interval.ms") {
-                interval_ms = Some(interval_ms.map_or(own_ms, |least: i32| least.min(own_ms)));
-            }
+            metrics.extend(settings.get(keys::client_metrics::METRICS));
+            let own_ms = settings.get(keys::client_metrics::INTERVAL_MS);
+            interval_ms = Some(interval_ms.map_or(own_ms, |least: i32| least.min(own_ms)));
         }
         if metrics.contains(ALL_METRICS) {
             metrics = BTreeSet::from([ALL_METRICS.to_owned()]);
@@ -103,23 +103,6 @@ impl Client {
             _ => return false,
         };
         patterns.is_match(pattern, value)
-    }
-}
-
-/// Returns the value of a key of a client-metrics resource, or its default.
-fn read(key: &str, text: Option<&str>) -> Option<Value> {
-    let def = find(Scope::ClientMetrics, key)?;
-    let text = match def.default {
-        Default::Value(default) => text.unwrap_or(default),
-        Default::Null | Default::Required => text?,
-    };
-    parse_value(def, text).ok()
-}
-
-fn list(value: Option<Value>) -> Vec<String> {
-    match value {
-        Some(Value::List(items)) => items,
-        _ => Vec::new(),
     }
 }
 

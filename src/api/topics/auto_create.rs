@@ -1,7 +1,7 @@
 //! Automatic creation of topics: the missing topics of a Metadata request, and the internal topics of streams groups.
 
 use ottla_base::ErrorCode;
-use ottla_config::{BrokerConfig, Settings};
+use ottla_config::{BrokerConfig, Key, Settings, keys};
 use ottla_coordinator_runtime::group_coordinator::internal_topics::InternalTopic;
 use ottla_kraft::controller_client::Client;
 use ottla_metadata::controller::{CreateTopic, CreateTopicsResult, Problem};
@@ -57,13 +57,19 @@ pub async fn create_for_client(ctx: &Ctx, topics: Vec<CreateTopic>) -> Result<Cr
 
 fn topic(name: String, config: &BrokerConfig) -> CreateTopic {
     // With -1, the setting of the controller applies (KIP-1211).
-    let own = |key| if config.is_set(key) { config.i32(key) } else { -1 };
+    let own = |key: Key<i32>| {
+        if config.is_set(key.name()) {
+            config.get(key)
+        } else {
+            -1
+        }
+    };
     match InternalTopic::by_name(&name) {
         Some(internal) => internal.create(config),
         None => CreateTopic {
             name,
-            partitions: own("num.partitions"),
-            replication_factor: i16::try_from(own("default.replication.factor")).unwrap_or(i16::MAX),
+            partitions: own(keys::NUM_PARTITIONS),
+            replication_factor: i16::try_from(own(keys::DEFAULT_REPLICATION_FACTOR)).unwrap_or(i16::MAX),
             ..CreateTopic::default()
         },
     }

@@ -14,7 +14,7 @@ use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use ottla_base::{ErrorCode, Uuid};
-use ottla_config::Settings;
+use ottla_config::{Settings, keys};
 use ottla_metadata::Image;
 use ottla_metadata::controller::Problem;
 
@@ -26,7 +26,7 @@ const STRICT_QUOTA_FROM: i16 = 5;
 
 pub fn handle(ctx: &Ctx, request: DeleteTopicsRequest) -> Reply<DeleteTopicsResponse> {
     let requested = requested_topics(request);
-    if !ctx.node.config.bool("delete.topic.enable") {
+    if !ctx.node.config.get(keys::DELETE_TOPIC_ENABLE) {
         return Reply::Now(answer(disabled(ctx, &requested)));
     }
     let resolved = resolve(&Permissions::of(ctx), &ctx.image(), &requested);

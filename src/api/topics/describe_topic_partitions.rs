@@ -15,7 +15,7 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 use kafka_protocol::messages::{BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 use ottla_base::ErrorCode;
 use ottla_base::ids::is_internal_topic;
-use ottla_config::Settings;
+use ottla_config::{Settings, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::{Partition, Topic};
 
@@ -36,7 +36,7 @@ pub fn handle(ctx: &Ctx, request: DescribeTopicPartitionsRequest) -> Reply<Descr
     {
         return Reply::Now(refused(&request));
     }
-    let limit_max = ctx.node.config.i32("max.request.partition.size.limit");
+    let limit_max = ctx.node.config.get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT);
     let limit = request.response_partition_limit.min(limit_max);
     let mut page = Page {
         ctx,

@@ -22,7 +22,7 @@ use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, Topi
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ids::is_internal_topic;
 use ottla_base::{ErrorCode, Uuid};
-use ottla_config::Settings;
+use ottla_config::{Settings, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::{Partition, Topic};
 
@@ -127,7 +127,7 @@ type Errors = HashMap<String, ErrorCode>;
 
 /// Returns the topics to create before the response, and the errors of topics without CREATE permission.
 fn missing_topics(ctx: &Ctx, request: &MetadataRequest) -> (Vec<String>, Errors) {
-    if !request.allow_auto_topic_creation || !ctx.node.config.bool("auto.create.topics.enable") {
+    if !request.allow_auto_topic_creation || !ctx.node.config.get(keys::AUTO_CREATE_TOPICS_ENABLE) {
         return Default::default();
     }
     let image = ctx.image();

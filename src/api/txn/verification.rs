@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_base::ErrorCode;
-use ottla_config::Settings;
+use ottla_config::{Key, Settings, keys};
 use ottla_replica::{Partition, ReplicaError, SubmittedJob, VerifyTransaction};
 use ottla_storage::{TransactionStart, VerificationGuard};
 use tokio::time::{Instant, sleep};
@@ -116,7 +116,7 @@ impl Verification {
     pub fn check_locally(&self) -> LocalCheck {
         let config = self.node.replicas.config();
         let adds_partitions = self.support == Support::AddsPartitions;
-        if !adds_partitions && !config.bool("transaction.partition.verification.enable") {
+        if !adds_partitions && !config.get(keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE) {
             return LocalCheck(
                 self.targets
                     .iter()
@@ -145,12 +145,12 @@ impl Verification {
             return self.request_verification(results).await;
         }
         let config = self.node.replicas.config();
-        let millis = |key: &str| Duration::from_millis(u64::try_from(config.i32(key)).unwrap_or(0));
+        let millis = |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
         let start = Instant::now();
         let mut retries = Retries {
-            deadline: start + millis("request.timeout.ms"),
-            end_delay: millis("add.partitions.to.txn.retry.backoff.ms"),
-            end_deadline: start + millis("add.partitions.to.txn.retry.backoff.max.ms"),
+            deadline: start + millis(keys::REQUEST_TIMEOUT_MS),
+            end_delay: millis(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS),
+            end_deadline: start + millis(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS),
             takeover_delay: TAKEOVER_DELAY_MIN,
             takeover_deadline: None,
         };

@@ -12,7 +12,8 @@ use crate::defs::{self, Scope};
 use crate::effective::EffectiveConfig;
 use crate::error::ConfigError;
 use crate::group_rules;
-use crate::settings::Settings;
+use crate::keys::{self, Key};
+use crate::settings::{Settings, log_retention_ms};
 use crate::synonyms::listener_base;
 use crate::value::parse_value;
 
@@ -161,23 +162,22 @@ pub(crate) fn is_security_key(name: &str) -> bool {
 
 /// As in Kafka, a single change can at most double or halve the size of a thread pool.
 fn check_threads(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
-    const NETWORK: &str = "num.network.threads";
-    const CLEANER: &str = "log.cleaner.threads";
+    const NETWORK: Key<i32> = keys::NUM_NETWORK_THREADS;
     let pools = [
-        "num.io.threads",
+        keys::NUM_IO_THREADS,
         NETWORK,
-        "num.replica.fetchers",
-        "num.recovery.threads.per.data.dir",
-        "background.threads",
-        CLEANER,
-        "remote.log.reader.threads",
-        "remote.log.manager.copier.thread.pool.size",
-        "remote.log.manager.expiration.thread.pool.size",
-        "remote.log.manager.follower.thread.pool.size",
+        keys::NUM_REPLICA_FETCHERS,
+        keys::NUM_RECOVERY_THREADS_PER_DATA_DIR,
+        keys::BACKGROUND_THREADS,
+        keys::LOG_CLEANER_THREADS,
+        keys::REMOTE_LOG_READER_THREADS,
+        keys::REMOTE_LOG_MANAGER_COPIER_THREAD_POOL_SIZE,
+        keys::REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE,
+        keys::REMOTE_LOG_MANAGER_FOLLOWER_THREAD_POOL_SIZE,
     ];
-    let pools = pools.map(|key| (key, before.i32(key), after.i32(key)));
+    let pools = pools.map(|key| (key, before.get(key), after.get(key)));
     let listeners = after.node().listeners.all.iter().map(|listener| {
-        let of = |config: &EffectiveConfig| config.of_listener_i32(&listener.name, NETWORK);
+        let of = |config: &EffectiveConfig| config.of_listener(&listener.name, NETWORK);
         (NETWORK, of(before), of(after))
     });
     pools.into_iter().chain(listeners).find_map(|(key, old, new)| {
@@ -195,11 +195,10 @@ fn check_threads(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<St
             _ => return None,
         };
         let current = if new < 1 { String::new() } else { format!(" {old}") };
-        Some(match key {
-            CLEANER => format!("Log cleaner threads {cleaner}{current}"),
-            _ => format!(
-                "Dynamic thread count update validation failed for {key}={new}, value {other}{current}"
-            ),
+        Some(if key.name() == keys::LOG_CLEANER_THREADS.name() {
+            format!("Log cleaner threads {cleaner}{current}")
+        } else {
+            format!("Dynamic thread count update validation failed for {key}={new}, value {other}{current}")
         })
     })
 }
@@ -208,18 +207,18 @@ fn check_threads(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<St
 fn check_local_retention(after: &EffectiveConfig) -> Option<String> {
     let limits = [
         (
-            "log.local.retention.ms",
-            "log.retention.ms",
-            after.log_retention_ms(),
+            keys::LOG_LOCAL_RETENTION_MS,
+            keys::LOG_RETENTION_MS.name(),
+            log_retention_ms(after),
         ),
         (
-            "log.local.retention.bytes",
-            "log.retention.bytes",
-            after.i64("log.retention.bytes"),
+            keys::LOG_LOCAL_RETENTION_BYTES,
+            keys::LOG_RETENTION_BYTES.name(),
+            after.get(keys::LOG_RETENTION_BYTES),
         ),
     ];
     limits.into_iter().find_map(|(key, of, most)| {
-        let local = after.i64(key);
+        let local = after.get(key);
         let why = match local {
             _ if most < 0 || local == SAME_AS_TOTAL_RETENTION => return None,
             -1 => format!("Value must not be -1 as {of} value is set as {most}."),
@@ -233,16 +232,23 @@ fn check_local_retention(after: &EffectiveConfig) -> Option<String> {
 /// Segments must be copied to remote storage before the local retention ends (KIP-1241).
 fn check_remote_copy_lag(after: &EffectiveConfig) -> Option<String> {
     let retentions = [
-        ("ms", after.log_retention_ms()),
-        ("bytes", after.i64("log.retention.bytes")),
+        (
+            keys::LOG_REMOTE_COPY_LAG_MS,
+            keys::LOG_LOCAL_RETENTION_MS,
+            log_retention_ms(after),
+        ),
+        (
+            keys::LOG_REMOTE_COPY_LAG_BYTES,
+            keys::LOG_LOCAL_RETENTION_BYTES,
+            after.get(keys::LOG_RETENTION_BYTES),
+        ),
     ];
-    retentions.into_iter().find_map(|(unit, total)| {
-        let (key, local_key) = (format!("log.remote.copy.lag.{unit}"), format!("log.local.retention.{unit}"));
-        let local = match after.i64(&local_key) {
+    retentions.into_iter().find_map(|(key, local_key, total)| {
+        let local = match after.get(local_key) {
             SAME_AS_TOTAL_RETENTION => total,
             local => local,
         };
-        let lag = after.i64(&key);
+        let lag = after.get(key);
         (0..lag).contains(&local).then(|| {
             format!("Invalid value {lag} for configuration {key}: Value must not exceed {local_key} (effective value: {local})")
         })
@@ -251,21 +257,21 @@ fn check_remote_copy_lag(after: &EffectiveConfig) -> Option<String> {
 
 /// Rejects connection limits of 0, because no client could connect to revert the change.
 fn check_connections(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
-    let is_closed_by = |key: &str| {
+    let is_closed_by = |key: Key<i32>| {
         after.node().listeners.all.iter().any(|listener| {
-            let of = |config: &EffectiveConfig| config.of_listener_i32(&listener.name, key);
+            let of = |config: &EffectiveConfig| config.of_listener(&listener.name, key);
             of(after) == 0 && of(before) != 0
         })
     };
-    let keys = ["max.connections", "max.connection.creation.rate"];
-    let key = keys.into_iter().find(|key| is_closed_by(key))?;
+    let keys = [keys::MAX_CONNECTIONS, keys::MAX_CONNECTION_CREATION_RATE];
+    let key = keys.into_iter().find(|key| is_closed_by(*key))?;
     Some(format!("Invalid {key} 0"))
 }
 
 /// Ottla loads no Java classes, so any reporter other than the default is rejected as a class that cannot be found.
 fn check_reporters(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
-    const KEY: &str = "metric.reporters";
-    let (old, new) = (before.list(KEY), after.list(KEY));
+    const KEY: Key<Vec<String>> = keys::METRIC_REPORTERS;
+    let (old, new) = (before.get(KEY), after.get(KEY));
     let is_unknown =
         |name: &String| name != "org.apache.kafka.common.metrics.JmxReporter" && !old.contains(name);
     new.iter().any(is_unknown).then(|| {
@@ -274,10 +280,11 @@ fn check_reporters(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<
 }
 
 fn check_listeners(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
-    let keys = ["listeners", "listener.security.protocol.map"];
+    let keys = [keys::LISTENERS.def, keys::LISTENER_SECURITY_PROTOCOL_MAP.def];
     let changed = keys
         .into_iter()
-        .find(|key| before.value(key) != after.value(key))?;
+        .find(|key| before.value(key) != after.value(key))?
+        .name;
     Some(format!("Ottla cannot change {changed} at runtime"))
 }
 

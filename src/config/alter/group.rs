@@ -6,6 +6,7 @@ use crate::defs::{self, Scope};
 use crate::effective::EffectiveConfig;
 use crate::error::ConfigError;
 use crate::group_rules;
+use crate::keys::{self, Key};
 use crate::settings::Settings;
 use crate::value::parse_value;
 
@@ -26,19 +27,19 @@ pub fn validate_group(own: &BTreeMap<&str, &str>, effective: &EffectiveConfig) -
     if let Some(message) = duplicates {
         return Err(ConfigError::invalid(message));
     }
-    for bound in BOUNDS.iter().filter(|bound| own.contains_key(bound.key)) {
-        bound.check(group.i32(bound.key), effective)?;
+    for bound in BOUNDS.iter().filter(|bound| own.contains_key(bound.key.name())) {
+        bound.check(group.get(bound.key), effective)?;
     }
     if let Some(message) = group_rules::unknown_streams_assignor(own, effective) {
         return Err(ConfigError::invalid(message));
     }
-    if group.string(QUEUE_KEY).is_some_and(|name| name.starts_with("__")) {
+    if group.get(QUEUE_KEY).starts_with("__") {
         return Err(ConfigError::invalid(format!(
             "{QUEUE_KEY}: DLQ topic name must not start with '__'"
         )));
     }
-    for (session, heartbeat) in SESSIONS {
-        if group.i32(session) <= group.i32(heartbeat) {
+    for [session, heartbeat] in SESSIONS {
+        if group.get(session) <= group.get(heartbeat) {
             return Err(ConfigError::invalid(format!(
                 "{session} must be greater than {heartbeat}"
             )));
@@ -49,14 +50,14 @@ pub fn validate_group(own: &BTreeMap<&str, &str>, effective: &EffectiveConfig) -
 
 /// A group key and the broker keys that define its minimum and maximum.
 struct Bound {
-    key: &'static str,
-    least: Option<&'static str>,
-    most: Option<&'static str>,
+    key: Key<i32, keys::Group>,
+    least: Option<Key<i32>>,
+    most: Option<Key<i32>>,
 }
 
 impl Bound {
     fn check(&self, value: i32, broker: &EffectiveConfig) -> Result<(), ConfigError> {
-        let limit = |key: Option<&str>| key.map(|key| broker.i32(key));
+        let limit = |key: Option<Key<i32>>| key.map(|key| broker.get(key));
         let rule = match (limit(self.least), limit(self.most)) {
             (Some(least), Some(most)) if value < least || value > most => {
                 format!("in the range {least} to {most} inclusive.")
@@ -69,7 +70,7 @@ impl Bound {
     }
 }
 
-const fn between(key: &'static str, least: &'static str, most: &'static str) -> Bound {
+const fn between(key: Key<i32, keys::Group>, least: Key<i32>, most: Key<i32>) -> Bound {
     Bound {
         key,
         least: Some(least),
@@ -79,88 +80,97 @@ const fn between(key: &'static str, least: &'static str, most: &'static str) -> 
 
 const BOUNDS: &[Bound] = &[
     between(
-        "consumer.heartbeat.interval.ms",
-        "group.consumer.min.heartbeat.interval.ms",
-        "group.consumer.max.heartbeat.interval.ms",
+        keys::group::CONSUMER_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
     ),
     between(
-        "consumer.session.timeout.ms",
-        "group.consumer.min.session.timeout.ms",
-        "group.consumer.max.session.timeout.ms",
+        keys::group::CONSUMER_SESSION_TIMEOUT_MS,
+        keys::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS,
+        keys::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS,
     ),
     between(
-        "consumer.assignment.interval.ms",
-        "group.consumer.min.assignment.interval.ms",
-        "group.consumer.max.assignment.interval.ms",
+        keys::group::CONSUMER_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
     ),
     between(
-        "share.heartbeat.interval.ms",
-        "group.share.min.heartbeat.interval.ms",
-        "group.share.max.heartbeat.interval.ms",
+        keys::group::SHARE_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_SHARE_MIN_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_SHARE_MAX_HEARTBEAT_INTERVAL_MS,
     ),
     between(
-        "share.session.timeout.ms",
-        "group.share.min.session.timeout.ms",
-        "group.share.max.session.timeout.ms",
+        keys::group::SHARE_SESSION_TIMEOUT_MS,
+        keys::GROUP_SHARE_MIN_SESSION_TIMEOUT_MS,
+        keys::GROUP_SHARE_MAX_SESSION_TIMEOUT_MS,
     ),
     between(
-        "share.record.lock.duration.ms",
-        "group.share.min.record.lock.duration.ms",
-        "group.share.max.record.lock.duration.ms",
+        keys::group::SHARE_RECORD_LOCK_DURATION_MS,
+        keys::GROUP_SHARE_MIN_RECORD_LOCK_DURATION_MS,
+        keys::GROUP_SHARE_MAX_RECORD_LOCK_DURATION_MS,
     ),
     between(
-        "share.delivery.count.limit",
-        "group.share.min.delivery.count.limit",
-        "group.share.max.delivery.count.limit",
+        keys::group::SHARE_DELIVERY_COUNT_LIMIT,
+        keys::GROUP_SHARE_MIN_DELIVERY_COUNT_LIMIT,
+        keys::GROUP_SHARE_MAX_DELIVERY_COUNT_LIMIT,
     ),
     between(
-        "share.partition.max.record.locks",
-        "group.share.min.partition.max.record.locks",
-        "group.share.max.partition.max.record.locks",
+        keys::group::SHARE_PARTITION_MAX_RECORD_LOCKS,
+        keys::GROUP_SHARE_MIN_PARTITION_MAX_RECORD_LOCKS,
+        keys::GROUP_SHARE_MAX_PARTITION_MAX_RECORD_LOCKS,
     ),
     between(
-        "share.assignment.interval.ms",
-        "group.share.min.assignment.interval.ms",
-        "group.share.max.assignment.interval.ms",
+        keys::group::SHARE_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,
     ),
     between(
-        "streams.heartbeat.interval.ms",
-        "group.streams.min.heartbeat.interval.ms",
-        "group.streams.max.heartbeat.interval.ms",
+        keys::group::STREAMS_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS,
     ),
     between(
-        "streams.session.timeout.ms",
-        "group.streams.min.session.timeout.ms",
-        "group.streams.max.session.timeout.ms",
+        keys::group::STREAMS_SESSION_TIMEOUT_MS,
+        keys::GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS,
+        keys::GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS,
     ),
     Bound {
-        key: "streams.num.standby.replicas",
+        key: keys::group::STREAMS_NUM_STANDBY_REPLICAS,
         least: None,
-        most: Some("group.streams.max.standby.replicas"),
+        most: Some(keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS),
     },
     between(
-        "streams.assignment.interval.ms",
-        "group.streams.min.assignment.interval.ms",
-        "group.streams.max.assignment.interval.ms",
+        keys::group::STREAMS_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS,
+        keys::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
     ),
     Bound {
-        key: "streams.task.offset.interval.ms",
-        least: Some("group.streams.min.task.offset.interval.ms"),
+        key: keys::group::STREAMS_TASK_OFFSET_INTERVAL_MS,
+        least: Some(keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS),
         most: None,
     },
     Bound {
-        key: "streams.num.warmup.replicas",
+        key: keys::group::STREAMS_NUM_WARMUP_REPLICAS,
         least: None,
-        most: Some("group.streams.max.warmup.replicas"),
+        most: Some(keys::GROUP_STREAMS_MAX_WARMUP_REPLICAS),
     },
 ];
 
-const QUEUE_KEY: &str = "errors.deadletterqueue.topic.name";
+const QUEUE_KEY: Key<String, keys::Group> = keys::group::ERRORS_DEADLETTERQUEUE_TOPIC_NAME;
 
-const SESSIONS: &[(&str, &str)] = &[
-    ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"),
-    ("share.session.timeout.ms", "share.heartbeat.interval.ms"),
-    ("streams.session.timeout.ms", "streams.heartbeat.interval.ms"),
+const SESSIONS: [[Key<i32, keys::Group>; 2]; 3] = [
+    [
+        keys::group::CONSUMER_SESSION_TIMEOUT_MS,
+        keys::group::CONSUMER_HEARTBEAT_INTERVAL_MS,
+    ],
+    [
+        keys::group::SHARE_SESSION_TIMEOUT_MS,
+        keys::group::SHARE_HEARTBEAT_INTERVAL_MS,
+    ],
+    [
+        keys::group::STREAMS_SESSION_TIMEOUT_MS,
+        keys::group::STREAMS_HEARTBEAT_INTERVAL_MS,
+    ],
 ];
 
 #[cfg(test)]
@@ -176,9 +186,9 @@ mod tests {
 
     #[test]
     fn a_dead_letter_queue_is_not_an_internal_topic() {
-        validate_group(&BTreeMap::from([(QUEUE_KEY, "_queue")]), &effective(&[])).expect("valid");
+        validate_group(&BTreeMap::from([(QUEUE_KEY.name(), "_queue")]), &effective(&[])).expect("valid");
         assert_eq!(
-            refusal(&[(QUEUE_KEY, "__queue")]),
+            refusal(&[(QUEUE_KEY.name(), "__queue")]),
             "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'"
         );
     }
@@ -231,15 +241,5 @@ mod tests {
         }
         let valid = BTreeMap::from([("streams.assignor.name", "sticky"), (TAGS_KEY, "zone,rack")]);
         validate_group(&valid, &effective(&[])).expect("valid");
-    }
-
-    #[test]
-    fn every_bound_is_a_key() {
-        for bound in BOUNDS {
-            assert!(defs::find(Scope::Group, bound.key).is_some(), "{}", bound.key);
-            for key in [bound.least, bound.most].into_iter().flatten() {
-                assert!(defs::find(Scope::Broker, key).is_some(), "{key}");
-            }
-        }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::defs::{self, Scope};
 use crate::effective::EffectiveConfig;
 use crate::error::ConfigError;
+use crate::keys;
 use crate::settings::Settings;
 use crate::value::parse_value;
 
@@ -22,8 +23,8 @@ pub fn validate_topic(
     }
     let topic = effective.topic(own.iter().map(|(name, text)| (*name, *text)));
     let (least_ms, most_ms) = (
-        topic.i64("min.compaction.lag.ms"),
-        topic.i64("max.compaction.lag.ms"),
+        topic.get(keys::topic::MIN_COMPACTION_LAG_MS),
+        topic.get(keys::topic::MAX_COMPACTION_LAG_MS),
     );
     if least_ms > most_ms {
         return Err(ConfigError::invalid(format!(
@@ -34,20 +35,20 @@ pub fn validate_topic(
 }
 
 fn validate_tiering(
-    topic: &impl Settings,
+    topic: &impl Settings<keys::Topic>,
     before: &BTreeMap<&str, &str>,
     effective: &EffectiveConfig,
 ) -> Result<(), ConfigError> {
     let was_tiered = before
         .get("remote.storage.enable")
         .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
-    let is_tiered = topic.bool("remote.storage.enable");
-    if is_tiered && !effective.bool("remote.log.storage.system.enable") {
+    let is_tiered = topic.get(keys::topic::REMOTE_STORAGE_ENABLE);
+    if is_tiered && !effective.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
         return Err(ConfigError::invalid(
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.",
         ));
     }
-    if was_tiered && !is_tiered && !topic.bool("remote.log.delete.on.disable") {
+    if was_tiered && !is_tiered && !topic.get(keys::topic::REMOTE_LOG_DELETE_ON_DISABLE) {
         return Err(ConfigError::invalid(
             "It is invalid to disable remote storage without deleting remote data. If you want to keep the remote data \
              and turn to read only, please set `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to \

@@ -4,48 +4,55 @@
 
 use crate::def::config_defs;
 
-config_defs! { REPLICATION:
-    "auto.leader.rebalance.enable" Boolean = "true", Any, High ReadOnly Used,
+config_defs! { REPLICATION for Broker:
+    AUTO_LEADER_REBALANCE_ENABLE "auto.leader.rebalance.enable" Boolean = "true", Any, High ReadOnly Used,
         "Periodically move leadership back to the preferred replicas.";
-    "controller.socket.timeout.ms" Int = "30000", Any, Medium ReadOnly Used,
+    CONTROLLER_SOCKET_TIMEOUT_MS "controller.socket.timeout.ms" Int = "30000", Any, Medium ReadOnly Used,
         "Time after which a broker repeats a request to the active controller on a new connection.";
-    "default.replication.factor" Int = "1", Any, Medium ReadOnly Used,
+    DEFAULT_REPLICATION_FACTOR "default.replication.factor" Int = "1", Any, Medium ReadOnly Used,
         "Replication factor of a topic that is created without one.";
-    "delete.records.purgatory.purge.interval.requests" Int = "1", Any, Medium ReadOnly NotApplicable,
+    DELETE_RECORDS_PURGATORY_PURGE_INTERVAL_REQUESTS
+        "delete.records.purgatory.purge.interval.requests" Int = "1", Any, Medium ReadOnly NotApplicable,
         "How many finished DeleteRecords requests Kafka keeps before it purges them; Ottla has no \
          purgatory.";
-    "fetch.purgatory.purge.interval.requests" Int = "1000", Any, Medium ReadOnly NotApplicable,
+    FETCH_PURGATORY_PURGE_INTERVAL_REQUESTS
+        "fetch.purgatory.purge.interval.requests" Int = "1000", Any, Medium ReadOnly NotApplicable,
         "How many finished fetches Kafka keeps before it purges them; Ottla has no purgatory.";
-    "follower.fetch.last.tiered.offset.enable" Boolean = "false", Any, Medium ClusterWide NotApplicable,
+    FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE
+        "follower.fetch.last.tiered.offset.enable" Boolean = "false", Any, Medium ClusterWide NotApplicable,
         "With tiered storage, let a new follower start at the last tiered offset.";
-    "leader.imbalance.check.interval.seconds" Long = "300", AtLeast(1), High ReadOnly Used,
+    LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS
+        "leader.imbalance.check.interval.seconds" Long = "300", AtLeast(1), High ReadOnly Used,
         "How often leaders are checked against the preferred replicas.";
-    "num.replica.alter.log.dirs.threads" Int = null, Any, High ReadOnly NotApplicable,
+    NUM_REPLICA_ALTER_LOG_DIRS_THREADS "num.replica.alter.log.dirs.threads" Int = null, Any, High ReadOnly NotApplicable,
         "Threads that move replicas between log directories. Ottla has no separate threads for it.";
-    "num.replica.fetchers" Int = "1", AtLeast(1), High ClusterWide Used,
+    NUM_REPLICA_FETCHERS "num.replica.fetchers" Int = "1", AtLeast(1), High ClusterWide Used,
         "Number of fetchers per leader; each has its own connection.";
-    "producer.purgatory.purge.interval.requests" Int = "1000", Any, Medium ReadOnly NotApplicable,
+    PRODUCER_PURGATORY_PURGE_INTERVAL_REQUESTS
+        "producer.purgatory.purge.interval.requests" Int = "1000", Any, Medium ReadOnly NotApplicable,
         "How many finished produce requests Kafka keeps before it purges them; Ottla has no purgatory.";
-    "replica.fetch.backoff.ms" Int = "1000", AtLeast(0), Medium ReadOnly Used,
+    REPLICA_FETCH_BACKOFF_MS "replica.fetch.backoff.ms" Int = "1000", AtLeast(0), Medium ReadOnly Used,
         "Backoff of a replica fetcher after an error.";
-    "replica.fetch.max.bytes" Int = "1048576", AtLeast(0), Medium ReadOnly Used,
+    REPLICA_FETCH_MAX_BYTES "replica.fetch.max.bytes" Int = "1048576", AtLeast(0), Medium ReadOnly Used,
         "Maximum bytes per partition in the Fetch requests of followers.";
-    "replica.fetch.min.bytes" Int = "1", Any, High ReadOnly Used,
+    REPLICA_FETCH_MIN_BYTES "replica.fetch.min.bytes" Int = "1", Any, High ReadOnly Used,
         "Minimum bytes of the response to a follower's Fetch request.";
-    "replica.fetch.response.max.bytes" Int = "10485760", AtLeast(0), Medium ReadOnly Used,
+    REPLICA_FETCH_RESPONSE_MAX_BYTES "replica.fetch.response.max.bytes" Int = "10485760", AtLeast(0), Medium ReadOnly Used,
         "Maximum size of the response to a follower's Fetch request.";
-    "replica.fetch.wait.max.ms" Int = "500", Any, High ReadOnly Used,
+    REPLICA_FETCH_WAIT_MAX_MS "replica.fetch.wait.max.ms" Int = "500", Any, High ReadOnly Used,
         "Maximum wait time of a follower's Fetch request; at most `replica.lag.time.max.ms`.";
-    "replica.high.watermark.checkpoint.interval.ms" Long = "5000", Any, High ReadOnly Used,
+    REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS
+        "replica.high.watermark.checkpoint.interval.ms" Long = "5000", Any, High ReadOnly Used,
         "Interval at which high watermarks are checkpointed.";
-    "replica.lag.time.max.ms" Long = "30000", Any, High ReadOnly Used,
+    REPLICA_LAG_TIME_MAX_MS "replica.lag.time.max.ms" Long = "30000", Any, High ReadOnly Used,
         "Time after which a follower that has not caught up with the leader is removed from the ISR.";
-    "replica.selector.class" String = null, Any, Medium ReadOnly Used,
+    REPLICA_SELECTOR_CLASS "replica.selector.class" String = null, Any, Medium ReadOnly Used,
         "Selects the replica that a consumer fetches from: Kafka's RackAwareReplicaSelector, or none for the leader.";
-    "replica.socket.receive.buffer.bytes" Int = "65536", Any, High ReadOnly NotApplicable,
+    REPLICA_SOCKET_RECEIVE_BUFFER_BYTES "replica.socket.receive.buffer.bytes" Int = "65536", Any, High ReadOnly NotApplicable,
         "Receive buffer of replica fetchers. Ottla uses the automatic buffer size of the kernel.";
-    "replica.socket.timeout.ms" Int = "30000", Any, High ReadOnly Used,
+    REPLICA_SOCKET_TIMEOUT_MS "replica.socket.timeout.ms" Int = "30000", Any, High ReadOnly Used,
         "Timeout of a follower's Fetch request; at least `replica.fetch.wait.max.ms`.";
-    "unclean.leader.election.interval.ms" Long = "300000", AtLeast(1), Medium ReadOnly Used internal,
+    UNCLEAN_LEADER_ELECTION_INTERVAL_MS
+        "unclean.leader.election.interval.ms" Long = "300000", AtLeast(1), Medium ReadOnly Used internal,
         "Interval at which the controller checks for partitions that need an unclean leader election.";
 }

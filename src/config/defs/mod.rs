@@ -1,19 +1,19 @@
 //! Tables of all configuration keys of Apache Kafka 4.4.0, and of the keys that only Ottla has. A test compares the
 //! former with Kafka's own definitions.
 
-mod broker_dynamic;
-mod broker_group;
-mod broker_kraft;
-mod broker_log;
-mod broker_remote;
-mod broker_replication;
-mod broker_security;
-mod broker_server;
-mod broker_transactions;
-mod client_metrics;
-mod group;
-mod ottla;
-mod topic;
+pub mod broker_dynamic;
+pub mod broker_group;
+pub mod broker_kraft;
+pub mod broker_log;
+pub mod broker_remote;
+pub mod broker_replication;
+pub mod broker_security;
+pub mod broker_server;
+pub mod broker_transactions;
+pub mod client_metrics;
+pub mod group;
+pub mod ottla;
+pub mod topic;
 
 use std::collections::HashMap;
 use std::sync::OnceLock;

@@ -9,12 +9,12 @@ use super::{Findings, Reader, SaslMechanism};
 use crate::broker::BrokerConfig;
 use crate::error::SettingError;
 use crate::jaas::Options;
+use crate::keys::{self, Key};
 use crate::listeners::{Address, Listener};
-use crate::value::Value;
 
 const GSSAPI: Option<SaslMechanism> = Some(SaslMechanism::Gssapi);
-const SERVICE_NAME: &str = "sasl.kerberos.service.name";
-const RULES: &str = "sasl.kerberos.principal.to.local.rules";
+const SERVICE_NAME: Key<Option<String>> = keys::SASL_KERBEROS_SERVICE_NAME;
+const RULES: Key<Vec<String>> = keys::SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES;
 const CLOCK_SKEW_S: i64 = 300;
 const CENTER_PORT: u16 = 88;
 
@@ -92,7 +92,7 @@ impl Reader<'_> {
     }
 
     fn try_kerberos(&self, options: Option<&Options>) -> Result<KerberosSettings, SettingError> {
-        let key = self.key(GSSAPI, "sasl.jaas.config");
+        let key = self.key(GSSAPI, keys::SASL_JAAS_CONFIG);
         let options = options.ok_or_else(|| {
             let why = format!(
                 "listener {} enables GSSAPI: specify a keytab here, or in a JAAS file named by -Djava.security.auth.login.config in KAFKA_OPTS",
@@ -119,10 +119,7 @@ impl Reader<'_> {
             let why = "the principal must include its realm, because krb5.conf has no default_realm";
             SettingError::new(key.clone(), why)
         })?;
-        let rules = match self.value(None, RULES) {
-            (key, Some(Value::List(rules))) => (key, rules),
-            (key, _) => (key, Vec::new()),
-        };
+        let rules = (self.source_key(None, RULES), self.get(None, RULES));
         Ok(KerberosSettings {
             key,
             keytab: PathBuf::from(without_kind(keytab)),
@@ -138,10 +135,7 @@ impl Reader<'_> {
 
     fn service_name(&self, options: Option<&Options>) -> Result<String, SettingError> {
         let own = options.and_then(|options| options.get("serviceName"));
-        let configured = match self.value(None, SERVICE_NAME) {
-            (_, Some(Value::Text(name))) => Some(name),
-            _ => None,
-        };
+        let configured = self.get(None, SERVICE_NAME);
         let why = match (own, configured) {
             (Some(own), Some(configured)) if own != configured => {
                 format!("{configured} differs from serviceName={own} in the login module")
@@ -253,8 +247,8 @@ mod tests {
         );
         let config = load(&[
             (JAAS, &jaas),
-            (SERVICE_NAME, "kafka"),
-            (RULES, "RULE:[1:$1], DEFAULT"),
+            (SERVICE_NAME.name(), "kafka"),
+            (RULES.name(), "RULE:[1:$1], DEFAULT"),
         ]);
         let config = config.unwrap();
         let settings = config.sasl(config.listeners.by_name("SAFE").unwrap()).kerberos;
@@ -263,7 +257,7 @@ mod tests {
             keytab: PathBuf::from("/k.keytab"),
             principal: "kafka/h@R".to_owned(),
             rules: (
-                RULES.to_owned(),
+                RULES.name().to_owned(),
                 vec!["RULE:[1:$1]".to_owned(), "DEFAULT".to_owned()],
             ),
             default_realm: "R".to_owned(),
@@ -299,7 +293,7 @@ mod tests {
                 "sasl.kerberos.service.name: listener SAFE enables GSSAPI: specify the service name",
             ),
             (
-                &[(JAAS, &full), (SERVICE_NAME, "b")],
+                &[(JAAS, &full), (SERVICE_NAME.name(), "b")],
                 "sasl.kerberos.service.name: b differs from serviceName=a",
             ),
         ];

@@ -14,14 +14,15 @@ use super::{Findings, HANDLER, Reader, SaslMechanism};
 use crate::classes;
 use crate::error::SettingError;
 use crate::jaas::Options;
+use crate::keys::{self, Key};
+use crate::settings::FromValue;
 use crate::tls::client::{self, TlsClientSettings};
-use crate::value::Value;
 
 const OAUTH: Option<SaslMechanism> = Some(SaslMechanism::OAuthBearer);
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 const SIGNED_HANDLER: &str = "OAuthBearerValidatorCallbackHandler";
 const UNSIGNED_HANDLER: &str = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
-const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const KEYS_URL: Key<Option<String>> = keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_URL;
 /// URLs that may be accessed. Kafka reads them from a system property, because its client settings can come from
 /// untrusted sources.
 const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
@@ -114,7 +115,7 @@ impl Reader<'_> {
         }
     }
 
-    fn handler(&self, key: &str) -> Option<&str> {
+    fn handler(&self, key: Key<Option<String>>) -> Option<&str> {
         let class = self.config.raw_value(&self.key(OAUTH, key))?.trim();
         (!class.is_empty()).then_some(class)
     }
@@ -148,18 +149,14 @@ impl Reader<'_> {
         if rules.audiences.as_ref().is_some_and(Vec::is_empty) {
             warnings.push(warning("audience", "only tokens without an audience"));
         }
-        if rules.issuer.is_none() && !self.is_enabled("sasl.oauthbearer.allow.unverified.issuer") {
+        if rules.issuer.is_none() && !self.get(OAUTH, keys::SASL_OAUTHBEARER_ALLOW_UNVERIFIED_ISSUER) {
             warnings.push(warning("issuer", "tokens of any issuer that uses the same keys"));
         }
         warnings
     }
 
-    fn is_enabled(&self, key: &str) -> bool {
-        self.value(OAUTH, key).1 == Some(Value::Boolean(true))
-    }
-
     fn unsigned(&self, options: Option<&Options>) -> Result<TokenRules, SettingError> {
-        let key = || self.key(OAUTH, "sasl.jaas.config");
+        let key = || self.key(OAUTH, keys::SASL_JAAS_CONFIG);
         let options = options.ok_or_else(|| {
             let why = format!(
                 "listener {} enables OAUTHBEARER: specify its login module here",
@@ -197,67 +194,68 @@ impl Reader<'_> {
 
     fn signed(&self, options: Option<&Options>) -> Result<TokenRules, SettingError> {
         self.check_class(
-            "sasl.oauthbearer.jwt.validator.class",
+            keys::SASL_OAUTHBEARER_JWT_VALIDATOR_CLASS,
             &["DefaultJwtValidator", "BrokerJwtValidator"],
         )?;
-        let number = |key: &str| {
-            let least = u64::from(key == "sasl.oauthbearer.jwks.endpoint.refresh.ms");
-            let value = u64::try_from(self.number(OAUTH, key)).ok();
+        let number = |key: Key<i64>, least: u64| {
+            let value = u64::try_from(self.get(OAUTH, key)).ok();
             let value = value.filter(|value| *value >= least);
             value.ok_or_else(|| {
-                SettingError::new(self.value(OAUTH, key).0, format!("must be at least {least}"))
+                SettingError::new(self.source_key(OAUTH, key), format!("must be at least {least}"))
             })
         };
         let keys = KeySource {
-            key: self.value(OAUTH, KEYS_URL).0,
+            key: self.source_key(OAUTH, KEYS_URL),
             location: self.key_location(KEYS_URL, options)?,
-            refresh_ms: number("sasl.oauthbearer.jwks.endpoint.refresh.ms")?,
-            retry_ms: number("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms")?,
-            retry_ms_max: number("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")?,
+            refresh_ms: number(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_REFRESH_MS, 1)?,
+            retry_ms: number(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MS, 0)?,
+            retry_ms_max: number(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS, 0)?,
         };
-        let claim = |key: &str| {
-            let empty = || SettingError::new(self.value(OAUTH, key).0, "must be the name of a claim");
+        let claim = |key: Key<String>| {
+            let empty = || SettingError::new(self.source_key(OAUTH, key), "must be the name of a claim");
             self.text(key).ok_or_else(empty)
         };
-        let audiences = match self.value(OAUTH, "sasl.oauthbearer.expected.audience").1 {
-            Some(Value::List(audiences)) if !audiences.is_empty() => Some(audiences),
-            _ if self.is_enabled("sasl.oauthbearer.allow.unverified.audience") => None,
+        let audiences = match self.get(OAUTH, keys::SASL_OAUTHBEARER_EXPECTED_AUDIENCE) {
+            audiences if !audiences.is_empty() => Some(audiences),
+            _ if self.get(OAUTH, keys::SASL_OAUTHBEARER_ALLOW_UNVERIFIED_AUDIENCE) => None,
             _ => Some(Vec::new()),
         };
         let rules = SignedRules {
             audiences,
-            issuer: self.text("sasl.oauthbearer.expected.issuer"),
-            clock_skew_s: self.number(OAUTH, "sasl.oauthbearer.clock.skew.seconds"),
-            scope_claim: claim("sasl.oauthbearer.scope.claim.name")?,
-            subject_claim: claim("sasl.oauthbearer.sub.claim.name")?,
+            issuer: self.text(keys::SASL_OAUTHBEARER_EXPECTED_ISSUER),
+            clock_skew_s: self.get(OAUTH, keys::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS).into(),
+            scope_claim: claim(keys::SASL_OAUTHBEARER_SCOPE_CLAIM_NAME)?,
+            subject_claim: claim(keys::SASL_OAUTHBEARER_SUB_CLAIM_NAME)?,
         };
         Ok(TokenRules::Signed(rules, keys))
     }
 
     /// Checks that the class is one of Kafka's classes that Ottla implements.
-    fn check_class(&self, key: &str, known: &[&str]) -> Result<(), SettingError> {
+    fn check_class(&self, key: Key<String>, known: &[&str]) -> Result<(), SettingError> {
         let class = self.text(key).unwrap_or_default();
         if known.iter().any(|known| class == format!("{PACKAGE}.{known}")) {
             Ok(())
         } else {
             Err(classes::unsupported(
-                self.value(OAUTH, key).0,
+                self.source_key(OAUTH, key),
                 &class,
                 &known.join(" or "),
             ))
         }
     }
 
-    /// Returns the effective text of a key, if it has one.
-    fn text(&self, key: &str) -> Option<String> {
-        match self.value(OAUTH, key).1 {
-            Some(Value::Text(text)) if !text.trim().is_empty() => Some(text.trim().to_owned()),
-            _ => None,
-        }
+    /// Returns the effective text of a key, unless it is blank.
+    fn text<T: FromValue + Into<Option<String>>>(&self, key: Key<T>) -> Option<String> {
+        let text: String = self.get(OAUTH, key).into()?;
+        Some(text.trim().to_owned()).filter(|text| !text.is_empty())
     }
 
-    fn key_location(&self, key: &str, options: Option<&Options>) -> Result<KeyLocation, SettingError> {
-        let fail = |why: &str| SettingError::new(self.value(OAUTH, key).0, why);
+    fn key_location(
+        &self,
+        key: Key<Option<String>>,
+        options: Option<&Options>,
+    ) -> Result<KeyLocation, SettingError> {
+        let fail = |why: &str| SettingError::new(self.source_key(OAUTH, key), why);
         let missing = || {
             fail(&format!(
                 "required for OAUTHBEARER on listener {}",
@@ -286,12 +284,12 @@ impl Reader<'_> {
                 .map(|path| KeyLocation::File(PathBuf::from(path)))
                 .ok_or_else(|| fail("the URL must name a file"));
         }
-        let limit = |key: &str| u64::try_from(self.number(OAUTH, key)).ok().filter(|ms| *ms > 0);
+        let limit = |key: Key<Option<i32>>| u64::try_from(self.get(OAUTH, key)?).ok().filter(|ms| *ms > 0);
         Ok(KeyLocation::Web(WebLocation {
             url,
             tls: self.trust(options)?.map(Box::new),
-            connect_ms_max: limit("sasl.login.connect.timeout.ms"),
-            read_ms_max: limit("sasl.login.read.timeout.ms"),
+            connect_ms_max: limit(keys::SASL_LOGIN_CONNECT_TIMEOUT_MS),
+            read_ms_max: limit(keys::SASL_LOGIN_READ_TIMEOUT_MS),
         }))
     }
 
@@ -320,7 +318,7 @@ impl Reader<'_> {
         let settings = client::settings(&lookup, self.listener);
         settings
             .map(Some)
-            .map_err(|error| SettingError::new(self.key(OAUTH, "sasl.jaas.config"), error))
+            .map_err(|error| SettingError::new(self.key(OAUTH, keys::SASL_JAAS_CONFIG), error))
     }
 }
 
@@ -399,7 +397,7 @@ mod tests {
         assert!(location.url == "http://here/keys" && location.tls.is_none());
         for url in ["file:/etc/keys.json", "file:///etc/keys.json"] {
             let java = format!("-D{ALLOWED_URLS}={url}");
-            let config = load(&[(SERVER, SIGNED), (KEYS_URL, url)], &java).unwrap();
+            let config = load(&[(SERVER, SIGNED), (KEYS_URL.name(), url)], &java).unwrap();
             let TokenRules::Signed(_, keys) = super::tests::rules(&config) else {
                 panic!("the tokens are signed")
             };
@@ -410,7 +408,7 @@ mod tests {
     #[test]
     fn a_missing_audience_or_issuer_causes_a_warning_unless_it_is_allowed() {
         let start = |more: &[(&str, &str)]| {
-            let properties = [&[(SERVER, SIGNED), (KEYS_URL, "file:/keys")], more].concat();
+            let properties = [&[(SERVER, SIGNED), (KEYS_URL.name(), "file:/keys")], more].concat();
             let config = load(&properties, &format!("-D{ALLOWED_URLS}=file:/keys")).unwrap();
             let TokenRules::Signed(rules, _) = rules(&config) else {
                 panic!("the tokens are signed")
@@ -480,7 +478,7 @@ mod tests {
         let cases: &[Case<'_>] = &[
             (&[], "", "enables OAUTHBEARER: specify its login module here"),
             (
-                &[(JAAS, &module), (KEYS_URL, keys)],
+                &[(JAAS, &module), (KEYS_URL.name(), keys)],
                 "",
                 "sets sasl.oauthbearer.jwks.endpoint.url, which requires",
             ),
@@ -495,24 +493,24 @@ mod tests {
                 "required for OAUTHBEARER on listener SAFE",
             ),
             (
-                &[(SERVER, SIGNED), (KEYS_URL, keys)],
+                &[(SERVER, SIGNED), (KEYS_URL.name(), keys)],
                 "",
                 "this URL must be allowed in KAFKA_OPTS",
             ),
             (
-                &[(SERVER, SIGNED), (KEYS_URL, "ftp://there/keys")],
+                &[(SERVER, SIGNED), (KEYS_URL.name(), "ftp://there/keys")],
                 "",
                 "file, http or https",
             ),
             (
-                &[(SERVER, SIGNED), (KEYS_URL, keys)],
+                &[(SERVER, SIGNED), (KEYS_URL.name(), keys)],
                 "-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=x",
                 "this URL must be allowed in KAFKA_OPTS",
             ),
             (
                 &[
                     (SERVER, SIGNED),
-                    (KEYS_URL, keys),
+                    (KEYS_URL.name(), keys),
                     (
                         "sasl.oauthbearer.jwt.validator.class",
                         "org.apache.kafka.common.security.oauthbearer.ClientJwtValidator",

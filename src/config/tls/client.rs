@@ -3,7 +3,8 @@
 //! The keys have the prefix of the listener that the node connects to. This node does not need to have that listener.
 
 use super::{Reader, StoreLocation, TlsVersion};
-use crate::{Listener, SettingError};
+use crate::keys::{self, Key};
+use crate::{Listener, SettingError, Settings as _};
 
 /// TLS settings of a client. The type does not implement `Debug`, because it contains passwords.
 #[derive(Clone, PartialEq, Eq)]
@@ -36,7 +37,7 @@ impl Reader<'_> {
         self.check_engine()?;
         Ok(TlsClientSettings {
             keystore: self.keystore()?,
-            key_password: self.text("ssl.key.password"),
+            key_password: self.get(keys::SSL_KEY_PASSWORD),
             truststore: self.truststore()?,
             versions: self.versions()?,
             cipher_suites: self.cipher_suites()?,
@@ -45,8 +46,8 @@ impl Reader<'_> {
     }
 
     fn checks_names(&self) -> Result<bool, SettingError> {
-        const KEY: &str = "ssl.endpoint.identification.algorithm";
-        match self.text(KEY).unwrap_or_default().trim() {
+        const KEY: Key<String> = keys::SSL_ENDPOINT_IDENTIFICATION_ALGORITHM;
+        match self.get(KEY).trim() {
             "" => Ok(false),
             algorithm if algorithm.eq_ignore_ascii_case("https") => Ok(true),
             other => Err(SettingError::new(

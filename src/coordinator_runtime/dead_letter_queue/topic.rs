@@ -2,16 +2,16 @@
 //! every write and not when the group is configured.
 
 use ottla_base::TopicPartition;
-use ottla_config::{EffectiveConfig, Settings};
+use ottla_config::{EffectiveConfig, Key, Settings, keys};
 use ottla_metadata::Image;
 use ottla_metadata::controller::CreateTopic;
 use ottla_metadata::image::{ConfigKind, ConfigResource};
 
-const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name";
-const COPY_RECORD: &str = "errors.deadletterqueue.copy.record.enable";
-const GROUP_ENABLE: &str = "errors.deadletterqueue.group.enable";
-const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
-const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+const TOPIC_NAME: Key<String, keys::Group> = keys::group::ERRORS_DEADLETTERQUEUE_TOPIC_NAME;
+const COPY_RECORD: Key<bool, keys::Group> = keys::group::ERRORS_DEADLETTERQUEUE_COPY_RECORD_ENABLE;
+const GROUP_ENABLE: Key<bool, keys::Topic> = keys::topic::ERRORS_DEADLETTERQUEUE_GROUP_ENABLE;
+const PREFIX: Key<String> = keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX;
+const AUTO_CREATE: Key<bool> = keys::ERRORS_DEADLETTERQUEUE_AUTO_CREATE_TOPICS_ENABLE;
 
 /// The partition of a dead-letter queue that receives the records of one source partition.
 #[derive(Debug, PartialEq, Eq)]
@@ -53,17 +53,19 @@ impl Queue {
             .configs
             .get(&ConfigResource::new(ConfigKind::Group, group_id));
         let group = broker.group(own.iter().map(|(key, value)| (key.as_str(), value.as_str())));
-        let name = group.string(TOPIC_NAME).filter(|name| !name.is_empty());
-        let name = name.ok_or(QueueError::NotConfigured)?;
+        let name = group.get(TOPIC_NAME);
+        if name.is_empty() {
+            return Err(QueueError::NotConfigured);
+        }
         if name.starts_with("__") {
             return Err(QueueError::Internal(name));
         }
-        let prefix = broker.string(PREFIX).unwrap_or_default();
+        let prefix = broker.get(PREFIX);
         if !name.starts_with(&prefix) {
             return Err(QueueError::Prefix { name, prefix });
         }
         let Some(topic) = image.topics.by_name(&name) else {
-            return Err(if broker.bool(AUTO_CREATE) {
+            return Err(if broker.get(AUTO_CREATE) {
                 QueueError::NotCreated(name)
             } else {
                 QueueError::Missing(name)
@@ -71,7 +73,7 @@ impl Queue {
         };
         let own = image.configs.get(&ConfigResource::new(ConfigKind::Topic, &name));
         let settings = broker.topic(own.iter().map(|(key, value)| (key.as_str(), value.as_str())));
-        if !settings.bool(GROUP_ENABLE) {
+        if !settings.get(GROUP_ENABLE) {
             return Err(QueueError::NotEnabled(name));
         }
         let partition_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
@@ -86,8 +88,8 @@ impl Queue {
         Ok(Self {
             partition,
             leader: state.leader,
-            batch_bytes_max: usize::try_from(settings.i32("max.message.bytes")).unwrap_or(0),
-            copies_records: group.bool(COPY_RECORD),
+            batch_bytes_max: usize::try_from(settings.get(keys::topic::MAX_MESSAGE_BYTES)).unwrap_or(0),
+            copies_records: group.get(COPY_RECORD),
         })
     }
 }
@@ -96,12 +98,15 @@ pub(super) fn is_configured(image: &Image, group_id: &str) -> bool {
     let own = image
         .configs
         .get(&ConfigResource::new(ConfigKind::Group, group_id));
-    own.contains_key(TOPIC_NAME)
+    own.contains_key(TOPIC_NAME.name())
 }
 
 /// Returns the request that creates a queue, with the same settings as in Kafka.
 pub(super) fn create(name: String) -> CreateTopic {
-    let configs = [(GROUP_ENABLE, "true"), ("message.timestamp.type", "CreateTime")];
+    let configs = [
+        (GROUP_ENABLE.name(), "true"),
+        ("message.timestamp.type", "CreateTime"),
+    ];
     CreateTopic {
         name,
         partitions: -1,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{EffectiveConfig, GroupSettings, Settings};
+use ottla_config::{EffectiveConfig, GroupSettings, Key, Settings, keys};
 use ottla_coordinator::GroupConfig;
 use ottla_coordinator::config::{ConsumerGroupConfig, ManagedConfig, ShareGroupConfig, StreamsGroupConfig};
 use ottla_coordinator::consumer::{Assignor, MigrationPolicy};
@@ -35,39 +35,39 @@ impl GroupOptions {
     pub fn new(node_id: i32, config: &impl Settings) -> Self {
         const MINUTE_MS: i64 = 60 * 1000;
         let millis = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
-        let protocols = config.list("group.coordinator.rebalance.protocols");
+        let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
         let allows = |name: &str| protocols.iter().any(|protocol| protocol == name);
         Self {
             node_id,
             groups: Arc::new(GroupConfig {
-                min_session_timeout_ms: config.i32("group.min.session.timeout.ms"),
-                max_session_timeout_ms: config.i32("group.max.session.timeout.ms"),
-                initial_rebalance_delay_ms: config.i32("group.initial.rebalance.delay.ms"),
-                max_size: size(config, "group.max.size"),
-                offset_metadata_max_chars: size(config, "offset.metadata.max.bytes"),
-                offsets_retention_ms: i64::from(config.i32("offsets.retention.minutes")) * MINUTE_MS,
-                consumer_migration: config
-                    .string("group.consumer.migration.policy")
-                    .and_then(|policy| MigrationPolicy::by_name(&policy))
-                    .unwrap_or_default(),
+                min_session_timeout_ms: config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS),
+                max_session_timeout_ms: config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS),
+                initial_rebalance_delay_ms: config.get(keys::GROUP_INITIAL_REBALANCE_DELAY_MS),
+                max_size: size(config, keys::GROUP_MAX_SIZE),
+                offset_metadata_max_chars: size(config, keys::OFFSET_METADATA_MAX_BYTES),
+                offsets_retention_ms: i64::from(config.get(keys::OFFSETS_RETENTION_MINUTES)) * MINUTE_MS,
+                consumer_migration: MigrationPolicy::by_name(
+                    &config.get(keys::GROUP_CONSUMER_MIGRATION_POLICY),
+                )
+                .unwrap_or_default(),
                 managed: Arc::new(managed_config(config)),
                 ..GroupConfig::default()
             }),
             allows_consumer_protocol: allows("consumer"),
             allows_streams_protocol: allows("streams"),
             assignors: assignors(config),
-            partitions: config.i32("offsets.topic.num.partitions"),
-            codec: codec(config.i32("offsets.topic.compression.codec")),
-            commit_timeout: millis(config.i32("offsets.commit.timeout.ms").into()),
-            load_buffer_bytes: size(config, "offsets.load.buffer.size"),
-            expiry_interval: millis(config.i64("offsets.retention.check.interval.ms")),
-            background_threads: size(config, "group.coordinator.background.threads"),
+            partitions: config.get(keys::OFFSETS_TOPIC_NUM_PARTITIONS),
+            codec: codec(config.get(keys::OFFSETS_TOPIC_COMPRESSION_CODEC)),
+            commit_timeout: millis(config.get(keys::OFFSETS_COMMIT_TIMEOUT_MS).into()),
+            load_buffer_bytes: size(config, keys::OFFSETS_LOAD_BUFFER_SIZE),
+            expiry_interval: millis(config.get(keys::OFFSETS_RETENTION_CHECK_INTERVAL_MS)),
+            background_threads: size(config, keys::GROUP_COORDINATOR_BACKGROUND_THREADS),
         }
     }
 }
 
 fn assignors(config: &impl Settings) -> Vec<Assignor> {
-    let names = config.list("group.consumer.assignors");
+    let names = config.get(keys::GROUP_CONSUMER_ASSIGNORS);
     names
         .iter()
         .filter_map(|name| Assignor::by_setting(name))
@@ -78,30 +78,30 @@ fn assignors(config: &impl Settings) -> Vec<Assignor> {
 pub(super) fn managed_config(config: &impl Settings) -> ManagedConfig {
     ManagedConfig {
         consumer: ConsumerGroupConfig {
-            session_timeout_ms: config.i32("group.consumer.session.timeout.ms"),
-            heartbeat_interval_ms: config.i32("group.consumer.heartbeat.interval.ms"),
-            assignment_interval_ms: config.i32("group.consumer.assignment.interval.ms"),
+            session_timeout_ms: config.get(keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS),
+            heartbeat_interval_ms: config.get(keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS),
+            assignment_interval_ms: config.get(keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS),
             default_assignor: assignors(config).first().copied().unwrap_or(Assignor::Uniform),
-            regex_refresh_interval_ms: config.i32("group.consumer.regex.refresh.interval.ms"),
-            max_size: size(config, "group.consumer.max.size"),
+            regex_refresh_interval_ms: config.get(keys::GROUP_CONSUMER_REGEX_REFRESH_INTERVAL_MS),
+            max_size: size(config, keys::GROUP_CONSUMER_MAX_SIZE),
         },
         streams: StreamsGroupConfig {
-            session_timeout_ms: config.i32("group.streams.session.timeout.ms"),
-            heartbeat_interval_ms: config.i32("group.streams.heartbeat.interval.ms"),
-            assignment_interval_ms: config.i32("group.streams.assignment.interval.ms"),
-            initial_rebalance_delay_ms: config.i32("group.streams.initial.rebalance.delay.ms"),
-            num_standby_replicas: config.i32("group.streams.num.standby.replicas"),
-            task_offset_interval_ms: config.i32("group.streams.task.offset.interval.ms"),
-            acceptable_recovery_lag: config.i64("group.streams.acceptable.recovery.lag"),
-            rack_aware_tags: config.list("group.streams.rack.aware.assignment.tags"),
-            max_size: size(config, "group.streams.max.size"),
+            session_timeout_ms: config.get(keys::GROUP_STREAMS_SESSION_TIMEOUT_MS),
+            heartbeat_interval_ms: config.get(keys::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS),
+            assignment_interval_ms: config.get(keys::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS),
+            initial_rebalance_delay_ms: config.get(keys::GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS),
+            num_standby_replicas: config.get(keys::GROUP_STREAMS_NUM_STANDBY_REPLICAS),
+            task_offset_interval_ms: config.get(keys::GROUP_STREAMS_TASK_OFFSET_INTERVAL_MS),
+            acceptable_recovery_lag: config.get(keys::GROUP_STREAMS_ACCEPTABLE_RECOVERY_LAG),
+            rack_aware_tags: config.get(keys::GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
+            max_size: size(config, keys::GROUP_STREAMS_MAX_SIZE),
         },
         share: ShareGroupConfig {
-            session_timeout_ms: config.i32("group.share.session.timeout.ms"),
-            heartbeat_interval_ms: config.i32("group.share.heartbeat.interval.ms"),
-            assignment_interval_ms: config.i32("group.share.assignment.interval.ms"),
-            initialize_retry_interval_ms: config.i32("group.share.initialize.retry.interval.ms"),
-            max_size: size(config, "group.share.max.size"),
+            session_timeout_ms: config.get(keys::GROUP_SHARE_SESSION_TIMEOUT_MS),
+            heartbeat_interval_ms: config.get(keys::GROUP_SHARE_HEARTBEAT_INTERVAL_MS),
+            assignment_interval_ms: config.get(keys::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS),
+            initialize_retry_interval_ms: config.get(keys::GROUP_SHARE_INITIALIZE_RETRY_INTERVAL_MS),
+            max_size: size(config, keys::GROUP_SHARE_MAX_SIZE),
         },
     }
 }
@@ -133,38 +133,38 @@ struct Bounded<'a> {
 }
 
 impl Bounded<'_> {
-    fn at_most(&self, key: &str, most: &str) -> i32 {
-        if self.own.contains_key(key) {
-            self.group.i32(key).min(self.broker.i32(most))
+    fn at_most(&self, key: Key<i32, keys::Group>, most: Key<i32>) -> i32 {
+        if self.own.contains_key(key.name()) {
+            self.group.get(key).min(self.broker.get(most))
         } else {
-            self.group.i32(key)
+            self.group.get(key)
         }
     }
 
-    fn between(&self, key: &str, least: &str, most: &str) -> i32 {
-        if self.own.contains_key(key) {
-            (self.group.i32(key).max(self.broker.i32(least))).min(self.broker.i32(most))
+    fn between(&self, key: Key<i32, keys::Group>, least: Key<i32>, most: Key<i32>) -> i32 {
+        if self.own.contains_key(key.name()) {
+            (self.group.get(key).max(self.broker.get(least))).min(self.broker.get(most))
         } else {
-            self.group.i32(key)
+            self.group.get(key)
         }
     }
 
     fn consumer(&self, broker: ConsumerGroupConfig) -> ConsumerGroupConfig {
         ConsumerGroupConfig {
             session_timeout_ms: self.between(
-                "consumer.session.timeout.ms",
-                "group.consumer.min.session.timeout.ms",
-                "group.consumer.max.session.timeout.ms",
+                keys::group::CONSUMER_SESSION_TIMEOUT_MS,
+                keys::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS,
+                keys::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS,
             ),
             heartbeat_interval_ms: self.between(
-                "consumer.heartbeat.interval.ms",
-                "group.consumer.min.heartbeat.interval.ms",
-                "group.consumer.max.heartbeat.interval.ms",
+                keys::group::CONSUMER_HEARTBEAT_INTERVAL_MS,
+                keys::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS,
+                keys::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
             ),
             assignment_interval_ms: self.between(
-                "consumer.assignment.interval.ms",
-                "group.consumer.min.assignment.interval.ms",
-                "group.consumer.max.assignment.interval.ms",
+                keys::group::CONSUMER_ASSIGNMENT_INTERVAL_MS,
+                keys::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
+                keys::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
             ),
             ..broker
         }
@@ -173,29 +173,29 @@ impl Bounded<'_> {
     fn streams(&self, broker: StreamsGroupConfig) -> StreamsGroupConfig {
         StreamsGroupConfig {
             session_timeout_ms: self.between(
-                "streams.session.timeout.ms",
-                "group.streams.min.session.timeout.ms",
-                "group.streams.max.session.timeout.ms",
+                keys::group::STREAMS_SESSION_TIMEOUT_MS,
+                keys::GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS,
+                keys::GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS,
             ),
             heartbeat_interval_ms: self.between(
-                "streams.heartbeat.interval.ms",
-                "group.streams.min.heartbeat.interval.ms",
-                "group.streams.max.heartbeat.interval.ms",
+                keys::group::STREAMS_HEARTBEAT_INTERVAL_MS,
+                keys::GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS,
+                keys::GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS,
             ),
             assignment_interval_ms: self.between(
-                "streams.assignment.interval.ms",
-                "group.streams.min.assignment.interval.ms",
-                "group.streams.max.assignment.interval.ms",
+                keys::group::STREAMS_ASSIGNMENT_INTERVAL_MS,
+                keys::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS,
+                keys::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
             ),
-            initial_rebalance_delay_ms: self.group.i32("streams.initial.rebalance.delay.ms"),
+            initial_rebalance_delay_ms: self.group.get(keys::group::STREAMS_INITIAL_REBALANCE_DELAY_MS),
             num_standby_replicas: self.at_most(
-                "streams.num.standby.replicas",
-                "group.streams.max.standby.replicas",
+                keys::group::STREAMS_NUM_STANDBY_REPLICAS,
+                keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS,
             ),
-            task_offset_interval_ms: (self.group.i32("streams.task.offset.interval.ms"))
-                .max(self.broker.i32("group.streams.min.task.offset.interval.ms")),
-            acceptable_recovery_lag: self.group.i64("streams.acceptable.recovery.lag"),
-            rack_aware_tags: self.group.list("streams.rack.aware.assignment.tags"),
+            task_offset_interval_ms: (self.group.get(keys::group::STREAMS_TASK_OFFSET_INTERVAL_MS))
+                .max(self.broker.get(keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS)),
+            acceptable_recovery_lag: self.group.get(keys::group::STREAMS_ACCEPTABLE_RECOVERY_LAG),
+            rack_aware_tags: self.group.get(keys::group::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
             ..broker
         }
     }
@@ -203,27 +203,27 @@ impl Bounded<'_> {
     fn share(&self, broker: ShareGroupConfig) -> ShareGroupConfig {
         ShareGroupConfig {
             session_timeout_ms: self.between(
-                "share.session.timeout.ms",
-                "group.share.min.session.timeout.ms",
-                "group.share.max.session.timeout.ms",
+                keys::group::SHARE_SESSION_TIMEOUT_MS,
+                keys::GROUP_SHARE_MIN_SESSION_TIMEOUT_MS,
+                keys::GROUP_SHARE_MAX_SESSION_TIMEOUT_MS,
             ),
             heartbeat_interval_ms: self.between(
-                "share.heartbeat.interval.ms",
-                "group.share.min.heartbeat.interval.ms",
-                "group.share.max.heartbeat.interval.ms",
+                keys::group::SHARE_HEARTBEAT_INTERVAL_MS,
+                keys::GROUP_SHARE_MIN_HEARTBEAT_INTERVAL_MS,
+                keys::GROUP_SHARE_MAX_HEARTBEAT_INTERVAL_MS,
             ),
             assignment_interval_ms: self.between(
-                "share.assignment.interval.ms",
-                "group.share.min.assignment.interval.ms",
-                "group.share.max.assignment.interval.ms",
+                keys::group::SHARE_ASSIGNMENT_INTERVAL_MS,
+                keys::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS,
+                keys::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,
             ),
             ..broker
         }
     }
 }
 
-fn size(config: &impl Settings, key: &str) -> usize {
-    usize::try_from(config.i32(key)).unwrap_or(0)
+fn size(config: &impl Settings, key: Key<i32>) -> usize {
+    usize::try_from(config.get(key)).unwrap_or(0)
 }
 
 /// Returns the compression codec with this id in the batch attributes.

@@ -2,7 +2,7 @@
 //! it is first needed.
 
 use ottla_base::ErrorCode;
-use ottla_config::Settings;
+use ottla_config::{Key, Settings, keys};
 use ottla_kraft::ControllerLink;
 use ottla_metadata::controller::{CreateTopic, unlimited};
 use tracing::{info, warn};
@@ -41,18 +41,18 @@ impl InternalTopic {
 
     /// Returns the partition count with which the topic is created.
     pub fn partitions(self, config: &impl Settings) -> i32 {
-        config.i32(match self {
-            Self::ConsumerOffsets => "offsets.topic.num.partitions",
-            Self::TransactionState => "transaction.state.log.num.partitions",
-            Self::ShareGroupState => "share.coordinator.state.topic.num.partitions",
+        config.get(match self {
+            Self::ConsumerOffsets => keys::OFFSETS_TOPIC_NUM_PARTITIONS,
+            Self::TransactionState => keys::TRANSACTION_STATE_LOG_NUM_PARTITIONS,
+            Self::ShareGroupState => keys::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS,
         })
     }
 
-    fn replication_key(self) -> &'static str {
+    fn replication_key(self) -> Key<i16> {
         match self {
-            Self::ConsumerOffsets => "offsets.topic.replication.factor",
-            Self::TransactionState => "transaction.state.log.replication.factor",
-            Self::ShareGroupState => "share.coordinator.state.topic.replication.factor",
+            Self::ConsumerOffsets => keys::OFFSETS_TOPIC_REPLICATION_FACTOR,
+            Self::TransactionState => keys::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
+            Self::ShareGroupState => keys::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR,
         }
     }
 
@@ -65,7 +65,7 @@ impl InternalTopic {
                 setting("compression.type", "producer".to_owned()),
                 setting(
                     "segment.bytes",
-                    config.i32("offsets.topic.segment.bytes").to_string(),
+                    config.get(keys::OFFSETS_TOPIC_SEGMENT_BYTES).to_string(),
                 ),
             ],
             Self::TransactionState => vec![
@@ -73,11 +73,11 @@ impl InternalTopic {
                 setting("compression.type", "uncompressed".to_owned()),
                 setting(
                     "min.insync.replicas",
-                    config.i32("transaction.state.log.min.isr").to_string(),
+                    config.get(keys::TRANSACTION_STATE_LOG_MIN_ISR).to_string(),
                 ),
                 setting(
                     "segment.bytes",
-                    config.i32("transaction.state.log.segment.bytes").to_string(),
+                    config.get(keys::TRANSACTION_STATE_LOG_SEGMENT_BYTES).to_string(),
                 ),
                 setting("unclean.leader.election.enable", "false".to_owned()),
             ],
@@ -87,13 +87,15 @@ impl InternalTopic {
                 setting("compression.type", "producer".to_owned()),
                 setting(
                     "min.insync.replicas",
-                    config.i32("share.coordinator.state.topic.min.isr").to_string(),
+                    config
+                        .get(keys::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR)
+                        .to_string(),
                 ),
                 setting("retention.ms", "-1".to_owned()),
                 setting(
                     "segment.bytes",
                     config
-                        .i32("share.coordinator.state.topic.segment.bytes")
+                        .get(keys::SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES)
                         .to_string(),
                 ),
             ],
@@ -101,7 +103,7 @@ impl InternalTopic {
         CreateTopic {
             name: self.name().to_owned(),
             partitions: self.partitions(config),
-            replication_factor: i16::try_from(config.i32(self.replication_key())).unwrap_or(i16::MAX),
+            replication_factor: config.get(self.replication_key()),
             configs,
             ..CreateTopic::default()
         }
@@ -121,7 +123,7 @@ impl InternalTopic {
                 Err(problem) if problem.code == ErrorCode::TopicAlreadyExists => {}
                 Err(problem) => {
                     let key = self.replication_key();
-                    let replicas = config.i32(key);
+                    let replicas = config.get(key);
                     warn!(topic = name, %problem, "cannot create internal topic with {key}={replicas}; its groups or transactions are unavailable");
                     return Err(problem.code);
                 }

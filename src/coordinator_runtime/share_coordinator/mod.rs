@@ -17,7 +17,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use ottla_base::ids::uuid_to_string;
 use ottla_base::{Clock, Uuid};
-use ottla_config::Settings;
+use ottla_config::{Key, Settings, keys};
 use ottla_coordinator::records::share_state::ShareStateKey;
 use ottla_coordinator::share_state::command::{Command, PartitionCommand, Reply, StateOperation};
 use ottla_coordinator::{ShareStateConfig, ShareStateShard};
@@ -49,23 +49,25 @@ pub struct ShareOptions {
 
 impl ShareOptions {
     pub fn new(node_id: i32, config: &impl Settings) -> Self {
-        let millis = |key: &str| Duration::from_millis(u64::try_from(config.i32(key)).unwrap_or(0));
-        let refresh_interval = "share.coordinator.cold.partition.snapshot.interval.ms";
-        let codec = i16::try_from(config.i32("share.coordinator.state.topic.compression.codec"));
+        let millis = |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
+        let refresh_interval = keys::SHARE_COORDINATOR_COLD_PARTITION_SNAPSHOT_INTERVAL_MS;
+        let codec = i16::try_from(config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC));
         Self {
             node_id,
             states: ShareStateConfig {
-                updates_per_snapshot: config.i32("share.coordinator.snapshot.update.records.per.snapshot"),
-                refresh_interval_ms: config.i32(refresh_interval).into(),
+                updates_per_snapshot: config
+                    .get(keys::SHARE_COORDINATOR_SNAPSHOT_UPDATE_RECORDS_PER_SNAPSHOT),
+                refresh_interval_ms: config.get(refresh_interval).into(),
             },
-            partitions: config.i32("share.coordinator.state.topic.num.partitions"),
+            partitions: config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS),
             codec: codec
                 .ok()
                 .and_then(|codec| Codec::from_attributes(codec).ok())
                 .unwrap_or(Codec::None),
-            commit_timeout: millis("share.coordinator.write.timeout.ms"),
-            load_buffer_bytes: usize::try_from(config.i32("share.coordinator.load.buffer.size")).unwrap_or(0),
-            prune_interval: millis("share.coordinator.state.topic.prune.interval.ms"),
+            commit_timeout: millis(keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS),
+            load_buffer_bytes: usize::try_from(config.get(keys::SHARE_COORDINATOR_LOAD_BUFFER_SIZE))
+                .unwrap_or(0),
+            prune_interval: millis(keys::SHARE_COORDINATOR_STATE_TOPIC_PRUNE_INTERVAL_MS),
         }
     }
 }

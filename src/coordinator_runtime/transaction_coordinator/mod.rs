@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_base::{Clock, ErrorCode};
-use ottla_config::Settings;
+use ottla_config::{Key, Settings, keys};
 use ottla_coordinator::transaction::command::{EndTransaction, InitProducerId};
 use ottla_coordinator::transaction::{Command, Reply, TransactionConfig, TransactionShard};
 use ottla_kraft::producer_ids::ProducerIds;
@@ -51,25 +51,25 @@ pub struct TransactionOptions {
 
 impl TransactionOptions {
     pub fn new(node_id: i32, config: &impl Settings) -> Self {
-        let millis = |key: &str| Duration::from_millis(u64::try_from(config.i32(key)).unwrap_or(0));
-        let abort_interval = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
+        let millis = |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
+        let abort_interval = keys::TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS;
         Self {
             node_id,
             transactions: Arc::new(TransactionConfig {
-                max_timeout_ms: config.i32("transaction.max.timeout.ms"),
-                id_expiration_ms: config.i32("transactional.id.expiration.ms").into(),
-                abort_interval_ms: config.i32(abort_interval).into(),
-                two_phase_commit: config.bool("transaction.two.phase.commit.enable"),
+                max_timeout_ms: config.get(keys::TRANSACTION_MAX_TIMEOUT_MS),
+                id_expiration_ms: config.get(keys::TRANSACTIONAL_ID_EXPIRATION_MS).into(),
+                abort_interval_ms: config.get(abort_interval).into(),
+                two_phase_commit: config.get(keys::TRANSACTION_TWO_PHASE_COMMIT_ENABLE),
                 concurrent_transactions_wait_ms: config
-                    .i32("add.partitions.to.txn.retry.backoff.max.ms")
+                    .get(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS)
                     .into(),
                 ..TransactionConfig::default()
             }),
-            partitions: config.i32("transaction.state.log.num.partitions"),
-            commit_timeout: millis("request.timeout.ms"),
-            load_buffer_bytes: usize::try_from(config.i32("transaction.state.log.load.buffer.size"))
+            partitions: config.get(keys::TRANSACTION_STATE_LOG_NUM_PARTITIONS),
+            commit_timeout: millis(keys::REQUEST_TIMEOUT_MS),
+            load_buffer_bytes: usize::try_from(config.get(keys::TRANSACTION_STATE_LOG_LOAD_BUFFER_SIZE))
                 .unwrap_or(0),
-            expiry_interval: millis("transaction.remove.expired.transaction.cleanup.interval.ms"),
+            expiry_interval: millis(keys::TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS),
         }
     }
 }

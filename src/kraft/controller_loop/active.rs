@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ottla_base::{Clock, ErrorCode};
-use ottla_config::{BrokerConfig, Settings as _};
+use ottla_config::{BrokerConfig, Settings as _, keys};
 use ottla_metadata::records::{
     BeginTransactionRecord, EndTransactionRecord, NoOpRecord, RegisterControllerRecord,
 };
@@ -109,7 +109,7 @@ impl Active {
             epoch,
             clock: Arc::clone(&options.clock),
             clock_jumps: ClockJumps::watch(&*options.clock),
-            idle_ms: config.i32("metadata.max.idle.interval.ms").into(),
+            idle_ms: config.get(keys::METADATA_MAX_IDLE_INTERVAL_MS).into(),
             last_append_ms: now_ms,
             appended_bytes: uncommitted_bytes,
             unsynced: Unsynced::Nothing,
@@ -452,15 +452,15 @@ fn periodic_tasks(config: &BrokerConfig, now_ms: i64) -> Vec<PeriodicTask> {
         interval_ms,
         due_ms: now_ms + interval_ms,
     };
-    let balance_ms = config.i64("leader.imbalance.check.interval.seconds") * 1000;
-    let unclean_ms = config.i64("unclean.leader.election.interval.ms");
-    let tokens_ms = config.i64("delegation.token.expiry.check.interval.ms");
+    let balance_ms = config.get(keys::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS) * 1000;
+    let unclean_ms = config.get(keys::UNCLEAN_LEADER_ELECTION_INTERVAL_MS);
+    let tokens_ms = config.get(keys::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS);
     let mut tasks = vec![
         task(PeriodicTaskKind::FenceStaleBrokers, FENCING_INTERVAL_MS),
         task(PeriodicTaskKind::ElectUncleanLeaders, unclean_ms),
         task(PeriodicTaskKind::RemoveOldTokens, tokens_ms),
     ];
-    if config.bool("auto.leader.rebalance.enable") {
+    if config.get(keys::AUTO_LEADER_REBALANCE_ENABLE) {
         tasks.push(task(PeriodicTaskKind::BalanceLeaders, balance_ms));
     }
     tasks

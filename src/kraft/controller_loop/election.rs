@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_base::Uuid;
 use ottla_base::ids::uuid_to_string;
-use ottla_config::{Address, BrokerConfig, SettingError, Settings as _};
+use ottla_config::{Address, BrokerConfig, Key, SettingError, Settings as _, keys};
 use ottla_metadata::Image;
 use ottla_metadata::features::{KRAFT_VERSION, SUPPORTED};
 use ottla_metadata::image::{Endpoint, FeatureRange, Voter};
@@ -204,17 +204,17 @@ pub(super) fn own_key(options: &Options) -> ReplicaKey {
 
 /// Returns the election settings of this node.
 pub(super) fn settings(options: &Options) -> Settings {
-    let ms = |key: &str| i64::from(options.config.i32(key));
+    let ms = |key: Key<i32>| i64::from(options.config.get(key));
     Settings {
         me: own_voter(options),
         listener: listener(options),
-        election_timeout_ms: ms("controller.quorum.election.timeout.ms"),
-        election_backoff_max_ms: ms("controller.quorum.election.backoff.max.ms"),
-        fetch_timeout_ms: ms("controller.quorum.fetch.timeout.ms"),
-        request_timeout_ms: ms("controller.quorum.request.timeout.ms"),
-        retry_backoff_ms: ms("controller.quorum.retry.backoff.ms"),
-        auto_join: options.config.bool("controller.quorum.auto.join.enable"),
-        first_election_requires_all: options.config.bool("ottla.first.election.requires.all.voters"),
+        election_timeout_ms: ms(keys::CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS),
+        election_backoff_max_ms: ms(keys::CONTROLLER_QUORUM_ELECTION_BACKOFF_MAX_MS),
+        fetch_timeout_ms: ms(keys::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS),
+        request_timeout_ms: ms(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS),
+        retry_backoff_ms: ms(keys::CONTROLLER_QUORUM_RETRY_BACKOFF_MS),
+        auto_join: options.config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE),
+        first_election_requires_all: options.config.get(keys::OTTLA_FIRST_ELECTION_REQUIRES_ALL_VOTERS),
         seed: options.seed,
     }
 }

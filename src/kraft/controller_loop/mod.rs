@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use ottla_base::{Clock, ErrorCode, Uuid};
-use ottla_config::{Address, BrokerConfig, SettingError, Settings as _};
+use ottla_config::{Address, BrokerConfig, SettingError, Settings as _, keys};
 use ottla_metadata::image::{Endpoint, Voter};
 use ottla_metadata::raft::{LeaderAnnouncement, PartitionResponse, ReplicaKey, VoteRequest};
 use ottla_metadata::{Controller, Image, Outcome, Problem, Record};
@@ -364,9 +364,9 @@ impl ControllerLoop {
         let (command_sender, commands) = mpsc::channel(QUEUED_MAX);
         let (event_sender, events) = mpsc::channel(QUEUED_MAX);
         let config = &options.config;
-        let is_known = config.is_broker || config.string("inter.broker.listener.name").is_some();
+        let is_known = config.is_broker || config.get(keys::INTER_BROKER_LISTENER_NAME).is_some();
         let inter_broker_listener = is_known.then(|| config.listeners.inter_broker.as_str().into());
-        let fences_early = config.bool("ottla.broker.early.fencing.enable");
+        let fences_early = config.get(keys::OTTLA_BROKER_EARLY_FENCING_ENABLE);
         let (runtime, own_id) = (options.runtime.clone(), options.config.node_id);
         let member = QuorumMember::open(options, event_sender.clone())?;
         let handle = ControllerHandle {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{Address, Settings as _};
+use ottla_config::{Address, Settings as _, keys};
 use ottla_metadata::features::KRAFT_VERSION;
 use ottla_metadata::raft::{Call, ReplicaKey, Response};
 use ottla_peers::Peer;
@@ -88,7 +88,7 @@ impl VoterConnections {
 
 /// Request timeout.
 pub(super) fn limit(options: &Options) -> Duration {
-    let limit_ms = options.config.i32("controller.quorum.request.timeout.ms");
+    let limit_ms = options.config.get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
     Duration::from_millis(u64::try_from(limit_ms).unwrap_or(0))
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ottla_base::ids::METADATA_TOPIC_ID;
 use ottla_base::retry::is_transient;
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
-use ottla_config::{BrokerConfig, Settings as _};
+use ottla_config::{BrokerConfig, Settings as _, keys};
 use ottla_peers::fetch::{Fetch, From};
 use ottla_peers::fetch_snapshot::{FetchSnapshot, SnapshotPiece};
 use ottla_peers::{Peer, PeerError};
@@ -96,14 +96,14 @@ impl MetadataFetcher {
             replica_epoch: -1,
             max_wait_ms,
             min_bytes: 0,
-            max_bytes: self.config.i32("controller.quorum.fetch.max.bytes"),
+            max_bytes: self.config.get(keys::CONTROLLER_QUORUM_FETCH_MAX_BYTES),
             partitions: vec![from],
         }
     }
 
     /// Returns the timeout of one request.
     pub fn limit(&self) -> Duration {
-        let request_timeout_ms = self.config.i32("controller.quorum.request.timeout.ms");
+        let request_timeout_ms = self.config.get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
         let limit_ms = u64::try_from(request_timeout_ms.saturating_add(WAIT_MS)).unwrap_or(0);
         Duration::from_millis(limit_ms)
     }
@@ -149,7 +149,7 @@ impl MetadataFetcher {
             end_offset: id.end_offset,
             epoch: id.epoch,
             position,
-            max_bytes: self.config.i32("controller.quorum.fetch.snapshot.max.bytes"),
+            max_bytes: self.config.get(keys::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES),
         };
         match peer.fetch_snapshot(&request, self.limit()).await? {
             Ok(piece) if piece.position == position && !piece.bytes.is_empty() => Ok(piece),

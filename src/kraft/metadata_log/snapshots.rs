@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
-use ottla_config::{BrokerConfig, Settings as _};
+use ottla_config::{BrokerConfig, Settings as _, keys};
 use ottla_metadata::{Image, Replay};
 use tracing::{info, warn};
 
@@ -37,14 +37,14 @@ struct Limits {
 
 impl Snapshots {
     pub(crate) fn new(config: &BrokerConfig, dir: &Path, loaded: &Loaded, now_ms: i64) -> Self {
-        let bytes_between = config.i64("metadata.log.max.record.bytes.between.snapshots");
+        let bytes_between = config.get(keys::METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS);
         Self {
             dir: dir.to_owned(),
             limits: Limits {
                 bytes_between: u64::try_from(bytes_between).unwrap_or(u64::MAX),
-                interval_ms: config.i64("metadata.log.max.snapshot.interval.ms"),
-                retention_bytes: config.i64("metadata.max.retention.bytes"),
-                retention_ms: config.i64("metadata.max.retention.ms"),
+                interval_ms: config.get(keys::METADATA_LOG_MAX_SNAPSHOT_INTERVAL_MS),
+                retention_bytes: config.get(keys::METADATA_MAX_RETENTION_BYTES),
+                retention_ms: config.get(keys::METADATA_MAX_RETENTION_MS),
             },
             bytes_since: loaded.bytes_since_snapshot,
             last_ms: now_ms,

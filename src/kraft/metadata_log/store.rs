@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_base::FileSlice;
-use ottla_config::{BrokerConfig, Settings as _};
+use ottla_config::{BrokerConfig, Settings as _, keys};
 use ottla_metadata::image::{ImageError, Voter as ImageVoter};
 use ottla_metadata::{Image, MetadataVersion, Record, RecordError, Replay};
 use ottla_storage::batch::control::{ControlRecord, Voter, control_batch};
@@ -110,8 +110,8 @@ impl From<BatchError> for MetadataLogError {
 /// replaced them.
 pub fn log_config(config: &BrokerConfig) -> LogConfig {
     LogConfig {
-        segment_bytes: config.i32("metadata.log.segment.bytes"),
-        segment_ms: config.i64("metadata.log.segment.ms"),
+        segment_bytes: config.get(keys::METADATA_LOG_SEGMENT_BYTES),
+        segment_ms: config.get(keys::METADATA_LOG_SEGMENT_MS),
         retention_ms: -1,
         retention_bytes: -1,
         cleanup_delete: false,

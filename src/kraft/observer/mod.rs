@@ -20,7 +20,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ottla_base::{Clock, Uuid};
-use ottla_config::{Address, BrokerConfig, Settings as _};
+use ottla_config::{Address, BrokerConfig, Settings as _, keys};
 use ottla_metadata::{Delta, Image};
 use ottla_peers::active_controller::Leader;
 use ottla_peers::failure_log::FailureLog;
@@ -139,7 +139,7 @@ impl Observer {
         let limit_ms = follower
             .fetcher
             .config
-            .i32("initial.broker.registration.timeout.ms");
+            .get(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
         let limit = Duration::from_millis(u64::try_from(limit_ms).unwrap_or(0));
         runtime.block_on(follower.catch_up(limit))
     }

@@ -1,7 +1,7 @@
 //! Broker lifecycle: heartbeats, fencing, controlled shutdown, and their effects on partitions.
 
 use ottla_base::{ErrorCode, Uuid};
-use ottla_config::Settings as _;
+use ottla_config::{Settings as _, keys};
 
 use super::{Controller, Draft, Outcome, Problem};
 use crate::image::{Broker, Image, Partition, Topic};
@@ -132,7 +132,7 @@ impl Controller {
     /// The broker of this process is fenced too: it may need minutes to recover its logs, and other brokers can lead
     /// its partitions meanwhile. If it is the only broker, it is not fenced, because no other broker could take over.
     pub fn fence_stale(&mut self, image: &Image, now_ms: i64) -> Result<Outcome<Option<i32>>, Problem> {
-        let timeout_ms = self.config.i32("broker.session.timeout.ms").into();
+        let timeout_ms = self.config.get(keys::BROKER_SESSION_TIMEOUT_MS).into();
         let spared = self.local_broker().filter(|_| image.brokers.len() == 1);
         let stale = image.brokers.values().find(|broker| {
             let session = self.sessions.get(&broker.id);

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use ottla_base::ErrorCode;
-use ottla_config::Settings as _;
+use ottla_config::{Settings as _, keys};
 
 use super::configs::{MIN_ISR, config_record};
 use super::{Controller, Outcome, Problem};
@@ -77,7 +77,7 @@ impl Controller {
             .map(|(broker, _)| config_record(broker, MIN_ISR.into(), None))
             .collect();
         if image.configs.value(&cluster, MIN_ISR).is_none() {
-            let value = self.config.i32(MIN_ISR).to_string();
+            let value = self.config.get(keys::MIN_INSYNC_REPLICAS).to_string();
             records.push(config_record(&cluster, MIN_ISR.into(), Some(value)));
         }
         records

@@ -36,7 +36,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_base::ErrorCode;
-use ottla_config::{BrokerConfig, EffectiveConfig, Settings as _};
+use ottla_config::{BrokerConfig, EffectiveConfig, Settings as _, keys};
 
 pub use alter_partition::{AlterPartition, AlterPartitionResult, IsrMember};
 pub use brokers::{Heartbeat, HeartbeatReply};
@@ -187,8 +187,8 @@ impl Rules {
     fn of(&self, image: &Image, topic: &Topic) -> TopicRules {
         let settings = self.0.topic(pairs(image, &ConfigResource::topic(&*topic.name)));
         TopicRules {
-            min_isr: usize::try_from(settings.i32("min.insync.replicas")).unwrap_or(1),
-            allows_unclean_election: settings.bool("unclean.leader.election.enable"),
+            min_isr: usize::try_from(settings.get(keys::topic::MIN_INSYNC_REPLICAS)).unwrap_or(1),
+            allows_unclean_election: settings.get(keys::topic::UNCLEAN_LEADER_ELECTION_ENABLE),
         }
     }
 }

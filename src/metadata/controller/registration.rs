@@ -1,7 +1,7 @@
 //! Registers and unregisters brokers.
 
 use ottla_base::{ErrorCode, Uuid};
-use ottla_config::Settings as _;
+use ottla_config::{Settings as _, keys};
 
 use super::{Controller, Outcome, Problem, brokers::Session};
 use crate::features::METADATA_VERSION;
@@ -108,7 +108,7 @@ impl Controller {
         let Some(broker) = existing.filter(|b| b.incarnation_id != request.incarnation_id) else {
             return Ok(());
         };
-        let timeout_ms = self.config.i32("broker.session.timeout.ms").into();
+        let timeout_ms = self.config.get(keys::BROKER_SESSION_TIMEOUT_MS).into();
         // If the broker runs in this process, the process that registered before has ended, because this one holds the
         // lock of the log directories. The new registration therefore does not wait for the old session to expire.
         let is_own = Some(broker.id) == self.local_broker();

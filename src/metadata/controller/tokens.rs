@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 use ottla_base::ids::uuid_to_string;
-use ottla_config::Settings as _;
+use ottla_config::{Settings as _, keys};
 
 use super::{Controller, Outcome, Problem};
 use crate::image::Image;
@@ -41,7 +41,7 @@ impl Controller {
         now_ms: i64,
     ) -> Result<Outcome<DelegationTokenRecord>, Problem> {
         check_version(image)?;
-        let longest_ms = self.config.i64("delegation.token.max.lifetime.ms");
+        let longest_ms = self.config.get(keys::DELEGATION_TOKEN_MAX_LIFETIME_MS);
         let max_timestamp = now_ms.saturating_add(shorter(longest_ms, request.lifetime_ms));
         let token = DelegationTokenRecord {
             owner: request.owner,
@@ -112,7 +112,7 @@ impl Controller {
     }
 
     fn token_period_ms(&self) -> i64 {
-        self.config.i64("delegation.token.expiry.time.ms")
+        self.config.get(keys::DELEGATION_TOKEN_EXPIRY_TIME_MS)
     }
 }
 

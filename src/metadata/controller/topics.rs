@@ -6,7 +6,7 @@ use ottla_base::ids::METADATA_TOPIC;
 use ottla_base::limits::PARTITIONS_PER_REQUEST_MAX;
 use ottla_base::{ErrorCode, Uuid, topic_name};
 use ottla_config::alter::validate_topic;
-use ottla_config::{EffectiveConfig, Settings as _};
+use ottla_config::{EffectiveConfig, Settings as _, keys};
 
 use super::{Controller, Draft, Outcome, Permit, Problem, placement};
 use crate::image::topics::NO_LEADER;
@@ -158,7 +158,7 @@ impl Controller {
             ));
         }
         let replication_factor = match topic.replication_factor {
-            -1 => defaults.i32("default.replication.factor"),
+            -1 => defaults.get(keys::DEFAULT_REPLICATION_FACTOR),
             requested => requested.into(),
         };
         let count = requested_partitions(topic, defaults);
@@ -359,7 +359,7 @@ fn push_configs(draft: &mut Draft, topic: &CreateTopic) -> Result<(), Problem> {
 /// without partitions also takes time to process.
 fn requested_partitions(topic: &CreateTopic, defaults: &EffectiveConfig) -> usize {
     let requested = match (topic.assignments.len(), topic.partitions) {
-        (0, -1) => usize::try_from(defaults.i32("num.partitions")).unwrap_or(0),
+        (0, -1) => usize::try_from(defaults.get(keys::NUM_PARTITIONS)).unwrap_or(0),
         (0, partitions) => usize::try_from(partitions).unwrap_or(0),
         (assigned, _) => assigned,
     };

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ottla_base::{ErrorCode, TopicIdPartition, TopicPartition};
-use ottla_config::{EffectiveConfig, Settings};
+use ottla_config::{EffectiveConfig, Settings, keys};
 use ottla_metadata::controller::{AlterPartition, AlterPartitionResult};
 use ottla_metadata::image::Endpoint;
 use ottla_peers::PeerError;
@@ -158,15 +158,15 @@ struct FetchSettings {
 
 impl FetchSettings {
     fn of(config: &EffectiveConfig) -> Self {
-        let backoff_ms = config.i32("replica.fetch.backoff.ms");
-        let answer_wait_max_ms = config.i32("replica.socket.timeout.ms");
+        let backoff_ms = config.get(keys::REPLICA_FETCH_BACKOFF_MS);
+        let answer_wait_max_ms = config.get(keys::REPLICA_SOCKET_TIMEOUT_MS);
         Self {
             listener: config.node().listeners.inter_broker.clone(),
-            fetchers: config.i32("num.replica.fetchers"),
-            max_wait_ms: config.i32("replica.fetch.wait.max.ms"),
-            min_bytes: config.i32("replica.fetch.min.bytes"),
-            max_bytes: config.i32("replica.fetch.response.max.bytes"),
-            partition_max_bytes: config.i32("replica.fetch.max.bytes"),
+            fetchers: config.get(keys::NUM_REPLICA_FETCHERS),
+            max_wait_ms: config.get(keys::REPLICA_FETCH_WAIT_MAX_MS),
+            min_bytes: config.get(keys::REPLICA_FETCH_MIN_BYTES),
+            max_bytes: config.get(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES),
+            partition_max_bytes: config.get(keys::REPLICA_FETCH_MAX_BYTES),
             backoff: Duration::from_millis(u64::try_from(backoff_ms).unwrap_or(0)),
             answer_wait_max: Duration::from_millis(u64::try_from(answer_wait_max_ms).unwrap_or(0)),
         }

@@ -1,6 +1,6 @@
 //! Share group settings that the partition leaders need.
 
-use ottla_config::{EffectiveConfig, Settings, ShareOffsetReset};
+use ottla_config::{EffectiveConfig, Key, Settings, ShareOffsetReset, keys};
 use ottla_metadata::Image;
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::{ConfigKind, ConfigResource};
@@ -32,40 +32,38 @@ impl ShareSettings {
             .configs
             .get(&ConfigResource::new(ConfigKind::Group, group_id));
         let group = broker.group(own.iter().map(|(key, value)| (key.as_str(), value.as_str())));
-        let bounded = |key: &str, least: &str, most: &str| {
-            if own.contains_key(key) {
-                group.i32(key).max(broker.i32(least)).min(broker.i32(most))
+        let bounded = |key: Key<i32, keys::Group>, least: Key<i32>, most: Key<i32>| {
+            if own.contains_key(key.name()) {
+                group.get(key).max(broker.get(least)).min(broker.get(most))
             } else {
-                group.i32(key)
+                group.get(key)
             }
         };
         let record_locks_max = bounded(
-            "share.partition.max.record.locks",
-            "group.share.min.partition.max.record.locks",
-            "group.share.max.partition.max.record.locks",
+            keys::group::SHARE_PARTITION_MAX_RECORD_LOCKS,
+            keys::GROUP_SHARE_MIN_PARTITION_MAX_RECORD_LOCKS,
+            keys::GROUP_SHARE_MAX_PARTITION_MAX_RECORD_LOCKS,
         );
         let delivery_count_max = bounded(
-            "share.delivery.count.limit",
-            "group.share.min.delivery.count.limit",
-            "group.share.max.delivery.count.limit",
+            keys::group::SHARE_DELIVERY_COUNT_LIMIT,
+            keys::GROUP_SHARE_MIN_DELIVERY_COUNT_LIMIT,
+            keys::GROUP_SHARE_MAX_DELIVERY_COUNT_LIMIT,
         );
         let lock_duration_ms = bounded(
-            "share.record.lock.duration.ms",
-            "group.share.min.record.lock.duration.ms",
-            "group.share.max.record.lock.duration.ms",
+            keys::group::SHARE_RECORD_LOCK_DURATION_MS,
+            keys::GROUP_SHARE_MIN_RECORD_LOCK_DURATION_MS,
+            keys::GROUP_SHARE_MAX_RECORD_LOCK_DURATION_MS,
         );
-        let offset_reset = group.string("share.auto.offset.reset");
-        let queue = group.string("errors.deadletterqueue.topic.name");
+        let offset_reset = group.get(keys::group::SHARE_AUTO_OFFSET_RESET);
+        let queue = group.get(keys::group::ERRORS_DEADLETTERQUEUE_TOPIC_NAME);
         Self {
             record_locks_max: record_locks_max.into(),
             delivery_count_max: i16::try_from(delivery_count_max).unwrap_or(i16::MAX),
             lock_duration_ms,
-            may_renew: group.bool("share.renew.acknowledge.enable"),
-            reads_committed: group.string("share.isolation.level").as_deref() == Some("read_committed"),
-            offset_reset: offset_reset
-                .and_then(|text| ShareOffsetReset::parse(&text))
-                .unwrap_or(ShareOffsetReset::Latest),
-            has_dead_letter_queue: queue.is_some_and(|name| !name.is_empty())
+            may_renew: group.get(keys::group::SHARE_RENEW_ACKNOWLEDGE_ENABLE),
+            reads_committed: group.get(keys::group::SHARE_ISOLATION_LEVEL) == "read_committed",
+            offset_reset: ShareOffsetReset::parse(&offset_reset).unwrap_or(ShareOffsetReset::Latest),
+            has_dead_letter_queue: !queue.is_empty()
                 && image.features.level(SHARE_VERSION) >= DEAD_LETTER_QUEUES_FROM,
         }
     }

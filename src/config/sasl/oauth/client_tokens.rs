@@ -8,11 +8,12 @@ use crate::broker::BrokerConfig;
 use crate::classes;
 use crate::error::SettingError;
 use crate::jaas::Options;
+use crate::keys::{self, Key};
 use crate::listeners::Listener;
 use crate::sasl::{Reader, SaslMechanism};
 
-const HANDLER: &str = "sasl.login.callback.handler.class";
-const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+const HANDLER: Key<Option<String>> = keys::SASL_LOGIN_CALLBACK_HANDLER_CLASS;
+const URL: Key<Option<String>> = keys::SASL_OAUTHBEARER_TOKEN_ENDPOINT_URL;
 
 #[derive(Clone, PartialEq)]
 pub struct OauthClientSettings {
@@ -56,7 +57,7 @@ pub(crate) fn own_tokens(
 
 impl Reader<'_> {
     fn own_tokens(&self) -> Result<OauthClientSettings, SettingError> {
-        let key = self.key(OAUTH, "sasl.jaas.config");
+        let key = self.key(OAUTH, keys::SASL_JAAS_CONFIG);
         let options = self
             .config
             .login_module(self.listener, SaslMechanism::OAuthBearer)?;
@@ -95,14 +96,14 @@ impl Reader<'_> {
             "ClientCredentialsJwtRetriever",
             "FileJwtRetriever",
         ];
-        self.check_class("sasl.oauthbearer.jwt.retriever.class", &retrievers)?;
+        self.check_class(keys::SASL_OAUTHBEARER_JWT_RETRIEVER_CLASS, &retrievers)?;
         for key in [
-            "sasl.oauthbearer.assertion.file",
-            "sasl.oauthbearer.assertion.claim.iss",
+            keys::SASL_OAUTHBEARER_ASSERTION_FILE,
+            keys::SASL_OAUTHBEARER_ASSERTION_CLAIM_ISS,
         ] {
             if self.text(key).is_some() {
                 let why = "client assertions are not supported; use a client secret or a file";
-                return Err(SettingError::new(self.value(OAUTH, key).0, why));
+                return Err(SettingError::new(self.source_key(OAUTH, key), why));
             }
         }
         let location = match self.key_location(URL, Some(options))? {
@@ -111,19 +112,20 @@ impl Reader<'_> {
         };
         // Kafka 4.1 added configuration keys for these settings. The login module options that they replace are still
         // supported.
-        let either =
-            |key: &str, option: &str| self.text(key).or_else(|| options.get(option).map(str::to_owned));
-        let needed = |key: &str, option: &str| {
+        let either = |key: Key<Option<String>>, option: &str| {
+            self.text(key).or_else(|| options.get(option).map(str::to_owned))
+        };
+        let needed = |key: Key<Option<String>>, option: &str| {
             let missing =
                 || SettingError::new(key, "required to obtain a token for connections to other nodes");
             either(key, option).ok_or_else(missing)
         };
-        let secret = "sasl.oauthbearer.client.credentials.client.secret";
+        let secret = keys::SASL_OAUTHBEARER_CLIENT_CREDENTIALS_CLIENT_SECRET;
         Ok(TokenSource::Endpoint {
             location,
-            client_id: needed("sasl.oauthbearer.client.credentials.client.id", "clientId")?,
+            client_id: needed(keys::SASL_OAUTHBEARER_CLIENT_CREDENTIALS_CLIENT_ID, "clientId")?,
             client_secret: needed(secret, "clientSecret")?,
-            scope: either("sasl.oauthbearer.scope", "scope"),
+            scope: either(keys::SASL_OAUTHBEARER_SCOPE, "scope"),
         })
     }
 }
