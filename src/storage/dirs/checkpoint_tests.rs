@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use super::tests::{append, format, load};
 use super::*;
+use crate::batch::{BatchBuilder, BatchOptions, ValidBatch};
 use crate::checkpoints::{CLEANER, HIGH_WATERMARK, LOG_START, RECOVERY_POINT, read_offsets};
 use crate::disk::{DiskOp, Faults};
+use crate::{AppendError, AppendOrigin};
 
 const FILES: [&str; 4] = [RECOVERY_POINT, HIGH_WATERMARK, CLEANER, LOG_START];
 
@@ -124,6 +126,31 @@ fn appends_fail_until_the_checkpoints_are_lowered() {
     node.disk.is_full.store(false, Ordering::SeqCst);
     append(&log, 20);
     assert_eq!(node.durable(), [5, 6, 6, 4].map(Some));
+}
+
+#[test]
+fn a_failed_checkpoint_does_not_reorder_the_batches_of_a_new_producer() {
+    let node = Node::new();
+    let dirs = node.start();
+    let log = checkpointed(&dirs, 0);
+    log.truncate_to(6).unwrap();
+    let produce = |base_sequence| {
+        let mut builder = BatchBuilder::new(BatchOptions {
+            producer_id: 7,
+            producer_epoch: 0,
+            base_sequence,
+            ..BatchOptions::default()
+        });
+        builder.append(0, None, Some(b"x"), &[]);
+        let batch = ValidBatch::trusted(&builder.build()).unwrap();
+        log.append_as_leader(batch, 0, AppendOrigin::Client, 0)
+    };
+    node.disk.is_full.store(true, Ordering::SeqCst);
+    assert!(matches!(produce(0), Err(AppendError::Storage(_))));
+    node.disk.is_full.store(false, Ordering::SeqCst);
+    assert!(matches!(produce(1), Err(AppendError::AfterFailedWrite)));
+    assert_eq!(produce(0).unwrap().first_offset, 6);
+    assert_eq!(produce(1).unwrap().first_offset, 7);
 }
 
 #[test]

@@ -102,7 +102,7 @@ impl Log {
         }
         let marker = marker_of(&batch)?;
         let mut writer = self.lock_writer();
-        self.prepare_append(&writer)?;
+        self.prepare_append(&mut writer, now_ms)?;
         let checked = self.check_producer(&writer, &config, &batch.header, marker, origin);
         if follows_failed_write(&writer, &batch.header, &checked, now_ms) {
             return Err(AppendError::AfterFailedWrite);
@@ -144,7 +144,7 @@ impl Log {
         }
         let config = self.config.load();
         let mut writer = self.lock_writer();
-        self.prepare_append(&writer)?;
+        self.prepare_append(&mut writer, now_ms)?;
         // Later batches were written by a leader with a later epoch than the one that this follower knows. The follower
         // must learn about that epoch first (KAFKA-20130).
         let is_known = |header: &&BatchHeader| header.leader_epoch <= leader_epoch;
@@ -304,12 +304,13 @@ impl Log {
     }
 
     #[inline]
-    fn prepare_append(&self, writer: &Writer) -> Result<(), AppendError> {
+    fn prepare_append(&self, writer: &mut Writer, now_ms: i64) -> Result<(), AppendError> {
         if self.is_closed() {
             return Err(AppendError::Closed);
         }
         if self.has_outdated_checkpoints() {
-            self.lower_checkpoints(writer)?;
+            self.lower_checkpoints(writer)
+                .inspect_err(|_| writer.write_failed_ms = Some(now_ms))?;
         }
         Ok(self.disk().check()?)
     }
