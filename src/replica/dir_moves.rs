@@ -145,10 +145,23 @@ impl Move {
     /// Copies the log and replaces the original. Returns false if the move was cancelled. Blocks until finished.
     pub fn run(&self) -> Result<bool, ReplicaError> {
         let outcome = self.copy();
-        if outcome.is_err() {
-            self.delete_copy();
+        match outcome {
+            Ok(true) => self.checkpoint(),
+            Ok(false) => {}
+            Err(_) => self.delete_copy(),
         }
         outcome
+    }
+
+    /// Checkpoints the high watermark and the recovery point in the new directory. Missing entries are safe, so this runs
+    /// after appends have resumed.
+    fn checkpoint(&self) {
+        let dirs = &self.manager.dirs;
+        if let Some(dir) = dirs.dir(self.dir_id())
+            && let Err(error) = dirs.checkpoint(dir)
+        {
+            tracing::error!(partition = %self.partition.name(), %error, "failed to write the checkpoints after a replica move");
+        }
     }
 
     /// Deletes the partial copy after a failure. Otherwise it would waste disk space, and the next attempt would
@@ -401,6 +414,28 @@ mod tests {
         let log = node.partition(0).log();
         assert_eq!((log.dir_id(), log.log_end_offset()), (node.dirs[1], 10));
         assert!(node.manager.resume_moves().is_empty());
+    }
+
+    #[test]
+    fn a_moved_log_keeps_its_offsets_after_a_crash() {
+        let mut node = TestNode::new(2);
+        let mut led = partition(&[NODE_ID, 2], &[NODE_ID]);
+        led.directories = vec![node.dirs[0], node.dirs[0]];
+        node.create_topic("t", TOPIC_ID, vec![led]);
+        let led = node.partition(0);
+        led.append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0)
+            .unwrap();
+        led.delete_records_before(5).unwrap();
+        let begun = node.manager.start_move(led.name(), node.dirs[1]);
+        assert!(begun.unwrap().unwrap().run().unwrap());
+        // A follower does not raise its high watermark at startup.
+        node.lead_by(2);
+        node.restart(node.image.clone());
+        let log = node.partition(0).log();
+        assert_eq!(
+            (log.dir_id(), log.log_start_offset(), log.high_watermark()),
+            (node.dirs[1], 5, 10)
+        );
     }
 
     #[test]

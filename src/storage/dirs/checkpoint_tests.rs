@@ -18,6 +18,8 @@ struct SimulatedDisk {
     durable: Mutex<HashMap<PathBuf, [Option<i64>; 4]>>,
     checkpoint_writes: AtomicUsize,
     is_full: AtomicBool,
+    /// Fails the rename that completes a move.
+    interrupts_moves: AtomicBool,
     operations: Mutex<Vec<(DiskOp, PathBuf)>>,
 }
 
@@ -27,6 +29,10 @@ impl Faults for SimulatedDisk {
         if op == DiskOp::SyncDir {
             let entry = |name| read_offsets(&path.join(name)).unwrap().remove(&partition(0));
             self.durable.lock().insert(path.to_owned(), FILES.map(entry));
+        }
+        let is_promotion = op == DiskOp::Rename && file_name(path).ends_with("-future");
+        if is_promotion && self.interrupts_moves.load(Ordering::SeqCst) {
+            return Err(io::ErrorKind::StorageFull.into());
         }
         if op == DiskOp::Write && file_name(path).ends_with("offset-checkpoint.tmp") {
             if self.is_full.load(Ordering::SeqCst) {
@@ -173,6 +179,29 @@ fn a_log_that_moves_back_does_not_use_its_old_entries() {
     dirs.promote_future(&moved, &log, 0).unwrap();
     dirs.create_future(&moved, dirs.dirs()[0].id(), 0).unwrap();
     assert_eq!(node.durable(), [None; 4]);
+}
+
+#[test]
+fn a_moved_log_keeps_its_log_start_offset_after_a_crash() {
+    for is_interrupted in [false, true] {
+        let node = Node::new();
+        let dirs = node.start();
+        let log = checkpointed(&dirs, 0);
+        let target = dirs.dirs()[1].id();
+        let future = dirs.create_future(&log, target, 0).unwrap();
+        append(&future, 10);
+        future.delete_records_before(4).unwrap();
+        node.disk.interrupts_moves.store(is_interrupted, Ordering::SeqCst);
+        assert_eq!(dirs.promote_future(&future, &log, 0).is_err(), is_interrupted);
+        if is_interrupted {
+            // A periodic checkpoint must not remove the entry.
+            dirs.checkpoint(&dirs.dirs()[1]).unwrap();
+        }
+        drop((log, future, dirs));
+        node.disk.interrupts_moves.store(false, Ordering::SeqCst);
+        let moved = node.start().get(&partition(0)).unwrap();
+        assert_eq!((moved.dir_id(), moved.log_start_offset()), (target, 4));
+    }
 }
 
 #[test]

@@ -46,9 +46,12 @@ impl CheckpointFile {
     }
 
     fn write(&mut self, dir: &LogDir, logs: &Logs) -> Result<()> {
+        // A promoted log is added to `logs` before it leaves `promoting`, so reading in this order cannot miss it.
+        let promoting: Vec<_> = dir.promoting.lock().values().cloned().collect();
         let offsets: Offsets = logs
             .read()
             .values()
+            .chain(&promoting)
             .filter(|log| log.dir_id() == dir.id())
             .filter_map(|log| Some((log.topic_partition().clone(), (self.offset_of)(log)?)))
             .collect();

@@ -1,10 +1,11 @@
 //! A log directory.
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 
-use ottla_base::Uuid;
+use ottla_base::{TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use super::checkpointing::CheckpointFile;
@@ -13,6 +14,7 @@ use super::lock::DirLock;
 use super::meta_properties::{ClusterIdentity, MetaProperties, new_directory_id};
 use crate::disk::Disk;
 use crate::error::{Result, StorageError};
+use crate::log::Log;
 
 pub struct LogDir {
     id: Uuid,
@@ -26,6 +28,8 @@ pub struct LogDir {
     pub(super) cordoned: AtomicBool,
     lock: Mutex<Option<DirLock>>,
     pub(super) checkpoints: Mutex<[CheckpointFile; 4]>,
+    /// Complete future logs that are about to replace their originals. They already have checkpoint entries.
+    pub(super) promoting: Mutex<HashMap<TopicPartition, Arc<Log>>>,
     /// Number of logs in the directory. New logs are created in the directory with the fewest.
     pub(super) log_count: AtomicIsize,
 }
@@ -66,6 +70,7 @@ impl LogDir {
             cordoned: AtomicBool::new(false),
             lock: Mutex::new(None),
             checkpoints: Mutex::new(CheckpointFile::all()),
+            promoting: Mutex::default(),
             log_count: AtomicIsize::new(0),
         }
     }

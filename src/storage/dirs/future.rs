@@ -2,7 +2,8 @@
 //!
 //! The next start would fail if two directories contained the partition under its plain name. The old log is therefore
 //! renamed before the copy, and for a moment neither has the plain name. A file in the copy marks it as complete, so
-//! that the next start can finish an interrupted replacement.
+//! that the next start can finish an interrupted replacement. The log start offset of the copy is checkpointed before that
+//! file is written, so that a crash does not restore records that DeleteRecords has removed.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -36,15 +37,14 @@ impl LogDirs {
 
     /// Creates an empty log in the directory `dir` for a copy of `source`.
     pub fn create_future(&self, source: &Log, dir: Uuid, now_ms: i64) -> Result<Arc<Log>> {
-        let unknown = || StorageError::Directory(format!("there is no log directory {dir}"));
-        let dir = Arc::clone(self.dir(dir).ok_or_else(unknown)?);
+        let dir = self.target_dir(dir)?;
         dir.disk().check()?;
         let partition = source.topic_partition();
-        self.remove_old_checkpoints(partition, &dir)?;
+        self.remove_old_checkpoints(partition, dir)?;
         let path = dir
             .path()
             .join(suffixed_dir_name(partition, Uuid::new_v4(), "future"));
-        make_durable_dir(&dir, &path, source.topic_id())?;
+        make_durable_dir(dir, &path, source.topic_id())?;
         let partition_dir = PartitionDir::new(Arc::clone(dir.disk()), path);
         let identity = LogIdentity {
             topic_partition: partition.clone(),
@@ -64,9 +64,19 @@ impl LogDirs {
         Ok(future)
     }
 
+    fn target_dir(&self, id: Uuid) -> Result<&Arc<LogDir>> {
+        self.dir(id)
+            .ok_or_else(|| StorageError::Directory(format!("there is no log directory {id}")))
+    }
+
     /// Cancels a move and deletes the copy.
     pub fn cancel_future(&self, future: &Arc<Log>, now_ms: i64) -> Result<()> {
-        self.futures.write().remove(future.topic_partition());
+        let partition = future.topic_partition();
+        self.futures.write().remove(partition);
+        self.target_dir(future.dir_id())?
+            .promoting
+            .lock()
+            .remove(partition);
         self.discard(future, now_ms)
     }
 
@@ -75,6 +85,9 @@ impl LogDirs {
     pub fn promote_future(&self, future: &Arc<Log>, current: &Arc<Log>, now_ms: i64) -> Result<()> {
         let partition = future.topic_partition();
         future.flush()?;
+        let dir = self.target_dir(future.dir_id())?;
+        dir.promoting.lock().insert(partition.clone(), Arc::clone(future));
+        self.checkpoint_log_starts(dir)?;
         let disk = &future.partition_dir().disk;
         disk.replace(&future.path().join(WHOLE), b"whole\n")?;
         self.discard(current, now_ms)?;
@@ -87,6 +100,7 @@ impl LogDirs {
         disk.remove(&to.join(WHOLE))?;
         self.futures.write().remove(partition);
         self.register_log(future);
+        dir.promoting.lock().remove(partition);
         Ok(())
     }
 
