@@ -27,6 +27,12 @@ pub fn critical_blocking<T>(name: &'static str, work: impl FnOnce() -> T) -> imp
     move || catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| fail(name, panic))
 }
 
+/// Like [`critical`], for a thread that does not belong to the node's `runtime`.
+pub fn critical_thread(name: &'static str, runtime: &Handle, work: impl FnOnce()) {
+    let _runtime = runtime.enter();
+    critical_blocking(name, work)();
+}
+
 /// Resolves when a critical task on the current runtime has panicked.
 pub async fn failed() {
     let runtime = Handle::current().id();
@@ -72,5 +78,14 @@ mod tests {
             .block_on(second.spawn_blocking(critical_blocking("test", bug)))
             .unwrap_err();
         assert!(has_failed(&second));
+    }
+
+    #[test]
+    fn the_panic_of_a_critical_thread_fails_its_node() {
+        let runtime = Builder::new_current_thread().build().unwrap();
+        let handle = runtime.handle().clone();
+        let thread = std::thread::spawn(move || critical_thread("test", &handle, bug));
+        assert!(thread.join().is_err());
+        assert!(has_failed(&runtime));
     }
 }

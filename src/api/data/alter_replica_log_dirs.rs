@@ -14,6 +14,7 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_replica::dir_moves::{Move, MoveError};
+use ottla_supervisor::critical_blocking;
 
 use crate::authorizer::Operation;
 use crate::{Ctx, Node, Reply};
@@ -98,7 +99,8 @@ fn start_move(ctx: &Ctx, name: &TopicPartition, dir: Uuid) -> Result<(), ErrorCo
 /// Resumes moves that a restart interrupted.
 pub async fn resume_moves(node: Arc<Node>) {
     let replicas = node.replicas.clone();
-    let begun = tokio::task::spawn_blocking(move || replicas.resume_moves()).await;
+    let begun =
+        tokio::task::spawn_blocking(critical_blocking("replica move", move || replicas.resume_moves())).await;
     for begun in begun.unwrap_or_default() {
         tokio::spawn(run_move(node.clone(), begun));
     }
@@ -107,11 +109,8 @@ pub async fn resume_moves(node: Arc<Node>) {
 async fn run_move(node: Arc<Node>, begun: Move) {
     let id = begun.partition().id();
     let (name, dir) = (begun.partition().name().clone(), begun.dir_id());
-    match tokio::task::spawn_blocking(move || begun.run()).await {
-        Ok(Ok(true)) => {}
-        Ok(Ok(false)) => return,
-        Ok(Err(error)) => return tracing::error!(partition = %name, %error, "replica move failed"),
-        Err(error) => return tracing::error!(partition = %name, %error, "replica move failed"),
+    if !copy_and_replace(begun).await {
+        return;
     }
     let broker_id = node.replicas.node_id();
     let assignment = node
@@ -119,5 +118,50 @@ async fn run_move(node: Arc<Node>, begun: Move) {
         .assign_replicas_to_dirs(broker_id, vec![(id, dir)]);
     if let Err(error) = assignment.await {
         tracing::warn!(partition = %name, error = error.name(), "failed to report replica directory to the controller");
+    }
+}
+
+/// Returns whether the copy has replaced the replica. A panic stops the node, because it may leave the partition with a closed
+/// log. The next start finishes or repeats the move.
+async fn copy_and_replace(begun: Move) -> bool {
+    let name = begun.partition().name().clone();
+    match tokio::task::spawn_blocking(critical_blocking("replica move", move || begun.run())).await {
+        Ok(Ok(is_moved)) => return is_moved,
+        Ok(Err(error)) => tracing::error!(partition = %name, %error, "replica move failed"),
+        Err(error) => tracing::error!(partition = %name, %error, "replica move failed"),
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use ottla_replica::test_node::{NODE_ID, TOPIC_ID, TestNode, partition};
+    use ottla_storage::disk::{Disk, DiskOp, Faults};
+
+    use super::*;
+
+    struct PanicInPromotion;
+
+    impl Faults for PanicInPromotion {
+        fn before(&self, op: DiskOp, path: &Path) -> std::io::Result<()> {
+            let is_promotion = op == DiskOp::Rename && path.to_string_lossy().ends_with("-future");
+            assert!(!is_promotion, "on purpose");
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_panic_in_a_move_stops_the_node() {
+        let mut node = TestNode::on(2, |path| Disk::with_faults(path, Arc::new(PanicInPromotion)));
+        let mut led = partition(&[NODE_ID], &[NODE_ID]);
+        led.directories = vec![node.dirs[0]];
+        node.create_topic("t", TOPIC_ID, vec![led]);
+        let begun = node.manager.start_move(node.partition(0).name(), node.dirs[1]);
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        runtime.block_on(async {
+            assert!(!copy_and_replace(begun.unwrap().unwrap()).await);
+            assert!(ottla_supervisor::failed().now_or_never().is_some());
+        });
     }
 }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ottla_supervisor::critical_thread;
 use tokio::runtime::Handle;
 
 use super::sync::thread::{self, Thread};
@@ -100,7 +101,10 @@ impl Watch {
         let watch = self.clone();
         let started = thread::Builder::new()
             .name("log-dir-watch".to_owned())
-            .spawn(move || watch.run());
+            .spawn(move || match &watch.runtime {
+                Some(runtime) => critical_thread("disk-stall watchdog", runtime, || watch.run()),
+                None => watch.run(),
+            });
         match started {
             Ok(started) => *thread = Some(started.thread().clone()),
             // The next thread that takes a slot tries again to start the watchdog.

@@ -40,7 +40,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_base::{TopicPartition, Uuid, poison};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::batch::ValidationRules;
 use crate::batch_iter::DamagedRange;
@@ -275,13 +275,20 @@ impl Log {
     /// Like [`Log::advance_last_stable_offset`]. Returns false if the lock is not available within `timeout`.
     pub fn try_advance_last_stable_offset(&self, timeout: Duration) -> bool {
         let writer = self.writer.try_lock_for(timeout);
-        writer.map(|mut writer| self.settle(&mut writer)).is_some()
+        writer
+            .map(|writer| self.settle(&mut self.offline_on_panic(writer)))
+            .is_some()
     }
 
-    /// Takes the append lock. After a panic under this lock, the files and the state in memory may disagree, so the
-    /// log directory goes offline and is recovered at the next start.
+    /// Takes the append lock.
     fn lock_writer(&self) -> impl DerefMut<Target = Writer> {
-        poison::on_panic(self.writer.lock(), move |_: &mut Writer| {
+        self.offline_on_panic(self.writer.lock())
+    }
+
+    /// After a panic under the append lock, the files and the state in memory may disagree, so the log directory goes
+    /// offline and is recovered at the next start.
+    fn offline_on_panic<'a>(&'a self, writer: MutexGuard<'a, Writer>) -> impl DerefMut<Target = Writer> {
+        poison::on_panic(writer, move |_: &mut Writer| {
             self.disk()
                 .go_offline(&StorageError::Directory("a write to a log panicked".to_owned()));
         })
