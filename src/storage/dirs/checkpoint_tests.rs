@@ -32,7 +32,7 @@ impl Faults for SimulatedDisk {
         }
         let is_promotion = op == DiskOp::Rename && file_name(path).ends_with("-future");
         if is_promotion && self.interrupts_moves.load(Ordering::SeqCst) {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::ErrorKind::NotFound.into());
         }
         if op == DiskOp::Write && file_name(path).ends_with("offset-checkpoint.tmp") {
             if self.is_full.load(Ordering::SeqCst) {
@@ -195,6 +195,7 @@ fn a_moved_log_keeps_its_log_start_offset_after_a_crash() {
         assert_eq!(dirs.promote_future(&future, &log, 0).is_err(), is_interrupted);
         if is_interrupted {
             // A periodic checkpoint must not remove the entry.
+            assert!(!dirs.dirs()[1].is_offline());
             dirs.checkpoint(&dirs.dirs()[1]).unwrap();
         }
         drop((log, future, dirs));
