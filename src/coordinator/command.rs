@@ -53,7 +53,7 @@ pub enum Command {
     SetManagedConfig(Arc<ManagedConfig>),
     /// Updates the settings of a group. With `None`, the broker's settings apply.
     SetGroupConfig(String, Option<ManagedConfig>),
-    /// RecordsAndResponse with [`Response::ResolveRegexes`] as soon as a regular expression must be resolved.
+    /// Responds with [`Response::ResolveRegexes`] as soon as a regular expression must be resolved.
     NextResolutions,
     /// The result of a [`RegexResolution`].
     RegexesResolved(ResolvedRegexes),

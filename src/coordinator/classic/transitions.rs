@@ -249,7 +249,7 @@ impl GroupTransition<'_> {
         self.propagate_assignment(error);
     }
 
-    /// Responses all pending SyncGroup requests.
+    /// Responds to all pending SyncGroup requests.
     pub fn propagate_assignment(&mut self, error: ErrorCode) {
         let (protocol_type, protocol_name) = match error {
             ErrorCode::None => (self.group.protocol_type.clone(), self.group.protocol.clone()),

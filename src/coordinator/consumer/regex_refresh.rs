@@ -31,7 +31,7 @@ impl Resolutions {
         self.worker = Some(worker);
     }
 
-    /// Responses the pending request of the runtime if resolutions are queued.
+    /// Responds to the pending request of the runtime if resolutions are queued.
     pub fn deliver(&mut self, outcome: &mut Outcome<GroupShard>) {
         if !self.ready.is_empty()
             && let Some(worker) = self.worker.take()

@@ -234,3 +234,25 @@ async fn a_shard_that_panics_is_reloaded_from_its_log() {
     fixture.commit("g", "t", Uuid::nil(), 9).await;
     assert_eq!(fixture.offset("g").await, Some(9));
 }
+
+#[tokio::test]
+async fn a_reload_after_a_leadership_change_has_no_effect() {
+    let mut fixture = Fixture::with_topic(1);
+    fixture.commit("g", "t", Uuid::nil(), 7).await;
+    fixture.clock.panics_once.store(true, Ordering::SeqCst);
+    let failed = fixture.commit("g", "t", Uuid::nil(), 8).await;
+    assert_eq!(failed, Response::Failed(ErrorCode::NotCoordinator));
+
+    fixture.set_leader(0, -1);
+    fixture.groups.reload(0);
+    assert_eq!(fixture.groups.led_partitions(), Vec::<i32>::new());
+
+    fixture.set_leader(0, NODE_ID);
+    assert_eq!(fixture.offset("g").await, Some(7));
+    fixture.groups.reload(0);
+    // A second shard on the same log would still be loading.
+    assert_eq!(
+        fixture.submit("g", Command::CountOffsets).await,
+        Response::OffsetCount(1)
+    );
+}
