@@ -5,6 +5,10 @@
 use std::fmt;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+
 /// A 128-bit id. Kafka prints it in URL-safe base64 without padding; see [`uuid_to_string`].
 pub type Uuid = uuid::Uuid;
 
@@ -84,41 +88,16 @@ pub fn id_without_dash(mut generate: impl FnMut() -> Uuid) -> Uuid {
 
 /// Formats an id as Kafka does: 22 characters of URL-safe base64.
 pub fn uuid_to_string(id: Uuid) -> String {
-    let mut out = String::with_capacity(22);
-    for chunk in id.as_bytes().chunks(3) {
-        let mut block = [0u8; 3];
-        for (to, from) in block.iter_mut().zip(chunk) {
-            *to = *from;
-        }
-        let bits = u32::from_be_bytes([0, block[0], block[1], block[2]]);
-        for i in 0..=chunk.len() {
-            let index = (bits >> (18 - 6 * i)) & 0x3f;
-            out.push(char::from(BASE64[index as usize]));
-        }
-    }
-    out
+    BASE64.encode(id.as_bytes())
 }
 
 /// Parses Kafka's text form of an id. Returns `None` if the text is not 22 characters of URL-safe base64.
 pub fn uuid_from_string(text: &str) -> Option<Uuid> {
-    if text.len() != 22 {
-        return None;
-    }
-    let mut value: u128 = 0;
-    let (head, last) = text.as_bytes().split_at(21);
-    for byte in head {
-        value = (value << 6) | sextet(*byte)?;
-    }
-    // 22 × 6 = 132 bits: the last character contains two bits of the id and four unused bits.
-    value = (value << 2) | (sextet(*last.first()?)? >> 4);
-    Some(Uuid::from_u128(value))
+    Uuid::from_slice(&BASE64.decode(text).ok()?).ok()
 }
 
-fn sextet(byte: u8) -> Option<u128> {
-    BASE64.iter().position(|c| *c == byte).map(|i| i as u128)
-}
-
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// Like Java's decoder, it ignores the four unused bits in the last character of an id.
+const BASE64: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 #[cfg(test)]
 mod tests {
@@ -128,6 +107,17 @@ mod tests {
     #[test]
     fn the_metadata_topic_prints_as_kafka_prints_it() {
         assert_eq!(uuid_to_string(METADATA_TOPIC_ID), "AAAAAAAAAAAAAAAAAAAAAQ");
+    }
+
+    #[test]
+    fn an_id_has_22_characters_and_its_unused_bits_are_ignored() {
+        assert_eq!(
+            uuid_from_string("AAAAAAAAAAAAAAAAAAAAAR"),
+            Some(METADATA_TOPIC_ID)
+        );
+        assert_eq!(uuid_from_string("AAAAAAAAAAAAAAAAAAAAAQ=="), None);
+        assert_eq!(uuid_from_string("AAAAAAAAAAAAAAAAAAAAAQA"), None);
+        assert_eq!(uuid_from_string("AAAAAAAAAAAAAAAAAAAA"), None);
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! Fields have Kafka's names (the Rust names in camel case) and are in schema order. Fields that the version does not
 //! have, and tagged fields with default values, are omitted. Ids are in Kafka's text form, bytes in base64.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::Layout;
@@ -115,7 +117,7 @@ impl Json for String {
 
 impl Json for Bytes {
     fn write_json(&self, out: &mut String, _: Layout) {
-        quote(&base64(self), out);
+        quote(&STANDARD.encode(self), out);
     }
 }
 
@@ -139,28 +141,6 @@ impl<T: Json> Json for Vec<T> {
         }
         out.push(']');
     }
-}
-
-/// Base64 with padding (RFC 4648).
-fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let mut block = [0u8; 3];
-        for (to, from) in block.iter_mut().zip(chunk) {
-            *to = *from;
-        }
-        let bits = u32::from_be_bytes([0, block[0], block[1], block[2]]);
-        for i in 0..4 {
-            let index = (bits >> (18 - 6 * i)) & 0x3f;
-            out.push(if i <= chunk.len() {
-                char::from(ALPHABET[index as usize])
-            } else {
-                '='
-            });
-        }
-    }
-    out
 }
 
 #[cfg(test)]
