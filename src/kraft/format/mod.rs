@@ -10,10 +10,9 @@ mod levels;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use ottla_base::Uuid;
 use ottla_base::ids::METADATA_TOPIC;
+use ottla_base::{Clock as _, SystemClock, Uuid};
 use ottla_metadata::records::{FeatureLevelRecord, UserScramCredentialRecord};
 use ottla_metadata::{MetadataVersion, Record};
 use ottla_security::scram::{Credential, ScramError};
@@ -219,7 +218,7 @@ fn format_dir(
         source,
     };
     fs::create_dir_all(path).map_err(io_error)?;
-    let now_ms = now_ms();
+    let now_ms = SystemClock.now_ms();
     let own_voter = options
         .initial_voters
         .iter()
@@ -293,12 +292,6 @@ fn first_quorum(options: &FormatOptions, own_directory_id: Uuid) -> Quorum {
         kraft_version: levels::KRAFT_VERSION_MAX,
         voters: voters.collect(),
     }
-}
-
-/// Formatting runs in a tool, without a node that provides a clock.
-fn now_ms() -> i64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
