@@ -49,7 +49,7 @@ def run(figures, size, protocols, rounds, run_dir, tools):
 
 def measure_floor(figures, size, protocols):
     def each(**options):
-        done = drive("floor-answers", **options)["floor-answers"]
+        done = drive("floor-responses", **options)["floor-responses"]
         return cpu(done) * 1e6 / done["operations"]
 
     commit_us = each(connections=3 * size.groups, requests=size.commit_rate * size.commit_seconds, rate=size.commit_rate)

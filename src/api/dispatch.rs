@@ -8,7 +8,7 @@ use ottla_base::ErrorCode;
 use ottla_metadata::image::ConfigKind;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::service::{ConnectionInfo, Service};
-use ottla_wire::{IntoResponse, Reply, RequestBody, Response, WireError};
+use ottla_wire::{IntoResponse, MaybeReady, RequestBody, Response, WireError};
 use tracing::error;
 
 use super::authorizer::Operation;
@@ -74,9 +74,9 @@ impl Service for Dispatch {
         key.and_then(table::row).is_some_and(|row| row.class.is_data())
     }
 
-    fn call(&self, connection: &Arc<ConnectionInfo>, frame: Bytes) -> Reply<Response> {
+    fn call(&self, connection: &Arc<ConnectionInfo>, frame: Bytes) -> MaybeReady<Response> {
         self.start(connection, frame)
-            .unwrap_or_else(|error| Reply::Now(Response::close(error.to_string())))
+            .unwrap_or_else(|error| MaybeReady::Now(Response::close(error.to_string())))
     }
 
     fn login_bytes_max(&self, connection: &ConnectionInfo) -> Option<usize> {
@@ -89,15 +89,15 @@ impl Dispatch {
         &self,
         connection: &Arc<ConnectionInfo>,
         mut frame: Bytes,
-    ) -> Result<Reply<Response>, WireError> {
+    ) -> Result<MaybeReady<Response>, WireError> {
         let frame_bytes = frame.len();
         if may_be_superseded(&self.node) && !connection.listener.is_controller {
-            return Ok(Reply::Now(Response::close("metadata log is blocked")));
+            return Ok(MaybeReady::Now(Response::close("metadata log is blocked")));
         }
         if connection.listener.protocol.has_sasl()
-            && let Some(reply) = sasl::admit(&self.node, connection, &frame)
+            && let Some(response) = sasl::admit(&self.node, connection, &frame)
         {
-            return Ok(reply);
+            return Ok(response);
         }
         let header = RequestHeader::read(&mut frame)?;
         let row = table::row(header.api_key).ok_or(WireError::UnknownApiKey(header.api_key))?;
@@ -108,7 +108,7 @@ impl Dispatch {
         let version = ctx.api_version;
         let started = self.node.meters.start_timer(row, version, connection);
         let logged = LoggedRequest::received(row, &ctx, frame_bytes);
-        let mut reply = throttle::metered(row, ctx, frame_bytes, |ctx| {
+        let mut response = throttle::metered(row, ctx, frame_bytes, |ctx| {
             if row.forwarding == Some(Forwarding::Forwarded)
                 && let Some(controllers) = ctx.controllers()
             {
@@ -119,16 +119,16 @@ impl Dispatch {
                 handler(ctx, frame)
             }
         });
-        if let Reply::Later { is_exclusive, .. } = &mut reply {
+        if let MaybeReady::Later { is_exclusive, .. } = &mut response {
             *is_exclusive |= !row.class.is_data();
         }
         self.node.meters.count(row, version, connection);
         if let Some(request) = logged {
-            reply = request.complete(reply);
+            response = request.complete(response);
         }
         Ok(match started {
-            Some(started) => request_metrics::time(&self.node, row, version, connection, started, reply),
-            None => reply,
+            Some(started) => request_metrics::time(&self.node, row, version, connection, started, response),
+            None => response,
         })
     }
 }
@@ -138,7 +138,7 @@ pub(super) fn handle_forwarded(
     node: &Arc<Node>,
     client: &Arc<ConnectionInfo>,
     mut frame: Bytes,
-) -> Result<Reply<Response>, ErrorCode> {
+) -> Result<MaybeReady<Response>, ErrorCode> {
     let frame_bytes = frame.len();
     let header = RequestHeader::read(&mut frame).map_err(|_| ErrorCode::UnsupportedVersion)?;
     let row = table::row(header.api_key).filter(|row| row.forwarding.is_some());
@@ -180,15 +180,17 @@ fn context(
 }
 
 /// Calls the handler without blocking the other tasks of this thread.
-fn handle_blocking(row: &'static Row, handler: Handler, ctx: &Ctx, body: Bytes) -> Reply<Response> {
+fn handle_blocking(row: &'static Row, handler: Handler, ctx: &Ctx, body: Bytes) -> MaybeReady<Response> {
     let (node, ctx) = (ctx.node.clone(), ctx.clone());
-    Reply::exclusive(async move {
+    MaybeReady::exclusive(async move {
         let work = move || ctx.time(|| handler(&ctx, body));
         match node.cpu_permits.run(work).await {
             // The controller's response to an admin request can be very large, so the response is also processed
             // without blocking other tasks.
-            Some(Reply::Later { future, .. }) if row.class == Class::Admin => poll_blocking(future).await,
-            Some(reply) => reply.ready().await,
+            Some(MaybeReady::Later { future, .. }) if row.class == Class::Admin => {
+                poll_blocking(future).await
+            }
+            Some(response) => response.ready().await,
             None => Response::close("request handler was cancelled"),
         }
     })
@@ -196,20 +198,20 @@ fn handle_blocking(row: &'static Row, handler: Handler, ctx: &Ctx, body: Bytes) 
 
 /// As in Kafka, an unsupported version closes the connection. Only ApiVersions gets a response that the client can
 /// parse.
-fn unsupported(header: &RequestHeader) -> Result<Reply<Response>, WireError> {
+fn unsupported(header: &RequestHeader) -> Result<MaybeReady<Response>, WireError> {
     let (key, version) = (header.api_key, header.api_version);
     let body = cluster::api_versions::unsupported_version(key);
     let body = body.ok_or(WireError::UnsupportedVersion { key, version })??;
     let header = ResponseHeader::new(key, version, header.correlation_id);
-    Ok(Reply::Now(body.with_header(header).into()))
+    Ok(MaybeReady::Now(body.with_header(header).into()))
 }
 
 /// Decodes a request, calls its handler, and encodes the response.
 pub(super) fn run<Q: RequestBody, R: IntoResponse + Send + 'static>(
     ctx: &Ctx,
     body: Bytes,
-    handle: fn(&Ctx, Q) -> Reply<R>,
-) -> Reply<Response> {
+    handle: fn(&Ctx, Q) -> MaybeReady<R>,
+) -> MaybeReady<Response> {
     let (key, version, header) = (ctx.api_key, ctx.api_version, ctx.response_header());
     match ottla_wire::decode(key, version, body) {
         Ok(request) => handle(ctx, request).map(move |response| {
@@ -225,7 +227,7 @@ pub(super) fn run<Q: RequestBody, R: IntoResponse + Send + 'static>(
                 Err(error) => unencodable(key, version, &error),
             }
         }),
-        Err(error) => Reply::Now(Response::close(format!("{}: {error}", name_of(key, version)))),
+        Err(error) => MaybeReady::Now(Response::close(format!("{}: {error}", name_of(key, version)))),
     }
 }
 

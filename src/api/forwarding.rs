@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use ottla_base::ErrorCode;
-use ottla_kraft::controller_client::{ANSWER_WAIT_MAX, Controllers};
+use ottla_kraft::controller_client::{Controllers, RESPONSE_WAIT_MAX};
 use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::{Body, Next, PeerRequest, ThrottleField, peer_call};
 use tracing::warn;
 
 use super::table::Handler;
-use super::{Ctx, Reply, Response};
+use super::{Ctx, MaybeReady, Response};
 
 /// Forwards a request. If no controller responds, the client gets the response of the handler on this node.
 pub fn forward(
@@ -23,9 +23,9 @@ pub fn forward(
     body: Bytes,
     handler: Handler,
     throttle_field: ThrottleField,
-) -> Reply<Response> {
+) -> MaybeReady<Response> {
     let (controllers, ctx) = (controllers.clone(), ctx.clone());
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let mut frame = request_header(&ctx);
         frame.extend_from_slice(&body);
         match send(&controllers, &ctx, frame).await {
@@ -60,14 +60,14 @@ pub async fn call_controller<C: PeerRequest>(
     ctx: &Ctx,
     controllers: &Controllers,
     request: &C,
-) -> Result<C::Answer, ErrorCode> {
+) -> Result<C::Response, ErrorCode> {
     let unreadable = |_| ErrorCode::UnknownServerError;
     let mut frame = request_header(ctx);
     request
         .write_body(ctx.api_version, &mut frame)
         .map_err(unreadable)?;
     let response = send(controllers, ctx, frame).await?;
-    peer_call::read_answer::<C>(ctx.api_version, response).map_err(unreadable)
+    peer_call::read_response::<C>(ctx.api_version, response).map_err(unreadable)
 }
 
 /// Returns the header of the client's request.
@@ -87,8 +87,8 @@ fn request_header(ctx: &Ctx) -> BytesMut {
 async fn send(controllers: &Controllers, ctx: &Ctx, frame: BytesMut) -> Result<Bytes, ErrorCode> {
     let (principal, client) = (&ctx.connection.principal, ctx.connection.peer_addr.ip());
     let requests = controllers.requests();
-    let answered = requests.forward(frame.freeze(), principal, client, ANSWER_WAIT_MAX);
-    let mut response = answered.await?;
+    let forwarded = requests.forward(frame.freeze(), principal, client, RESPONSE_WAIT_MAX);
+    let mut response = forwarded.await?;
     ResponseHeader::read(ctx.api_key, ctx.api_version, &mut response)
         .map_err(|_| ErrorCode::UnknownServerError)?;
     Ok(response)

@@ -9,7 +9,7 @@ use ottla_wire::{Body, Next};
 use tracing::{Level, debug, enabled, trace};
 
 use super::table::Row;
-use super::{Ctx, Reply, Response};
+use super::{Ctx, MaybeReady, Response};
 
 /// The name of Kafka's logger, as a target of log events.
 pub const TARGET: &str = "kafka::request::logger";
@@ -46,8 +46,8 @@ impl LoggedRequest {
     }
 
     /// Logs the request once its response is ready to be sent.
-    pub fn complete(self: Box<Self>, reply: Reply<Response>) -> Reply<Response> {
-        reply.map(move |response| {
+    pub fn complete(self: Box<Self>, response: MaybeReady<Response>) -> MaybeReady<Response> {
+        response.map(move |response| {
             self.log(&response);
             response
         })

@@ -13,7 +13,7 @@ use ottla_wire::service::ConnectionInfo;
 use super::ctx::Node;
 use super::request_failures::RequestFailures;
 use super::table::{ROWS, Row};
-use super::{Reply, Response};
+use super::{MaybeReady, Response};
 
 /// Kafka reports consumer and follower fetches separately, in addition to their total.
 const FETCH_KEY: i16 = 1;
@@ -214,15 +214,15 @@ pub(super) fn time(
     version: i16,
     connection: &ConnectionInfo,
     started: Instant,
-    reply: Reply<Response>,
-) -> Reply<Response> {
+    response: MaybeReady<Response>,
+) -> MaybeReady<Response> {
     let kind = if row.key == FETCH_KEY {
         Some(ROWS.len() + usize::from(is_for_replica(row, connection)))
     } else {
         None
     };
     let (node, local) = (node.clone(), started.elapsed());
-    reply.map(move |response| {
+    response.map(move |response| {
         let remote = started.elapsed().saturating_sub(local);
         for name in [Some(row.key as usize), kind].into_iter().flatten() {
             node.meters.timed(name, local, remote);

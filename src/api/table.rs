@@ -15,7 +15,7 @@ use ottla_config::Listener;
 use ottla_wire::ThrottleField;
 
 use super::authorizer::{Operation, Resource};
-use super::{Ctx, Reply, Response, dispatch};
+use super::{Ctx, MaybeReady, Response, dispatch};
 
 /// Listeners on which Kafka serves an API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ pub enum Forwarding {
 }
 
 /// Uniform type of all handlers: decodes the request, handles it, and encodes the response.
-pub type Handler = fn(&Ctx, Bytes) -> Reply<Response>;
+pub type Handler = fn(&Ctx, Bytes) -> MaybeReady<Response>;
 
 pub struct Row {
     pub key: i16,
@@ -264,7 +264,7 @@ rows! {
 
 #[cfg(test)]
 mod tests {
-    use ottla_wire::schema::every::{default_answer, print_answer};
+    use ottla_wire::schema::every::{default_response, print_response};
     use ottla_wire::{Body, schema};
 
     use super::*;
@@ -315,12 +315,12 @@ mod tests {
                 field => (field, 0),
             };
             for version in row.versions.clone() {
-                let Some(response) = default_answer(row.key, version) else {
+                let Some(response) = default_response(row.key, version) else {
                     continue;
                 };
                 let mut body = Body::from(Bytes::from(response));
                 field.set(&mut body, version, 1);
-                let text = print_answer(row.key, version, &body.into_bytes().unwrap());
+                let text = print_response(row.key, version, &body.into_bytes().unwrap());
                 let text = text.unwrap().unwrap_or_default();
                 let has_field = text.contains("throttle_time_ms: 1");
                 assert_eq!(has_field, version >= first, "{} {version}: {text}", row.name);

@@ -21,7 +21,7 @@ use ottla_wire::Next;
 use parking_lot::Mutex;
 
 use super::table::{Class, Row};
-use super::{Ctx, Reply, Response};
+use super::{Ctx, MaybeReady, Response};
 
 /// Resources that a request has used so far.
 pub struct Usage {
@@ -78,19 +78,19 @@ pub fn metered(
     row: &'static Row,
     mut ctx: Ctx,
     request_bytes: usize,
-    start: impl FnOnce(&Ctx) -> Reply<Response>,
-) -> Reply<Response> {
+    start: impl FnOnce(&Ctx) -> MaybeReady<Response>,
+) -> MaybeReady<Response> {
     if !ctx.node.quotas.is_any_set() || !ctx.connection.principal.is_known() {
         return start(&ctx);
     }
     let usage = Arc::new(Usage::new(request_bytes));
     ctx.usage = Some(usage.clone());
     match usage.time(|| start(&ctx)) {
-        Reply::Now(response) => Reply::Now(throttle_response(row, &ctx, &usage, response)),
-        Reply::Later {
+        MaybeReady::Now(response) => MaybeReady::Now(throttle_response(row, &ctx, &usage, response)),
+        MaybeReady::Later {
             mut future,
             is_exclusive,
-        } => Reply::Later {
+        } => MaybeReady::Later {
             future: poll_fn(move |context| {
                 let polled = usage.time(|| future.poll_unpin(context));
                 polled.map(|response| throttle_response(row, &ctx, &usage, response))

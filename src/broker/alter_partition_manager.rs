@@ -13,28 +13,28 @@ use ottla_replica::replication::IsrController;
 
 /// Response timeout of the controller. The connection carries only ISR changes, so a controller that takes longer is
 /// probably no longer active.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Sends the ISR changes of this broker's partitions to the controller.
 pub struct AlterPartitionManager {
     broker_id: i32,
     controller: ControllerLink,
     /// Connection to a controller on another node; `None` if the only controller is in this process.
-    elsewhere: Option<ActiveController>,
+    remote: Option<ActiveController>,
 }
 
 impl AlterPartitionManager {
     pub fn of(link: &ControllerLink, broker_id: i32) -> Self {
-        let elsewhere = match link {
-            ControllerLink::Here(_) => None,
-            ControllerLink::Among(_, controllers) | ControllerLink::Elsewhere(_, controllers) => {
+        let remote = match link {
+            ControllerLink::Local(_) => None,
+            ControllerLink::InQuorum(_, controllers) | ControllerLink::Remote(_, controllers) => {
                 Some(controllers.another_connection())
             }
         };
         Self {
             broker_id,
             controller: link.clone(),
-            elsewhere,
+            remote,
         }
     }
 
@@ -44,10 +44,10 @@ impl AlterPartitionManager {
         changes: Vec<AlterPartition>,
     ) -> Result<Vec<AlterPartitionResult>, ErrorCode> {
         let broker_id = self.broker_id;
-        if let Some(controller) = &self.elsewhere
+        if let Some(controller) = &self.remote
             && self.controller.remote_controllers().is_some()
         {
-            let response = controller.alter_partitions(broker_id, broker_epoch, &changes, ANSWER_WAIT_MAX);
+            let response = controller.alter_partitions(broker_id, broker_epoch, &changes, RESPONSE_WAIT_MAX);
             return response.await;
         }
         let alter = move |c: &mut Controller, image: &Image, _| {

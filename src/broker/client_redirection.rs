@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_broker_answers_until_its_clients_have_moved() {
+    async fn the_broker_responds_until_its_clients_have_moved() {
         assert_eq!(waited(Duration::ZERO).await, QUIET);
         assert_eq!(waited(QUIET + QUIET / 2).await, 3 * QUIET);
     }

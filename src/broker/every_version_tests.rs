@@ -11,7 +11,7 @@ use ottla_base::Uuid;
 use ottla_config::Source;
 use ottla_kraft::format::{FormatOptions, InitialVoter, format};
 use ottla_wire::header::is_flexible;
-use ottla_wire::schema::every::decode_answer;
+use ottla_wire::schema::every::decode_response;
 use ottla_wire::schema::sample::sample;
 use ottla_wire::schema::{check_response, message};
 
@@ -22,7 +22,7 @@ const API_VERSIONS: i16 = 18;
 const CREATE_TOPICS: i16 = 19;
 
 #[test]
-fn every_version_of_every_api_is_answered() {
+fn every_version_of_every_api_gets_a_response() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let broker = runtime
@@ -33,7 +33,7 @@ fn every_version_of_every_api_is_answered() {
     // Create the topic "abc", which the sample requests contain, so that some of the responses contain data.
     let topic = b"\0\0\0\x01\0\x03abc\0\0\0\x01\0\x01\0\0\0\0\0\0\0\0\0\0\x27\x10\0";
     assert_eq!(
-        answer(&mut peer, CREATE_TOPICS, 2, topic).unwrap().last_chunk(),
+        exchange(&mut peer, CREATE_TOPICS, 2, topic).unwrap().last_chunk(),
         Some(&[0, 0, 0xff, 0xff])
     );
     let controller = self::address(&broker, "CONTROLLER");
@@ -41,31 +41,31 @@ fn every_version_of_every_api_is_answered() {
         .iter()
         .filter(|row| row.scope != Scope::Gone)
         .partition(|row| row.scope != Scope::Controller);
-    let (answered, mut unanswered) = submit_all(address, &for_brokers);
+    let (responded, mut without_response) = submit_all(address, &for_brokers);
     let fetch = table::row(FETCH).unwrap();
     let (by_controller, others) = submit_all(controller, &[&for_controllers[..], &[fetch]].concat());
-    unanswered.extend(others);
+    without_response.extend(others);
     runtime.block_on(broker.close());
-    assert!(unanswered.is_empty(), "{unanswered:#?}");
+    assert!(without_response.is_empty(), "{without_response:#?}");
     assert!(
-        answered > 100 && by_controller > 40,
-        "{answered} and {by_controller} were answered"
+        responded > 100 && by_controller > 40,
+        "{responded} and {by_controller} were answered"
     );
 }
 
 /// Sends the sample requests of these APIs. Returns the number of samples with a response, and the samples without one.
 fn submit_all(address: SocketAddr, rows: &[&Row]) -> (usize, Vec<String>) {
     let mut peer = connect(address);
-    let (mut answered, mut unanswered) = (0, Vec::new());
+    let (mut responded, mut without_response) = (0, Vec::new());
     for row in rows {
         for (version, nulls) in samples(row) {
             let body = sample(message(row.key).unwrap(), version, nulls).body;
-            match answer(&mut peer, row.key, version, &body) {
+            match exchange(&mut peer, row.key, version, &body) {
                 Some(body) => {
-                    answered += 1;
+                    responded += 1;
                     let left = check_response(row.key, version, &body);
                     assert_eq!(left, Ok(0), "{} {version}: {body:x?}", row.name);
-                    let read = decode_answer(row.key, version, &body);
+                    let read = decode_response(row.key, version, &body);
                     assert!(
                         !matches!(read, Some(Err(_))),
                         "{} {version}: {read:?} {body:x?}",
@@ -73,13 +73,13 @@ fn submit_all(address: SocketAddr, rows: &[&Row]) -> (usize, Vec<String>) {
                     );
                 }
                 None => {
-                    unanswered.push(format!("{} {version}, nulls: {nulls}", row.name));
+                    without_response.push(format!("{} {version}, nulls: {nulls}", row.name));
                     peer = connect(address);
                 }
             }
         }
     }
-    (answered, unanswered)
+    (responded, without_response)
 }
 
 /// APIs whose responses to the samples do not show authorization errors: either the response omits unauthorized
@@ -122,7 +122,7 @@ fn without_acls_every_api_is_denied() {
             Scope::Controller => &mut node,
             _ => &mut client,
         };
-        let response = answer(peer, row.key, version, &body);
+        let response = exchange(peer, row.key, version, &body);
         response.unwrap().windows(2).any(is_refusal)
     };
     let served = rows().iter().filter(|row| row.scope != Scope::Gone);
@@ -155,7 +155,7 @@ fn samples(row: &Row) -> impl Iterator<Item = (i16, bool)> {
 }
 
 /// Returns the body of the response, or `None` if the connection was closed instead.
-fn answer(peer: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Option<Vec<u8>> {
+fn exchange(peer: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Option<Vec<u8>> {
     const CORRELATION_ID: [u8; 4] = [1, 2, 3, 4];
     let (key_bytes, version_bytes) = (key.to_be_bytes(), version.to_be_bytes());
     let header = [&key_bytes[..], &version_bytes, &CORRELATION_ID, &[0xff, 0xff]].concat();

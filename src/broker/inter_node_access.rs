@@ -4,8 +4,8 @@
 
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_config::{
-    ANONYMOUS, AuthorizerSettings, BrokerConfig, Listener, LoginSettings, PeerConnectionSettings, Proof,
-    SaslMechanism, SettingError,
+    ANONYMOUS, AuthorizerSettings, BrokerConfig, Credentials, Listener, LoginSettings,
+    PeerConnectionSettings, SaslMechanism, SettingError,
 };
 use ottla_credentials::TlsListeners;
 use ottla_kraft::metadata_log::inspection::StoredMetadata;
@@ -99,7 +99,7 @@ impl Link<'_> {
         }
         if let Some(LoginSettings {
             mechanism,
-            proof: Proof::Password { user, .. },
+            credentials: Credentials::Password { user, .. },
         }) = &self.link.login
             && *mechanism != SaslMechanism::Plain
         {
@@ -125,7 +125,7 @@ impl Link<'_> {
     fn check_controller_password(&self) -> Result<(), SettingError> {
         let Some(LoginSettings {
             mechanism: SaslMechanism::Plain,
-            proof: Proof::Password { user, password },
+            credentials: Credentials::Password { user, password },
         }) = &self.link.login
         else {
             return Ok(());
@@ -178,7 +178,7 @@ impl Link<'_> {
                 why,
             ));
         }
-        let Proof::Password { user, password } = &login.proof else {
+        let Credentials::Password { user, password } = &login.credentials else {
             return Ok(());
         };
         let why = match login.mechanism {
@@ -232,8 +232,8 @@ impl Link<'_> {
 
     /// Returns the principal of this node; `None` if it depends on a token or a ticket.
     fn principal(&self, listener: &Listener) -> Result<Option<String>, SettingError> {
-        let user = match self.link.login.as_ref().map(|login| &login.proof) {
-            Some(Proof::Password { user, .. }) => Some(user.clone()),
+        let user = match self.link.login.as_ref().map(|login| &login.credentials) {
+            Some(Credentials::Password { user, .. }) => Some(user.clone()),
             Some(_) => return Ok(None),
             None => {
                 let user = self

@@ -178,9 +178,9 @@ fn open_controller(
                 cluster_id,
                 socket_timeout(config),
             );
-            ControllerLink::Among(handle.clone(), Arc::new(controllers))
+            ControllerLink::InQuorum(handle.clone(), Arc::new(controllers))
         }
-        _ => ControllerLink::Here(handle.clone()),
+        _ => ControllerLink::Local(handle.clone()),
     };
     let has_other_brokers = controller.image().brokers.len() > 1;
     let source = if handle.is_only_voter() && !has_other_brokers {
@@ -211,6 +211,6 @@ fn open_observer(
     let (observer, handle) = Observer::open(options)?;
     let (leader, published) = (handle.leader.clone(), handle.published.clone());
     let controllers = Controllers::new(leader, published, settings, cluster_id, socket_timeout(config));
-    let link = ControllerLink::Elsewhere(handle, Arc::new(controllers));
+    let link = ControllerLink::Remote(handle, Arc::new(controllers));
     Ok((Source::Observer(Box::new(observer)), link))
 }

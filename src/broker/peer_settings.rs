@@ -8,7 +8,7 @@ use ottla_peers::{PeerSettings, Security};
 
 /// Responses from other nodes have no limit besides that of the protocol, as in Kafka. The fetch settings bound their size,
 /// except that the first batch is always complete, and each topic has its own limit for that.
-const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The error explains why other nodes cannot be reached.
 pub(super) type PeerSettingsResult = Result<PeerSettings, SettingError>;
@@ -56,6 +56,6 @@ fn open(
     Ok(PeerSettings {
         client_id: format!("ottla-{}", config.node_id),
         security: Arc::new(security),
-        answer_bytes_max: ANSWER_BYTES_MAX,
+        response_bytes_max: RESPONSE_BYTES_MAX,
     })
 }

@@ -284,13 +284,13 @@ impl Client {
     /// Returns the ACLs that match the filter, ordered by resource.
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let request = filter_message!(DescribeAclsRequest, filter);
-        let answer = self.retry(|| async {
-            let answer = self.any(&request).await?;
-            check(answer.error_code, answer.error_message.as_ref())?;
-            Ok(answer)
+        let response = self.retry(|| async {
+            let response = self.any(&request).await?;
+            check(response.error_code, response.error_message.as_ref())?;
+            Ok(response)
         });
         let mut acls = Vec::new();
-        for resource in answer.await?.resources {
+        for resource in response.await?.resources {
             let pattern = ResourcePattern {
                 resource_type: ResourceType::from_code(resource.resource_type),
                 name: resource.resource_name.to_string(),

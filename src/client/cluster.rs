@@ -193,14 +193,14 @@ impl Client {
     }
 
     /// Sends a request that every node can serve.
-    pub async fn any<R: PeerRequest>(&self, request: &R) -> Result<R::Answer, ClientError> {
+    pub async fn any<R: PeerRequest>(&self, request: &R) -> Result<R::Response, ClientError> {
         let mut last = None;
         for peer in self.all_peers() {
             match peer.call(request, self.settings.request_timeout).await {
                 Err(error) if error.is_unreachable() => last = Some(error),
-                answer => {
+                response => {
                     *self.responsive.lock() = Some(peer);
-                    return Ok(answer?);
+                    return Ok(response?);
                 }
             }
         }
@@ -208,7 +208,7 @@ impl Client {
     }
 
     /// Sends a request to one broker.
-    pub async fn broker<R: PeerRequest>(&self, id: i32, request: &R) -> Result<R::Answer, ClientError> {
+    pub async fn broker<R: PeerRequest>(&self, id: i32, request: &R) -> Result<R::Response, ClientError> {
         self.broker_within(id, request, self.settings.request_timeout)
             .await
     }
@@ -219,7 +219,7 @@ impl Client {
         id: i32,
         request: &R,
         limit: Duration,
-    ) -> Result<R::Answer, ClientError> {
+    ) -> Result<R::Response, ClientError> {
         let peer = self.broker_peer(id).await?;
         peer.call(request, limit)
             .await
@@ -244,7 +244,7 @@ impl Client {
     }
 
     /// Sends a request to the controller, or to the broker that forwards it.
-    pub async fn controller<R: PeerRequest>(&self, request: &R) -> Result<R::Answer, ClientError> {
+    pub async fn controller<R: PeerRequest>(&self, request: &R) -> Result<R::Response, ClientError> {
         let (id, peer) = self.controller_peer().await?;
         // As in Kafka's admin client, the API timeout also limits each request.
         let limit = match self.settings.api_timeout {
@@ -252,7 +252,7 @@ impl Client {
             limit => limit.min(self.settings.request_timeout),
         };
         match peer.call(request, limit).await {
-            Ok(answer) => Ok(answer),
+            Ok(response) => Ok(response),
             Err(error) => Err(self.controller_failed(id, error).await),
         }
     }
@@ -286,13 +286,13 @@ impl Client {
 
     /// Returns the id of the broker that coordinates a group or a transactional id.
     pub async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> Result<i32, ClientError> {
-        let answer = self.any(&FindCoordinator { kind, key }).await?;
-        if let Some(coordinator) = answer.coordinators.first() {
+        let response = self.any(&FindCoordinator { kind, key }).await?;
+        if let Some(coordinator) = response.coordinators.first() {
             check(coordinator.error_code, coordinator.error_message.as_ref())?;
             return Ok(coordinator.node_id.0);
         }
-        check(answer.error_code, answer.error_message.as_ref())?;
-        Ok(answer.node_id.0)
+        check(response.error_code, response.error_message.as_ref())?;
+        Ok(response.node_id.0)
     }
 
     fn peer(&self, node: &Node) -> Arc<Peer> {
@@ -300,8 +300,8 @@ impl Client {
     }
 
     async fn brokers(&self) -> Result<Cluster, ClientError> {
-        let answer = self.any(&no_topics()).await?;
-        let nodes = answer.brokers.iter().map(|broker| Node {
+        let response = self.any(&no_topics()).await?;
+        let nodes = response.brokers.iter().map(|broker| Node {
             id: broker.node_id.0,
             address: Address {
                 host: broker.host.to_string(),
@@ -310,26 +310,26 @@ impl Client {
             rack: broker.rack.as_ref().map(ToString::to_string),
         });
         Ok(Cluster {
-            id: answer.cluster_id.as_ref().map(ToString::to_string),
+            id: response.cluster_id.as_ref().map(ToString::to_string),
             nodes: nodes.map(|node| (node.id, node)).collect(),
-            controller: Some(answer.controller_id.0).filter(|id| *id >= 0),
+            controller: Some(response.controller_id.0).filter(|id| *id >= 0),
         })
     }
 
     async fn controllers(&self) -> Result<Cluster, ClientError> {
-        let answer = self.describe_cluster(false).await?;
-        let nodes = answer.brokers.iter().map(node);
+        let response = self.describe_cluster(false).await?;
+        let nodes = response.brokers.iter().map(node);
         Ok(Cluster {
-            id: Some(answer.cluster_id.to_string()),
+            id: Some(response.cluster_id.to_string()),
             nodes: nodes.map(|node| (node.id, node)).collect(),
-            controller: Some(answer.controller_id.0).filter(|id| *id >= 0),
+            controller: Some(response.controller_id.0).filter(|id| *id >= 0),
         })
     }
 
     /// Returns the nodes, optionally with those that the controller has fenced, in the order of the response.
     pub async fn describe_nodes(&self, with_fenced: bool) -> Result<Vec<(Node, bool)>, ClientError> {
-        let answer = self.retry(|| self.describe_cluster(with_fenced)).await?;
-        Ok(answer
+        let response = self.retry(|| self.describe_cluster(with_fenced)).await?;
+        Ok(response
             .brokers
             .into_iter()
             .map(|broker| (node(&broker), broker.is_fenced))
@@ -340,8 +340,8 @@ impl Client {
     pub async fn unregister_broker(&self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
         self.retry(|| async {
-            let answer = self.controller(&request).await?;
-            Ok(check(answer.error_code, answer.error_message.as_ref())?)
+            let response = self.controller(&request).await?;
+            Ok(check(response.error_code, response.error_message.as_ref())?)
         })
         .await
     }
@@ -356,9 +356,9 @@ impl Client {
             version: i16::from(is_controller),
             request: DescribeCluster { request, with_fenced },
         };
-        let answer = self.any(&request).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
-        Ok(answer)
+        let response = self.any(&request).await?;
+        check(response.error_code, response.error_message.as_ref())?;
+        Ok(response)
     }
 }
 
@@ -421,7 +421,7 @@ struct DescribeCluster {
 impl PeerRequest for DescribeCluster {
     const KEY: i16 = <DescribeClusterRequest as PeerRequest>::KEY;
     const VERSION_MAX: i16 = <DescribeClusterRequest as PeerRequest>::VERSION_MAX;
-    type Answer = DescribeClusterResponse;
+    type Response = DescribeClusterResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let with_fenced = self.with_fenced && version >= 2;
@@ -439,7 +439,7 @@ struct FindCoordinator<'a> {
 impl PeerRequest for FindCoordinator<'_> {
     const KEY: i16 = <FindCoordinatorRequest as PeerRequest>::KEY;
     const VERSION_MAX: i16 = <FindCoordinatorRequest as PeerRequest>::VERSION_MAX;
-    type Answer = FindCoordinatorResponse;
+    type Response = FindCoordinatorResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let request = FindCoordinatorRequest::default().with_key_type(self.kind as i8);

@@ -137,13 +137,13 @@ impl Client {
         let request = DescribeConfigsRequest::default()
             .with_resources(vec![described(resource)])
             .with_include_synonyms(true);
-        let answer = self.retry(|| async {
+        let response = self.retry(|| async {
             match resource.broker() {
                 Some(id) => self.broker(id, &request).await,
                 None => self.any_or_controller(&request).await,
             }
         });
-        let result = answer.await?.results.pop().ok_or_else(no_result)?;
+        let result = response.await?.results.pop().ok_or_else(no_result)?;
         Ok(entries(result).map_err(|error| resource.explain(error))?)
     }
 
@@ -160,8 +160,8 @@ impl Client {
             described(&resource).with_configuration_keys(names.clone())
         };
         let request = DescribeConfigsRequest::default().with_resources(topics.iter().map(resource).collect());
-        let answer = self.retry(|| self.any_or_controller(&request));
-        let results = answer.await?.results.into_iter();
+        let response = self.retry(|| self.any_or_controller(&request));
+        let results = response.await?.results.into_iter();
         Ok(results
             .map(|result| (result.resource_name.to_string(), entries(result)))
             .collect())
@@ -188,7 +188,7 @@ impl Client {
             .with_resources(vec![altered])
             .with_validate_only(validate_only);
         let is_logger = resource.kind == ResourceKind::BrokerLogger;
-        let answer = self.retry(|| async {
+        let response = self.retry(|| async {
             match resource.broker() {
                 Some(id) if is_logger || self.settings().endpoints == Endpoints::Brokers => {
                     self.broker(id, &request).await
@@ -196,7 +196,7 @@ impl Client {
                 _ => self.any_or_controller(&request).await,
             }
         });
-        let result = answer.await?.responses.pop().ok_or_else(no_result)?;
+        let result = response.await?.responses.pop().ok_or_else(no_result)?;
         let outcome = check(result.error_code, result.error_message.as_ref());
         Ok(outcome.map_err(|error| resource.explain(error))?)
     }
@@ -205,12 +205,12 @@ impl Client {
     /// Kafka lists client metrics since 3.7, and other resources since 4.1.
     pub async fn config_resources(&self, kind: ResourceKind) -> Result<Option<Vec<String>>, ClientError> {
         let request = ListConfigResources { kind };
-        let answer = match self.retry(|| self.any(&request)).await {
+        let response = match self.retry(|| self.any(&request)).await {
             Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => return Ok(None),
-            answer => answer?,
+            response => response?,
         };
-        check(answer.error_code, None)?;
-        let resources = answer.config_resources.into_iter();
+        check(response.error_code, None)?;
+        let resources = response.config_resources.into_iter();
         Ok(Some(
             resources
                 .map(|resource| resource.resource_name.to_string())
@@ -222,7 +222,7 @@ impl Client {
     pub(super) async fn any_or_controller<R: PeerRequest>(
         &self,
         request: &R,
-    ) -> Result<R::Answer, ClientError> {
+    ) -> Result<R::Response, ClientError> {
         match self.settings().endpoints {
             Endpoints::Brokers => self.any(request).await,
             Endpoints::Controllers => self.controller(request).await,
@@ -271,7 +271,7 @@ struct ListConfigResources {
 impl PeerRequest for ListConfigResources {
     const KEY: i16 = <ListConfigResourcesRequest as PeerRequest>::KEY;
     const VERSION_MAX: i16 = <ListConfigResourcesRequest as PeerRequest>::VERSION_MAX;
-    type Answer = ListConfigResourcesResponse;
+    type Response = ListConfigResourcesResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let request = ListConfigResourcesRequest::default();

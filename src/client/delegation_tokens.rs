@@ -92,21 +92,21 @@ impl Client {
                 lifetime_ms,
             },
         };
-        let answer = self.retry(|| self.any(&request)).await?;
-        check_token(answer.error_code)?;
-        let owner = Principal::new(&answer.principal_type, &answer.principal_name);
+        let response = self.retry(|| self.any(&request)).await?;
+        check_token(response.error_code)?;
+        let owner = Principal::new(&response.principal_type, &response.principal_name);
         Ok(DelegationToken {
-            id: answer.token_id.to_string(),
-            hmac: answer.hmac,
+            id: response.token_id.to_string(),
+            hmac: response.hmac,
             requester: Principal::new(
-                &answer.token_requester_principal_type,
-                &answer.token_requester_principal_name,
+                &response.token_requester_principal_type,
+                &response.token_requester_principal_name,
             ),
             owner,
             renewers: renewers.to_vec(),
-            issued_ms: answer.issue_timestamp_ms,
-            expires_ms: answer.expiry_timestamp_ms,
-            max_ms: answer.max_timestamp_ms,
+            issued_ms: response.issue_timestamp_ms,
+            expires_ms: response.expiry_timestamp_ms,
+            max_ms: response.max_timestamp_ms,
         })
     }
 
@@ -120,9 +120,9 @@ impl Client {
         let owners: Vec<_> = owners.iter().map(owner).collect();
         let request =
             DescribeDelegationTokenRequest::default().with_owners(Some(owners).filter(|all| !all.is_empty()));
-        let answer = self.retry(|| self.any(&request)).await?;
-        check_token(answer.error_code)?;
-        let tokens = answer.tokens.into_iter().map(|token| DelegationToken {
+        let response = self.retry(|| self.any(&request)).await?;
+        check_token(response.error_code)?;
+        let tokens = response.tokens.into_iter().map(|token| DelegationToken {
             id: token.token_id.to_string(),
             hmac: token.hmac,
             owner: Principal::new(&token.principal_type, &token.principal_name),
@@ -148,9 +148,9 @@ impl Client {
         let request = RenewDelegationTokenRequest::default()
             .with_hmac(Bytes::copy_from_slice(hmac))
             .with_renew_period_ms(period_ms);
-        let answer = self.retry(|| self.any(&request)).await?;
-        check_token(answer.error_code)?;
-        Ok(answer.expiry_timestamp_ms)
+        let response = self.retry(|| self.any(&request)).await?;
+        check_token(response.error_code)?;
+        Ok(response.expiry_timestamp_ms)
     }
 
     /// Sets the time after which the token expires, and returns it in milliseconds. With a negative period, the token
@@ -159,9 +159,9 @@ impl Client {
         let request = ExpireDelegationTokenRequest::default()
             .with_hmac(Bytes::copy_from_slice(hmac))
             .with_expiry_time_period_ms(period_ms);
-        let answer = self.retry(|| self.any(&request)).await?;
-        check_token(answer.error_code)?;
-        Ok(answer.expiry_timestamp_ms)
+        let response = self.retry(|| self.any(&request)).await?;
+        check_token(response.error_code)?;
+        Ok(response.expiry_timestamp_ms)
     }
 }
 
@@ -198,7 +198,7 @@ struct CreateToken<'a> {
 impl PeerRequest for CreateToken<'_> {
     const KEY: i16 = <CreateDelegationTokenRequest as PeerRequest>::KEY;
     const VERSION_MAX: i16 = <CreateDelegationTokenRequest as PeerRequest>::VERSION_MAX;
-    type Answer = CreateDelegationTokenResponse;
+    type Response = CreateDelegationTokenResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let renewer = |renewer: &Principal| {

@@ -34,19 +34,19 @@ impl Client {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text("ottla"))
             .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
-        let answer = match node {
+        let response = match node {
             Some(id) => self.broker(id, &request).await?,
             None => self.any(&request).await?,
         };
-        check(answer.error_code, None)?;
-        Ok(answer)
+        check(response.error_code, None)?;
+        Ok(response)
     }
 
     /// Returns the features of a node, or of any one if there is no id.
     pub async fn features(&self, node: Option<i32>) -> Result<Features, ClientError> {
-        let answer = self.retry(|| self.api_versions(node)).await?;
-        let supported = answer.supported_features.iter();
-        let finalized = answer.finalized_features.iter();
+        let response = self.retry(|| self.api_versions(node)).await?;
+        let supported = response.supported_features.iter();
+        let finalized = response.finalized_features.iter();
         Ok(Features {
             supported: supported
                 .map(|feature| {
@@ -59,7 +59,7 @@ impl Client {
             finalized: finalized
                 .map(|feature| (feature.name.to_string(), feature.max_version_level))
                 .collect(),
-            epoch: Some(answer.finalized_features_epoch).filter(|epoch| *epoch >= 0),
+            epoch: Some(response.finalized_features_epoch).filter(|epoch| *epoch >= 0),
         })
     }
 
@@ -80,14 +80,14 @@ impl Client {
             .with_timeout_ms(self.request_timeout_ms())
             .with_feature_updates(updates.collect())
             .with_validate_only(dry_run);
-        let answer = self.retry(|| async {
-            let answer = self.controller(&request).await?;
-            match check(answer.error_code, answer.error_message.as_ref()) {
+        let response = self.retry(|| async {
+            let response = self.controller(&request).await?;
+            match check(response.error_code, response.error_message.as_ref()) {
                 Err(error) if ClientError::from(error.clone()).is_temporary() => Err(error.into()),
-                result => Ok((result, answer.results)),
+                result => Ok((result, response.results)),
             }
         });
-        let (overall, results) = answer.await?;
+        let (overall, results) = response.await?;
         // Since version 2, the response has no results of single features.
         let mut by_feature: BTreeMap<String, Result<(), ApiError>> = levels
             .keys()

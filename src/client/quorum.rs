@@ -65,9 +65,9 @@ impl Client {
             .with_partitions(vec![PartitionData::default()]);
         let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
         self.retry(|| async {
-            let answer = self.controller(&request).await?;
-            check(answer.error_code, answer.error_message.as_ref())?;
-            let partition = answer
+            let response = self.controller(&request).await?;
+            check(response.error_code, response.error_message.as_ref())?;
+            let partition = response
                 .topics
                 .into_iter()
                 .flat_map(|topic| topic.partitions)
@@ -77,7 +77,7 @@ impl Client {
                 ApiError::new(ErrorCode::UnknownServerError, Some(why))
             })?;
             check(partition.error_code, partition.error_message.as_ref())?;
-            let endpoints = answer.nodes.into_iter().map(|node| {
+            let endpoints = response.nodes.into_iter().map(|node| {
                 let listeners = node.listeners.into_iter().map(|listener| Endpoint {
                     listener: listener.name.to_string(),
                     address: Address {
@@ -120,8 +120,8 @@ impl Client {
             ack_when_committed: true,
         };
         self.retry(|| async {
-            let answer = self.controller(&request).await?;
-            Ok(check(answer.error_code, answer.error_message.as_ref())?)
+            let response = self.controller(&request).await?;
+            Ok(check(response.error_code, response.error_message.as_ref())?)
         })
         .await
     }
@@ -133,8 +133,8 @@ impl Client {
             .with_voter_id(id)
             .with_voter_directory_id(directory);
         self.retry(|| async {
-            let answer = self.controller(&request).await?;
-            Ok(check(answer.error_code, answer.error_message.as_ref())?)
+            let response = self.controller(&request).await?;
+            Ok(check(response.error_code, response.error_message.as_ref())?)
         })
         .await
     }
@@ -143,8 +143,11 @@ impl Client {
     pub async fn unregister_controller(&self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterControllerRequest { controller_id: id };
         self.retry(|| async {
-            let answer = self.controller(&request).await?;
-            Ok(check(answer.error_code, answer.error_message.map(text).as_ref())?)
+            let response = self.controller(&request).await?;
+            Ok(check(
+                response.error_code,
+                response.error_message.map(text).as_ref(),
+            )?)
         })
         .await
     }

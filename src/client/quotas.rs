@@ -64,13 +64,13 @@ impl Client {
         let request = DescribeClientQuotasRequest::default()
             .with_components(filter.iter().map(component).collect())
             .with_strict(!filter.is_empty());
-        let answer = self.retry(|| async {
-            let answer = self.any_or_controller(&request).await?;
-            check(answer.error_code, answer.error_message.as_ref())?;
-            Ok(answer)
+        let response = self.retry(|| async {
+            let response = self.any_or_controller(&request).await?;
+            check(response.error_code, response.error_message.as_ref())?;
+            Ok(response)
         });
-        let answer = answer.await?;
-        Ok(answer.entries.into_iter().flatten().map(quota).collect())
+        let response = response.await?;
+        Ok(response.entries.into_iter().flatten().map(quota).collect())
     }
 
     /// Sets the limits of an entity, or removes those without a value. Other limits keep their values.

@@ -37,9 +37,9 @@ impl Client {
         let users: Vec<UserName> = users.collect();
         let request = DescribeUserScramCredentialsRequest::default()
             .with_users(Some(users).filter(|users| !users.is_empty()));
-        let answer = self.retry(|| self.any(&request)).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
-        let users = answer.results.into_iter().map(|user| {
+        let response = self.retry(|| self.any(&request)).await?;
+        check(response.error_code, response.error_message.as_ref())?;
+        let users = response.results.into_iter().map(|user| {
             let credentials = check(user.error_code, user.error_message.as_ref()).map(|()| {
                 let known = user.credential_infos.iter();
                 known

@@ -9,7 +9,7 @@ use ottla_peers::{PeerSettings, Security};
 use crate::ClientError;
 
 /// Maximum size of a response. Kafka's clients have no limit.
-const ANSWER_BYTES_MAX: usize = 1 << 30;
+const RESPONSE_BYTES_MAX: usize = 1 << 30;
 const CLIENT_ID: &str = "ottla";
 
 /// Type of the bootstrap servers.
@@ -59,7 +59,7 @@ impl ClientSettings {
             peer: PeerSettings {
                 client_id: config.get("client.id").unwrap_or(CLIENT_ID).to_owned(),
                 security: Arc::new(security),
-                answer_bytes_max: ANSWER_BYTES_MAX,
+                response_bytes_max: RESPONSE_BYTES_MAX,
             },
         })
     }

@@ -105,12 +105,12 @@ impl Client {
         let mut found = Vec::new();
         let coordinators: Vec<i32> = self.current_cluster().await.nodes.keys().copied().collect();
         for coordinator in coordinators {
-            let answer = self.retry(|| async {
-                let answer = self.broker(coordinator, &request).await?;
-                check(answer.error_code, None)?;
-                Ok(answer.transaction_states)
+            let response = self.retry(|| async {
+                let response = self.broker(coordinator, &request).await?;
+                check(response.error_code, None)?;
+                Ok(response.transaction_states)
             });
-            found.extend(answer.await?.into_iter().map(|listed| TransactionListing {
+            found.extend(response.await?.into_iter().map(|listed| TransactionListing {
                 transactional_id: listed.transactional_id.to_string(),
                 coordinator,
                 producer_id: listed.producer_id.0,
@@ -154,8 +154,8 @@ impl Client {
             let coordinator = self
                 .coordinator(CoordinatorKind::Transaction, transactional_id)
                 .await?;
-            let answer = self.broker(coordinator, &request).await?;
-            Ok(check(answer.error_code, None)?)
+            let response = self.broker(coordinator, &request).await?;
+            Ok(check(response.error_code, None)?)
         })
         .await
     }
@@ -190,9 +190,9 @@ impl Client {
                 .with_partition_indexes(partitions)
         });
         let request = DescribeProducersRequest::default().with_topics(topics.collect());
-        let answer = self.broker(broker, &request).await?;
+        let response = self.broker(broker, &request).await?;
         let mut found = Vec::new();
-        for topic in answer.topics {
+        for topic in response.topics {
             for partition in topic.partitions {
                 check(partition.error_code, partition.error_message.as_ref())?;
                 let name = TopicPartition::new(topic.name.as_str(), partition.partition_index);
@@ -213,10 +213,10 @@ impl Client {
             .with_coordinator_epoch(target.coordinator_epoch)
             .with_topics(vec![topic]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
-        let answer = self
+        let response = self
             .broker(self.leader(&target.partition).await?, &request)
             .await?;
-        let topics = answer.markers.into_iter().flat_map(|marker| marker.topics);
+        let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
         for partition in topics.flat_map(|topic| topic.partitions) {
             check(partition.error_code, None)?;
         }

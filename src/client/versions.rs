@@ -50,7 +50,7 @@ pub(crate) struct AtLeast<R> {
 impl<R: PeerRequest> PeerRequest for AtLeast<R> {
     const KEY: i16 = R::KEY;
     const VERSION_MAX: i16 = R::VERSION_MAX;
-    type Answer = R::Answer;
+    type Response = R::Response;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         if version < self.version {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_config::sasl::oauth::WebLocation;
-use ottla_config::{ClientConfig, Proof, SettingError, StartError};
+use ottla_config::{ClientConfig, Credentials, SettingError, StartError};
 use ottla_peers::http_client::{HttpClient, HttpError};
 use serde::Deserialize;
 use thiserror::Error;
@@ -252,8 +252,8 @@ fn authorization(config: &ClientConfig, url_user: Option<String>) -> Result<Opti
         return Ok(Some(format!("Bearer {token}")));
     }
     let user = match get(BASIC_SOURCE) {
-        Some("SASL_INHERIT") => match config.connection()?.login.map(|login| login.proof) {
-            Some(Proof::Password { user, password }) => Some(format!("{user}:{password}")),
+        Some("SASL_INHERIT") => match config.connection()?.login.map(|login| login.credentials) {
+            Some(Credentials::Password { user, password }) => Some(format!("{user}:{password}")),
             _ => {
                 return refuse(
                     BASIC_SOURCE,

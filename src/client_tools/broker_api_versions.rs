@@ -41,7 +41,7 @@ pub async fn print_api_versions(client: &Client) {
         let rack = node.rack.as_deref().unwrap_or("null");
         print!("{host}:{port} (id: {id} rack: {rack} isFenced: false) -> ");
         match client.api_versions(Some(id)).await {
-            Ok(answer) => println!("(\n\t{}\n)", lines(&answer.api_keys).join(",\n\t")),
+            Ok(response) => println!("(\n\t{}\n)", lines(&response.api_keys).join(",\n\t")),
             Err(error) => println!("ERROR: {error}"),
         }
     }

@@ -269,7 +269,7 @@ fn client_problem(problem: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Proof;
+    use super::super::Credentials;
     use super::super::tls::StoreLocation;
     use super::*;
 
@@ -298,7 +298,8 @@ mod tests {
             ("ssl.truststore.location", "/trust.jks"),
         ]);
         let settings = settings.connection().expect("settings");
-        let Some(Proof::Password { user, password }) = settings.login.map(|login| login.proof) else {
+        let Some(Credentials::Password { user, password }) = settings.login.map(|login| login.credentials)
+        else {
             panic!("no password");
         };
         assert_eq!((user.as_str(), password.as_str()), ("a", "b c"));
@@ -393,7 +394,7 @@ mod tests {
             let login = config.connection().expect("settings").login.expect("a login");
             assert_eq!(login.mechanism.name(), mechanism);
             assert!(
-                matches!(login.proof, Proof::Password { user, password } if user == "alice" && password == secret)
+                matches!(login.credentials, Credentials::Password { user, password } if user == "alice" && password == secret)
             );
         }
     }

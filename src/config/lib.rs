@@ -58,7 +58,7 @@ pub use effective::{ClientMetricsSettings, EffectiveConfig, GroupSettings};
 pub use error::{ConfigError, SettingError};
 pub use keys::Key;
 pub use listeners::{Address, Listener, Listeners, SecurityProtocol};
-pub use peer_connections::{LoginSettings, PeerConnectionSettings, Proof};
+pub use peer_connections::{Credentials, LoginSettings, PeerConnectionSettings};
 pub use sasl::{SaslMechanism, SaslSettings};
 pub use settings::{FromValue, Settings};
 pub use suggestions::{nearest_key, similar_key_in};

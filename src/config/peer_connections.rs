@@ -29,11 +29,11 @@ pub struct PeerConnectionSettings {
 #[derive(Clone, PartialEq)]
 pub struct LoginSettings {
     pub mechanism: SaslMechanism,
-    pub proof: Proof,
+    pub credentials: Credentials,
 }
 
 #[derive(Clone, PartialEq)]
-pub enum Proof {
+pub enum Credentials {
     Password {
         user: String,
         password: String,
@@ -136,15 +136,18 @@ impl BrokerConfig {
             );
             SettingError::new(mechanism_key, why)
         })?;
-        let proof = match mechanism {
-            SaslMechanism::OAuthBearer => Proof::Token(client_tokens::own_tokens(self, listener)?),
-            SaslMechanism::Gssapi => Proof::Ticket(client_settings(self, listener)?),
+        let credentials = match mechanism {
+            SaslMechanism::OAuthBearer => Credentials::Token(client_tokens::own_tokens(self, listener)?),
+            SaslMechanism::Gssapi => Credentials::Ticket(client_settings(self, listener)?),
             _ => self.password(listener, mechanism)?,
         };
-        Ok(LoginSettings { mechanism, proof })
+        Ok(LoginSettings {
+            mechanism,
+            credentials,
+        })
     }
 
-    fn password(&self, listener: &Listener, mechanism: SaslMechanism) -> Result<Proof, SettingError> {
+    fn password(&self, listener: &Listener, mechanism: SaslMechanism) -> Result<Credentials, SettingError> {
         // As in Kafka, `sasl.jaas.config` is only read with a listener and mechanism prefix.
         let (own, name) = (listener.name.to_lowercase(), mechanism.name());
         let key = format!("listener.name.{own}.{}.sasl.jaas.config", name.to_lowercase());
@@ -164,12 +167,12 @@ impl BrokerConfig {
             SettingError::new(key, why)
         })?;
         Ok(if is_token {
-            Proof::DelegationToken {
+            Credentials::DelegationToken {
                 id: user,
                 hmac: password,
             }
         } else {
-            Proof::Password { user, password }
+            Credentials::Password { user, password }
         })
     }
 }
@@ -231,7 +234,7 @@ mod tests {
         let login = |link: &PeerConnectionSettings| match link.login.clone().expect("a login") {
             LoginSettings {
                 mechanism,
-                proof: Proof::Password { user, password },
+                credentials: Credentials::Password { user, password },
             } => (mechanism, user, password),
             _ => panic!("not by a password"),
         };

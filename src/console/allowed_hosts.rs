@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_this_node_are_answered() {
+    fn only_names_of_this_node_get_responses() {
         let names = HostNames(vec!["kafka-1.example.com".to_owned()]);
         for host in [
             "localhost",

@@ -102,12 +102,12 @@ impl Open {
 
 impl Connection {
     /// Marks the connection as busy until the returned guard is dropped.
-    pub fn answering(&self) -> Answering<'_> {
+    pub fn start_request(&self) -> ActiveRequest<'_> {
         self.has_sent_request.store(true, Ordering::Relaxed);
         if let Some(state) = self.connections.open.lock().by_id.get_mut(&self.id) {
             state.idle_since = None;
         }
-        Answering(self)
+        ActiveRequest(self)
     }
 
     /// Completes when the connection must be closed in favour of a new one.
@@ -131,9 +131,9 @@ impl Drop for Connection {
     }
 }
 
-pub(super) struct Answering<'a>(&'a Connection);
+pub(super) struct ActiveRequest<'a>(&'a Connection);
 
-impl Drop for Answering<'_> {
+impl Drop for ActiveRequest<'_> {
     fn drop(&mut self) {
         let connections = &self.0.connections;
         let mut open = connections.open.lock();
@@ -157,8 +157,8 @@ mod tests {
         let connections = Arc::new(Connections::new(3));
         let admit = || connections.admit().now_or_never();
         let (first, second, third) = (admit().unwrap(), admit().unwrap(), admit().unwrap());
-        drop(first.answering());
-        let answering = second.answering();
+        drop(first.start_request());
+        let start_request = second.start_request();
         assert!(admit().is_none());
         let is_displaced = |connection: &Connection| connection.displaced().now_or_never().is_some();
         assert!(!is_displaced(&first) && !is_displaced(&second) && is_displaced(&third));
@@ -168,7 +168,7 @@ mod tests {
         let fourth = admit().unwrap();
         assert!(admit().is_none());
         assert!(is_displaced(&first) && !is_displaced(&second) && !is_displaced(&fourth));
-        drop(answering);
+        drop(start_request);
         assert_eq!(connections.open.lock().by_id.len(), 3);
     }
 
@@ -177,7 +177,7 @@ mod tests {
         const LIMIT: Duration = Duration::from_secs(2);
         let connections = Arc::new(Connections::new(2));
         let (silent, active) = (connections.admit().await, connections.admit().await);
-        drop(active.answering());
+        drop(active.start_request());
         tokio::select! {
             () = silent.idle_for(LIMIT) => {}
             () = active.idle_for(LIMIT) => panic!("it has sent a request"),

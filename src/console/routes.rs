@@ -29,7 +29,7 @@ const NAME: &str = "CONSOLE";
 const MEMORY_READS_MAX: usize = 2;
 const SEARCHES_MAX: usize = 2;
 
-pub type Answer = Response<Full<Bytes>>;
+pub type HttpResponse = Response<Full<Bytes>>;
 
 /// Kind of the listener on which a request has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,13 +66,13 @@ impl Routes {
         }
     }
 
-    pub async fn answer<B: Body>(
+    pub async fn respond<B: Body>(
         &self,
         request: &Request<B>,
         scope: Scope,
         local: SocketAddr,
         peer: SocketAddr,
-    ) -> Answer {
+    ) -> HttpResponse {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             let mut response = text(
                 StatusCode::METHOD_NOT_ALLOWED,
@@ -102,7 +102,7 @@ impl Routes {
         match request.uri().path() {
             "/" => page(),
             "/metrics" => self.metrics().await,
-            "/api/node" => answered(Ok(api::node::get(&self.sources, self.principal.as_deref()))),
+            "/api/node" => json_response(Ok(api::node::get(&self.sources, self.principal.as_deref()))),
             path => match path.strip_prefix("/api/") {
                 Some(path) => {
                     self.api(path, request.uri().query().unwrap_or_default(), peer)
@@ -116,7 +116,7 @@ impl Routes {
         }
     }
 
-    async fn metrics(&self) -> Answer {
+    async fn metrics(&self) -> HttpResponse {
         let permit = self.memory_reads.acquire().await;
         match metrics::scrape(&self.sources, &self.disks, self.idle.share(), permit).await {
             Some(page) => with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page),
@@ -128,9 +128,9 @@ impl Routes {
     }
 
     /// Handles API requests that are subject to the cluster's authorization rules.
-    async fn api(&self, path: &str, query: &str, peer: SocketAddr) -> Answer {
+    async fn api(&self, path: &str, query: &str, peer: SocketAddr) -> HttpResponse {
         let Some(principal) = &self.principal else {
-            return answered(Err(Problem::closed()));
+            return json_response(Err(Problem::closed()));
         };
         let ctx = Ctx::inside(&self.sources.node, NAME, principal, peer);
         let (path, query) = (api::segments(path), Query::parse(query));
@@ -141,9 +141,9 @@ impl Routes {
             [_, _, "records"] => &self.searches,
             _ => &self.memory_reads,
         };
-        let work = move || answered(read(&ctx, &path, &query));
+        let work = move || json_response(read(&ctx, &path, &query));
         let response = permits.acquire().await.run(work).await;
-        response.unwrap_or_else(|| answered(Err(ErrorCode::UnknownServerError.into())))
+        response.unwrap_or_else(|| json_response(Err(ErrorCode::UnknownServerError.into())))
     }
 }
 
@@ -151,8 +151,8 @@ impl Routes {
 async fn response(
     ctx: &Ctx,
     value: impl Future<Output = Result<serde_json::Value, Problem>> + Send,
-) -> Answer {
-    let response = async { answered(value.await) };
+) -> HttpResponse {
+    let response = async { json_response(value.await) };
     ctx.node.cpu_permits.build_response(response.boxed()).await
 }
 
@@ -177,7 +177,7 @@ fn read(ctx: &Ctx, path: &[String], query: &Query) -> Result<serde_json::Value, 
     }
 }
 
-fn page() -> Answer {
+fn page() -> HttpResponse {
     let mut response = with_type(StatusCode::OK, "text/html; charset=utf-8", PAGE);
     let rules = HeaderValue::from_static(PAGE_RULES);
     response
@@ -186,7 +186,7 @@ fn page() -> Answer {
     response
 }
 
-fn answered(response: Result<serde_json::Value, Problem>) -> Answer {
+fn json_response(response: Result<serde_json::Value, Problem>) -> HttpResponse {
     let (status, body) = match response {
         Ok(value) => (StatusCode::OK, value),
         Err(problem) => (
@@ -197,11 +197,11 @@ fn answered(response: Result<serde_json::Value, Problem>) -> Answer {
     with_type(status, "application/json", body.to_string())
 }
 
-fn text(status: StatusCode, text: &'static str) -> Answer {
+fn text(status: StatusCode, text: &'static str) -> HttpResponse {
     with_type(status, "text/plain; charset=utf-8", text)
 }
 
-fn with_type(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Answer {
+fn with_type(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {
     let mut response = Response::new(Full::new(body.into()));
     *response.status_mut() = status;
     let headers = response.headers_mut();

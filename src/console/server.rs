@@ -30,9 +30,9 @@ const HEADERS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Maximum duration of a connection. It is then shut down gracefully, and closed a short time later, so that a client
 /// that does not read cannot occupy a connection forever.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(300);
-const LAST_ANSWER_MAX: Duration = Duration::from_secs(10);
+const LAST_RESPONSE_MAX: Duration = Duration::from_secs(10);
 /// Maximum time for sending a response. The metrics of a large node can take up several megabytes.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The running console.
@@ -173,11 +173,11 @@ async fn serve_http(
     let service = service_fn(move |request| {
         let routes = routes.clone();
         async move {
-            let _answering = connection.answering();
-            Ok::<_, std::convert::Infallible>(routes.answer(&request, scope, local, peer).await)
+            let _request = connection.start_request();
+            Ok::<_, std::convert::Infallible>(routes.respond(&request, scope, local, peer).await)
         }
     });
-    let stream = TokioIo::new(WriteTimeout::new(stream, ANSWER_TIME_MAX));
+    let stream = TokioIo::new(WriteTimeout::new(stream, RESPONSE_TIME_MAX));
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(HEADERS_WAIT_MAX)
@@ -187,7 +187,7 @@ async fn serve_http(
         Ok(served) => served,
         Err(_) => {
             served.as_mut().graceful_shutdown();
-            timeout(LAST_ANSWER_MAX, served).await.unwrap_or(Ok(()))
+            timeout(LAST_RESPONSE_MAX, served).await.unwrap_or(Ok(()))
         }
     };
     if let Err(error) = served {

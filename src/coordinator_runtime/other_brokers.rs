@@ -158,7 +158,7 @@ mod tests {
         let settings = PeerSettings {
             client_id: "test".to_owned(),
             security: Arc::new(Security::none(LISTENER)),
-            answer_bytes_max: 1000,
+            response_bytes_max: 1000,
         };
         let others = OtherBrokers::new(1, LISTENER.to_owned(), LIMIT, settings, publisher.subscribe());
         let broker = others.get(&image, BROKER).unwrap();
@@ -180,7 +180,7 @@ mod tests {
             publisher.send_replace(apply(&image, &fence.into()));
             stream
         };
-        let (answered, _stream) = tokio::join!(broker.unless_fenced(request), fence);
-        assert!(matches!(answered, Err(PeerError::Fenced { .. })), "{answered:?}");
+        let (response, _stream) = tokio::join!(broker.unless_fenced(request), fence);
+        assert!(matches!(response, Err(PeerError::Fenced { .. })), "{response:?}");
     }
 }

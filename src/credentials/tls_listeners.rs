@@ -23,7 +23,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::{error, info, warn};
 
 /// Interval of the check for changed files.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const DAY_S: i64 = 24 * 60 * 60;
 /// A certificate that expires within this number of days is logged as a warning at startup.
 const NOTICE_DAYS: i64 = 30;
@@ -172,7 +172,7 @@ impl TlsListeners {
 
     /// Checks the files periodically, forever.
     pub async fn watch(self: Arc<Self>, config: impl Fn() -> Arc<EffectiveConfig>) {
-        let mut ticks = interval(LOOK_INTERVAL);
+        let mut ticks = interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !self.is_empty() {
             ticks.tick().await;
@@ -190,7 +190,7 @@ impl TlsListener {
         config: &EffectiveConfig,
         now: UnixTime,
     ) -> Result<Option<(Loaded, Identity)>, ReloadError> {
-        let current = Loaded::look(&self.listener, config)?;
+        let current = Loaded::read_settings(&self.listener, config)?;
         if current == *self.loaded.lock() {
             return Ok(None);
         }
@@ -266,7 +266,7 @@ impl Loaded {
         keys.into_iter().chain(trust).collect()
     }
 
-    fn look(listener: &Listener, config: &EffectiveConfig) -> Result<Self, SettingError> {
+    fn read_settings(listener: &Listener, config: &EffectiveConfig) -> Result<Self, SettingError> {
         let settings = config.tls(listener);
         let settings = settings.map_err(|error| config.locate_tls(listener, error))?;
         let truststore = settings.truststore.as_ref();
@@ -282,7 +282,7 @@ impl Loaded {
 
 fn load(listener: &Listener, config: &EffectiveConfig) -> Result<(Loaded, Identity), SettingError> {
     // The file metadata is read before the contents, so a change in between is detected by the next check.
-    let loaded = Loaded::look(listener, config)?;
+    let loaded = Loaded::read_settings(listener, config)?;
     let read = |path: &Path| fs::read(path);
     let identity = Identity::load(&loaded.settings, &read);
     let identity = identity.map_err(|error| config.locate_tls(listener, error))?;

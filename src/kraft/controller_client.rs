@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_metadata::controller::{
-    CreateTopic, CreateTopicsResult, Heartbeat, HeartbeatReply, ProducerIdBlock, RegisterBroker,
+    CreateTopic, CreateTopicsResult, Heartbeat, HeartbeatResponse, ProducerIdBlock, RegisterBroker,
 };
 use ottla_metadata::{Controller, Image, Outcome, Problem};
 pub use ottla_peers::Client;
@@ -26,7 +26,7 @@ use super::metadata_log::store::MetadataLog;
 use super::observer::ObserverHandle;
 
 /// Maximum time to search for a controller that responds, as in Kafka's brokers.
-pub const ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
+pub const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Maximum time that the request of a producer or consumer waits for a controller on another node. The later requests of
 /// its connection wait as well, although they may not need a controller.
 pub(crate) const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -36,24 +36,24 @@ const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(5);
 /// election timeout.
 const GONE_AFTER: Duration = Duration::from_secs(6);
 /// Interval between checks for an active controller.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub enum ControllerLink {
     /// The controller runs in this process and is always called directly, because the quorum cannot have other
     /// controllers or because this node is not a broker.
-    Here(ControllerHandle),
+    Local(ControllerHandle),
     /// The controller runs in this process, in a quorum that other controllers can join and leave. While it is the only
     /// voter, this broker calls it directly. Otherwise this broker sends its requests to the active controller over the
     /// network.
-    Among(ControllerHandle, Arc<Controllers>),
-    Elsewhere(ObserverHandle, Arc<Controllers>),
+    InQuorum(ControllerHandle, Arc<Controllers>),
+    Remote(ObserverHandle, Arc<Controllers>),
 }
 
 /// How the active controller is currently reached.
 enum ControllerRoute<'a> {
-    Here(&'a ControllerHandle),
-    Elsewhere(&'a Arc<Controllers>),
+    Local(&'a ControllerHandle),
+    Remote(&'a Arc<Controllers>),
 }
 
 /// Connections to the active controller over the network.
@@ -113,7 +113,7 @@ impl Controllers {
     pub async fn no_leader_reachable(&self) {
         let controller = self.another_connection();
         while controller.is_there(GONE_AFTER).await {
-            sleep(LOOK_INTERVAL).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -144,19 +144,19 @@ impl Controllers {
         if self.overdue_creations.load(Ordering::Relaxed) > 0 {
             return Err(ErrorCode::NotController);
         }
-        let (this, (reply_to, response)) = (self.clone(), oneshot::channel());
+        let (this, (response_sender, response)) = (self.clone(), oneshot::channel());
         tokio::spawn(critical("topic creation", async move {
             let creation = this
                 .requests
-                .create_topics(&topics, client.as_ref(), ANSWER_WAIT_MAX);
+                .create_topics(&topics, client.as_ref(), RESPONSE_WAIT_MAX);
             let mut creation = std::pin::pin!(creation);
             if let Ok(results) = timeout(CLIENT_WAIT_MAX, &mut creation).await {
                 // The caller may have stopped waiting.
-                let _ = reply_to.send(results);
+                let _ = response_sender.send(results);
                 return;
             }
             this.overdue_creations.fetch_add(1, Ordering::Relaxed);
-            drop(reply_to);
+            drop(response_sender);
             // The client repeats its request, and then gets the topics or the error.
             let _ = creation.await;
             this.overdue_creations.fetch_sub(1, Ordering::Relaxed);
@@ -181,8 +181,8 @@ impl ControllerLink {
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Outcome<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
         match self {
-            Self::Here(controller) | Self::Among(controller, _) => controller.write(operation).await,
-            Self::Elsewhere(..) => Err(ErrorCode::NotController),
+            Self::Local(controller) | Self::InQuorum(controller, _) => controller.write(operation).await,
+            Self::Remote(..) => Err(ErrorCode::NotController),
         }
     }
 
@@ -192,8 +192,8 @@ impl ControllerLink {
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         match self {
-            Self::Here(controller) | Self::Among(controller, _) => controller.try_write(operation).await,
-            Self::Elsewhere(..) => Err(Problem::new(
+            Self::Local(controller) | Self::InQuorum(controller, _) => controller.try_write(operation).await,
+            Self::Remote(..) => Err(Problem::new(
                 ErrorCode::NotController,
                 "no response from the active controller",
             )),
@@ -203,8 +203,8 @@ impl ControllerLink {
     /// Returns the controller of this process, or NOT_CONTROLLER if it has none.
     pub fn here(&self) -> Result<&ControllerHandle, Problem> {
         match self {
-            Self::Here(controller) | Self::Among(controller, _) => Ok(controller),
-            Self::Elsewhere(..) => Err(Problem::new(
+            Self::Local(controller) | Self::InQuorum(controller, _) => Ok(controller),
+            Self::Remote(..) => Err(Problem::new(
                 ErrorCode::NotController,
                 "this node is not a controller",
             )),
@@ -214,17 +214,17 @@ impl ControllerLink {
     /// Returns the controllers if this broker reaches the active one over the network.
     pub fn remote_controllers(&self) -> Option<&Arc<Controllers>> {
         match self.route() {
-            ControllerRoute::Here(_) => None,
-            ControllerRoute::Elsewhere(controllers) => Some(controllers),
+            ControllerRoute::Local(_) => None,
+            ControllerRoute::Remote(controllers) => Some(controllers),
         }
     }
 
     fn route(&self) -> ControllerRoute<'_> {
         match self {
-            Self::Here(controller) => ControllerRoute::Here(controller),
-            Self::Among(controller, _) if controller.is_only_voter() => ControllerRoute::Here(controller),
-            Self::Among(_, controllers) | Self::Elsewhere(_, controllers) => {
-                ControllerRoute::Elsewhere(controllers)
+            Self::Local(controller) => ControllerRoute::Local(controller),
+            Self::InQuorum(controller, _) if controller.is_only_voter() => ControllerRoute::Local(controller),
+            Self::InQuorum(_, controllers) | Self::Remote(_, controllers) => {
+                ControllerRoute::Remote(controllers)
             }
         }
     }
@@ -232,31 +232,31 @@ impl ControllerLink {
     /// Returns a receiver for the latest metadata image that all subscribers of this node have applied.
     pub fn published(&self) -> watch::Receiver<Arc<Image>> {
         match self {
-            Self::Here(controller) | Self::Among(controller, _) => controller.published(),
-            Self::Elsewhere(observer, _) => observer.published.clone(),
+            Self::Local(controller) | Self::InQuorum(controller, _) => controller.published(),
+            Self::Remote(observer, _) => observer.published.clone(),
         }
     }
 
     pub fn quorum(&self) -> QuorumStatus {
         match self {
-            Self::Here(controller) | Self::Among(controller, _) => controller.quorum(),
-            Self::Elsewhere(observer, _) => observer.quorum(),
+            Self::Local(controller) | Self::InQuorum(controller, _) => controller.quorum(),
+            Self::Remote(observer, _) => observer.quorum(),
         }
     }
 
     /// Returns the current cluster metadata of this node.
     pub fn image(&self) -> Arc<Image> {
         match self.route() {
-            ControllerRoute::Here(controller) => controller.published().borrow().clone(),
-            ControllerRoute::Elsewhere(controllers) => controllers.image(),
+            ControllerRoute::Local(controller) => controller.published().borrow().clone(),
+            ControllerRoute::Remote(controllers) => controllers.image(),
         }
     }
 
     /// Resolves when this node no longer receives metadata. The node must then stop.
     pub async fn stopped(&self) {
         match self {
-            Self::Here(controller) | Self::Among(controller, _) => controller.stopped().await,
-            Self::Elsewhere(observer, _) => observer.stopped().await,
+            Self::Local(controller) | Self::InQuorum(controller, _) => controller.stopped().await,
+            Self::Remote(observer, _) => observer.stopped().await,
         }
     }
 
@@ -279,37 +279,37 @@ impl ControllerLink {
 
     pub(crate) fn metadata_log(&self) -> &MetadataLog {
         match self {
-            Self::Here(controller) | Self::Among(controller, _) => controller.metadata_log(),
-            Self::Elsewhere(observer, _) => observer.metadata_log(),
+            Self::Local(controller) | Self::InQuorum(controller, _) => controller.metadata_log(),
+            Self::Remote(observer, _) => observer.metadata_log(),
         }
     }
 
     /// Stops the controller or the observer, and closes the metadata log.
     pub async fn stop(&self) {
         match self {
-            Self::Here(controller) | Self::Among(controller, _) => controller.stop().await,
-            Self::Elsewhere(observer, _) => observer.stop().await,
+            Self::Local(controller) | Self::InQuorum(controller, _) => controller.stop().await,
+            Self::Remote(observer, _) => observer.stop().await,
         }
     }
 
     /// Registers this broker and returns its broker epoch.
     pub async fn register_broker(&self, request: RegisterBroker) -> Result<i64, Problem> {
         match self.route() {
-            ControllerRoute::Here(controller) => {
+            ControllerRoute::Local(controller) => {
                 let register = move |c: &mut Controller, image: &Image, now_ms| {
                     c.register_broker(image, &request, now_ms)
                 };
                 let epoch = controller.try_write(register).await?;
                 // Store the broker epoch: if other controllers join the quorum later, requests go over the network and
                 // must contain the epoch.
-                if let Self::Among(_, controllers) = self {
+                if let Self::InQuorum(_, controllers) = self {
                     controllers.epoch.send_replace(epoch);
                 }
                 Ok(epoch)
             }
-            ControllerRoute::Elsewhere(controllers) => {
+            ControllerRoute::Remote(controllers) => {
                 let (requests, cluster_id) = (&controllers.requests, &controllers.cluster_id);
-                let registered = requests.register_broker(cluster_id, &request, ANSWER_WAIT_MAX);
+                let registered = requests.register_broker(cluster_id, &request, RESPONSE_WAIT_MAX);
                 let epoch = registered.await?;
                 controllers.epoch.send_replace(epoch);
                 Ok(epoch)
@@ -319,9 +319,9 @@ impl ControllerLink {
 
     /// Sends a heartbeat with the metadata offset of this node. `limit` is the request timeout for a controller on
     /// another node.
-    pub async fn heartbeat(&self, request: Heartbeat, limit: Duration) -> Result<HeartbeatReply, Problem> {
+    pub async fn heartbeat(&self, request: Heartbeat, limit: Duration) -> Result<HeartbeatResponse, Problem> {
         match self.route() {
-            ControllerRoute::Here(controller) => {
+            ControllerRoute::Local(controller) => {
                 let beat = move |c: &mut Controller, image: &Image, now_ms| {
                     // A controller in this process publishes its metadata to this broker directly, so the broker is
                     // always up to date.
@@ -333,7 +333,7 @@ impl ControllerLink {
                 };
                 controller.try_write(beat).await
             }
-            ControllerRoute::Elsewhere(controllers) => {
+            ControllerRoute::Remote(controllers) => {
                 let request = Heartbeat {
                     current_metadata_offset: controllers.image().offset,
                     ..request
@@ -345,17 +345,17 @@ impl ControllerLink {
 
     pub async fn allocate_producer_ids(&self, broker_id: i32) -> Result<ProducerIdBlock, Problem> {
         match self.route() {
-            ControllerRoute::Here(controller) => {
+            ControllerRoute::Local(controller) => {
                 let allocate = move |c: &mut Controller, image: &Image, _| {
                     let epoch = image.brokers.get(&broker_id).map_or(-1, |broker| broker.epoch);
                     c.allocate_producer_ids(image, broker_id, epoch)
                 };
                 controller.try_write(allocate).await
             }
-            ControllerRoute::Elsewhere(controllers) => {
+            ControllerRoute::Remote(controllers) => {
                 let (requests, epoch) = (&controllers.requests, controllers.broker_epoch().await);
                 requests
-                    .allocate_producer_ids(broker_id, epoch, ANSWER_WAIT_MAX)
+                    .allocate_producer_ids(broker_id, epoch, RESPONSE_WAIT_MAX)
                     .await
             }
         }
@@ -372,7 +372,7 @@ impl ControllerLink {
             return Ok(());
         }
         match self.route() {
-            ControllerRoute::Here(controller) => {
+            ControllerRoute::Local(controller) => {
                 let assign = move |c: &mut Controller, image: &Image, _| {
                     let epoch = image.brokers.get(&broker_id).map_or(-1, |broker| broker.epoch);
                     c.assign_replicas_to_dirs(image, broker_id, epoch, &replicas)
@@ -382,9 +382,10 @@ impl ControllerLink {
                 let assigned = controller.try_write(assign).await;
                 assigned.map(drop).map_err(|problem| problem.code)
             }
-            ControllerRoute::Elsewhere(controllers) => {
+            ControllerRoute::Remote(controllers) => {
                 let (requests, epoch) = (&controllers.requests, controllers.broker_epoch().await);
-                let assigned = requests.assign_replicas_to_dirs(broker_id, epoch, &replicas, ANSWER_WAIT_MAX);
+                let assigned =
+                    requests.assign_replicas_to_dirs(broker_id, epoch, &replicas, RESPONSE_WAIT_MAX);
                 assigned.await.map_err(|problem| problem.code)
             }
         }
@@ -401,13 +402,13 @@ impl ControllerLink {
         mut permit: impl FnMut(usize) -> Result<(), Problem> + Send + 'static,
     ) -> Result<CreateTopicsResult, ErrorCode> {
         match self.route() {
-            ControllerRoute::Here(controller) => {
+            ControllerRoute::Local(controller) => {
                 let create = move |c: &mut Controller, image: &Image, _| {
                     c.create_topics(image, &topics, false, &mut permit)
                 };
                 controller.write(create).await
             }
-            ControllerRoute::Elsewhere(controllers) => {
+            ControllerRoute::Remote(controllers) => {
                 let results = controllers.create_topics(topics, client).await?;
                 let is_there = |result: &Result<_, Problem>| match result {
                     Ok(_) => true,

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use ottla_base::{ErrorCode, Uuid};
-use ottla_metadata::controller::{Heartbeat, HeartbeatReply, RegisterBroker};
+use ottla_metadata::controller::{Heartbeat, HeartbeatResponse, RegisterBroker};
 use ottla_metadata::image::{Broker, Endpoint};
 use ottla_metadata::{Image, Problem};
 use ottla_storage::dirs::LogDir;
@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::controller_client::{ANSWER_WAIT_MAX, ControllerLink};
+use super::controller_client::{ControllerLink, RESPONSE_WAIT_MAX};
 use super::controller_loop::supported_features;
 use super::failed_dirs::FailedDirs;
 
@@ -183,7 +183,7 @@ impl BrokerLifecycle {
                 dir_failures.record_acknowledged(beat.offline_log_dirs);
             }
             match result {
-                Ok(Ok(HeartbeatReply { is_fenced, .. })) => {
+                Ok(Ok(HeartbeatResponse { is_fenced, .. })) => {
                     match (was_fenced, is_fenced) {
                         (true, false) => info!("the controller unfenced this broker"),
                         (false, true) => warn!("the controller fenced this broker"),
@@ -296,7 +296,7 @@ impl BrokerLifecycle {
             want_shut_down: true,
             ..Heartbeat::default()
         };
-        while !self.heartbeat(&beat, ANSWER_WAIT_MAX).await?.should_shut_down {
+        while !self.heartbeat(&beat, RESPONSE_WAIT_MAX).await?.should_shut_down {
             sleep(Duration::from_millis(RETRY_INTERVAL_MS)).await;
         }
         Ok(())
@@ -308,7 +308,7 @@ impl BrokerLifecycle {
         &self,
         beat: &Heartbeat,
         limit: Duration,
-    ) -> Result<HeartbeatReply, Problem> {
+    ) -> Result<HeartbeatResponse, Problem> {
         let cordoned = self.identity.dirs.iter().filter(|dir| dir.is_cordoned());
         let request = Heartbeat {
             broker_id: self.identity.broker_id,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::StreamExt;
 use ottla_wire::service::{ConnectionInfo, Service};
-use ottla_wire::{Next, Reply, Response};
+use ottla_wire::{MaybeReady, Next, Response};
 use thiserror::Error;
 use tokio::io::Interest;
 use tokio::sync::watch;
@@ -295,12 +295,12 @@ impl<T: Transport> Connection<T> {
             self.info.next_request.set_waiting(false);
             let frame_bytes = frame.len();
             match self.service.call(&self.info, frame) {
-                Reply::Now(response) if self.in_flight.is_empty() => {
+                MaybeReady::Now(response) if self.in_flight.is_empty() => {
                     self.queue_response(response)?;
                     has_responses = true;
                 }
-                Reply::Now(response) => self.in_flight.push_ready(response),
-                Reply::Later { future, is_exclusive } => {
+                MaybeReady::Now(response) => self.in_flight.push_ready(response),
+                MaybeReady::Later { future, is_exclusive } => {
                     self.is_exclusive = is_exclusive;
                     self.in_flight.push(future, frame_bytes);
                 }

@@ -328,7 +328,7 @@ mod tests {
         (stream, peer, records, chunk)
     }
 
-    fn answer(chunk: Chunk) -> Body {
+    fn response(chunk: Chunk) -> Body {
         let mut body = Body::from(Bytes::from_static(b"head"));
         body.push(chunk);
         body
@@ -340,11 +340,11 @@ mod tests {
         let (stream, mut peer, records, chunk) = with_records(BYTES).await;
         let mut outbound = Outbound::default();
         stream.writable().await.unwrap();
-        outbound.push(answer(chunk.clone())).unwrap();
+        outbound.push(response(chunk.clone())).unwrap();
         let written = outbound.write(&stream).unwrap();
         assert!(written > 8 && !outbound.is_empty());
         // A chunk that is queued behind unsent data is replaced by its file range immediately.
-        outbound.push(answer(chunk)).unwrap();
+        outbound.push(response(chunk)).unwrap();
         assert!(
             !outbound
                 .chunks

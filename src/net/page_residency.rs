@@ -14,7 +14,7 @@ use ottla_base::page_cache::{read_now, read_now_uninit};
 /// Number of bytes that are checked, loaded and sent at a time: the default of `max.partition.fetch.bytes`.
 pub const PIECE_BYTES: usize = 1 << 20;
 /// Distance in bytes between the pages that are checked. It equals the default read-ahead of the kernel.
-const LOOK_BYTES: usize = 128 << 10;
+const CHECK_STRIDE_BYTES: usize = 128 << 10;
 
 /// Returns the first piece of a range.
 pub fn piece(slice: &FileSlice) -> FileSlice {
@@ -29,7 +29,7 @@ pub fn piece(slice: &FileSlice) -> FileSlice {
 pub fn is_resident(slice: &FileSlice) -> bool {
     let last = slice.len.saturating_sub(1);
     (0..last)
-        .step_by(LOOK_BYTES)
+        .step_by(CHECK_STRIDE_BYTES)
         .chain([last])
         .all(|at| is_byte_resident(slice, slice.position + at as u64))
 }

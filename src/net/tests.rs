@@ -11,7 +11,7 @@ use futures::FutureExt;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use ottla_base::FileSlice;
 use ottla_wire::service::{ConnectionInfo, Service};
-use ottla_wire::{Body, Next, Reply, Response};
+use ottla_wire::{Body, MaybeReady, Next, Response};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -50,7 +50,7 @@ impl Service for Words {
         !frame.starts_with(b"alone")
     }
 
-    fn call(&self, _connection: &Arc<ConnectionInfo>, frame: Bytes) -> Reply<Response> {
+    fn call(&self, _connection: &Arc<ConnectionInfo>, frame: Bytes) -> MaybeReady<Response> {
         self.started.fetch_add(1, Ordering::SeqCst);
         match &frame[..] {
             b"hold" | b"alone, hold" | b"hold all" | b"hold, throttle" | [b'k', b'e', b'e', b'p', ..] => {
@@ -66,15 +66,15 @@ impl Service for Words {
                     respond(frame, then)
                 });
                 if is_exclusive {
-                    Reply::exclusive(response)
+                    MaybeReady::exclusive(response)
                 } else {
-                    Reply::later(response)
+                    MaybeReady::later(response)
                 }
             }
             b"panic" => panic!("on purpose"),
             b"finish" => {
                 let finished = self.finished.clone();
-                Reply::later(async move {
+                MaybeReady::later(async move {
                     sleep(SHORT).await;
                     finished.fetch_add(1, Ordering::SeqCst);
                     Response::none()
@@ -82,28 +82,28 @@ impl Service for Words {
             }
             b"login" => {
                 self.wants_login.store(false, Ordering::SeqCst);
-                Reply::Now(respond(frame, Next::Continue))
+                MaybeReady::Now(respond(frame, Next::Continue))
             }
             b"slow login" => {
                 let wants_login = self.wants_login.clone();
-                Reply::exclusive(async move {
+                MaybeReady::exclusive(async move {
                     sleep(SHORT).await;
                     wants_login.store(false, Ordering::SeqCst);
                     respond(frame, Next::Continue)
                 })
             }
-            b"last" => Reply::Now(respond(frame, Next::Close("closed by the test".into()))),
-            b"silence" => Reply::Now(Response::none()),
-            b"close" => Reply::Now(Response::close("closed by the test")),
-            b"throttle" => Reply::Now(respond(frame, Next::Mute(300))),
+            b"last" => MaybeReady::Now(respond(frame, Next::Close("closed by the test".into()))),
+            b"silence" => MaybeReady::Now(Response::none()),
+            b"close" => MaybeReady::Now(Response::close("closed by the test")),
+            b"throttle" => MaybeReady::Now(respond(frame, Next::Mute(300))),
             b"file" => {
                 let mut body = Body::from(Bytes::from_static(b"head"));
                 body.push_file(self.file.lock().clone().unwrap());
                 body.push_bytes(Bytes::from_static(b"tail"));
-                Reply::Now(body.into())
+                MaybeReady::Now(body.into())
             }
-            b"big" => Reply::Now(respond(vec![7; 3 << 20].into(), Next::Continue)),
-            _ => Reply::Now(respond(frame, Next::Continue)),
+            b"big" => MaybeReady::Now(respond(vec![7; 3 << 20].into(), Next::Continue)),
+            _ => MaybeReady::Now(respond(frame, Next::Continue)),
         }
     }
 }
@@ -192,7 +192,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 #[tokio::test]
-async fn requests_start_in_order_and_are_answered_in_order() {
+async fn requests_start_in_order_and_get_responses_in_order() {
     let node = node(NetLimits::default()).await;
     let mut stream = node.connect().await;
     send(&mut stream, &[b"hold", b"second", b"silence", b"third"]).await;
@@ -377,7 +377,7 @@ async fn a_busy_connection_with_half_a_request_in_its_buffer_stays() {
 }
 
 #[tokio::test]
-async fn many_pipelined_requests_are_all_answered() {
+async fn many_pipelined_requests_all_get_responses() {
     let node = node(NetLimits::default()).await;
     let mut stream = node.connect().await;
     let words: Vec<String> = (0..1000).map(|number| format!("word {number}")).collect();
@@ -423,8 +423,8 @@ async fn a_pipeline_is_bounded() {
         node.until_started(5).await;
         sleep(SHORT).await;
         assert_eq!(node.started(), 5);
-        for answered in 0..50 {
-            node.until_started((answered + 1).clamp(5, 50)).await;
+        for received in 0..50 {
+            node.until_started((received + 1).clamp(5, 50)).await;
             node.release();
             assert_eq!(receive(&mut stream).await, b"hold");
         }
@@ -555,7 +555,7 @@ async fn requests_are_completed_after_a_disconnect() {
 }
 
 #[tokio::test]
-async fn a_throttled_connection_is_answered_first_and_read_later() {
+async fn a_throttled_connection_gets_its_response_first_and_read_later() {
     let node = node(NetLimits::default()).await;
     let mut stream = node.connect().await;
     send(&mut stream, &[b"throttle"]).await;

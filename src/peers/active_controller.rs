@@ -59,12 +59,12 @@ impl ActiveController {
 
     /// Repeats the request until the active controller responds or `limit` expires. If a response is lost, the request
     /// can be executed twice. `code_of` returns the error code of a response, to detect NOT_CONTROLLER.
-    pub(super) async fn call_until_answered<C: PeerRequest>(
+    pub(super) async fn call_until_response<C: PeerRequest>(
         &self,
         request: &C,
         limit: Duration,
-        code_of: impl Fn(&C::Answer) -> i16,
-    ) -> Result<C::Answer, PeerError> {
+        code_of: impl Fn(&C::Response) -> i16,
+    ) -> Result<C::Response, PeerError> {
         let deadline = Instant::now() + limit;
         let mut leader = self.leader.clone();
         let mut failure = None;

@@ -36,7 +36,7 @@ struct RequestFrame {
     correlation_id: i32,
     /// Encoded request, including the size field.
     frame: Bytes,
-    reply_to: oneshot::Sender<Bytes>,
+    response_sender: oneshot::Sender<Bytes>,
     deadline: Instant,
     /// False for Produce requests with `acks=0`.
     has_response: bool,
@@ -45,7 +45,7 @@ struct RequestFrame {
 /// A request in flight that waits for its response.
 struct Waiting {
     correlation_id: i32,
-    reply_to: oneshot::Sender<Bytes>,
+    response_sender: oneshot::Sender<Bytes>,
     deadline: Instant,
 }
 
@@ -74,7 +74,7 @@ impl InFlight {
 
 impl Connection {
     /// Starts the connection task. Must be called within a Tokio runtime.
-    pub fn open(stream: Stream, answer_bytes_max: usize) -> Self {
+    pub fn open(stream: Stream, response_bytes_max: usize) -> Self {
         let (sender, requests) = mpsc::channel(IN_FLIGHT_MAX);
         let ended = Arc::new(OnceLock::new());
         let why = ended.clone();
@@ -84,7 +84,7 @@ impl Connection {
             let mut in_flight = InFlight { oldest: None, others };
             // Dropping `in_flight` notifies the waiting callers. The error is set before that, so they can read it.
             let reading = async {
-                if let Err(error) = read(from, &mut in_flight, answer_bytes_max).await {
+                if let Err(error) = read(from, &mut in_flight, response_bytes_max).await {
                     tracing::debug!(%error, "connection to node closed");
                     let _ = why.set(error);
                 }
@@ -124,16 +124,16 @@ impl Connection {
         deadline: Instant,
         has_response: bool,
     ) -> Option<Bytes> {
-        let (reply_to, answered) = oneshot::channel();
+        let (response_sender, receiver) = oneshot::channel();
         let request = RequestFrame {
             correlation_id,
             frame,
-            reply_to,
+            response_sender,
             deadline,
             has_response,
         };
         self.requests.send(request).await.ok()?;
-        answered.await.ok()
+        receiver.await.ok()
     }
 
     pub fn is_closed(&self) -> bool {
@@ -161,19 +161,19 @@ async fn write(
         let RequestFrame {
             correlation_id,
             frame,
-            reply_to,
+            response_sender,
             deadline,
             has_response,
         } = request;
         if !has_response {
             timeout_at(deadline, to.write_all(&frame)).await??;
             timeout_at(deadline, to.flush()).await??;
-            let _ = reply_to.send(Bytes::new());
+            let _ = response_sender.send(Bytes::new());
             continue;
         }
         let next = Waiting {
             correlation_id,
-            reply_to,
+            response_sender,
             deadline,
         };
         if waiting.send(next).await.is_err() {
@@ -185,14 +185,14 @@ async fn write(
     Ok(())
 }
 
-async fn read(from: ReadHalf<Stream>, in_flight: &mut InFlight, answer_bytes_max: usize) -> io::Result<()> {
+async fn read(from: ReadHalf<Stream>, in_flight: &mut InFlight, response_bytes_max: usize) -> io::Result<()> {
     let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
     let mut from = BufReader::with_capacity(READ_BYTES, from);
     let mut largest_bytes = 0;
     loop {
         let bytes_max = match largest_bytes {
-            0 => answer_bytes_max.min(FIRST_RESPONSE_BYTES_MAX),
-            _ => answer_bytes_max,
+            0 => response_bytes_max.min(FIRST_RESPONSE_BYTES_MAX),
+            _ => response_bytes_max,
         };
         let frame = tokio::select! {
             biased;
@@ -209,7 +209,7 @@ async fn read(from: ReadHalf<Stream>, in_flight: &mut InFlight, answer_bytes_max
             return Err(invalid("response out of order"));
         }
         // The caller may have stopped waiting.
-        let _ = next.reply_to.send(frame);
+        let _ = next.response_sender.send(frame);
     }
 }
 

@@ -26,7 +26,7 @@ use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_metadata::Problem;
 use ottla_metadata::controller::{
     AlterPartition, AlterPartitionResult, CreateTopic, CreateTopicsResult, CreatedTopic, Heartbeat,
-    HeartbeatReply, ProducerIdBlock, RegisterBroker,
+    HeartbeatResponse, ProducerIdBlock, RegisterBroker,
 };
 use ottla_metadata::image::Partition;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
@@ -65,9 +65,9 @@ impl ActiveController {
     ) -> Result<i64, Problem> {
         let request = registration(cluster_id, broker);
         let response = self
-            .call_until_answered(&request, limit, |response| response.error_code)
+            .call_until_response(&request, limit, |response| response.error_code)
             .await;
-        let response = response.map_err(unanswered)?;
+        let response = response.map_err(transport_problem)?;
         check(response.error_code)?;
         Ok(response.broker_epoch)
     }
@@ -75,15 +75,15 @@ impl ActiveController {
     /// `limit` only applies to the response, not to the connection. It is short, so that an unresponsive controller is
     /// detected quickly. A login over a slow network takes longer, and with this limit it would be aborted and
     /// restarted every time.
-    pub async fn heartbeat(&self, beat: &Heartbeat, limit: Duration) -> Result<HeartbeatReply, Problem> {
+    pub async fn heartbeat(&self, beat: &Heartbeat, limit: Duration) -> Result<HeartbeatResponse, Problem> {
         self.connect(CONNECTION_WAIT_MAX).await;
         let request = heartbeat(beat);
         let response = self
-            .call_until_answered(&request, limit, |response| response.error_code)
+            .call_until_response(&request, limit, |response| response.error_code)
             .await;
-        let response = response.map_err(unanswered)?;
+        let response = response.map_err(transport_problem)?;
         check(response.error_code)?;
-        Ok(HeartbeatReply {
+        Ok(HeartbeatResponse {
             is_caught_up: response.is_caught_up,
             is_fenced: response.is_fenced,
             should_shut_down: response.should_shut_down,
@@ -100,9 +100,9 @@ impl ActiveController {
             .with_broker_id(BrokerId(broker_id))
             .with_broker_epoch(broker_epoch);
         let response = self
-            .call_until_answered(&request, limit, |response| response.error_code)
+            .call_until_response(&request, limit, |response| response.error_code)
             .await;
-        let response = response.map_err(unanswered)?;
+        let response = response.map_err(transport_problem)?;
         check(response.error_code)?;
         Ok(ProducerIdBlock {
             first: response.producer_id_start.0,
@@ -123,9 +123,9 @@ impl ActiveController {
             .with_broker_epoch(broker_epoch)
             .with_directories(directories(replicas));
         let response = self
-            .call_until_answered(&request, limit, |response| response.error_code)
+            .call_until_response(&request, limit, |response| response.error_code)
             .await;
-        check(response.map_err(unanswered)?.error_code)
+        check(response.map_err(transport_problem)?.error_code)
     }
 
     /// Creates topics with the permissions and the quota of `client`, or with those of this node.
@@ -147,9 +147,9 @@ impl ActiveController {
         // The CreateTopics response has no top-level error code, only one per topic.
         let first = |topics: &[CreatableTopicResult]| topics.first().map_or(0, |topic| topic.error_code);
         let response = self
-            .call_until_answered(&request, limit, |response| first(&response.topics))
+            .call_until_response(&request, limit, |response| first(&response.topics))
             .await;
-        let response = response.map_err(|error| unanswered(error).code)?;
+        let response = response.map_err(|error| transport_problem(error).code)?;
         Ok(response.topics.into_iter().map(created).collect())
     }
 
@@ -166,9 +166,9 @@ impl ActiveController {
             .with_broker_epoch(broker_epoch)
             .with_topics(isr_topics(changes));
         let response = self
-            .call_until_answered(&request, limit, |response| response.error_code)
+            .call_until_response(&request, limit, |response| response.error_code)
             .await;
-        let response = response.map_err(|error| unanswered(error).code)?;
+        let response = response.map_err(|error| transport_problem(error).code)?;
         error(response.error_code).into_result()?;
         Ok(changes.iter().map(|change| altered(&response, change)).collect())
     }
@@ -180,7 +180,7 @@ impl ActiveController {
         request: &C,
         version: i16,
         limit: Duration,
-    ) -> Result<C::Answer, ErrorCode> {
+    ) -> Result<C::Response, ErrorCode> {
         let unreadable = |_| ErrorCode::UnknownServerError;
         let header = RequestHeader {
             api_key: C::KEY,
@@ -194,7 +194,7 @@ impl ActiveController {
         let forwarded = self.forward(frame.freeze(), &client.principal, client.address, limit);
         let mut response = forwarded.await?;
         ResponseHeader::read(C::KEY, version, &mut response).map_err(unreadable)?;
-        peer_call::read_answer::<C>(version, response).map_err(unreadable)
+        peer_call::read_response::<C>(version, response).map_err(unreadable)
     }
 
     /// Forwards a client's request, header and body, on behalf of the client. Returns the response, header and body.
@@ -214,9 +214,9 @@ impl ActiveController {
             .with_request_principal(Some(principal_data(principal)?))
             .with_client_host_address(address);
         let response = self
-            .call_until_answered(&envelope, limit, |response| response.error_code)
+            .call_until_response(&envelope, limit, |response| response.error_code)
             .await;
-        let response = response.map_err(|error| unanswered(error).code)?;
+        let response = response.map_err(|error| transport_problem(error).code)?;
         error(response.error_code).into_result()?;
         response.response_data.ok_or(ErrorCode::UnknownServerError)
     }
@@ -227,7 +227,7 @@ pub(super) fn check(code: i16) -> Result<(), Problem> {
     error(code).into_result().map_err(refused)
 }
 
-pub(super) fn unanswered(error: PeerError) -> Problem {
+pub(super) fn transport_problem(error: PeerError) -> Problem {
     Problem::new(ErrorCode::NotController, error.to_string())
 }
 

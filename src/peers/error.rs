@@ -124,8 +124,6 @@ fn after_colon(message: Option<&StrBytes>) -> String {
 }
 
 fn listed(failures: &[(Address, io::Error)]) -> String {
-    let failures = failures
-        .iter()
-        .map(|(center, error)| format!("{center}: {error}"));
+    let failures = failures.iter().map(|(kdc, error)| format!("{kdc}: {error}"));
     failures.collect::<Vec<_>>().join(", ")
 }

@@ -239,7 +239,7 @@ mod tests {
     }
 
     /// Builds a response with these partitions and high watermarks.
-    fn answer(session_id: i32, news: &[(i32, i64)]) -> FetchResponse {
+    fn response(session_id: i32, news: &[(i32, i64)]) -> FetchResponse {
         let partitions = news.iter().map(|(partition, high_watermark)| {
             PartitionData::default()
                 .with_partition_index(*partition)
@@ -279,7 +279,7 @@ mod tests {
             request_contents(&session.update(&all, &[])),
             ((0, 0), vec![0, 1, 2], vec![])
         );
-        session.handle_response(&all, answer(9, &[(0, 10), (1, 20), (2, 30)]));
+        session.handle_response(&all, response(9, &[(0, 10), (1, 20), (2, 30)]));
         session
     }
 
@@ -291,7 +291,7 @@ mod tests {
             request_contents(&session.update(&moved, &[])),
             ((9, 1), vec![1], vec![])
         );
-        let fetched = session.handle_response(&moved, answer(9, &[(1, 21)]));
+        let fetched = session.handle_response(&moved, response(9, &[(1, 21)]));
         assert_eq!(high_watermarks(&fetched), [(1, 21), (0, 10)]);
 
         let none = fetch(&[]);
@@ -300,7 +300,7 @@ mod tests {
             ((9, 2), vec![], vec![0])
         );
         assert_eq!(
-            high_watermarks(&session.handle_response(&none, answer(9, &[]))),
+            high_watermarks(&session.handle_response(&none, response(9, &[]))),
             []
         );
         assert_eq!(
@@ -312,7 +312,7 @@ mod tests {
     #[test]
     fn without_a_session_requests_contain_all_partitions_with_the_busy_ones_last() {
         let mut session = opened();
-        session.handle_response(&fetch(&[]), answer(NO_SESSION, &[]));
+        session.handle_response(&fetch(&[]), response(NO_SESSION, &[]));
         let request = session.update(&fetch(&[(0, 11)]), &[id(2)]);
         assert_eq!(request_contents(&request), ((0, 0), vec![1, 0], vec![]));
     }
@@ -320,13 +320,13 @@ mod tests {
     #[test]
     fn a_lost_session_is_opened_again_with_all_partitions() {
         let (mut session, none) = (opened(), fetch(&[]));
-        let lost = answer(0, &[]).with_error_code(ErrorCode::FetchSessionIdNotFound.code());
+        let lost = response(0, &[]).with_error_code(ErrorCode::FetchSessionIdNotFound.code());
         assert!(is_session_error(session.handle_response(&none, lost).error));
         assert_eq!(
             request_contents(&session.full_request(&none)),
             ((9, 0), vec![0, 1, 2], vec![])
         );
-        session.handle_response(&none, answer(4, &[]));
+        session.handle_response(&none, response(4, &[]));
         assert_eq!(
             request_contents(&session.update(&none, &[])),
             ((4, 1), vec![], vec![])

@@ -28,7 +28,7 @@ use super::connect::{Stream, connect_tcp, tls_handshake};
 use super::security::Stores;
 
 /// Maximum size of a response. The keys of large providers take several kilobytes, schemas up to a megabyte.
-const ANSWER_BYTES_MAX: usize = 2 << 20;
+const RESPONSE_BYTES_MAX: usize = 2 << 20;
 /// Default timeout if none is configured. Java's defaults are longer or unlimited.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -56,7 +56,7 @@ pub struct HttpClient {
     url: Uri,
     tls: Option<Arc<Stores>>,
     connect_max: Duration,
-    answer_max: Duration,
+    response_time_max: Duration,
 }
 
 impl HttpClient {
@@ -75,7 +75,7 @@ impl HttpClient {
             url,
             tls: tls.map(Arc::new),
             connect_max: limit(location.connect_ms_max),
-            answer_max: limit(location.read_ms_max),
+            response_time_max: limit(location.read_ms_max),
         })
     }
 
@@ -126,8 +126,8 @@ impl HttpClient {
         let request = request.body(Full::new(body)).map_err(HttpError::invalid)?;
         let connected = timeout(self.connect_max, self.connect()).await;
         let stream = connected.map_err(|_| HttpError::TimedOut("connection"))??;
-        let answered = timeout(self.answer_max, exchange(stream, request)).await;
-        answered.map_err(|_| HttpError::TimedOut("response"))?
+        let response = timeout(self.response_time_max, exchange(stream, request)).await;
+        response.map_err(|_| HttpError::TimedOut("response"))?
     }
 
     async fn connect(&self) -> io::Result<Stream> {
@@ -151,7 +151,7 @@ async fn exchange(stream: Stream, request: Request<Full<Bytes>>) -> Result<Bytes
         if !response.status().is_success() {
             return Err(HttpError::Status(response.status()));
         }
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX)
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
             .collect()
             .await;
         body.map(|body| body.to_bytes()).map_err(HttpError::invalid)

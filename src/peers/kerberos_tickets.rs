@@ -24,9 +24,9 @@ use super::connect::connect_tcp;
 
 /// Maximum size of a KDC response. A ticket can take several kilobytes if it contains the user's groups from a
 /// directory service.
-const ANSWER_BYTES_MAX: u32 = 256 << 10;
+const RESPONSE_BYTES_MAX: u32 = 256 << 10;
 /// Timeout for a KDC, after which the next one is tried. The complete login is limited to ten seconds.
-const CENTER_WAIT_MAX: Duration = Duration::from_secs(3);
+const KDC_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Minimum remaining lifetime of a ticket. Tickets that expire sooner are not used for a login.
 const REST_MS_MIN: i64 = 60_000;
 
@@ -80,18 +80,18 @@ impl KerberosTickets {
         let (request, message) =
             TicketRequest::start_request(self.client.clone(), &service, &keytab, now_ms, nonce, &confounder)?;
         let mut failures = Vec::new();
-        for center in &self.settings.centers {
-            let response = timeout(CENTER_WAIT_MAX, exchange(center, &message)).await;
+        for kdc in &self.settings.kdcs {
+            let response = timeout(KDC_WAIT_MAX, exchange(kdc, &message)).await;
             match response.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(response) => match request.read(&response, &keytab) {
                     Ok(ticket) => return Ok(ticket),
                     Err(error) => {
                         // Other centers of the realm have the same data and would give the same response.
-                        failures.push((center.clone(), io::Error::other(error)));
+                        failures.push((kdc.clone(), io::Error::other(error)));
                         break;
                     }
                 },
-                Err(error) => failures.push((center.clone(), error)),
+                Err(error) => failures.push((kdc.clone(), error)),
             }
         }
         Err(LoginError::NoTicket { service, failures })
@@ -108,14 +108,14 @@ pub(super) fn no_random_numbers() -> io::Error {
 }
 
 /// Sends a request to a KDC and returns the response. Both are preceded by their length (RFC 4120, section 7.2.2).
-async fn exchange(center: &Address, message: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = connect_tcp(&center.host, center.port, None).await?;
+async fn exchange(kdc: &Address, message: &[u8]) -> io::Result<Vec<u8>> {
+    let mut stream = connect_tcp(&kdc.host, kdc.port, None).await?;
     let bytes = u32::try_from(message.len()).map_err(io::Error::other)?;
     stream
         .write_all(&[&bytes.to_be_bytes(), message].concat())
         .await?;
     let bytes = stream.read_u32().await?;
-    if bytes > ANSWER_BYTES_MAX {
+    if bytes > RESPONSE_BYTES_MAX {
         return Err(io::Error::other("response too long"));
     }
     let mut response = Vec::new();

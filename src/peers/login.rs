@@ -11,7 +11,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{Clock, ErrorCode, SystemClock};
-use ottla_config::{LoginSettings, Proof, SaslMechanism, SettingError};
+use ottla_config::{Credentials, LoginSettings, SaslMechanism, SettingError};
 use ottla_security::sasl::client::{self, Scram};
 use ottla_security::sasl::{bearer, gssapi};
 use ottla_security::scram::Mechanism;
@@ -57,9 +57,9 @@ impl PeerCredentials {
     pub fn open(settings: LoginSettings) -> Result<Self, SettingError> {
         let mechanism = settings.mechanism;
         let proof = match settings.proof {
-            Proof::Token(tokens) => PeerSecret::Token(OauthToken::open(tokens)?),
-            Proof::Ticket(tickets) => PeerSecret::Ticket(KerberosTickets::open(tickets)?),
-            Proof::DelegationToken {
+            Credentials::Token(tokens) => PeerSecret::Token(OauthToken::open(tokens)?),
+            Credentials::Ticket(tickets) => PeerSecret::Ticket(KerberosTickets::open(tickets)?),
+            Credentials::DelegationToken {
                 id: name,
                 hmac: password,
             } => {
@@ -71,7 +71,7 @@ impl PeerCredentials {
                 };
                 PeerSecret::DelegationToken(hash, User { name, password })
             }
-            Proof::Password { user: name, password } => {
+            Credentials::Password { user: name, password } => {
                 let user = User { name, password };
                 match mechanism {
                     SaslMechanism::ScramSha256 => PeerSecret::Scram(Mechanism::Sha256, user),
@@ -168,10 +168,10 @@ impl Login<'_> {
         start: fn(Mechanism, &str, &str) -> (Scram, Vec<u8>),
     ) -> Result<SaslAuthenticateResponse, LoginError> {
         let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
-        let (begun, first) = start(mechanism, &user.name, &nonce);
+        let (client, first) = start(mechanism, &user.name, &nonce);
         let challenge = self.send(first).await?.auth_bytes;
         let password = user.password.clone();
-        let proved = spawn_blocking(move || begun.prove(&challenge, &password)).await;
+        let proved = spawn_blocking(move || client.prove(&challenge, &password)).await;
         let (server, proof) = proved.map_err(io::Error::from)??;
         let done = self.send(proof).await?;
         server.check(&done.auth_bytes)?;
@@ -204,8 +204,8 @@ impl Login<'_> {
         let sequence = u32::from_be_bytes(sequence) >> 2;
         let (pending, token) = ticket.create_ap_request(SystemClock.now_ms(), sequence, &confounder)?;
         // If the login fails, discard the ticket. The service may have new keys, which require a new ticket.
-        let reply = self.send(token).await.inspect_err(|_| tickets.discard(host))?;
-        let (key, is_acceptors) = pending.check(&reply.auth_bytes)?;
+        let ap_rep = self.send(token).await.inspect_err(|_| tickets.discard(host))?;
+        let (key, is_acceptors) = pending.check(&ap_rep.auth_bytes)?;
         let offer = self.send(Vec::new()).await?.auth_bytes;
         self.send(gssapi::choose(&key, is_acceptors, sequence, &offer)?)
             .await
@@ -224,7 +224,7 @@ impl Login<'_> {
         }
     }
 
-    async fn call<C: PeerRequest>(&self, version_max: i16, request: &C) -> Result<C::Answer, LoginError> {
+    async fn call<C: PeerRequest>(&self, version_max: i16, request: &C) -> Result<C::Response, LoginError> {
         let response = self
             .peer
             .call_on(self.connected, version_max, request, self.deadline);

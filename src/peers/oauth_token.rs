@@ -47,7 +47,7 @@ struct Given {
 
 /// Token response of the provider (RFC 6749, section 5.1).
 #[derive(Deserialize)]
-struct Answer {
+struct TokenResponse {
     access_token: Option<String>,
     id_token: Option<String>,
     /// In seconds. Some providers send it as a string.
@@ -55,7 +55,7 @@ struct Answer {
     expires_in: serde_json::Value,
 }
 
-impl Answer {
+impl TokenResponse {
     /// Returns the lifetime of the token in seconds, or 0 if the response contains none.
     fn lifetime_s(&self) -> u64 {
         let from_string = || self.expires_in.as_str()?.parse().ok();
@@ -127,7 +127,7 @@ impl OauthToken {
             return Ok(cached.token);
         }
         let response = provider.post(authorization, form.to_owned()).await?;
-        let response: Answer = serde_json::from_slice(&response).map_err(HttpError::invalid)?;
+        let response: TokenResponse = serde_json::from_slice(&response).map_err(HttpError::invalid)?;
         let lifetime_s = response.lifetime_s();
         let token = response.access_token.or(response.id_token);
         let token = token.ok_or_else(|| HttpError::invalid("the response contains no token"))?;
@@ -159,7 +159,7 @@ mod tests {
             (r#"{"access_token": "t", "expires_in": "soon"}"#, 0),
             (r#"{"access_token": "t"}"#, 0),
         ] {
-            let response: Answer = serde_json::from_str(json).expect("a token response");
+            let response: TokenResponse = serde_json::from_str(json).expect("a token response");
             assert_eq!(response.lifetime_s(), lifetime_s, "{json}");
         }
     }

@@ -63,7 +63,7 @@ pub struct PeerSettings {
     pub client_id: String,
     pub security: Arc<Security>,
     /// Maximum size of a response.
-    pub answer_bytes_max: usize,
+    pub response_bytes_max: usize,
 }
 
 /// A connection to one node. Requests can be sent concurrently; the responses arrive in request order.
@@ -160,7 +160,7 @@ impl Peer {
     /// Sends a request in the newest version that both nodes support. `limit` includes the time for connecting. When it
     /// expires, the connection is closed, because later responses would be delayed too. This also happens if the future has
     /// been dropped.
-    pub async fn call<C: PeerRequest>(&self, request: &C, limit: Duration) -> Result<C::Answer, PeerError> {
+    pub async fn call<C: PeerRequest>(&self, request: &C, limit: Duration) -> Result<C::Response, PeerError> {
         self.call_up_to(C::VERSION_MAX, request, limit).await
     }
 
@@ -170,7 +170,7 @@ impl Peer {
         version_max: i16,
         request: &C,
         limit: Duration,
-    ) -> Result<C::Answer, PeerError> {
+    ) -> Result<C::Response, PeerError> {
         let request = UntypedRequest::new(version_max, request);
         let (version, body) = self.call_untyped(request, limit).await?;
         self.read::<C>(version, body)
@@ -274,7 +274,7 @@ impl Peer {
         version_max: i16,
         request: &C,
         deadline: Instant,
-    ) -> Result<C::Answer, PeerError> {
+    ) -> Result<C::Response, PeerError> {
         let request = UntypedRequest::new(version_max, request);
         let (version, body) = self.call_untyped_on(connected, request, deadline).await?;
         self.read::<C>(version, body)
@@ -335,8 +335,8 @@ impl Peer {
         }
     }
 
-    fn read<C: PeerRequest>(&self, version: i16, body: Bytes) -> Result<C::Answer, PeerError> {
-        peer_call::read_answer::<C>(version, body).map_err(|source| self.wire_error(source))
+    fn read<C: PeerRequest>(&self, version: i16, body: Bytes) -> Result<C::Response, PeerError> {
+        peer_call::read_response::<C>(version, body).map_err(|source| self.wire_error(source))
     }
 
     fn frame(
@@ -435,7 +435,7 @@ impl Peer {
         fallback: Option<Arc<rustls::ClientConfig>>,
     ) -> Result<(Connection, Vec<ApiVersion>), PeerError> {
         let stream = dial(&self.address, previous, &self.settings.security, fallback).await?;
-        let connection = Connection::open(stream, self.settings.answer_bytes_max);
+        let connection = Connection::open(stream, self.settings.response_bytes_max);
         let versions = self.request_api_versions(&connection).await;
         let versions = versions.map_err(|error| self.tls_alert(&connection).unwrap_or(error))?;
         Ok((connection, versions))

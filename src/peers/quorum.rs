@@ -25,7 +25,7 @@ use ottla_wire::WireError;
 use ottla_wire::messages::add_raft_voter::{self, AddRaftVoterRequest};
 
 use super::active_controller::ActiveController;
-use super::controller_calls::{check, text, unanswered};
+use super::controller_calls::{check, text, transport_problem};
 use super::fetch::error;
 use super::{Peer, PeerError};
 
@@ -49,7 +49,7 @@ impl Peer {
             }
             Request::BeginQuorumEpoch { epoch } => {
                 let response = self.call(&begin_request(me, call, *epoch), limit).await;
-                response.map(|response| (response.error_code, begun(response)))
+                response.map(|response| (response.error_code, begin_epoch_response(response)))
             }
             Request::EndQuorumEpoch { epoch, preferred } => {
                 let response = self.call(&end_request(me, *epoch, preferred), limit).await;
@@ -140,9 +140,9 @@ impl ActiveController {
             .with_listeners(listeners.collect())
             .with_features(features.collect());
         let response = self
-            .call_until_answered(&request, limit, |response| response.error_code)
+            .call_until_response(&request, limit, |response| response.error_code)
             .await;
-        check(response.map_err(unanswered)?.error_code)
+        check(response.map_err(transport_problem)?.error_code)
     }
 }
 
@@ -292,7 +292,9 @@ fn voted(response: kafka_protocol::messages::VoteResponse) -> Option<PartitionRe
     partition_response!(response, |partition: &PartitionData| partition.vote_granted)
 }
 
-fn begun(response: kafka_protocol::messages::BeginQuorumEpochResponse) -> Option<PartitionResponse> {
+fn begin_epoch_response(
+    response: kafka_protocol::messages::BeginQuorumEpochResponse,
+) -> Option<PartitionResponse> {
     partition_response!(response, |_| false)
 }
 

@@ -27,7 +27,7 @@ use super::active_controller::{ActiveController, Leader};
 use super::{Peer, PeerError, PeerSettings, Security};
 
 const LIMIT: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 1000;
+const RESPONSE_BYTES_MAX: usize = 1000;
 
 /// A fake node that supports ApiVersions 3, Fetch up to version 13, and BrokerHeartbeat and SaslHandshake up to version 1.
 struct FakeNode {
@@ -52,7 +52,7 @@ impl FakeNode {
         let api = |(key, version)| ApiVersion::default().with_api_key(key).with_max_version(version);
         let versions =
             ApiVersionsResponse::default().with_api_keys([(1, 13), (17, 1), (63, 1)].map(api).into());
-        answer(&mut stream, &header, &versions).await;
+        respond(&mut stream, &header, &versions).await;
         stream
     }
 }
@@ -61,7 +61,7 @@ fn settings() -> PeerSettings {
     PeerSettings {
         client_id: "test".to_owned(),
         security: Arc::new(Security::none("CONTROLLER")),
-        answer_bytes_max: ANSWER_BYTES_MAX,
+        response_bytes_max: RESPONSE_BYTES_MAX,
     }
 }
 
@@ -73,7 +73,7 @@ async fn request(stream: &mut TcpStream) -> (RequestHeader, Bytes) {
     (RequestHeader::read(&mut frame).unwrap(), frame)
 }
 
-async fn answer(stream: &mut TcpStream, to: &RequestHeader, body: &impl Encodable) {
+async fn respond(stream: &mut TcpStream, to: &RequestHeader, body: &impl Encodable) {
     let header = ResponseHeader::new(to.api_key, to.api_version, to.correlation_id);
     let mut frame = BytesMut::new();
     frame.put_i32(0);
@@ -96,7 +96,7 @@ async fn concurrent_requests_get_their_responses_in_a_common_version() {
             assert_eq!(header.client_id.as_deref(), Some("test"));
             let broker_id = body.get_i32();
             let response = BrokerHeartbeatResponse::default().with_throttle_time_ms(broker_id);
-            answer(&mut stream, &header, &response).await;
+            respond(&mut stream, &header, &response).await;
         }
     };
     let ask = |id: i32| {
@@ -136,10 +136,10 @@ async fn closed_connections_are_reopened() {
         let mut other = fake.accept().await;
         let (mut header, _) = request(&mut other).await;
         header.correlation_id += 1;
-        answer(&mut other, &header, &BrokerHeartbeatResponse::default()).await;
+        respond(&mut other, &header, &BrokerHeartbeatResponse::default()).await;
         let mut last = fake.accept().await;
         let (header, _) = request(&mut last).await;
-        answer(&mut last, &header, &BrokerHeartbeatResponse::default()).await;
+        respond(&mut last, &header, &BrokerHeartbeatResponse::default()).await;
     };
     let client = async {
         for _ in 0..3 {
@@ -185,7 +185,7 @@ async fn serve_controller(listener: TcpListener) -> Vec<i16> {
             .with_max_version(message.last)
     });
     let versions = ApiVersionsResponse::default().with_api_keys(all.collect());
-    answer(&mut stream, &header, &versions).await;
+    respond(&mut stream, &header, &versions).await;
     let mut keys = Vec::new();
     loop {
         let (header, body) = request(&mut stream).await;
@@ -193,22 +193,22 @@ async fn serve_controller(listener: TcpListener) -> Vec<i16> {
         assert_eq!(shape, Ok(0), "{header:?}: {body:x?}");
         keys.push(header.api_key);
         match header.api_key {
-            19 => answer(&mut stream, &header, &CreateTopicsResponse::default()).await,
-            56 => answer(&mut stream, &header, &AlterPartitionResponse::default()).await,
-            62 => answer(&mut stream, &header, &BrokerRegistrationResponse::default()).await,
+            19 => respond(&mut stream, &header, &CreateTopicsResponse::default()).await,
+            56 => respond(&mut stream, &header, &AlterPartitionResponse::default()).await,
+            62 => respond(&mut stream, &header, &BrokerRegistrationResponse::default()).await,
             63 => {
                 // Versions 1 and 2 of the response have the same format.
                 let header = RequestHeader {
                     api_version: 1,
                     ..header
                 };
-                answer(&mut stream, &header, &BrokerHeartbeatResponse::default()).await;
+                respond(&mut stream, &header, &BrokerHeartbeatResponse::default()).await;
             }
-            67 => answer(&mut stream, &header, &AllocateProducerIdsResponse::default()).await,
-            73 => answer(&mut stream, &header, &AssignReplicasToDirsResponse::default()).await,
+            67 => respond(&mut stream, &header, &AllocateProducerIdsResponse::default()).await,
+            73 => respond(&mut stream, &header, &AssignReplicasToDirsResponse::default()).await,
             _ => {
                 let refused = ErrorCode::ClusterAuthorizationFailed.code();
-                answer(
+                respond(
                     &mut stream,
                     &header,
                     &EnvelopeResponse::default().with_error_code(refused),
@@ -257,9 +257,9 @@ async fn the_request_timeout_excludes_the_connection_setup() {
         tokio::time::sleep(limit * 3 / 2).await;
         let heartbeat = ApiVersion::default().with_api_key(63).with_max_version(1);
         let versions = ApiVersionsResponse::default().with_api_keys(vec![heartbeat]);
-        answer(&mut stream, &header, &versions).await;
+        respond(&mut stream, &header, &versions).await;
         let (header, _) = request(&mut stream).await;
-        answer(&mut stream, &header, &BrokerHeartbeatResponse::default()).await;
+        respond(&mut stream, &header, &BrokerHeartbeatResponse::default()).await;
     };
     let beat = Heartbeat::default();
     let client = async { controller.heartbeat(&beat, limit).await.unwrap() };
@@ -275,11 +275,11 @@ async fn requests_are_not_repeated_at_a_reelected_controller() {
         let (header, _) = request(&mut stream).await;
         let heartbeat = ApiVersion::default().with_api_key(63).with_max_version(1);
         let versions = ApiVersionsResponse::default().with_api_keys(vec![heartbeat]);
-        answer(&mut stream, &header, &versions).await;
+        respond(&mut stream, &header, &versions).await;
         let (header, _) = request(&mut stream).await;
         leads.send_modify(|leader| leader.iter_mut().for_each(|leader| leader.epoch += 1));
         tokio::task::yield_now().await;
-        answer(&mut stream, &header, &BrokerHeartbeatResponse::default()).await;
+        respond(&mut stream, &header, &BrokerHeartbeatResponse::default()).await;
         // If the client sent the request again, it would open another connection.
         tokio::select! {
             _ = fake.listener.accept() => panic!("the request was sent twice"),

@@ -106,13 +106,13 @@ impl ReplicaManager {
     /// loaded.
     pub fn resume_moves(self: &Arc<Self>) -> Vec<Move> {
         let interrupted = self.dirs.take_interrupted_moves().into_iter();
-        let begun = interrupted.filter_map(|(name, dir)| {
+        let started_move = interrupted.filter_map(|(name, dir)| {
             self.start_move(&name, dir).unwrap_or_else(|error| {
                 tracing::warn!(partition = %name, %error, "failed to resume replica move");
                 None
             })
         });
-        begun.collect()
+        started_move.collect()
     }
 
     /// Cancels the move of a deleted partition.
@@ -333,13 +333,13 @@ mod tests {
                 .unwrap();
         }
         node.set_broker_config(limit, "1000");
-        let begun = node
+        let started_move = node
             .manager
             .start_move(led.name(), node.dirs[1])
             .unwrap()
             .unwrap();
         std::thread::scope(|scope| {
-            let moving = scope.spawn(|| begun.run().unwrap());
+            let moving = scope.spawn(|| started_move.run().unwrap());
             std::thread::sleep(2 * super::PAUSE_MAX);
             assert!(!moving.is_finished());
             assert_eq!(led.log().dir_id(), node.dirs[0]);
@@ -357,9 +357,9 @@ mod tests {
         let mut node = TestNode::new(2);
         lead_in_first_dir(&mut node);
         let led = node.partition(0);
-        let begun = node.manager.start_move(led.name(), node.dirs[1]);
+        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
         node.set_config("t", "retention.ms", "-1");
-        assert!(begun.unwrap().unwrap().run().unwrap());
+        assert!(started_move.unwrap().unwrap().run().unwrap());
         assert_eq!(led.log().config().retention_ms, -1);
     }
 
@@ -373,16 +373,16 @@ mod tests {
             led.append_blocking(batch(1000), AppendOrigin::Client, Acks::All, 0)
                 .unwrap();
         }
-        let begun = node.manager.start_move(led.name(), node.dirs[1]);
-        let (begun, log) = (begun.unwrap().unwrap(), led.log());
+        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
+        let (started_move, log) = (started_move.unwrap().unwrap(), led.log());
         let start = log.segments()[4].base_offset();
-        while begun.future.log_end_offset() < start {
-            begun.copy_chunk(&log).unwrap();
+        while started_move.future.log_end_offset() < start {
+            started_move.copy_chunk(&log).unwrap();
         }
         log.delete_records_before(start).unwrap();
         assert_eq!(log.apply_retention(0).unwrap(), 4);
-        assert!(!begun.is_almost_copied(&log).unwrap());
-        assert!(begun.run().unwrap());
+        assert!(!started_move.is_almost_copied(&log).unwrap());
+        assert!(started_move.run().unwrap());
     }
 
     #[test]
@@ -392,8 +392,8 @@ mod tests {
         let led = node.partition(0);
         led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
             .unwrap();
-        let begun = node.manager.start_move(led.name(), node.dirs[1]);
-        begun.unwrap().unwrap().copy_chunk(&led.log()).unwrap();
+        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
+        started_move.unwrap().unwrap().copy_chunk(&led.log()).unwrap();
         node.restart(node.image.clone());
         let resumed = node.manager.resume_moves();
         assert_eq!(resumed.len(), 1);
@@ -414,8 +414,8 @@ mod tests {
         }
         assert!(node.damage_log(1, 250));
         let led = node.partition(0);
-        let begun = node.manager.start_move(led.name(), node.dirs[1]);
-        let error = begun.unwrap().unwrap().run().unwrap_err();
+        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
+        let error = started_move.unwrap().unwrap().run().unwrap_err();
         assert_eq!(error.code(), ottla_base::ErrorCode::CorruptMessage);
         assert_eq!(
             (led.log().dir_id(), led.log().log_end_offset()),
@@ -473,8 +473,8 @@ mod tests {
             raises_epoch: true,
         };
         let guard = led.log().start_verification(&start, 0).unwrap().unwrap();
-        let begun = node.manager.start_move(led.name(), node.dirs[1]);
-        assert!(begun.unwrap().unwrap().run().unwrap());
+        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
+        assert!(started_move.unwrap().unwrap().run().unwrap());
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id: 7,
             producer_epoch: 0,
@@ -500,9 +500,9 @@ mod tests {
                 .unwrap();
         }
         led.log().delete_records_before(5).unwrap();
-        let begun = node.manager.start_move(led.name(), node.dirs[1]);
+        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
         led.log().truncate_to(10).unwrap();
-        assert!(begun.unwrap().unwrap().run().unwrap());
+        assert!(started_move.unwrap().unwrap().run().unwrap());
         assert_eq!(
             (led.log().log_start_offset(), led.log().log_end_offset()),
             (5, 10)
@@ -524,13 +524,13 @@ mod tests {
         append(10);
         append(20);
         node.lead_by(2);
-        let begun = node
+        let started_move = node
             .manager
             .start_move(partition.name(), node.dirs[1])
             .unwrap()
             .unwrap();
-        while begun.copy_chunk(&partition.log()).unwrap() {}
-        assert_eq!(begun.future.log_end_offset(), 30);
+        while started_move.copy_chunk(&partition.log()).unwrap() {}
+        assert_eq!(started_move.future.log_end_offset(), 30);
         let position = partition.fetch_position(2).unwrap();
         partition.truncate_diverging(&position, (5, 10)).unwrap();
         let position = partition.fetch_position(2).unwrap();
@@ -540,7 +540,7 @@ mod tests {
             records: Bytes::new(),
         };
         partition.append_fetched(&position, &data, 0).unwrap();
-        assert!(begun.run().unwrap());
+        assert!(started_move.run().unwrap());
         assert_eq!(
             (partition.log().dir_id(), partition.log().log_end_offset()),
             (node.dirs[1], 10)

@@ -31,7 +31,7 @@ pub(super) struct GroupCommit {
 
 #[derive(Default)]
 struct Rounds {
-    begun: u64,
+    started: u64,
     ended: u64,
     /// Whether an append waits for the round that has not started yet.
     is_requested: bool,
@@ -54,21 +54,21 @@ impl GroupCommit {
         let mut rounds = self.rounds.lock();
         rounds.is_requested = true;
         Round {
-            number: rounds.begun + 1,
+            number: rounds.started + 1,
             is_first: !std::mem::replace(&mut rounds.is_scheduled, true),
         }
     }
 
     pub fn start_round(&self) {
         let mut rounds = self.rounds.lock();
-        rounds.begun += 1;
+        rounds.started += 1;
         rounds.is_requested = false;
     }
 
     /// Ends the current round. Returns true if another one is already requested.
     pub fn end(&self) -> bool {
         let mut rounds = self.rounds.lock();
-        rounds.ended = rounds.begun;
+        rounds.ended = rounds.started;
         rounds.is_scheduled = rounds.is_requested;
         let (number, is_requested) = (rounds.ended, rounds.is_requested);
         drop(rounds);

@@ -332,7 +332,11 @@ impl Isr {
     }
 
     /// Applies the controller's response to the request `request`.
-    pub fn answered(&mut self, request: &AlterPartition, response: &AlterPartitionResult) -> IsrChangeResult {
+    pub fn handle_response(
+        &mut self,
+        request: &AlterPartition,
+        response: &AlterPartitionResult,
+    ) -> IsrChangeResult {
         let is_proposed = self.proposed.as_ref().is_some_and(|proposed| {
             let requested_isr = request.isr.iter().map(|member| member.broker_id);
             requested_isr.eq(proposed.iter().copied())

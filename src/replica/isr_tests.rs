@@ -127,7 +127,7 @@ fn caught_up_followers_join_the_isr() {
     assert!(!isr.propose_joining(3, 110, &at(0)), "one change at a time");
     let request = change(&isr).unwrap();
     let response = Ok(state(&[1, 2, 3], &[1, 2], 8));
-    assert_eq!(isr.answered(&request, &response), IsrChangeResult::Settled);
+    assert_eq!(isr.handle_response(&request, &response), IsrChangeResult::Settled);
     assert_eq!(change(&isr), None);
     assert!(isr.propose_joining(3, 110, &at(0)));
     assert_eq!(change(&isr).unwrap().partition_epoch, 8);
@@ -170,13 +170,13 @@ fn lagging_followers_leave_the_isr() {
     // A permanent error drops the change. Any other error retries it.
     let request = change(&isr).unwrap();
     let busy = Err(ErrorCode::NetworkException);
-    assert_eq!(isr.answered(&request, &busy), IsrChangeResult::Retry);
+    assert_eq!(isr.handle_response(&request, &busy), IsrChangeResult::Retry);
     let refused = Err(ErrorCode::IneligibleReplica);
-    assert_eq!(isr.answered(&request, &refused), IsrChangeResult::Settled);
+    assert_eq!(isr.handle_response(&request, &refused), IsrChangeResult::Settled);
     assert_eq!(change(&isr), None);
     assert!(isr.propose_leaving(140, &at(60_000)));
     let done = Ok(state(&[1, 2, 3], &[1, 2], 8));
-    isr.answered(&request, &done);
+    isr.handle_response(&request, &done);
     assert_eq!(watermark(&isr, 140, &at(60_000)), Some(130));
 }
 
@@ -194,7 +194,7 @@ fn metadata_supersedes_pending_isr_changes() {
     // it.
     isr.update(&state(&[1, 2, 3], &[1, 3], 8));
     assert_eq!(change(&isr), None);
-    isr.answered(&request, &Ok(state(&[1, 2, 3], &[1, 2], 8)));
+    isr.handle_response(&request, &Ok(state(&[1, 2, 3], &[1, 2], 8)));
     assert_eq!(
         watermark(&isr, 120, &at(0)),
         Some(-1),

@@ -165,21 +165,21 @@ impl Shared {
     fn clean_one(&self, thread: usize, settings: &CleanerSettings) -> bool {
         self.retain();
         let found = cleaner::next_log(&self.dirs, self.clock.now_ms());
-        self.metrics.looked(&found);
+        self.metrics.record_scan(&found);
         let Some(job) = found.job else {
             return false;
         };
-        let begun = Instant::now();
-        let pace = WithinLimits {
+        let started_at = Instant::now();
+        let throttle = WithinLimits {
             shared: self,
             bytes_per_second_max: settings.io_bytes_per_second_max,
         };
-        let cleaned = job.clean(&self.dirs, &settings.memory(), &pace, self.clock.now_ms());
+        let cleaned = job.clean(&self.dirs, &settings.memory(), &throttle, self.clock.now_ms());
         if let Some(cleaned) = &cleaned {
             let pass = CleanerPass {
                 bytes_read: cleaned.bytes_read,
                 bytes_written: cleaned.bytes_written,
-                elapsed: begun.elapsed(),
+                elapsed: started_at.elapsed(),
             };
             tracing::info!(
                 partition = %job.log().topic_partition(),
@@ -217,7 +217,7 @@ impl Shared {
 #[derive(Default)]
 struct Throttle {
     /// Earliest time at which more bytes may be processed without exceeding the rate limit.
-    paid_until: Mutex<Option<Instant>>,
+    throttled_until: Mutex<Option<Instant>>,
 }
 
 impl Throttle {
@@ -225,10 +225,10 @@ impl Throttle {
     fn wait_for(&self, bytes: u64, bytes_per_second_max: f64) -> Duration {
         let cost = Duration::try_from_secs_f64(bytes as f64 / bytes_per_second_max.max(1.0));
         let now = Instant::now();
-        let mut paid_until = self.paid_until.lock();
-        let from = paid_until.map_or(now, |until| until.max(now));
+        let mut throttled_until = self.throttled_until.lock();
+        let from = throttled_until.map_or(now, |until| until.max(now));
         let until = from + cost.unwrap_or(Duration::ZERO);
-        *paid_until = Some(until);
+        *throttled_until = Some(until);
         until.saturating_duration_since(now)
     }
 }

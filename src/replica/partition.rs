@@ -90,7 +90,7 @@ struct Leadership {
     /// Log end offset at the start of the leader epoch.
     epoch_start: i64,
     /// Whether there are no other replicas, so that `isr` need not be checked.
-    is_alone: bool,
+    is_only_replica: bool,
     /// This lock is held while the high watermark is raised, so that it never passes a replica that is joining the ISR.
     isr: Mutex<Isr>,
 }
@@ -177,11 +177,11 @@ impl Partition {
     }
 
     pub fn leader_epoch(&self) -> i32 {
-        self.look().epoch()
+        self.read_role().epoch()
     }
 
     pub fn is_leader(&self) -> bool {
-        self.look().leadership().is_ok()
+        self.read_role().leadership().is_ok()
     }
 
     /// Applies the partition's state from the metadata. Returns the leader if this node has started to follow it.
@@ -218,7 +218,7 @@ impl Partition {
                 let isr = leadership.isr.get_mut();
                 self.cluster.isr_counts.note(isr.members(), &state.isr);
                 isr.update(state);
-                leadership.is_alone = isr.is_only_replica();
+                leadership.is_only_replica = isr.is_only_replica();
             }
             Role::Leader(leadership) => {
                 let since = leadership.since;
@@ -253,7 +253,7 @@ impl Partition {
             epoch: state.leader_epoch,
             since: state.leader_epoch,
             epoch_start,
-            is_alone: isr.is_only_replica(),
+            is_only_replica: isr.is_only_replica(),
             isr: Mutex::new(isr),
         })
     }
@@ -283,20 +283,20 @@ impl Partition {
 
     /// Takes the read lock of `role` for a short time. Does not queue behind a pending write lock, because the writer
     /// may be waiting for an append whose disk hangs, and the caller must not wait for a disk.
-    fn look(&self) -> RwLockReadGuard<'_, Role> {
+    fn read_role(&self) -> RwLockReadGuard<'_, Role> {
         self.role.read_recursive()
     }
 
     /// Returns an error if this node is not the leader or if the leader epoch of a request does not match.
     pub fn check_leader(&self, current_leader_epoch: i32) -> Result<(), ReplicaError> {
-        let role = self.look();
+        let role = self.read_role();
         check_epoch(&role, current_leader_epoch)?;
         role.leadership().map(|_| ())
     }
 
     /// Like [`Partition::check_leader`], for requests that any replica may serve.
     pub fn check_epoch(&self, current_leader_epoch: i32) -> Result<(), ReplicaError> {
-        check_epoch(&self.look(), current_leader_epoch)
+        check_epoch(&self.read_role(), current_leader_epoch)
     }
 
     /// Like [`Self::append_blocking`], but appends in the order of the calls, and runs on the current thread only if
@@ -407,7 +407,7 @@ impl Partition {
             }
             // The append is still not on disk. Either this node is no longer the leader and the records may have been
             // truncated, or the sync has failed and the log directory is offline.
-            partition.look().leadership()?;
+            partition.read_role().leadership()?;
             Err(ReplicaError::Offline)
         }
     }
@@ -430,7 +430,7 @@ impl Partition {
     /// Raises the high watermark after a configuration change. A new `min.insync.replicas` may permit this, and there
     /// may be no later append or fetch that would do it.
     pub(super) fn settings_changed(&self) {
-        let role = self.look();
+        let role = self.read_role();
         let has_moved = role
             .leadership()
             .is_ok_and(|leadership| self.raise_high_watermark(leadership));
@@ -444,7 +444,7 @@ impl Partition {
     /// they are visible count after their sync. Returns true if it has changed.
     fn raise_high_watermark(&self, leadership: &Leadership) -> bool {
         let log = self.log.load();
-        if leadership.is_alone {
+        if leadership.is_only_replica {
             return self.lift_high_watermark(&log, log.replicated_end());
         }
         let isr = leadership.isr.lock();
@@ -474,7 +474,7 @@ impl Partition {
 
     /// Whether all in-sync replicas have the appended records and everything before them.
     pub fn is_committed(&self, appended: &AppendInfo) -> Result<bool, ErrorCode> {
-        let role = self.look();
+        let role = self.read_role();
         let leadership = role.leadership().map_err(|error| error.code())?;
         if appended.leader_epoch < leadership.since {
             // Another node was the leader in between and may have replaced the records.
@@ -485,7 +485,7 @@ impl Partition {
             return Ok(false);
         }
         // The ISR may have shrunk since the append. The records are committed, but on fewer replicas than required.
-        let enough = if leadership.is_alone {
+        let enough = if leadership.is_only_replica {
             Ok(())
         } else {
             let isr = leadership.isr.lock();
@@ -575,7 +575,7 @@ impl Partition {
 
 impl Leadership {
     fn check_min_isr(&self, log: &Log) -> Result<(), ReplicaError> {
-        if self.is_alone {
+        if self.is_only_replica {
             Ok(())
         } else {
             self.isr.lock().check_min_isr(log.config().min_insync_replicas)

@@ -407,7 +407,7 @@ fn a_replica_moves_to_another_directory_while_it_is_in_use() {
     }
     led.delete_records_before(1500).unwrap();
     let old = led.log();
-    let begun = node
+    let started_move = node
         .manager
         .start_move(led.name(), node.dirs[1])
         .unwrap()
@@ -423,7 +423,7 @@ fn a_replica_moves_to_another_directory_while_it_is_in_use() {
         let led = led.clone();
         std::thread::spawn(move || (0..30).all(|_| append(&led, 100).is_ok()))
     };
-    assert!(begun.run().unwrap());
+    assert!(started_move.run().unwrap());
     assert!(writer.join().unwrap());
 
     let new = led.log();
@@ -529,14 +529,14 @@ fn follower_fetches_do_not_wait_for_a_hanging_append() {
         move || append(&led, 1)
     });
     std::thread::sleep(Duration::from_millis(100));
-    let (sender, answered) = std::sync::mpsc::channel();
+    let (sender, receiver) = std::sync::mpsc::channel();
     let fetching = std::thread::spawn({
         let led = led.clone();
         move || sender.send(fetched(&led, 2, 2).is_ok())
     });
-    let is_answered = answered.recv_timeout(Duration::from_secs(20));
+    let has_response = receiver.recv_timeout(Duration::from_secs(20));
     stuck.0.store(false, Ordering::Release);
-    assert_eq!(is_answered, Ok(true));
+    assert_eq!(has_response, Ok(true));
     assert_eq!(writing.join().unwrap(), Ok(2));
     fetching.join().unwrap().unwrap();
     let until = std::time::Instant::now() + Duration::from_secs(20);

@@ -177,8 +177,8 @@ mod tests {
         throttle.record(1 << 30);
         assert_eq!(throttle.closed_until(), None);
         throttle.set_limit(1000, KAFKAS);
-        let (begun, mut moved) = (Instant::now(), 0);
-        while begun.elapsed() < Duration::from_secs(60) {
+        let (started_at, mut moved) = (Instant::now(), 0);
+        while started_at.elapsed() < Duration::from_secs(60) {
             if let Some(until) = throttle.closed_until() {
                 sleep_until(until).await;
             }

@@ -42,13 +42,13 @@ impl OffsetMap {
     pub fn new(memory_bytes: usize, load_factor: f64, keys_max: usize) -> Self {
         let load_factor = load_factor.clamp(LOAD_FACTOR_MIN, LOAD_FACTOR_MAX);
         let wanted = (keys_max as f64 / load_factor) as usize + SLOTS_MIN;
-        let slots = affordable_slots(memory_bytes).min(wanted);
+        let slots = slots_within(memory_bytes).min(wanted);
         Self::with_slots(slots, slots, load_factor)
     }
 
     /// Creates a small map that grows up to `memory_bytes`, for logs with an unknown number of keys.
     pub fn growing(memory_bytes: usize) -> Self {
-        Self::with_slots(SLOTS_MIN, affordable_slots(memory_bytes), LOAD_FACTOR_GROWING)
+        Self::with_slots(SLOTS_MIN, slots_within(memory_bytes), LOAD_FACTOR_GROWING)
     }
 
     fn with_slots(slots: usize, slots_max: usize, load_factor: f64) -> Self {
@@ -153,7 +153,7 @@ impl OffsetMap {
     }
 }
 
-fn affordable_slots(memory_bytes: usize) -> usize {
+fn slots_within(memory_bytes: usize) -> usize {
     (memory_bytes / SLOT_BYTES).max(SLOTS_MIN)
 }
 

@@ -8,7 +8,7 @@ use ottla_api::table;
 use ottla_broker::ServiceWrapper;
 use ottla_wire::header::RequestHeader;
 use ottla_wire::service::{ConnectionInfo, Service};
-use ottla_wire::{Reply, Response};
+use ottla_wire::{MaybeReady, Response};
 use tokio::time::sleep;
 
 use crate::error_response;
@@ -36,7 +36,7 @@ impl FaultyService {
 
     /// Returns the reply if a fault applies to the request. The inner service handles invalid headers and unsupported
     /// versions.
-    fn apply_fault(&self, connection: &Arc<ConnectionInfo>, frame: &Bytes) -> Option<Reply<Response>> {
+    fn apply_fault(&self, connection: &Arc<ConnectionInfo>, frame: &Bytes) -> Option<MaybeReady<Response>> {
         let mut body = frame.clone();
         let header = RequestHeader::read(&mut body).ok()?;
         let row = table::row(header.api_key).filter(|row| row.versions.contains(&header.api_version))?;
@@ -45,19 +45,19 @@ impl FaultyService {
             _ => true,
         };
         Some(match self.faults.take(self.broker_id, row.name, counts)? {
-            Action::DropRequest => Reply::Now(Response::close("injected fault: request dropped")),
+            Action::DropRequest => MaybeReady::Now(Response::close("injected fault: request dropped")),
             Action::DropResponse => {
-                let reply = self.inner.call(connection, frame.clone());
-                reply.map(|_| Response::close("injected fault: response dropped"))
+                let response = self.inner.call(connection, frame.clone());
+                response.map(|_| Response::close("injected fault: response dropped"))
             }
             Action::Delay(by) => {
                 let (inner, connection, frame) = (self.inner.clone(), connection.clone(), frame.clone());
-                Reply::exclusive(async move {
+                MaybeReady::exclusive(async move {
                     sleep(by).await;
                     inner.call(&connection, frame).ready().await
                 })
             }
-            Action::Error(code) => Reply::Now(error_response::build(row.name, &header, body, code)?),
+            Action::Error(code) => MaybeReady::Now(error_response::build(row.name, &header, body, code)?),
         })
     }
 }
@@ -67,14 +67,14 @@ impl Service for FaultyService {
         self.inner.may_overlap(frame)
     }
 
-    fn call(&self, connection: &Arc<ConnectionInfo>, frame: Bytes) -> Reply<Response> {
+    fn call(&self, connection: &Arc<ConnectionInfo>, frame: Bytes) -> MaybeReady<Response> {
         if self.is_killed.load(Ordering::SeqCst) {
-            return Reply::Now(Response::close("the broker was killed"));
+            return MaybeReady::Now(Response::close("the broker was killed"));
         }
         if connection.listener.name == CLIENT_LISTENER
-            && let Some(reply) = self.apply_fault(connection, &frame)
+            && let Some(response) = self.apply_fault(connection, &frame)
         {
-            return reply;
+            return response;
         }
         self.inner.call(connection, frame)
     }

@@ -24,7 +24,7 @@ impl<T: Decodable> RequestBody for T {
 
 /// Maximum size of an encoded response. A request can ask for the same large item many times, so the size is checked
 /// before memory is allocated.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// Type of a response body that can be encoded. Also implemented by [`Body`], which is already encoded.
 pub trait ResponseBody: Sized {
@@ -38,7 +38,7 @@ impl<T: Encodable> ResponseBody for T {
         let size = self
             .compute_size(version)
             .map_err(|error| WireError::Unencodable(error.to_string()))?;
-        if size > ANSWER_BYTES_MAX {
+        if size > RESPONSE_BYTES_MAX {
             return Err(WireError::Unencodable(format!("it would have {size} bytes")));
         }
         let mut bytes = BytesMut::with_capacity(size);
@@ -91,7 +91,7 @@ mod tests {
     /// Describing a group that has a member with 1 MB of metadata, a thousand times in one request, must fail instead
     /// of filling the memory.
     #[test]
-    fn an_answer_that_would_fill_the_memory_is_not_written() {
+    fn a_response_that_would_fill_the_memory_is_not_written() {
         let member = DescribedGroupMember::default().with_member_metadata(vec![0; 1 << 20].into());
         let group = DescribedGroup::default().with_members(vec![member]);
         let encode = |times: usize| {

@@ -2,7 +2,7 @@
 //!
 //! The message types come from kafka-protocol; [`messages`] adds the messages and versions of Kafka 4.4 that it lacks. Produce
 //! and Fetch are decoded and encoded by hand ([`messages::produce`], [`messages::fetch`], [`writer`]), because they dominate the load. Handlers receive
-//! decoded requests and return a [`Reply`] with a message, a [`Response`] or a [`Body`].
+//! decoded requests and return a [`MaybeReady`] with a message, a [`Response`] or a [`Body`].
 
 mod body;
 mod codec;
@@ -11,7 +11,7 @@ pub mod header;
 pub mod messages;
 mod node_api_versions;
 pub mod peer_call;
-mod reply;
+mod response;
 pub mod schema;
 pub mod service;
 mod throttle;
@@ -23,7 +23,7 @@ pub use codec::{EncodedResponse, RequestBody, ResponseBody, decode, encode};
 pub use error::WireError;
 pub use node_api_versions::NodeApiVersions;
 pub use peer_call::PeerRequest;
-pub use reply::{IntoResponse, Next, Reply, Response};
+pub use response::{IntoResponse, MaybeReady, Next, Response};
 pub use throttle::ThrottleField;
 pub use topic::{PartitionKey, TopicKey};
 pub use writer::ResponseWriter;

@@ -11,18 +11,18 @@ pub trait PeerRequest: Sized + Sync {
     const KEY: i16;
     /// Latest version that can be encoded.
     const VERSION_MAX: i16;
-    type Answer: PeerResponseBody;
+    type Response: PeerResponseBody;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError>;
 }
 
 /// Type of a decoded response body. Implemented by all responses of kafka-protocol and by those in `wire::messages`.
 pub trait PeerResponseBody: Sized {
-    fn decode_answer(key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError>;
+    fn decode_response(key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError>;
 }
 
 impl<T: Decodable> PeerResponseBody for T {
-    fn decode_answer(key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError> {
+    fn decode_response(key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         T::decode(body, response_encoded_as(key, version))
             .map_err(|error| WireError::Malformed(error.to_string()))
     }
@@ -31,7 +31,7 @@ impl<T: Decodable> PeerResponseBody for T {
 impl<Q: Request + Sync> PeerRequest for Q {
     const KEY: i16 = <Q as Request>::KEY;
     const VERSION_MAX: i16 = newest(<Q as Request>::KEY, Q::VERSIONS.max);
-    type Answer = Q::Response;
+    type Response = <Q as Request>::Response;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         self.encode(frame, request_encoded_as(<Q as Request>::KEY, version))
@@ -50,7 +50,7 @@ const fn newest(key: i16, known: i16) -> i16 {
 
 /// Decodes the body of a response. Its structure is validated first, so that a wrong length cannot cause a large
 /// allocation. Records are not copied.
-pub fn read_answer<C: PeerRequest>(version: i16, mut body: Bytes) -> Result<C::Answer, WireError> {
+pub fn read_response<C: PeerRequest>(version: i16, mut body: Bytes) -> Result<C::Response, WireError> {
     schema::check_response(C::KEY, version, &body)?;
-    C::Answer::decode_answer(C::KEY, version, &mut body)
+    C::Response::decode_response(C::KEY, version, &mut body)
 }

@@ -1,5 +1,5 @@
 //! Interface between the network layer and the request handlers: `net` passes a frame to a [`Service`] and receives a
-//! [`Reply`].
+//! [`MaybeReady`].
 //!
 //! `net` and `api` do not depend on each other.
 
@@ -15,7 +15,7 @@ use ottla_config::{Listener, SecurityProtocol};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{Reply, Response};
+use super::{MaybeReady, Response};
 
 /// Handles requests. It is called once per frame of a connection, in the order of arrival. Work done before it returns
 /// is therefore ordered. The returned futures run concurrently if the requests may overlap, and the responses are sent
@@ -26,7 +26,7 @@ pub trait Service: Send + Sync + 'static {
     /// time, and clients rely on it. For example, an offset fetch after an offset commit must return the new offset.
     fn may_overlap(&self, frame: &[u8]) -> bool;
 
-    fn call(&self, connection: &Arc<ConnectionInfo>, frame: Bytes) -> Reply<Response>;
+    fn call(&self, connection: &Arc<ConnectionInfo>, frame: Bytes) -> MaybeReady<Response>;
 
     /// Returns the maximum frame size for a client that still has to authenticate, otherwise `None`. Called until it
     /// returns `None`.

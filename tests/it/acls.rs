@@ -162,14 +162,14 @@ fn acls_decide_from_the_first_request_on() {
     let mut client = node.client();
     assert_eq!(topics(&mut client, None), [("seen".to_owned(), 0)]);
     let asked = ["seen", "hidden", "nowhere", "secret", "sense"];
-    let answered = topics(&mut client, Some(&asked));
+    let returned = topics(&mut client, Some(&asked));
     // `sense` does not exist. The client may describe it but not create it, so the response is
     // TOPIC_AUTHORIZATION_FAILED as well.
     let expected = ["hidden", "nowhere", "secret", "seen", "sense"].map(|name| match name {
         "seen" => (name.to_owned(), 0),
         _ => (name.to_owned(), TOPIC_AUTHORIZATION_FAILED),
     });
-    assert_eq!(answered, expected);
+    assert_eq!(returned, expected);
     assert_eq!(create_topic(&mut client, "made"), 0);
     assert_eq!(create_topic(&mut client, "other"), TOPIC_AUTHORIZATION_FAILED);
     assert_eq!(describe(&mut client), Err(CLUSTER_AUTHORIZATION_FAILED));

@@ -60,18 +60,18 @@ fn every_version_advertises_the_implemented_apis() {
 }
 
 #[test]
-fn a_version_from_the_future_is_answered_in_version_0() {
+fn a_version_from_the_future_gets_a_response_in_version_0() {
     let node = Node::start();
     for version in [6, 99, i16::MAX] {
         let mut client = node.client();
         let correlation_id = client.send_body(18, version, 2, b"whatever comes then");
-        let answer = client.receive_frame().unwrap();
+        let response = client.receive_frame().unwrap();
         let expected = [
             &correlation_id.to_be_bytes()[..],
             &[0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5],
         ]
         .concat();
-        assert_eq!(answer, expected);
+        assert_eq!(response, expected);
         // After the error, the connection can still be used.
         assert_eq!(client.call(4, &request()).error_code, 0);
     }

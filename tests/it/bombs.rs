@@ -36,7 +36,7 @@ fn decompression_bombs_do_not_delay_others() {
     node.restart_on(1, BLOCKING_THREADS);
     let topic = create_topic(&mut node.client(), "bombs");
     let request = produce_request(&topic, VERSION, 1, long_bomb());
-    let is_beside = (0..ATTEMPTS).any(|_| are_answered_before(&node, &request));
+    let is_beside = (0..ATTEMPTS).any(|_| get_responses_before(&node, &request));
     assert!(is_beside, "nobody was answered before the bomb was checked");
 }
 
@@ -46,12 +46,12 @@ fn many_decompression_bombs_do_not_use_all_threads() {
     node.restart_on(2, BLOCKING_THREADS);
     let topic = create_topic(&mut node.client(), "bombs");
     let request = produce_request(&topic, VERSION, 1, long_bomb());
-    let is_beside = (0..ATTEMPTS).any(|_| are_answered_beside(&node, &request));
+    let is_beside = (0..ATTEMPTS).any(|_| get_responses_beside(&node, &request));
     assert!(is_beside, "nobody was answered before threads were free again");
 }
 
 /// Returns whether other requests are answered while more bombs are being validated than the pool has threads.
-fn are_answered_beside(node: &Node, bomb: &ProduceRequest) -> bool {
+fn get_responses_beside(node: &Node, bomb: &ProduceRequest) -> bool {
     let mut other = node.client();
     other.call(VERSION, &MetadataRequest::default());
     let mut bombers: Vec<_> = (0..CROWD).map(|_| node.client()).collect();
@@ -64,9 +64,9 @@ fn are_answered_beside(node: &Node, bomb: &ProduceRequest) -> bool {
         for (bomber, sent) in bombers.iter_mut().zip(sent) {
             let checked = &checked;
             scope.spawn(move || {
-                let answer = bomber.receive::<ProduceRequest>(VERSION, sent);
+                let response = bomber.receive::<ProduceRequest>(VERSION, sent);
                 checked.fetch_add(1, Ordering::AcqRel);
-                assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+                assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
             });
         }
         thread::sleep(ARRIVED);
@@ -78,16 +78,16 @@ fn are_answered_beside(node: &Node, bomb: &ProduceRequest) -> bool {
 }
 
 /// Returns whether other requests are answered while the bomb is validated.
-fn are_answered_before(node: &Node, bomb: &ProduceRequest) -> bool {
+fn get_responses_before(node: &Node, bomb: &ProduceRequest) -> bool {
     let (mut bomber, mut other) = (node.client(), node.client());
     other.call(VERSION, &MetadataRequest::default());
     let is_over = AtomicBool::new(false);
     let sent = bomber.send(VERSION, bomb);
     thread::scope(|scope| {
         scope.spawn(|| {
-            let answer = bomber.receive::<ProduceRequest>(VERSION, sent);
+            let response = bomber.receive::<ProduceRequest>(VERSION, sent);
             is_over.store(true, Ordering::Release);
-            let code = answer.responses[0].partition_responses[0].error_code;
+            let code = response.responses[0].partition_responses[0].error_code;
             assert_eq!(code, 0, "a bomb within the limits is a batch");
         });
         thread::sleep(ARRIVED);
@@ -103,9 +103,9 @@ fn long_bomb() -> Bytes {
     let mut records = 10;
     loop {
         let bomb = bomb(records);
-        let begun = Instant::now();
+        let started_at = Instant::now();
         validate(bomb.clone(), &rules(), 0, &mut WorkBudget::unlimited()).unwrap();
-        if begun.elapsed() >= LONG {
+        if started_at.elapsed() >= LONG {
             return bomb;
         }
         records *= 2;

@@ -502,9 +502,15 @@ fn create_for(client: &mut Client, principal: &'static [u8], name: &'static str)
         .with_client_host_address(Bytes::from_static(&[10, 0, 0, 9]));
     let sealed = client.call(0, &envelope);
     assert_eq!(sealed.error_code, 0);
-    let mut answer = sealed.response_data.unwrap();
-    assert_eq!(ResponseHeader::decode(&mut answer, 1).unwrap().correlation_id, 77);
-    CreateTopicsResponse::decode(&mut answer, VERSION).unwrap().topics[0].error_code
+    let mut response = sealed.response_data.unwrap();
+    assert_eq!(
+        ResponseHeader::decode(&mut response, 1).unwrap().correlation_id,
+        77
+    );
+    CreateTopicsResponse::decode(&mut response, VERSION)
+        .unwrap()
+        .topics[0]
+        .error_code
 }
 
 #[test]

@@ -103,10 +103,10 @@ fn alter(
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(vec![resource])
         .with_validate_only(validate_only);
-    let answer = client.call(1, &request).responses.remove(0);
+    let response = client.call(1, &request).responses.remove(0);
     (
-        answer.error_code,
-        answer
+        response.error_code,
+        response
             .error_message
             .map(|message| message.to_string())
             .unwrap_or_default(),
@@ -210,7 +210,7 @@ fn refusals_are_kafkas() {
         let mut words = row.split_whitespace();
         let mut word = || words.next().unwrap();
         let (kind, name, key, code) = (word(), word(), word(), word());
-        let answer = alter(
+        let response = alter(
             &mut client,
             kind.parse().unwrap(),
             name,
@@ -218,7 +218,7 @@ fn refusals_are_kafkas() {
             false,
         );
         assert_eq!(
-            answer,
+            response,
             (code.parse().unwrap(), words.collect::<Vec<_>>().join(" "))
         );
     }
@@ -233,9 +233,9 @@ fn refusals_are_kafkas() {
     let unknown = alter(&mut client, TOPIC, "t", &[("retention.ms", 7, "1")], false);
     assert_eq!(unknown, (INVALID_REQUEST, "Unknown operations type 7".to_owned()));
     let twice = [("retention.ms", SET, "1"), ("retention.ms", SET, "2")];
-    let answer = alter(&mut client, TOPIC, "t", &twice, false);
+    let response = alter(&mut client, TOPIC, "t", &twice, false);
     assert_eq!(
-        answer,
+        response,
         (INVALID_REQUEST, "Error due to duplicate config keys".to_owned())
     );
     let kept = value(&mut client, TOPIC, "t", "retention.ms");
@@ -392,8 +392,8 @@ fn cordoned_log_dirs_get_no_new_partitions() {
     ]);
     let mut client = node.client();
     let cordon = |client: &mut Client, op, dirs: &str| {
-        let told = alter(client, BROKER, "1", &[("cordoned.log.dirs", op, dirs)], false);
-        assert_eq!(told, (0, String::new()));
+        let response = alter(client, BROKER, "1", &[("cordoned.log.dirs", op, dirs)], false);
+        assert_eq!(response, (0, String::new()));
     };
     cordon(&mut client, SET, &names[0]);
     for number in 0..4 {

@@ -28,53 +28,53 @@ const AUTHORIZER: (&str, &str) = (
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 );
 
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     head: String,
     pub body: String,
 }
 
-fn send(address: SocketAddr, request: &str) -> Answer {
+fn send(address: SocketAddr, request: &str) -> HttpResponse {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
     let (head, body) = text.split_once("\r\n\r\n").expect("an answer");
-    Answer {
+    HttpResponse {
         status: head.split(' ').nth(1).unwrap().parse().unwrap(),
         head: head.to_lowercase(),
         body: body.to_owned(),
     }
 }
 
-pub fn get_as(address: SocketAddr, host: &str, path: &str) -> Answer {
+pub fn get_as(address: SocketAddr, host: &str, path: &str) -> HttpResponse {
     send(
         address,
         &format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"),
     )
 }
 
-fn get(node: &Node, path: &str) -> Answer {
+fn get(node: &Node, path: &str) -> HttpResponse {
     get_as(node.console_address(), "localhost:9644", path)
 }
 
 pub fn json(node: &Node, path: &str) -> Value {
-    let answer = get(node, path);
-    assert_eq!(answer.status, 200, "{path}: {}", answer.body);
-    serde_json::from_str(&answer.body).unwrap()
+    let response = get(node, path);
+    assert_eq!(response.status, 200, "{path}: {}", response.body);
+    serde_json::from_str(&response.body).unwrap()
 }
 
 /// Returns the metric samples by name and labels.
 pub fn metrics(node: &Node) -> BTreeMap<String, f64> {
-    let answer = get(node, "/metrics");
-    assert_eq!(answer.status, 200);
+    let response = get(node, "/metrics");
+    assert_eq!(response.status, 200);
     assert!(
-        answer.head.contains("content-type: text/plain; version=0.0.4"),
+        response.head.contains("content-type: text/plain; version=0.0.4"),
         "{}",
-        answer.head
+        response.head
     );
-    let samples = answer.body.lines().filter(|line| !line.starts_with('#'));
+    let samples = response.body.lines().filter(|line| !line.starts_with('#'));
     let samples = samples.map(|line| {
         let (name, value) = line.rsplit_once(' ').unwrap();
         (name.to_owned(), value.parse().unwrap())
@@ -122,7 +122,7 @@ fn the_page_is_all_in_one() {
 }
 
 #[test]
-fn only_the_nodes_own_names_are_answered() {
+fn only_the_nodes_own_names_get_responses() {
     let node = Node::start_with(&[HERE, ("ottla.console.allowed.hosts", "kafka.example.com")]);
     let status = |host: &str| get_as(node.console_address(), host, "/api/topics").status;
     assert_eq!(status("127.0.0.1:1"), 200);
@@ -397,7 +397,7 @@ fn paging_returns_every_record() {
 }
 
 #[test]
-fn a_record_of_many_headers_makes_no_large_answer() {
+fn a_record_of_many_headers_makes_no_large_response() {
     let node = Node::start_with(&[HERE]);
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
@@ -423,12 +423,12 @@ fn settings_are_shown_without_secrets() {
         ("listener.name.plaintext.ssl.keystore.password", "hush"),
     ];
     let node = Node::start_with(&[&[HERE, ("num.partitions", "3")], &secrets[..]].concat());
-    let answer = get(&node, "/api/configs").body;
+    let response = get(&node, "/api/configs").body;
     assert!(
-        answer.contains(r#""name":"num.partitions""#) && answer.contains("ssl.key.password"),
-        "{answer}"
+        response.contains(r#""name":"num.partitions""#) && response.contains("ssl.key.password"),
+        "{response}"
     );
-    assert!(!answer.contains("hush"), "{answer}");
+    assert!(!response.contains("hush"), "{response}");
 }
 
 #[test]
@@ -442,9 +442,13 @@ fn where_clients_need_permissions_only_metrics_are_open() {
         "/api/groups",
         "/api/configs",
     ] {
-        let answer = get(&node, path);
-        assert_eq!(answer.status, 403, "{path}");
-        assert!(answer.body.contains("ottla.console.principal"), "{}", answer.body);
+        let response = get(&node, path);
+        assert_eq!(response.status, 403, "{path}");
+        assert!(
+            response.body.contains("ottla.console.principal"),
+            "{}",
+            response.body
+        );
     }
     let about = json(&node, "/api/node");
     assert!(

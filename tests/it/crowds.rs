@@ -26,10 +26,10 @@ fn topics_that_cannot_be_made_are_refused_one_by_one() {
     let request = MetadataRequest::default()
         .with_topics(Some(topics.collect()))
         .with_allow_auto_topic_creation(true);
-    let answered = node.client().call(12, &request).topics;
-    assert_eq!(answered.len(), CROWD);
+    let returned = node.client().call(12, &request).topics;
+    assert_eq!(returned.len(), CROWD);
     let refused = ErrorCode::UnknownTopicOrPartition.code();
-    assert!(answered.iter().all(|topic| topic.error_code == refused));
+    assert!(returned.iter().all(|topic| topic.error_code == refused));
 }
 
 #[test]

@@ -63,8 +63,8 @@ fn pipelined_fetches_wait_one_after_the_other() {
     // The broker must process the fetches one after another; otherwise the earlier ones would fail with an old session
     // epoch.
     for correlation_id in sent {
-        let answer = client.receive::<FetchRequest>(VERSION, correlation_id);
-        assert_eq!((answer.error_code, answer.session_id), (0, session_id));
+        let response = client.receive::<FetchRequest>(VERSION, correlation_id);
+        assert_eq!((response.error_code, response.session_id), (0, session_id));
     }
 }
 

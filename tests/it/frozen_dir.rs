@@ -278,9 +278,9 @@ fn produce(client: &mut Client, topic: &Topic, value: &str) {
 }
 
 fn timed(client: &mut Client, act: impl FnOnce(&mut Client)) -> Duration {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     act(client);
-    let took = begun.elapsed();
+    let took = started_at.elapsed();
     assert!(took < SOON, "{took:?}");
     took
 }

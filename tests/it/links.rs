@@ -39,7 +39,7 @@ impl Caller {
         let settings = PeerSettings {
             client_id: "it".to_owned(),
             security: Arc::new(Security::open(link).unwrap()),
-            answer_bytes_max: 1 << 20,
+            response_bytes_max: 1 << 20,
         };
         let address = Address {
             host: host.to_owned(),
@@ -57,8 +57,8 @@ impl Caller {
     /// Sends a request that requires authentication if the listener does, and returns the error.
     pub fn ask(&self) -> Result<(), String> {
         let request = FetchRequest::default();
-        let answer = self.runtime.block_on(self.peer.call(&request, TIMEOUT));
-        answer.map(|_| ()).map_err(|error| error.to_string())
+        let response = self.runtime.block_on(self.peer.call(&request, TIMEOUT));
+        response.map(|_| ()).map_err(|error| error.to_string())
     }
 }
 

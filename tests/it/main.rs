@@ -5,7 +5,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod acls;
-mod answers;
 mod api_versions;
 mod bombs;
 mod check;
@@ -42,4 +41,5 @@ mod tls;
 mod tokens;
 mod topics;
 mod transactions;
+mod unusual_requests;
 mod voters;

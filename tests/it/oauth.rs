@@ -86,7 +86,7 @@ impl Provider {
         let (signer, tokens_given) = (provider.signer.clone(), provider.tokens_given.clone());
         thread::spawn(move || {
             for stream in listener.incoming() {
-                answer(stream.unwrap(), &signer.lock(), &tokens_given);
+                respond(stream.unwrap(), &signer.lock(), &tokens_given);
             }
         });
         provider
@@ -118,7 +118,7 @@ impl Provider {
     }
 }
 
-fn answer(stream: TcpStream, signer: &Signer, tokens_given: &AtomicUsize) {
+fn respond(stream: TcpStream, signer: &Signer, tokens_given: &AtomicUsize) {
     let mut reader = BufReader::new(stream);
     let (mut head, mut size) = (String::new(), 0);
     while reader.read_line(&mut head).unwrap() > 2 {
@@ -183,8 +183,11 @@ fn message(token: &str) -> String {
 #[track_caller]
 fn assert_token_refused(node: &Node, token: &str) {
     let mut client = connect(node);
-    let told = authenticate(&mut client, 2, message(token));
-    assert_eq!((told.error_code, &told.auth_bytes[..]), (0, INVALID.as_bytes()));
+    let response = authenticate(&mut client, 2, message(token));
+    assert_eq!(
+        (response.error_code, &response.auth_bytes[..]),
+        (0, INVALID.as_bytes())
+    );
     let end = authenticate(&mut client, 2, "\u{1}");
     assert_eq!(end.error_code, ErrorCode::SaslAuthenticationFailed.code());
     assert_eq!(end.error_message.as_deref(), Some(INVALID));
@@ -193,8 +196,8 @@ fn assert_token_refused(node: &Node, token: &str) {
 
 fn is_taken(node: &Node, token: &str) -> bool {
     let mut client = connect(node);
-    let answer = authenticate(&mut client, 2, message(token));
-    answer.error_code == 0 && answer.auth_bytes.is_empty() && is_served(&mut client)
+    let response = authenticate(&mut client, 2, message(token));
+    response.error_code == 0 && response.auth_bytes.is_empty() && is_served(&mut client)
 }
 
 #[test]
@@ -203,11 +206,11 @@ fn connections_end_with_their_token() {
     let node = provider.node(&[]);
     let alice = provider.token("alice", 60, &Value::Null);
     let mut client = connect(&node);
-    let answer = authenticate(&mut client, 2, message(&alice));
-    assert!(answer.error_code == 0 && answer.auth_bytes.is_empty());
+    let response = authenticate(&mut client, 2, message(&alice));
+    assert!(response.error_code == 0 && response.auth_bytes.is_empty());
     assert!(
-        (50_000..=60_000).contains(&answer.session_lifetime_ms),
-        "{answer:?}"
+        (50_000..=60_000).contains(&response.session_lifetime_ms),
+        "{response:?}"
     );
     assert!(is_served(&mut client));
 
@@ -218,9 +221,9 @@ fn connections_end_with_their_token() {
     thread::sleep(Duration::from_secs(1));
     assert_eq!(handshake(&mut client, 1, "OAUTHBEARER"), 0);
     let bob = provider.token("bob", 60, &Value::Null);
-    let answer = authenticate(&mut client, 2, message(&bob));
+    let response = authenticate(&mut client, 2, message(&bob));
     let expected = "Cannot change principals during re-authentication from User.alice: User.bob";
-    assert_eq!(answer.error_message.as_deref(), Some(expected));
+    assert_eq!(response.error_message.as_deref(), Some(expected));
 
     let mut client = Client::connect(node.address_of("SAFE"));
     assert_eq!(handshake(&mut client, 0, "OAUTHBEARER"), 0);
@@ -251,9 +254,9 @@ fn invalid_tokens_get_no_details() {
         (message(&alice).replacen("n,,", "n,a=bob,", 1), other),
     ] {
         let mut client = connect(&node);
-        let answer = authenticate(&mut client, 2, message);
-        assert_eq!(answer.error_code, ErrorCode::SaslAuthenticationFailed.code());
-        assert_eq!(answer.error_message.as_deref(), Some(expected));
+        let response = authenticate(&mut client, 2, message);
+        assert_eq!(response.error_code, ErrorCode::SaslAuthenticationFailed.code());
+        assert_eq!(response.error_message.as_deref(), Some(expected));
         assert!(client.is_closed());
     }
 }

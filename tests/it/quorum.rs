@@ -64,11 +64,13 @@ fn pass_on(node: &Node) -> i16 {
 
 fn wait_until_all_keep_up(node: &Node) {
     until("every voter has the log", || {
-        let told = quorum(node);
+        let described = quorum(node);
         let keeps_up = |voter: &describe_quorum_response::ReplicaState| {
-            voter.log_end_offset >= 0 && told.high_watermark - voter.log_end_offset < 10
+            voter.log_end_offset >= 0 && described.high_watermark - voter.log_end_offset < 10
         };
-        told.error_code == 0 && told.current_voters.len() == 3 && told.current_voters.iter().all(keeps_up)
+        described.error_code == 0
+            && described.current_voters.len() == 3
+            && described.current_voters.iter().all(keeps_up)
     });
 }
 
@@ -130,10 +132,10 @@ fn three_nodes_elect_another_when_their_leader_stops() {
     let names = ["first", "second", "third"];
     let mut epoch = 0;
     for round in 0..names.len() {
-        let told = quorum(&nodes[round]);
-        assert!(told.leader_epoch > epoch, "another leadership each time");
-        epoch = told.leader_epoch;
-        let leader = IDS.iter().position(|id| *id == told.leader_id.0).unwrap();
+        let described = quorum(&nodes[round]);
+        assert!(described.leader_epoch > epoch, "another leadership each time");
+        epoch = described.leader_epoch;
+        let leader = IDS.iter().position(|id| *id == described.leader_id.0).unwrap();
         let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
         until("who does not lead sends brokers on", || {
             ErrorCode::NotController.code() == pass_on(&nodes[others[0]])

@@ -48,18 +48,18 @@ pub fn set(client: &mut Client, entity: &[(&str, Option<&str>)], key: &str, valu
 /// Produces a record of this size and returns the throttle time of the response.
 pub fn produce(client: &mut Client, topic: &Topic, bytes: usize) -> i32 {
     let value = "x".repeat(bytes);
-    let answer = client.call(11, &produce_request(topic, 11, 1, batch(&[&value])));
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
-    answer.throttle_time_ms
+    let response = client.call(11, &produce_request(topic, 11, 1, batch(&[&value])));
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    response.throttle_time_ms
 }
 
 /// Returns the records and the throttle time.
 fn fetch(client: &mut Client, topic: &Topic) -> (Bytes, i32) {
-    let answer = client.call(11, &fetch_request(topic, 11, 0, 0));
-    assert_eq!(answer.error_code, 0);
-    let partition = answer.responses.first().map(|topic| &topic.partitions[0]);
+    let response = client.call(11, &fetch_request(topic, 11, 0, 0));
+    assert_eq!(response.error_code, 0);
+    let partition = response.responses.first().map(|topic| &topic.partitions[0]);
     let records = partition.and_then(|partition| partition.records.clone());
-    (records.unwrap_or_default(), answer.throttle_time_ms)
+    (records.unwrap_or_default(), response.throttle_time_ms)
 }
 
 /// Returns whether a request that is not throttled itself is answered only after this time, because the connection is
@@ -162,8 +162,8 @@ fn request_quotas_include_thread_time() {
         ),
         0
     );
-    let told = client.call(1, &DescribeClusterRequest::default());
-    assert_eq!(told.throttle_time_ms, 1000);
+    let response = client.call(1, &DescribeClusterRequest::default());
+    assert_eq!(response.throttle_time_ms, 1000);
     assert!(is_heard_after(&mut client, 900));
 }
 
@@ -172,8 +172,8 @@ fn create(client: &mut Client, version: i16, name: &str, partitions: i32) -> (i1
         .with_name(TopicName(text(name)))
         .with_num_partitions(partitions)
         .with_replication_factor(1);
-    let answer = client.call(version, &CreateTopicsRequest::default().with_topics(vec![topic]));
-    (answer.topics[0].error_code, answer.throttle_time_ms)
+    let response = client.call(version, &CreateTopicsRequest::default().with_topics(vec![topic]));
+    (response.topics[0].error_code, response.throttle_time_ms)
 }
 
 /// The broker writes its throttle time into the response of the controller, after the header.
@@ -186,8 +186,8 @@ fn forwarded_requests_are_throttled() {
     let user = [("user", Some("ANONYMOUS"))];
     assert_eq!(set(&mut client, &user, "request_percentage", Some(0.0001)), 0);
     until("the broker has the quota", || {
-        let told = client.call(1, &DescribeClusterRequest::default());
-        told.throttle_time_ms > 0
+        let response = client.call(1, &DescribeClusterRequest::default());
+        response.throttle_time_ms > 0
     });
     let (code, throttle_ms) = create(&mut client, 6, "t", 1);
     assert!(code == 0 && throttle_ms > 0, "{code} {throttle_ms}");

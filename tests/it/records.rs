@@ -237,7 +237,7 @@ fn pipelined_requests_see_earlier_effects() {
 }
 
 #[test]
-fn a_partition_that_is_named_twice_has_one_answer() {
+fn a_partition_that_is_named_twice_has_one_response() {
     let node = Node::start();
     let mut client = node.client();
     let topic = create_topic(&mut client, "twice");
@@ -293,7 +293,7 @@ fn fetches_do_not_delay_later_requests() {
 }
 
 #[test]
-fn a_produce_without_acks_is_not_answered_but_done() {
+fn a_produce_without_acks_is_done_without_a_response() {
     let node = Node::start();
     let mut client = node.client();
     let topic = create_topic(&mut client, "silent");

@@ -218,12 +218,12 @@ fn fetches_are_refused_for_kafkas_reasons() {
             .with_max_bytes(1 << 20)
             .with_topics(vec![topic]);
         let response = client.call(12, &request);
-        let answer = &response.responses[0].partitions[0];
+        let result = &response.responses[0].partitions[0];
         assert_eq!(
-            answer.error_code, code,
+            result.error_code, code,
             "{partition} {offset} {leader_epoch} {last_epoch}"
         );
-        assert_eq!(answer.high_watermark, if code == 0 { 2 } else { -1 });
+        assert_eq!(result.high_watermark, if code == 0 { 2 } else { -1 });
     }
 }
 
@@ -258,9 +258,9 @@ fn records_are_deleted_and_offsets_follow() {
             .with_timeout_ms(5000)
             .with_topics(vec![topics]);
         let response = client.call(2, &request);
-        let answer = &response.topics[0].partitions[0];
+        let result = &response.topics[0].partitions[0];
         assert_eq!(
-            (answer.error_code, answer.low_watermark),
+            (result.error_code, result.low_watermark),
             expected,
             "{topic} {partition} {offset}"
         );
@@ -286,9 +286,9 @@ fn records_are_deleted_and_offsets_follow() {
             .with_replica_id(BrokerId(-1))
             .with_topics(vec![topics]);
         let response = client.call(version, &request);
-        let answer = &response.topics[0].partitions[0];
+        let result = &response.topics[0].partitions[0];
         assert_eq!(
-            (answer.error_code, answer.offset),
+            (result.error_code, result.offset),
             expected,
             "{timestamp} in version {version}"
         );

@@ -12,8 +12,8 @@ const BOTH: &str = "broker,controller";
 
 fn unregister(node: &Node, broker_id: i32) {
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker_id));
-    let answer = node.client().call(0, &request);
-    assert_eq!(answer.error_code, ErrorCode::None.code());
+    let response = node.client().call(0, &request);
+    assert_eq!(response.error_code, ErrorCode::None.code());
 }
 
 #[test]

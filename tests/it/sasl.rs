@@ -70,8 +70,8 @@ fn a_password_opens_the_connection() {
         let mut client = connect(&node);
         assert!(!client.call(3, &versions()).api_keys.is_empty());
         assert_eq!(handshake(&mut client, 1, "PLAIN"), 0);
-        let answer = authenticate(&mut client, version, "\0alice\0secret");
-        assert_eq!((answer.error_code, answer.session_lifetime_ms), (0, 0));
+        let response = authenticate(&mut client, version, "\0alice\0secret");
+        assert_eq!((response.error_code, response.session_lifetime_ms), (0, 0));
         assert!(is_served(&mut client));
         // The session does not expire, so re-authentication is rejected.
         let illegal = ErrorCode::IllegalSaslState.code();
@@ -128,11 +128,11 @@ fn failed_logins_are_delayed_and_closed() {
     ] {
         let mut client = connect(&node);
         assert_eq!(handshake(&mut client, 1, mechanism), 0);
-        let begun = Instant::now();
-        let answer = authenticate(&mut client, 2, token);
-        assert!(begun.elapsed() >= Duration::from_millis(300));
-        assert_eq!(answer.error_code, ErrorCode::SaslAuthenticationFailed.code());
-        assert_eq!(answer.error_message.as_deref(), Some(message));
+        let started_at = Instant::now();
+        let response = authenticate(&mut client, 2, token);
+        assert!(started_at.elapsed() >= Duration::from_millis(300));
+        assert_eq!(response.error_code, ErrorCode::SaslAuthenticationFailed.code());
+        assert_eq!(response.error_message.as_deref(), Some(message));
         assert!(client.is_closed());
     }
     let mut client = connect(&node);
@@ -169,8 +169,8 @@ fn gssapi_requires_a_ticket() {
     ] {
         let mut client = connect(&node);
         assert_eq!(handshake(&mut client, 1, "GSSAPI"), 0);
-        let answer = authenticate(&mut client, 2, token);
-        assert_eq!(answer.error_message.as_deref(), Some(message));
+        let response = authenticate(&mut client, 2, token);
+        assert_eq!(response.error_message.as_deref(), Some(message));
         assert!(client.is_closed());
     }
 }
@@ -302,10 +302,10 @@ fn users_of_the_cluster_log_in_by_scram() {
     // mechanism.
     let refused = |user: &str, mechanism| {
         let client = &mut connect(&node);
-        let (steps, answer) = scram(client, user, mechanism, "wrong");
-        assert_eq!(answer.error_code, ErrorCode::SaslAuthenticationFailed.code());
+        let (steps, response) = scram(client, user, mechanism, "wrong");
+        assert_eq!(response.error_code, ErrorCode::SaslAuthenticationFailed.code());
         assert!(client.is_closed());
-        (steps, answer.error_message)
+        (steps, response.error_message)
     };
     let known = refused("alice", Mechanism::Sha512);
     assert_eq!(known.0, 2);
@@ -360,8 +360,8 @@ fn a_login_runs_out_and_is_renewed() {
     let log_in = |token: &str| {
         let mut client = connect(&node);
         assert_eq!(handshake(&mut client, 1, "PLAIN"), 0);
-        let answer = authenticate(&mut client, 2, token);
-        assert_eq!((answer.error_code, answer.session_lifetime_ms), (0, 3000));
+        let response = authenticate(&mut client, 2, token);
+        assert_eq!((response.error_code, response.session_lifetime_ms), (0, 3000));
         client
     };
     let failed = ErrorCode::SaslAuthenticationFailed.code();
@@ -389,10 +389,10 @@ fn a_login_runs_out_and_is_renewed() {
     switched.send(2, &SaslAuthenticateRequest::default());
     assert!(switched.is_closed());
     assert_eq!(handshake(&mut other, 1, "PLAIN"), 0);
-    let answer = authenticate(&mut other, 2, "\0bob\0b");
-    assert_eq!(answer.error_code, failed);
+    let response = authenticate(&mut other, 2, "\0bob\0b");
+    assert_eq!(response.error_code, failed);
     let message = "Cannot change principals during re-authentication from User.alice: User.bob";
-    assert_eq!(answer.error_message.as_deref(), Some(message));
+    assert_eq!(response.error_message.as_deref(), Some(message));
     assert!(other.is_closed());
 }
 

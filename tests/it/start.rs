@@ -38,8 +38,8 @@ impl Proxy {
                 else {
                     continue;
                 };
-                let answers = (server.try_clone().unwrap(), client.try_clone().unwrap());
-                thread::spawn(move || copy_answers(answers.0, answers.1));
+                let responses = (server.try_clone().unwrap(), client.try_clone().unwrap());
+                thread::spawn(move || copy_responses(responses.0, responses.1));
                 let (has_heartbeat, forwards) = (has_heartbeat.clone(), forwards.clone());
                 thread::spawn(move || forward(client, server, &has_heartbeat, &forwards));
             }
@@ -48,7 +48,7 @@ impl Proxy {
     }
 }
 
-fn copy_answers(mut server: TcpStream, mut client: TcpStream) {
+fn copy_responses(mut server: TcpStream, mut client: TcpStream) {
     let _ = io::copy(&mut server, &mut client);
     let _ = client.shutdown(std::net::Shutdown::Both);
 }

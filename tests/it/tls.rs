@@ -106,7 +106,7 @@ fn connect(node: &Node, listener: &str, config: Arc<ClientConfig>) -> Client {
 }
 
 #[test]
-fn requests_are_answered_on_every_listener_with_tls() {
+fn requests_get_responses_on_every_listener_with_tls() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
     let keystore = folder.path().join("broker.pem");
     fs::write(&keystore, authority.sign("broker").pem).unwrap();
@@ -194,10 +194,10 @@ fn a_key_store_is_exchanged_while_clients_are_served() {
             .with_resource_name(StrBytes::from_static_str("1"))
             .with_configs(vec![config]);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let answer = node.client().call(1, &request).responses.remove(0);
+        let response = node.client().call(1, &request).responses.remove(0);
         (
-            answer.error_code,
-            answer.error_message.unwrap_or_default().to_string(),
+            response.error_code,
+            response.error_message.unwrap_or_default().to_string(),
         )
     };
     let other = folder.path().join("other.pem");

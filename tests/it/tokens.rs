@@ -56,20 +56,20 @@ fn describe(client: &mut Client, owners: Option<&[&'static str]>) -> (i16, Vec<(
             .with_principal_name(StrBytes::from_static_str(name))
     };
     let owners = owners.map(|owners| owners.iter().map(owner).collect());
-    let answer = client.call(3, &DescribeDelegationTokenRequest::default().with_owners(owners));
-    let tokens = answer
+    let response = client.call(3, &DescribeDelegationTokenRequest::default().with_owners(owners));
+    let tokens = response
         .tokens
         .into_iter()
         .map(|token| (token.token_id, token.hmac));
-    (answer.error_code, tokens.collect())
+    (response.error_code, tokens.collect())
 }
 
 fn renew(client: &mut Client, secret: &Bytes, period_ms: i64) -> (i16, i64) {
     let request = RenewDelegationTokenRequest::default()
         .with_hmac(secret.clone())
         .with_renew_period_ms(period_ms);
-    let answer = client.call(2, &request);
-    (answer.error_code, answer.expiry_timestamp_ms)
+    let response = client.call(2, &request);
+    (response.error_code, response.expiry_timestamp_ms)
 }
 
 fn expire(client: &mut Client, secret: &Bytes, period_ms: i64) -> i16 {
@@ -90,10 +90,10 @@ fn token_logins_cannot_create_tokens() {
     let not_allowed = ErrorCode::DelegationTokenRequestNotAllowed.code();
     for mechanism in [Mechanism::Sha256, Mechanism::Sha512] {
         let client = &mut connect(&node);
-        let answer = by_token(client, &token, mechanism);
-        assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
+        let response = by_token(client, &token, mechanism);
+        assert_eq!(response.error_code, 0, "{:?}", response.error_message);
         // The session lasts until the token expires.
-        assert!((1..=86_400_000).contains(&answer.session_lifetime_ms));
+        assert!((1..=86_400_000).contains(&response.session_lifetime_ms));
         assert!(is_served(client));
         let refused = create(client, 3, -1);
         assert_eq!(
@@ -111,8 +111,8 @@ fn token_logins_cannot_create_tokens() {
 
     let refused = |token: &CreateDelegationTokenResponse| {
         let client = &mut connect(&node);
-        let answer = by_token(client, token, Mechanism::Sha256);
-        assert_eq!(answer.error_code, ErrorCode::SaslAuthenticationFailed.code());
+        let response = by_token(client, token, Mechanism::Sha256);
+        assert_eq!(response.error_code, ErrorCode::SaslAuthenticationFailed.code());
     };
     refused(&token.clone().with_hmac(Bytes::from_static(b"a guess")));
     refused(&token.clone().with_token_id(StrBytes::from_static_str("alice")));

@@ -109,8 +109,8 @@ fn topics_that_lack_brokers_for_their_replicas_are_unknown() {
         ("offsets.topic.replication.factor", "2"),
     ]);
     for topic in ["t", "__consumer_offsets"] {
-        let answer = describe(&mut node.client(), topic, true);
-        assert_eq!(answer.error_code, UNKNOWN_TOPIC_OR_PARTITION, "{topic}");
+        let response = describe(&mut node.client(), topic, true);
+        assert_eq!(response.error_code, UNKNOWN_TOPIC_OR_PARTITION, "{topic}");
     }
 }
 
@@ -311,8 +311,8 @@ fn the_quorum_consists_of_this_node() {
         client.call(2, &DescribeQuorumRequest::default().with_topics(vec![topic]))
     };
     for epoch in 1..=2 {
-        let answer = ask(&mut node.client(), "__cluster_metadata");
-        let partition = &answer.topics[0].partitions[0];
+        let response = ask(&mut node.client(), "__cluster_metadata");
+        let partition = &response.topics[0].partitions[0];
         assert_eq!((partition.leader_id.0, partition.leader_epoch), (1, epoch));
         assert!(partition.high_watermark > 0);
         let voter = &partition.current_voters[0];
@@ -320,7 +320,7 @@ fn the_quorum_consists_of_this_node() {
             (voter.replica_id.0, voter.replica_directory_id.is_nil()),
             (1, false)
         );
-        assert_eq!(answer.nodes[0].listeners[0].name.as_str(), "CONTROLLER");
+        assert_eq!(response.nodes[0].listeners[0].name.as_str(), "CONTROLLER");
         node.restart();
     }
     let other = ask(&mut node.client(), "t");

@@ -47,8 +47,8 @@ fn ids(replicas: &[ReplicaState]) -> Vec<i32> {
 fn directory_id(through: &Node, id: i32) -> Uuid {
     let mut found = None;
     until("the leader knows the node", || {
-        let told = quorum(through);
-        let mut replicas = told.current_voters.iter().chain(&told.observers);
+        let described = quorum(through);
+        let mut replicas = described.current_voters.iter().chain(&described.observers);
         found = replicas.find(|replica| replica.replica_id.0 == id).cloned();
         found.is_some()
     });
@@ -94,8 +94,8 @@ fn remove(through: &Node, id: i32) -> i16 {
 
 fn wait_for_voters(through: &Node, wanted: &[i32]) {
     until(&format!("voters {wanted:?}"), || {
-        let told = quorum(through);
-        told.error_code == 0 && ids(&told.current_voters) == wanted
+        let described = quorum(through);
+        described.error_code == 0 && ids(&described.current_voters) == wanted
     });
 }
 
@@ -167,8 +167,8 @@ fn a_quorum_of_settings_is_upgraded_and_joined() {
             .with_timeout_ms(5000)
             .with_feature_updates(vec![update])
             .with_validate_only(validate_only);
-        let answer = first.client().call(2, &request);
-        (answer.error_code, answer.error_message)
+        let response = first.client().call(2, &request);
+        (response.error_code, response.error_message)
     };
     assert_eq!(upgrade(true), (0, None));
     let why = "who votes by a setting is known without a directory";

@@ -43,11 +43,11 @@ pub async fn run(options: CleanOptions) -> Result<()> {
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![topic]);
     let meter = options.target.broker.meter()?;
     let deadline = Instant::now() + TIMEOUT;
-    let answer = connection.call(INCREMENTAL_ALTER_CONFIGS, &request).await?;
-    if let Some(refused) = answer
+    let response = connection.call(INCREMENTAL_ALTER_CONFIGS, &request).await?;
+    if let Some(refused) = response
         .responses
         .iter()
-        .find(|told| told.error_code != errors::NONE)
+        .find(|resource| resource.error_code != errors::NONE)
     {
         bail!("IncrementalAlterConfigs: error {}", refused.error_code);
     }

@@ -16,7 +16,7 @@ use ottla_storage::batch::{BatchHeader, HEADER_BYTES};
 use crate::errors;
 use crate::frames::{self, FETCH};
 use crate::histogram::Histogram;
-use crate::pipeline::{Answers, connect};
+use crate::pipeline::{Responses, connect};
 use crate::process::Work;
 use crate::schedule::Schedule;
 use crate::target::Target;
@@ -50,7 +50,7 @@ pub struct Reader {
     max_bytes: i32,
     isolation_level: i8,
     stream: TcpStream,
-    answers: Answers,
+    responses: Responses,
     offset: i64,
     /// High watermark in the last response.
     high_watermark: i64,
@@ -79,9 +79,9 @@ fn consume(options: &ConsumeOptions) -> Result<Work> {
     let mut latencies = Histogram::default();
     let mut bytes = 0;
     while bytes < options.bytes {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let received = reader.fetch()?;
-        latencies.record(begun.elapsed());
+        latencies.record(started_at.elapsed());
         if received == 0 {
             bail!("{} is empty", target.topic);
         }
@@ -103,7 +103,7 @@ impl Reader {
             topic: topic.to_owned(),
             max_bytes,
             isolation_level: 0,
-            answers: Answers::of(&stream)?,
+            responses: Responses::of(&stream)?,
             stream,
             offset: 0,
             high_watermark: 0,
@@ -151,23 +151,23 @@ impl Reader {
             .with_isolation_level(self.isolation_level);
         let frame = frames::request(FETCH, 0, &frames::CLIENT_ID, &request)?;
         self.stream.write_all(&frame)?;
-        let answer = Bytes::from(self.answers.take()?);
-        let partition = partition_of(answer.clone())?;
+        let response = Bytes::from(self.responses.take()?);
+        let partition = partition_of(response.clone())?;
         let records = partition.records.unwrap_or_default();
         self.high_watermark = partition.high_watermark;
         self.offset = next_offset(&records)?.unwrap_or(self.offset);
         let received = records.len();
         // `records` references the response buffer. Drop it first, so that the buffer can be reused without a copy.
         drop(records);
-        self.answers.give_back(answer.into());
+        self.responses.give_back(response.into());
         Ok(received)
     }
 }
 
-fn partition_of(mut answer: Bytes) -> Result<PartitionData> {
-    ResponseHeader::decode(&mut answer, FetchResponse::header_version(FETCH))?;
-    let answer = FetchResponse::decode(&mut answer, FETCH)?;
-    let mut topics = answer.responses.into_iter();
+fn partition_of(mut response: Bytes) -> Result<PartitionData> {
+    ResponseHeader::decode(&mut response, FetchResponse::header_version(FETCH))?;
+    let response = FetchResponse::decode(&mut response, FETCH)?;
+    let mut topics = response.responses.into_iter();
     let mut partitions = topics
         .next()
         .context("no topic in the answer")?

@@ -47,14 +47,14 @@ impl ConsumerMember {
             .with_subscribed_topic_names(Some(vec![TopicName(place.topic.clone())]))
             .with_topic_partitions(Some(Vec::new()));
         loop {
-            let told = connection.call(CONSUMER_GROUP_HEARTBEAT, &request).await?;
-            match told.error_code {
+            let response = connection.call(CONSUMER_GROUP_HEARTBEAT, &request).await?;
+            match response.error_code {
                 errors::COORDINATOR_LOAD_IN_PROGRESS
                 | errors::COORDINATOR_NOT_AVAILABLE
                 | errors::NOT_COORDINATOR => {
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
-                _ => return self.follow(told, connection, place).await,
+                _ => return self.follow(response, connection, place).await,
             }
         }
     }
@@ -62,21 +62,21 @@ impl ConsumerMember {
     /// Sends a heartbeat, and further ones to acknowledge a new assignment.
     pub async fn beat(&mut self, connection: &mut Connection, place: &Place) -> Result<MemberState> {
         let request = self.request(place).with_rebalance_timeout_ms(-1);
-        let told = connection.call(CONSUMER_GROUP_HEARTBEAT, &request).await?;
+        let response = connection.call(CONSUMER_GROUP_HEARTBEAT, &request).await?;
         if matches!(
-            told.error_code,
+            response.error_code,
             errors::FENCED_MEMBER_EPOCH | errors::UNKNOWN_MEMBER_ID
         ) {
             return Box::pin(self.join(connection, place)).await;
         }
-        self.follow(told, connection, place).await
+        self.follow(response, connection, place).await
     }
 
     pub async fn leave(&mut self, connection: &mut Connection, place: &Place) -> Result<()> {
         self.epoch = LEAVES;
         let request = self.request(place);
-        let told = connection.call(CONSUMER_GROUP_HEARTBEAT, &request).await?;
-        match told.error_code {
+        let response = connection.call(CONSUMER_GROUP_HEARTBEAT, &request).await?;
+        match response.error_code {
             errors::NONE => Ok(()),
             error => bail!("ConsumerGroupHeartbeat: error {error}"),
         }
@@ -84,23 +84,25 @@ impl ConsumerMember {
 
     async fn follow(
         &mut self,
-        mut told: ConsumerGroupHeartbeatResponse,
+        mut response: ConsumerGroupHeartbeatResponse,
         connection: &mut Connection,
         place: &Place,
     ) -> Result<MemberState> {
         loop {
-            if told.error_code != errors::NONE {
-                let message = told.error_message.unwrap_or_default();
+            if response.error_code != errors::NONE {
+                let message = response.error_message.unwrap_or_default();
                 bail!(
                     "a member of a consumer group received error {}: {}",
-                    told.error_code,
+                    response.error_code,
                     message.as_str()
                 );
             }
-            self.epoch = told.member_epoch;
+            self.epoch = response.member_epoch;
             self.heartbeat_interval =
-                Duration::from_millis(u64::try_from(told.heartbeat_interval_ms).unwrap_or(5000));
-            let Some(assignment) = told.assignment else { break };
+                Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(5000));
+            let Some(assignment) = response.assignment else {
+                break;
+            };
             let topics = assignment.topic_partitions.into_iter();
             self.owned = topics
                 .map(|topic| {
@@ -114,7 +116,7 @@ impl ConsumerMember {
                 .request(place)
                 .with_rebalance_timeout_ms(-1)
                 .with_topic_partitions(Some(self.owned.clone()));
-            told = connection.call(CONSUMER_GROUP_HEARTBEAT, &request).await?;
+            response = connection.call(CONSUMER_GROUP_HEARTBEAT, &request).await?;
         }
         Ok(MemberState {
             epoch: self.epoch,

@@ -19,7 +19,7 @@ pub fn run(shape: Shape) -> Result<()> {
     let batch = shape.batch();
     let codec = BatchHeader::parse(&batch)?.codec()?;
     let packed = batch.get(HEADER_BYTES..).context("a short batch")?;
-    let (before, begun) = (Cpu::of_this_thread()?, Instant::now());
+    let (before, started_at) = (Cpu::of_this_thread()?, Instant::now());
     let mut latencies = Histogram::default();
     for _ in 0..requests {
         let at = Instant::now();
@@ -29,5 +29,5 @@ pub fn run(shape: Shape) -> Result<()> {
     let cpu = Cpu::of_this_thread()?.since(before);
     shape
         .work(latencies)
-        .print("floor-decode", begun.elapsed(), cpu, None)
+        .print("floor-decode", started_at.elapsed(), cpu, None)
 }

@@ -28,7 +28,7 @@ pub struct CreateOptions {
 pub fn create(options: CreateOptions) -> Result<()> {
     let root = options.dir.join("floor-create");
     fs::create_dir_all(&root)?;
-    let (begun, before) = (Instant::now(), Cpu::of_this_thread()?);
+    let (started_at, before) = (Instant::now(), Cpu::of_this_thread()?);
     for topic in 0..options.topics {
         for partition in 0..options.partitions {
             let dir = root.join(format!("many-{topic}-{partition}"));
@@ -36,7 +36,7 @@ pub fn create(options: CreateOptions) -> Result<()> {
             fs::write(dir.join("partition.metadata"), TOPIC_ID)?;
         }
     }
-    let (elapsed, cpu) = (begun.elapsed(), Cpu::of_this_thread()?.since(before));
+    let (elapsed, cpu) = (started_at.elapsed(), Cpu::of_this_thread()?.since(before));
     fs::remove_dir_all(&root)?;
     let work = Work::of((options.topics * options.partitions) as u64);
     work.print("floor-create", elapsed, cpu, None)

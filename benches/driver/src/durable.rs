@@ -100,8 +100,8 @@ pub async fn run(options: ProduceOptions) -> Result<()> {
 pub fn floor(options: FloorOptions) -> Result<()> {
     let shape = &options.shape;
     let threads = shape.partitions.clamp(1, FLOOR_THREADS_MAX);
-    let begun = Instant::now();
-    let end = begun + Duration::from_secs_f64(shape.seconds);
+    let started_at = Instant::now();
+    let end = started_at + Duration::from_secs_f64(shape.seconds);
     let (cpu, latencies) = thread::scope(|scope| {
         let workers: Vec<_> = (0..threads)
             .map(|thread| {
@@ -125,7 +125,7 @@ pub fn floor(options: FloorOptions) -> Result<()> {
         bytes: latencies.count() * shape.record_bytes as u64,
         ..Work::timed(latencies)
     };
-    work.print("floor-durable", begun.elapsed(), cpu, None)
+    work.print("floor-durable", started_at.elapsed(), cpu, None)
 }
 
 struct Producer {
@@ -166,24 +166,24 @@ impl Producer {
     async fn run(mut self, end: Instant) -> Result<Histogram> {
         let mut latencies = Histogram::default();
         loop {
-            let begun = Instant::now();
-            if begun >= end {
+            let started_at = Instant::now();
+            if started_at >= end {
                 return Ok(latencies);
             }
             match self.send().await? {
-                errors::NONE => latencies.record(begun.elapsed()),
+                errors::NONE => latencies.record(started_at.elapsed()),
                 error => bail!("Produce: error {error}"),
             }
         }
     }
 
     async fn send(&mut self) -> Result<i16> {
-        let answer = self.connection.call(PRODUCE, &*self.request).await?;
-        let mut told = answer
+        let response = self.connection.call(PRODUCE, &*self.request).await?;
+        let mut partitions = response
             .responses
             .iter()
             .flat_map(|topic| &topic.partition_responses);
-        Ok(told.next().context("an answer about nothing")?.error_code)
+        Ok(partitions.next().context("an answer about nothing")?.error_code)
     }
 }
 
@@ -204,13 +204,13 @@ fn sync_appends(
     let (mut latencies, mut position) = (Histogram::default(), 0);
     loop {
         for scratch in &files {
-            let begun = Instant::now();
-            if begun >= end {
+            let started_at = Instant::now();
+            if started_at >= end {
                 return Ok((Cpu::of_this_thread()?.since(before), latencies));
             }
             scratch.file.write_all_at(&record, position)?;
             scratch.file.sync_data()?;
-            latencies.record(begun.elapsed());
+            latencies.record(started_at.elapsed());
         }
         position += record.len() as u64;
     }

@@ -138,12 +138,12 @@ pub async fn send(connection: &mut Connection, topic: &str, batch: Bytes) -> Res
     let request = produce_request(topic, 1, batch);
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let answer = connection.call(PRODUCE, &request).await?;
-        let told = answer
+        let response = connection.call(PRODUCE, &request).await?;
+        let partitions = response
             .responses
             .iter()
             .flat_map(|topic| &topic.partition_responses);
-        match told.map(|partition| partition.error_code).next() {
+        match partitions.map(|partition| partition.error_code).next() {
             Some(errors::NONE) => return Ok(()),
             // Expected for a new topic: the broker has not created the partition yet.
             Some(errors::UNKNOWN_TOPIC_OR_PARTITION | errors::NOT_LEADER_OR_FOLLOWER)

@@ -26,7 +26,7 @@ use nix::sys::socket::{MsgFlags, send, setsockopt, sockopt};
 
 use crate::frames::{self, FETCH};
 use crate::histogram::Histogram;
-use crate::pipeline::{Answers, Pipeline, connect};
+use crate::pipeline::{Pipeline, Responses, connect};
 use crate::process::{Cpu, Work};
 use crate::produce::Shape;
 use crate::schedule::Schedule;
@@ -85,7 +85,7 @@ struct Appender<'a> {
     done: usize,
     received: usize,
     position: u64,
-    answers: Vec<u8>,
+    responses: Vec<u8>,
 }
 
 /// A file that is deleted at the end of the run.
@@ -99,14 +99,14 @@ pub fn produce(options: ProduceOptions) -> Result<()> {
     let mut frame = options.shape.frame(TOPIC)?;
     Scratch::filled(&options.place.dir, pipeline.requests * frame.len() as u64)?;
     let log = Scratch::new(&options.place.dir, 0)?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let (cpu, latencies) = if options.shape.end_to_end {
         relayed(&options.place, &pipeline, &mut frame, &log.file)
     } else {
         appended(&options.place, &pipeline, &mut frame, &log.file)
     }?;
     let work = options.shape.work(latencies);
-    work.print("floor-produce", begun.elapsed(), cpu, None)
+    work.print("floor-produce", started_at.elapsed(), cpu, None)
 }
 
 fn appended(place: &Place, pipeline: &Pipeline, frame: &mut [u8], log: &File) -> Result<(Cpu, Histogram)> {
@@ -145,7 +145,7 @@ pub fn consume(options: ConsumeOptions) -> Result<()> {
     let (listener, address) = options.place.listen(0)?;
     let request = frames::fetch_request(TOPIC, 0, i32::try_from(options.max_bytes)?);
     let frame = frames::request(FETCH, 0, &frames::CLIENT_ID, &request)?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let serve = |stream| send_all(stream, &log.file, frame.len(), options.max_bytes);
     let (cpu, work) = thread::scope(|scope| {
         let pairs: Vec<_> = (0..options.consumers)
@@ -161,7 +161,7 @@ pub fn consume(options: ConsumeOptions) -> Result<()> {
         }
         Ok::<_, anyhow::Error>((cpu, work))
     })?;
-    work.print("floor-consume", begun.elapsed(), cpu, None)
+    work.print("floor-consume", started_at.elapsed(), cpu, None)
 }
 
 /// Sends the largest segment of a directory over one connection, repeatedly, until the test is over.
@@ -185,11 +185,11 @@ pub fn catch_up(
         let server =
             scope.spawn(|| metered(&listener, |stream| send_all(stream, &log, frame.len(), max_bytes)));
         let mut stream = connect(&address)?;
-        let mut answers = Answers::of(&stream)?;
+        let mut responses = Responses::of(&stream)?;
         let mut work = Work::default();
         while !is_over.load(Ordering::Relaxed) {
             stream.write_all(&frame)?;
-            work.bytes += answers.next()?.len() as u64;
+            work.bytes += responses.next()?.len() as u64;
             if work.bytes.is_multiple_of(round) {
                 begin_again()?;
             }
@@ -201,14 +201,14 @@ pub fn catch_up(
 }
 
 /// While `client` runs, answers every request with the same response. All requests have the size `request_bytes`.
-pub fn answered<T: Send>(
+pub fn with_responder<T: Send>(
     request_bytes: usize,
-    answer: &[u8],
+    response: &[u8],
     client: impl FnOnce(&str) -> Result<T> + Send,
 ) -> Result<(Cpu, T)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?.to_string();
-    let frame = [&u32::try_from(answer.len())?.to_be_bytes()[..], answer].concat();
+    let frame = [&u32::try_from(response.len())?.to_be_bytes()[..], response].concat();
     let serve = |mut stream: TcpStream| {
         let mut request = vec![0; request_bytes];
         while stream.read_exact(&mut request).is_ok() {
@@ -254,7 +254,7 @@ fn accept(listener: &TcpListener) -> Result<TcpStream> {
 fn append_all(mut stream: TcpStream, log: &File, frame_bytes: usize) -> Result<()> {
     let mut appender = Appender::new(log, frame_bytes);
     while appender.receive(&mut stream)?.is_some() {
-        appender.answer(&mut stream)?;
+        appender.respond(&mut stream)?;
     }
     Ok(())
 }
@@ -278,7 +278,7 @@ fn relay_all(
         consumer.read_exact(&mut request)?;
         announce(&consumer, frames.len())?;
         consumer.write_all(frames)?;
-        appender.answer(&mut producer)?;
+        appender.respond(&mut producer)?;
     }
     Ok(())
 }
@@ -316,14 +316,14 @@ fn announce(stream: &TcpStream, bytes: usize) -> Result<()> {
 
 fn read_all(address: &str, frame: &[u8], bytes: u64) -> Result<Work> {
     let mut stream = connect(address)?;
-    let mut answers = Answers::of(&stream)?;
+    let mut responses = Responses::of(&stream)?;
     let mut latencies = Histogram::default();
     let mut received = 0;
     while received < bytes {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         stream.write_all(frame)?;
-        received += answers.next()?.len() as u64;
-        latencies.record(begun.elapsed());
+        received += responses.next()?.len() as u64;
+        latencies.record(started_at.elapsed());
     }
     Ok(Work {
         bytes: received,
@@ -339,12 +339,12 @@ fn read_relayed(
     batches: u64,
     batch_bytes: usize,
 ) -> Result<Histogram> {
-    let mut answers = Answers::of(stream)?;
+    let mut responses = Responses::of(stream)?;
     let mut latencies = Histogram::default();
     let mut received = 0;
     while latencies.count() < batches {
         stream.write_all(request)?;
-        received += answers.next()?.len();
+        received += responses.next()?.len();
         schedule.arrived((received / batch_bytes) as u64, Instant::now(), &mut latencies)?;
     }
     Ok(latencies)
@@ -363,7 +363,7 @@ impl<'a> Appender<'a> {
             done: 0,
             received: 0,
             position: 0,
-            answers: Vec::new(),
+            responses: Vec::new(),
         }
     }
 
@@ -389,17 +389,18 @@ impl<'a> Appender<'a> {
             black_box(crc_fast::crc32_iscsi(body));
             self.log.write_all_at(body, self.position)?;
             self.position += body.len() as u64;
-            self.answers.extend_from_slice(&8_u32.to_be_bytes());
-            self.answers.extend_from_slice(head.get(8..).unwrap_or_default());
-            self.answers.extend_from_slice(&[0; 4]);
+            self.responses.extend_from_slice(&8_u32.to_be_bytes());
+            self.responses
+                .extend_from_slice(head.get(8..).unwrap_or_default());
+            self.responses.extend_from_slice(&[0; 4]);
         }
         Ok(Some(frames))
     }
 
     /// Acknowledges the requests appended since the last call.
-    fn answer(&mut self, stream: &mut TcpStream) -> Result<()> {
-        stream.write_all(&self.answers)?;
-        self.answers.clear();
+    fn respond(&mut self, stream: &mut TcpStream) -> Result<()> {
+        stream.write_all(&self.responses)?;
+        self.responses.clear();
         Ok(())
     }
 }
@@ -483,6 +484,6 @@ mod tests {
         consumer.write_all(&[1; 9]).unwrap();
         let (from_producer, from_consumer) = (accept(&listener).unwrap(), accept(&listener).unwrap());
         relay_all(from_producer, from_consumer, &log.file, 40, 9).unwrap();
-        assert_eq!(Answers::of(&consumer).unwrap().next().unwrap(), [7; 2 * 40]);
+        assert_eq!(Responses::of(&consumer).unwrap().next().unwrap(), [7; 2 * 40]);
     }
 }

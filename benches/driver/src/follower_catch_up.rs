@@ -70,10 +70,10 @@ pub fn beside<T: Send>(
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         let transfer = scope.spawn(|| {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let done = transfer();
             is_over.store(true, Ordering::Relaxed);
-            Ok::<_, anyhow::Error>((done?, begun.elapsed()))
+            Ok::<_, anyhow::Error>((done?, started_at.elapsed()))
         });
         let latencies = pipeline.run_until(stream, frame, check, &is_over);
         let (done, elapsed) = transfer.join().map_err(|_| anyhow!("the transfer panicked"))??;

@@ -54,8 +54,8 @@ async fn is_loaded(options: &LoadOptions) -> Result<bool> {
         .with_topics(Some(vec![topic]));
     let request = OffsetFetchRequest::default().with_groups(vec![group]);
     loop {
-        let answer = connection.call(OFFSET_FETCH, &request).await?;
-        let Some(group) = answer.groups.first() else {
+        let response = connection.call(OFFSET_FETCH, &request).await?;
+        let Some(group) = response.groups.first() else {
             bail!("no group in the answer");
         };
         let offsets = group.topics.iter().flat_map(|topic| &topic.partitions);

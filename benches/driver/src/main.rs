@@ -5,9 +5,8 @@
 //! [`follower_catch_up`]; lower bounds: [`floor::replicated`]. Durable writes: [`durable`]. Many partitions: [`topics`];
 //! the lower bound: [`dirs`]. Startup: [`starts`]. Large logs: [`seek`] and [`catch_up`]. Transactions:
 //! [`transactions`]. Groups and their logs: [`scenario`], [`fill`], [`load`] and [`clean`]; the lower bound for their
-//! requests: [`answers`].
+//! requests: [`responses`].
 
-mod answers;
 mod board;
 mod catch_up;
 mod classic;
@@ -28,6 +27,7 @@ mod member;
 mod pipeline;
 mod process;
 mod produce;
+mod responses;
 mod scenario;
 mod schedule;
 mod seek;
@@ -93,7 +93,7 @@ enum Command {
     /// Measure the lower bound for `consume`: `sendfile`.
     FloorConsume(floor::ConsumeOptions),
     /// Measure the lower bound for many small requests: receive and send.
-    FloorAnswers(answers::Options),
+    FloorResponses(responses::Options),
     /// Measure the lower bound for compressed batches: decompression.
     FloorDecode(produce::Shape),
 }
@@ -130,7 +130,7 @@ fn main() -> Result<()> {
             Command::FloorFollowerCatchUp(options) => floor::replicated::catch_up(options),
             Command::FloorReplica(options) => floor::replicated::replica(options),
             Command::FloorConsume(options) => floor::consume(options),
-            Command::FloorAnswers(options) => answers::run(options).await,
+            Command::FloorResponses(options) => responses::run(options).await,
             Command::FloorDecode(shape) => decode::run(shape),
         }
     })

@@ -158,9 +158,9 @@ impl MemberTask {
             .with_member_id(member_id.clone())
             .with_generation_id_or_member_epoch(epoch)
             .with_topics(vec![topic]);
-        let answer = self.connection.call(OFFSET_COMMIT, &request).await?;
-        let told = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        match told.map(|partition| partition.error_code).next() {
+        let response = self.connection.call(OFFSET_COMMIT, &request).await?;
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        match partitions.map(|partition| partition.error_code).next() {
             Some(errors::NONE) => Ok(()),
             error => bail!("OffsetCommit: error {error:?}"),
         }

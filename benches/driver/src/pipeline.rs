@@ -15,7 +15,7 @@ use crate::histogram::Histogram;
 use crate::schedule::Schedule;
 
 /// Larger than any response in the benchmarks.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// Duration of the series of requests in `run_until`.
 const SERIES_S: f64 = 0.02;
 
@@ -27,7 +27,7 @@ pub struct Pipeline {
 }
 
 /// Reads the responses of one connection.
-pub struct Answers {
+pub struct Responses {
     stream: BufReader<TcpStream>,
     body: Vec<u8>,
 }
@@ -101,10 +101,10 @@ impl Pipeline {
             requests: (rate * SERIES_S).ceil() as u64,
             ..*self
         };
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut latencies = Histogram::default();
         while !is_over.load(Ordering::Relaxed) {
-            let due = begun + Duration::from_secs_f64(latencies.count() as f64 / rate);
+            let due = started_at + Duration::from_secs_f64(latencies.count() as f64 / rate);
             latencies.add(&series.run(stream, frame, &Schedule::new(due, self.rate), &check)?);
         }
         Ok(latencies)
@@ -136,23 +136,23 @@ impl Pipeline {
         sent: Receiver<Instant>,
         check: impl Fn(&[u8]) -> Result<()>,
     ) -> Result<Histogram> {
-        let mut answers = Answers::of(stream)?;
+        let mut responses = Responses::of(stream)?;
         let mut latencies = Histogram::default();
         for number in 0..self.requests {
-            let answer = answers.next()?;
+            let response = responses.next()?;
             let due = sent.recv().context("response without a request")?;
             latencies.record(due.elapsed());
             permitted.recv().context("response without a request")?;
-            if answer.get(..LENGTH_BYTES) != Some(&(number as i32).to_be_bytes()) {
+            if response.get(..LENGTH_BYTES) != Some(&(number as i32).to_be_bytes()) {
                 bail!("the answer to request {number} is not the next one");
             }
-            check(answer)?;
+            check(response)?;
         }
         Ok(latencies)
     }
 }
 
-impl Answers {
+impl Responses {
     pub fn of(stream: &TcpStream) -> Result<Self> {
         Ok(Self {
             stream: BufReader::with_capacity(64 << 10, stream.try_clone()?),
@@ -166,7 +166,7 @@ impl Answers {
         Ok(&self.body)
     }
 
-    /// Like `next`, but returns an owned buffer. [`Answers::give_back`] makes it available for the next response.
+    /// Like `next`, but returns an owned buffer. [`Responses::give_back`] makes it available for the next response.
     pub fn take(&mut self) -> Result<Vec<u8>> {
         self.receive()?;
         Ok(std::mem::take(&mut self.body))
@@ -180,7 +180,7 @@ impl Answers {
         let mut length = [0; LENGTH_BYTES];
         self.stream.read_exact(&mut length).context("no answer")?;
         let length = u32::from_be_bytes(length) as usize;
-        if length > ANSWER_BYTES_MAX {
+        if length > RESPONSE_BYTES_MAX {
             bail!("an answer of {length} bytes");
         }
         self.body.resize(length, 0);

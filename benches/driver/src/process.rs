@@ -60,7 +60,7 @@ struct Phase<'a> {
 /// Measurement of a running phase.
 pub struct Meter {
     processes: Processes,
-    begun: Instant,
+    started_at: Instant,
     /// CPU time of the processes at the start of the phase.
     cpu: Cpu,
 }
@@ -74,16 +74,16 @@ impl Processes {
         Ok(Meter {
             cpu: self.cpu()?,
             processes: self,
-            begun: Instant::now(),
+            started_at: Instant::now(),
         })
     }
 
     /// Returns the measurement of a phase that started when the process was launched.
-    pub fn since_its_start(self, begun: Instant) -> Meter {
+    pub fn since_its_start(self, started_at: Instant) -> Meter {
         Meter {
             processes: self,
             cpu: Cpu::default(),
-            begun,
+            started_at,
         }
     }
 
@@ -115,11 +115,11 @@ impl Meter {
         if rest.is_zero() {
             return Ok(());
         }
-        let (before, begun) = (self.processes.cpu()?, Instant::now());
+        let (before, started_at) = (self.processes.cpu()?, Instant::now());
         tokio::time::sleep(rest).await;
         let after = self.processes.cpu()?;
         self.cpu = self.cpu.and(after.since(before));
-        self.begun += begun.elapsed();
+        self.started_at += started_at.elapsed();
         Ok(())
     }
 
@@ -130,7 +130,7 @@ impl Meter {
 
     /// Ends the phase and prints its results.
     pub fn end(self, phase: &str, work: Work) -> Result<()> {
-        let elapsed = self.begun.elapsed();
+        let elapsed = self.started_at.elapsed();
         let cpu = self.cpu()?;
         work.print(phase, elapsed, cpu, Some(self.processes.rss_mb()?))
     }

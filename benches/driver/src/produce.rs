@@ -151,19 +151,19 @@ impl Shape {
     }
 }
 
-pub fn check(answer: &[u8]) -> Result<()> {
-    let mut bytes = Bytes::copy_from_slice(answer);
+pub fn check(response: &[u8]) -> Result<()> {
+    let mut bytes = Bytes::copy_from_slice(response);
     ResponseHeader::decode(&mut bytes, ProduceResponse::header_version(PRODUCE))?;
     accepted(&ProduceResponse::decode(&mut bytes, PRODUCE)?)
 }
 
 /// Fails unless every batch was accepted.
-pub fn accepted(answer: &ProduceResponse) -> Result<()> {
-    let told = answer
+pub fn accepted(response: &ProduceResponse) -> Result<()> {
+    let partitions = response
         .responses
         .iter()
         .flat_map(|topic| &topic.partition_responses);
-    let mut codes = told.map(|partition| partition.error_code).peekable();
+    let mut codes = partitions.map(|partition| partition.error_code).peekable();
     codes.peek().context("an answer about nothing")?;
     match codes.find(|code| *code != errors::NONE) {
         Some(error) => bail!("Produce: error {error}"),

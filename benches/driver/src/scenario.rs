@@ -133,8 +133,8 @@ pub async fn await_coordinator(bootstrap: &str) -> Result<()> {
         FindCoordinatorRequest::default().with_coordinator_keys(vec![StrBytes::from_static_str("bench")]);
     let deadline = Instant::now() + Duration::from_secs(30);
     while Instant::now() < deadline {
-        let answer = connection.call(FIND_COORDINATOR, &request).await?;
-        if answer
+        let response = connection.call(FIND_COORDINATOR, &request).await?;
+        if response
             .coordinators
             .iter()
             .all(|found| found.error_code == errors::NONE)
@@ -180,13 +180,13 @@ async fn commit(options: &GroupOptions, groups: &[Group], commits: &Commits) -> 
         return Ok(());
     }
     let meter = options.target.broker.meter()?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut in_turn = groups.iter().flat_map(|group| &group.members).cycle();
     let mut sent = 0;
     while sent < total {
-        let due = (begun.elapsed().as_secs_f64() * options.commit_rate) as usize;
+        let due = (started_at.elapsed().as_secs_f64() * options.commit_rate) as usize;
         for number in sent..due.min(total) {
-            let due = begun + Duration::from_secs_f64(number as f64 / options.commit_rate);
+            let due = started_at + Duration::from_secs_f64(number as f64 / options.commit_rate);
             let member = in_turn.next().context("no members")?;
             member.orders.send(Order::Commit(due))?;
         }
@@ -213,12 +213,12 @@ async fn leave_and_return(options: &GroupOptions, groups: &[Group]) -> Result<()
         let member = group.members.get(leaver).context("no members")?;
         meter.pause(pause).await?;
         let epoch = group.board.newest();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let (done, left) = oneshot::channel();
         member.orders.send(Order::Leave(done))?;
         left.await?;
         settle(group, options.members - 1, epoch, Some(leaver)).await;
-        times.record(begun.elapsed());
+        times.record(started_at.elapsed());
         meter.pause(pause).await?;
         let epoch = group.board.newest();
         member.orders.send(Order::Join)?;

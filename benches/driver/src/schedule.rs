@@ -8,14 +8,17 @@ use anyhow::{Context, Result};
 use crate::histogram::Histogram;
 
 pub struct Schedule {
-    begun: Instant,
+    started_at: Instant,
     /// `None` sends as soon as the number of requests in flight allows it.
     per_second: Option<f64>,
 }
 
 impl Schedule {
-    pub fn new(begun: Instant, per_second: Option<f64>) -> Self {
-        Self { begun, per_second }
+    pub fn new(started_at: Instant, per_second: Option<f64>) -> Self {
+        Self {
+            started_at,
+            per_second,
+        }
     }
 
     /// Waits until a request is due, and returns its scheduled time.
@@ -29,7 +32,7 @@ impl Schedule {
 
     pub fn due(&self, number: u64) -> Option<Instant> {
         let per_second = self.per_second?;
-        Some(self.begun + Duration::from_secs_f64(number as f64 / per_second))
+        Some(self.started_at + Duration::from_secs_f64(number as f64 / per_second))
     }
 
     /// Records that a consumer has received the first `count` requests at this time. The latency of the new ones is the
@@ -49,35 +52,38 @@ mod tests {
 
     #[test]
     fn requests_are_due_at_the_rate_whenever_the_last_was_sent() {
-        let begun = Instant::now();
-        let schedule = Schedule::new(begun, Some(2000.0));
-        assert_eq!(schedule.due(0), Some(begun));
-        assert_eq!(schedule.due(3), Some(begun + Duration::from_micros(1500)));
-        assert_eq!(schedule.due(2_000_000), Some(begun + Duration::from_secs(1000)));
+        let started_at = Instant::now();
+        let schedule = Schedule::new(started_at, Some(2000.0));
+        assert_eq!(schedule.due(0), Some(started_at));
+        assert_eq!(schedule.due(3), Some(started_at + Duration::from_micros(1500)));
+        assert_eq!(
+            schedule.due(2_000_000),
+            Some(started_at + Duration::from_secs(1000))
+        );
     }
 
     #[test]
     fn late_requests_keep_their_scheduled_time() {
         let now = Instant::now();
-        let Some(begun) = now.checked_sub(Duration::from_secs(3600)) else {
+        let Some(started_at) = now.checked_sub(Duration::from_secs(3600)) else {
             return;
         };
-        let schedule = Schedule::new(begun, Some(1.0));
-        assert_eq!(schedule.wait(60), begun + Duration::from_secs(60));
+        let schedule = Schedule::new(started_at, Some(1.0));
+        assert_eq!(schedule.wait(60), started_at + Duration::from_secs(60));
         assert!(now.elapsed() < Duration::from_secs(60));
     }
 
     #[test]
     fn latencies_start_at_the_scheduled_time() {
-        let begun = Instant::now();
-        let schedule = Schedule::new(begun, Some(1000.0));
+        let started_at = Instant::now();
+        let schedule = Schedule::new(started_at, Some(1000.0));
         let mut latencies = Histogram::default();
-        let now = begun + Duration::from_millis(10);
+        let now = started_at + Duration::from_millis(10);
         schedule.arrived(2, now, &mut latencies).unwrap();
         schedule.arrived(2, now, &mut latencies).unwrap();
         assert_eq!((latencies.count(), latencies.percentile_ms(1.0)), (2, Some(10.0)));
         assert!(
-            Schedule::new(begun, None)
+            Schedule::new(started_at, None)
                 .arrived(3, now, &mut latencies)
                 .is_err()
         );
@@ -85,9 +91,9 @@ mod tests {
 
     #[test]
     fn without_a_rate_a_request_is_due_when_there_is_room_for_it() {
-        let begun = Instant::now();
-        let schedule = Schedule::new(begun, None);
+        let started_at = Instant::now();
+        let schedule = Schedule::new(started_at, None);
         assert!(schedule.due(1).is_none());
-        assert!(schedule.wait(1_000_000) >= begun);
+        assert!(schedule.wait(1_000_000) >= started_at);
     }
 }

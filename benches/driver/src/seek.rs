@@ -11,7 +11,7 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion};
 
 use crate::fill::Random;
 use crate::histogram::Histogram;
-use crate::pipeline::{Answers, connect};
+use crate::pipeline::{Responses, connect};
 use crate::process::Work;
 use crate::target::Target;
 use crate::topics::{LIST_OFFSETS, found, list_offsets_request, offset_at};
@@ -41,23 +41,23 @@ pub async fn run(options: SeekOptions) -> Result<()> {
         (0..options.count).map(move |_| oldest_ms + random.below(span_ms + 1).cast_signed())
     };
     let meter = target.broker.meter()?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let latencies = ask(
         &target.broker.bootstrap,
         &target.topic,
         times(),
-        |timestamp_ms, told| {
-            told.clone_into(&mut answer);
-            check(timestamp_ms, told)
+        |timestamp_ms, received| {
+            received.clone_into(&mut response);
+            check(timestamp_ms, received)
         },
     )?;
     meter.end("seek", Work::timed(latencies))?;
     let request_bytes = question(&target.topic, newest_ms)?.len();
-    let begun = Instant::now();
-    let (cpu, latencies) = floor::answered(request_bytes, &answer, |address| {
+    let started_at = Instant::now();
+    let (cpu, latencies) = floor::with_responder(request_bytes, &response, |address| {
         ask(address, &target.topic, times(), |_, _| Ok(()))
     })?;
-    Work::timed(latencies).print("floor-seek", begun.elapsed(), cpu, None)
+    Work::timed(latencies).print("floor-seek", started_at.elapsed(), cpu, None)
 }
 
 fn ask(
@@ -67,15 +67,15 @@ fn ask(
     mut check: impl FnMut(i64, &[u8]) -> Result<()>,
 ) -> Result<Histogram> {
     let mut stream = connect(address)?;
-    let mut answers = Answers::of(&stream)?;
+    let mut responses = Responses::of(&stream)?;
     let mut latencies = Histogram::default();
     for timestamp_ms in times {
         let frame = question(topic, timestamp_ms)?;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         stream.write_all(&frame)?;
-        let answer = answers.next()?;
-        latencies.record(begun.elapsed());
-        check(timestamp_ms, answer)?;
+        let response = responses.next()?;
+        latencies.record(started_at.elapsed());
+        check(timestamp_ms, response)?;
     }
     Ok(latencies)
 }
@@ -85,9 +85,9 @@ fn question(topic: &str, timestamp_ms: i64) -> Result<BytesMut> {
     frames::request(LIST_OFFSETS, 0, &frames::CLIENT_ID, &request)
 }
 
-fn check(timestamp_ms: i64, mut answer: &[u8]) -> Result<()> {
-    ResponseHeader::decode(&mut answer, ListOffsetsResponse::header_version(LIST_OFFSETS))?;
-    let (offset, found_ms) = found(&ListOffsetsResponse::decode(&mut answer, LIST_OFFSETS)?)?;
+fn check(timestamp_ms: i64, mut response: &[u8]) -> Result<()> {
+    ResponseHeader::decode(&mut response, ListOffsetsResponse::header_version(LIST_OFFSETS))?;
+    let (offset, found_ms) = found(&ListOffsetsResponse::decode(&mut response, LIST_OFFSETS)?)?;
     if offset < 0 || found_ms < timestamp_ms {
         bail!("looking for {timestamp_ms}: offset {offset} of {found_ms}");
     }

@@ -79,9 +79,9 @@ pub async fn connections(options: ConnectionOptions) -> Result<()> {
             .connect()
             .await
             .with_context(|| format!("connection {number}; see ulimit -n"))?;
-        let answer = connection.call(API_VERSIONS, &request).await?;
-        if answer.api_keys.is_empty() {
-            bail!("ApiVersions: error {}", answer.error_code);
+        let response = connection.call(API_VERSIONS, &request).await?;
+        if response.api_keys.is_empty() {
+            bail!("ApiVersions: error {}", response.error_code);
         }
         open.push(connection);
     }

@@ -52,7 +52,8 @@ impl Launched {
     pub fn meter(&self) -> Result<Meter> {
         let now = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC)?);
         let ago = now.saturating_sub(Duration::try_from_secs_f64(self.since)?);
-        let begun = Instant::now();
-        Ok(Processes::new(&self.broker.pid).since_its_start(begun.checked_sub(ago).unwrap_or(begun)))
+        let started_at = Instant::now();
+        Ok(Processes::new(&self.broker.pid)
+            .since_its_start(started_at.checked_sub(ago).unwrap_or(started_at)))
     }
 }

@@ -91,9 +91,9 @@ pub async fn create(
     let request = CreateTopicsRequest::default()
         .with_topics(names.iter().map(topic).collect())
         .with_timeout_ms(TIMEOUT_MS);
-    let answer = connection.call(CREATE_TOPICS, &request).await?;
+    let response = connection.call(CREATE_TOPICS, &request).await?;
     let is_refused = |error| !matches!(error, errors::NONE | errors::TOPIC_ALREADY_EXISTS);
-    match answer.topics.iter().find(|topic| is_refused(topic.error_code)) {
+    match response.topics.iter().find(|topic| is_refused(topic.error_code)) {
         Some(refused) => bail!(
             "CreateTopics: error {} for {:?}",
             refused.error_code,
@@ -110,9 +110,9 @@ pub async fn offset_at(connection: &mut Connection, topic: &str, timestamp_ms: i
 }
 
 /// Returns the offset and timestamp of the only partition in the response, or its error.
-pub fn found(answer: &ListOffsetsResponse) -> Result<(i64, i64)> {
-    let mut told = answer.topics.iter().flat_map(|topic| &topic.partitions);
-    let found = told.next().context("an answer about nothing")?;
+pub fn found(response: &ListOffsetsResponse) -> Result<(i64, i64)> {
+    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let found = results.next().context("an answer about nothing")?;
     match found.error_code {
         errors::NONE => Ok((found.offset, found.timestamp)),
         error => bail!("ListOffsets: error {error}"),
@@ -120,9 +120,9 @@ pub fn found(answer: &ListOffsetsResponse) -> Result<(i64, i64)> {
 }
 
 async fn are_served(connection: &mut Connection, names: &[String], partitions: i32) -> Result<bool> {
-    let answer = list_offsets(connection, names, partitions, LATEST).await?;
-    let mut told = answer.topics.iter().flat_map(|topic| &topic.partitions);
-    Ok(told.all(|partition| partition.error_code == errors::NONE))
+    let response = list_offsets(connection, names, partitions, LATEST).await?;
+    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    Ok(results.all(|partition| partition.error_code == errors::NONE))
 }
 
 async fn list_offsets(

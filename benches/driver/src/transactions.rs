@@ -85,7 +85,7 @@ pub async fn run(options: TransactionOptions) -> Result<()> {
     for number in 0..options.producers {
         producers.push((number, Producer::begin(&options, number).await?));
     }
-    let (meter, begun) = (Processes::new(&[options.pid]).begin()?, Instant::now());
+    let (meter, started_at) = (Processes::new(&[options.pid]).begin()?, Instant::now());
     let running: Vec<_> = producers
         .into_iter()
         .map(|(number, producer)| {
@@ -99,7 +99,7 @@ pub async fn run(options: TransactionOptions) -> Result<()> {
         all.whole.add(&done.whole);
         all.ends.add(&done.ends);
     }
-    let elapsed = begun.elapsed();
+    let elapsed = started_at.elapsed();
     meter.end("transactions", Work::timed(all.whole))?;
     Work::timed(all.ends).print("ends", elapsed, Cpu::default(), None)
 }
@@ -127,13 +127,13 @@ impl Producer {
         loop {
             // The first FindCoordinator request creates the coordinator's internal topic.
             producer.connection.call(FIND_COORDINATOR, &find).await?;
-            let answer = producer.connection.call(INIT_PRODUCER_ID, &init).await?;
-            if answer.error_code == errors::NONE {
-                (producer.producer_id, producer.epoch) = (answer.producer_id.0, answer.producer_epoch);
+            let response = producer.connection.call(INIT_PRODUCER_ID, &init).await?;
+            if response.error_code == errors::NONE {
+                (producer.producer_id, producer.epoch) = (response.producer_id.0, response.producer_epoch);
                 return Ok(producer);
             }
             producer
-                .wait(answer.error_code, deadline)
+                .wait(response.error_code, deadline)
                 .await
                 .context("InitProducerId")?;
         }
@@ -143,7 +143,7 @@ impl Producer {
         let mut latencies = Latencies::default();
         let mut random = Random(number);
         for transaction in 0..options.transactions {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             for batch in 0..options.batches {
                 let partition = (number + transaction * options.batches + batch) % options.partitions;
                 let records = self.batch(options, &mut random);
@@ -152,7 +152,7 @@ impl Producer {
             let ended = Instant::now();
             self.end(transaction % 100 >= options.aborted_percent).await?;
             latencies.ends.record(ended.elapsed());
-            latencies.whole.record(begun.elapsed());
+            latencies.whole.record(started_at.elapsed());
         }
         Ok(latencies)
     }
@@ -188,12 +188,12 @@ impl Producer {
             .with_topic_data(vec![data]);
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let answer = self.connection.call(PRODUCE, &request).await?;
-            let told = answer
+            let response = self.connection.call(PRODUCE, &request).await?;
+            let partitions = response
                 .responses
                 .iter()
                 .flat_map(|topic| &topic.partition_responses);
-            let error = told.map(|partition| partition.error_code).next();
+            let error = partitions.map(|partition| partition.error_code).next();
             match error.context("an answer about nothing")? {
                 errors::NONE => return Ok(()),
                 error => self.wait(error, deadline).await.context("Produce")?,
@@ -209,12 +209,12 @@ impl Producer {
             .with_committed(committed);
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let answer = self.connection.call(END_TXN, &request).await?;
-            if answer.error_code == errors::NONE {
-                (self.producer_id, self.epoch) = (answer.producer_id.0, answer.producer_epoch);
+            let response = self.connection.call(END_TXN, &request).await?;
+            if response.error_code == errors::NONE {
+                (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
                 return Ok(());
             }
-            self.wait(answer.error_code, deadline).await.context("EndTxn")?;
+            self.wait(response.error_code, deadline).await.context("EndTxn")?;
         }
     }
 

@@ -11,27 +11,27 @@ use ottla_metadata::image::Acl;
 use super::{UNKNOWN, UNREADABLE, check};
 use crate::authorizer::Operation;
 use crate::conversions::message;
-use crate::{Ctx, Reply, Response};
+use crate::{Ctx, MaybeReady, Response};
 
-pub fn handle(ctx: &Ctx, request: CreateAclsRequest) -> Reply<Response<CreateAclsResponse>> {
+pub fn handle(ctx: &Ctx, request: CreateAclsRequest) -> MaybeReady<Response<CreateAclsResponse>> {
     const ANY: i8 = 1;
     const MATCH: i8 = 2;
     if request.creations.iter().any(|acl| codes(acl).contains(&UNKNOWN)) {
-        return Reply::Now(Response::close(UNREADABLE));
+        return MaybeReady::Now(Response::close(UNREADABLE));
     }
     let count = request.creations.len();
     if let Err(problem) = check(ctx, Operation::Alter) {
-        return Reply::Now(response(vec![Err(problem); count]));
+        return MaybeReady::Now(response(vec![Err(problem); count]));
     }
     // ANY and MATCH are only valid in filters. As in Kafka, the error gives no details.
     let is_filter = |acl: &AclCreation| codes(acl).contains(&ANY) || acl.resource_pattern_type == MATCH;
     if request.creations.iter().any(is_filter) {
         let problem = Problem::new(ErrorCode::UnknownServerError, "");
-        return Reply::Now(response(vec![Err(problem); count]));
+        return MaybeReady::Now(response(vec![Err(problem); count]));
     }
     let acls: Vec<Acl> = request.creations.iter().map(acl).collect();
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let controller = &ctx.node.controller;
         let written = controller.write(move |c, image, _now_ms| c.create_acls(image, &acls));
         let refused = |error| vec![Err(Problem::new(error, "")); count];

@@ -12,19 +12,19 @@ use ottla_metadata::image::{Acl, AclFilter};
 use super::{UNKNOWN, UNREADABLE, check};
 use crate::authorizer::Operation;
 use crate::conversions::{message, text};
-use crate::{Ctx, Reply, Response};
+use crate::{Ctx, MaybeReady, Response};
 
-pub fn handle(ctx: &Ctx, request: DeleteAclsRequest) -> Reply<Response<DeleteAclsResponse>> {
+pub fn handle(ctx: &Ctx, request: DeleteAclsRequest) -> MaybeReady<Response<DeleteAclsResponse>> {
     let filters: Vec<AclFilter> = request.filters.iter().map(filter).collect();
     if filters.iter().any(|filter| filter.codes().contains(&UNKNOWN)) {
-        return Reply::Now(Response::close(UNREADABLE));
+        return MaybeReady::Now(Response::close(UNREADABLE));
     }
     let count = filters.len();
     if let Err(problem) = check(ctx, Operation::Alter) {
-        return Reply::Now(response(vec![Err(problem); count]));
+        return MaybeReady::Now(response(vec![Err(problem); count]));
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let controller = &ctx.node.controller;
         let written = controller.write(move |c, image, _now_ms| c.delete_acls(image, &filters));
         let refused = |error| vec![Err(Problem::new(error, "")); count];

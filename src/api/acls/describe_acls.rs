@@ -9,18 +9,18 @@ use ottla_metadata::image::AclFilter;
 use super::{UNKNOWN, UNREADABLE, check};
 use crate::authorizer::Operation;
 use crate::conversions::{message, text};
-use crate::{Ctx, Reply, Response};
+use crate::{Ctx, MaybeReady, Response};
 
-pub fn handle(ctx: &Ctx, request: DescribeAclsRequest) -> Reply<Response<DescribeAclsResponse>> {
+pub fn handle(ctx: &Ctx, request: DescribeAclsRequest) -> MaybeReady<Response<DescribeAclsResponse>> {
     let filter = filter(&request);
     if filter.codes().contains(&UNKNOWN) {
-        return Reply::Now(Response::close(UNREADABLE));
+        return MaybeReady::Now(Response::close(UNREADABLE));
     }
     if let Err(problem) = check(ctx, Operation::Describe) {
         let response = DescribeAclsResponse::default()
             .with_error_code(problem.code.code())
             .with_error_message(message(&problem.message));
-        return Reply::Now(response.into());
+        return MaybeReady::Now(response.into());
     }
     let image = ctx.image();
     let mut resources: BTreeMap<(i8, &str, i8), Vec<AclDescription>> = BTreeMap::new();
@@ -41,7 +41,7 @@ pub fn handle(ctx: &Ctx, request: DescribeAclsRequest) -> Reply<Response<Describ
             .with_acls(acls)
     });
     let response = DescribeAclsResponse::default().with_resources(resources.collect());
-    Reply::Now(response.into())
+    MaybeReady::Now(response.into())
 }
 
 fn filter(request: &DescribeAclsRequest) -> AclFilter {

@@ -3,12 +3,12 @@
 use kafka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, ProducerId};
 
 use super::run_on_controller;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: AllocateProducerIdsRequest) -> Reply<AllocateProducerIdsResponse> {
+pub fn handle(ctx: &Ctx, request: AllocateProducerIdsRequest) -> MaybeReady<AllocateProducerIdsResponse> {
     let ctx = ctx.clone();
     let (broker_id, epoch) = (request.broker_id.0, request.broker_epoch);
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let allocated = run_on_controller(&ctx, move |c, image, _| {
             c.allocate_producer_ids(image, broker_id, epoch)
         });

@@ -11,11 +11,11 @@ use ottla_metadata::controller::{AlterPartition, AlterPartitionResult, IsrMember
 
 use super::run_on_controller;
 use crate::conversions::broker_ids;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 const EPOCHS_FROM: i16 = 3;
 
-pub fn handle(ctx: &Ctx, request: AlterPartitionRequest) -> Reply<AlterPartitionResponse> {
+pub fn handle(ctx: &Ctx, request: AlterPartitionRequest) -> MaybeReady<AlterPartitionResponse> {
     let has_epochs = ctx.api_version >= EPOCHS_FROM;
     let changes = request.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
@@ -24,7 +24,7 @@ pub fn handle(ctx: &Ctx, request: AlterPartitionRequest) -> Reply<AlterPartition
     let changes: Vec<AlterPartition> = changes.collect();
     let (broker_id, epoch) = (request.broker_id.0, request.broker_epoch);
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let altered = run_on_controller(&ctx, move |c, image, _| {
             c.alter_partition(image, broker_id, epoch, &changes)
         });

@@ -6,13 +6,13 @@ use kafka_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirs
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 
 use super::run_on_controller;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: AssignReplicasToDirsRequest) -> Reply<AssignReplicasToDirsResponse> {
+pub fn handle(ctx: &Ctx, request: AssignReplicasToDirsRequest) -> MaybeReady<AssignReplicasToDirsResponse> {
     let replicas = replicas(&request.directories);
     let (broker_id, epoch) = (request.broker_id.0, request.broker_epoch);
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let assigned = run_on_controller(&ctx, move |c, image, _| {
             c.assign_replicas_to_dirs(image, broker_id, epoch, &replicas)
         });

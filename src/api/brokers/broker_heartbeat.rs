@@ -7,25 +7,25 @@ use ottla_metadata::controller::Heartbeat;
 use ottla_wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 
 use super::run_on_controller;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: BrokerHeartbeatRequest) -> Reply<BrokerHeartbeatResponse> {
+pub fn handle(ctx: &Ctx, request: BrokerHeartbeatRequest) -> MaybeReady<BrokerHeartbeatResponse> {
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let (broker_id, broker_epoch) = (request.broker_id, request.broker_epoch);
         let result = run_on_controller(&ctx, move |c, image, now_ms| {
             c.heartbeat(image, &heartbeat(&request), now_ms)
         });
         match result.await {
-            Ok(reply) => {
+            Ok(accepted) => {
                 if let Ok(controller) = ctx.node.controller.here() {
                     let state = &ctx.connection.state;
                     state.with(|c: &mut HeartbeatConnection| c.record(controller, broker_id, broker_epoch));
                 }
                 BrokerHeartbeatResponse::default()
-                    .with_is_caught_up(reply.is_caught_up)
-                    .with_is_fenced(reply.is_fenced)
-                    .with_should_shut_down(reply.should_shut_down)
+                    .with_is_caught_up(accepted.is_caught_up)
+                    .with_is_fenced(accepted.is_fenced)
+                    .with_should_shut_down(accepted.should_shut_down)
             }
             Err(problem) => BrokerHeartbeatResponse::default().with_error_code(problem.code.code()),
         }

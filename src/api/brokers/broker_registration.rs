@@ -9,11 +9,11 @@ use ottla_metadata::image::{Endpoint, FeatureRange};
 use tracing::warn;
 
 use super::run_on_controller;
-use crate::{Ctx, Node, Reply};
+use crate::{Ctx, MaybeReady, Node};
 
-pub fn handle(ctx: &Ctx, request: BrokerRegistrationRequest) -> Reply<BrokerRegistrationResponse> {
+pub fn handle(ctx: &Ctx, request: BrokerRegistrationRequest) -> MaybeReady<BrokerRegistrationResponse> {
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let broker_id = request.broker_id.0;
         let node = ctx.node.clone();
         let registered = run_on_controller(&ctx, move |c, image, now_ms| {

@@ -18,20 +18,20 @@ use ottla_wire::service::ConnectionInfo;
 use ottla_wire::{Body, Next, schema};
 
 use crate::authorizer::Operation;
-use crate::{Ctx, Reply, Response, dispatch, sasl};
+use crate::{Ctx, MaybeReady, Response, dispatch, sasl};
 
 /// Format version of the principal in an Envelope request.
 const PRINCIPAL_VERSION: i16 = 0;
 
-pub fn handle(ctx: &Ctx, request: EnvelopeRequest) -> Reply<EnvelopeResponse> {
+pub fn handle(ctx: &Ctx, request: EnvelopeRequest) -> MaybeReady<EnvelopeResponse> {
     let opened = ctx.check_cluster(Operation::ClusterAction);
     let opened = opened.map_err(|problem| problem.code);
     let opened = opened.and_then(|()| open(&ctx.connection, &request));
     let opened = opened.and_then(|client| check_leads(ctx).map(|()| client));
     let api = InnerApi::of(&request.request_data);
     match opened.and_then(|client| dispatch::handle_forwarded(&ctx.node, &client, request.request_data)) {
-        Ok(reply) => reply.map(move |response| sealed(api, response)),
-        Err(error) => Reply::Now(EnvelopeResponse::default().with_error_code(error.code())),
+        Ok(response) => response.map(move |response| sealed(api, response)),
+        Err(error) => MaybeReady::Now(EnvelopeResponse::default().with_error_code(error.code())),
     }
 }
 
@@ -158,7 +158,7 @@ mod tests {
     fn requests_to_a_former_controller_get_not_controller() {
         // DeleteTopics version 4: header with tagged fields, throttle time 0, topics `a` and `b` with an error code
         // each, no tagged fields.
-        let answer = |code: u8| {
+        let response_with_code = |code: u8| {
             let topic = |name: u8, code: u8| [2, name, 0, code, 0];
             let (header, throttle_ms, topics) =
                 ([0, 0, 0, 9, 0], [0; 4], [topic(b'a', 0), topic(b'b', code)]);
@@ -166,9 +166,12 @@ mod tests {
             Response::from(Body::from(Bytes::from(bytes)))
         };
         let api = InnerApi::of(&[0, 20, 0, 4, 0, 0, 0, 9]);
-        let response = sealed(api, answer(ErrorCode::NotController.code() as u8));
+        let response = sealed(api, response_with_code(ErrorCode::NotController.code() as u8));
         assert_eq!((response.error_code, response.response_data), (41, None));
-        let response = sealed(api, answer(ErrorCode::TopicAlreadyExists.code() as u8));
+        let response = sealed(
+            api,
+            response_with_code(ErrorCode::TopicAlreadyExists.code() as u8),
+        );
         assert!(response.error_code == 0 && response.response_data.is_some());
     }
 

@@ -16,11 +16,11 @@ use ottla_wire::messages::api_versions::ApiVersionsRequest;
 use ottla_wire::{Body, NodeApiVersions, WireError};
 
 use crate::table::{self, Class, Row};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> Reply<ApiVersionsResponse> {
+pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> MaybeReady<ApiVersionsResponse> {
     if let Err(error) = check(ctx, &request) {
-        return Reply::Now(ApiVersionsResponse::default().with_error_code(error.code()));
+        return MaybeReady::Now(ApiVersionsResponse::default().with_error_code(error.code()));
     }
     if ctx.api_version >= 3 {
         // If the client sends ApiVersions again, the first name and version are kept.
@@ -33,7 +33,7 @@ pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> Reply<ApiVersionsRespon
         .controllers()
         .and_then(|controllers| controllers.api_versions());
     let listener = &ctx.connection.listener;
-    Reply::Now(response(
+    MaybeReady::Now(response(
         &ctx.image(),
         advertised(listener, controller.as_deref()),
         ctx.api_version,
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn every_version_of_the_answer_encodes() {
+    fn every_version_of_the_response_encodes() {
         let mut image = Image::empty();
         image.offset = 128;
         for version in 0..=4 {

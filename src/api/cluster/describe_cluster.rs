@@ -11,17 +11,17 @@ use ottla_base::ErrorCode;
 
 use crate::authorizer::Operation;
 use crate::conversions::text;
-use crate::{Ctx, Reply, endpoints, operations};
+use crate::{Ctx, MaybeReady, endpoints, operations};
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub fn handle(ctx: &Ctx, request: DescribeClusterRequest) -> Reply<DescribeClusterResponse> {
+pub fn handle(ctx: &Ctx, request: DescribeClusterRequest) -> MaybeReady<DescribeClusterResponse> {
     // Listing brokers needs no permission, listing controllers needs ALTER.
     if ctx.connection.listener.is_controller
         && let Err(problem) = ctx.check_cluster(Operation::Alter)
     {
-        return Reply::Now(refused(problem.code, &problem.message));
+        return MaybeReady::Now(refused(problem.code, &problem.message));
     }
     let response = match (request.endpoint_type, ctx.connection.listener.is_controller) {
         (BROKERS, false) => brokers(ctx, &request),
@@ -53,7 +53,7 @@ pub fn handle(ctx: &Ctx, request: DescribeClusterRequest) -> Reply<DescribeClust
         _ => refused(ErrorCode::UnsupportedEndpointType, "unknown endpoint type"),
     };
     // Only successful responses contain the endpoint type of the request. Errors contain the default type.
-    Reply::Now(match response.error_code {
+    MaybeReady::Now(match response.error_code {
         0 => response.with_endpoint_type(request.endpoint_type),
         _ => response,
     })

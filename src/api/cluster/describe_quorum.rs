@@ -21,15 +21,15 @@ use ottla_metadata::raft::ReplicaKey;
 
 use crate::authorizer::Operation;
 use crate::conversions::message;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// First version with node endpoints, directory ids of voters, and error messages.
 const NODES_FROM: i16 = 2;
 
-pub fn handle(ctx: &Ctx, request: DescribeQuorumRequest) -> Reply<DescribeQuorumResponse> {
+pub fn handle(ctx: &Ctx, request: DescribeQuorumRequest) -> MaybeReady<DescribeQuorumResponse> {
     if let Err(problem) = ctx.check_cluster(Operation::Describe) {
         let response = DescribeQuorumResponse::default().with_error_code(problem.code.code());
-        return Reply::Now(match ctx.api_version {
+        return MaybeReady::Now(match ctx.api_version {
             NODES_FROM.. => response.with_error_message(message(&problem.message)),
             _ => response,
         });
@@ -49,7 +49,7 @@ pub fn handle(ctx: &Ctx, request: DescribeQuorumRequest) -> Reply<DescribeQuorum
             .with_topic_name(topic.topic_name)
     });
     let response = DescribeQuorumResponse::default().with_topics(topics.collect());
-    Reply::Now(match ctx.api_version {
+    MaybeReady::Now(match ctx.api_version {
         NODES_FROM.. if is_described => response.with_nodes(nodes(ctx, &image)),
         _ => response,
     })

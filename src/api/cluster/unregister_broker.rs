@@ -5,22 +5,22 @@ use ottla_metadata::Problem;
 
 use crate::authorizer::Operation;
 use crate::conversions::message;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: UnregisterBrokerRequest) -> Reply<UnregisterBrokerResponse> {
+pub fn handle(ctx: &Ctx, request: UnregisterBrokerRequest) -> MaybeReady<UnregisterBrokerResponse> {
     let broker_id = request.broker_id.0;
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
-        return Reply::Now(answer(Err(problem)));
+        return MaybeReady::Now(response(Err(problem)));
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let controller = &ctx.node.controller;
         let write = controller.try_write(move |c, image, _now_ms| c.unregister_broker(image, broker_id));
-        answer(write.await)
+        response(write.await)
     })
 }
 
-fn answer(result: Result<(), Problem>) -> UnregisterBrokerResponse {
+fn response(result: Result<(), Problem>) -> UnregisterBrokerResponse {
     match result {
         Ok(()) => UnregisterBrokerResponse::default(),
         Err(problem) => UnregisterBrokerResponse::default()

@@ -8,14 +8,14 @@ use ottla_wire::messages::unregister_controller::{
 };
 
 use crate::authorizer::Operation;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: UnregisterControllerRequest) -> Reply<UnregisterControllerResponse> {
+pub fn handle(ctx: &Ctx, request: UnregisterControllerRequest) -> MaybeReady<UnregisterControllerResponse> {
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
-        return Reply::Now(response(Err(problem)));
+        return MaybeReady::Now(response(Err(problem)));
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let controller = &ctx.node.controller;
         let write = controller
             .try_write(move |c, image, _now_ms| c.unregister_controller(image, request.controller_id));

@@ -16,21 +16,21 @@ use ottla_metadata::{Controller, Image};
 
 use crate::authorizer::Operation;
 use crate::conversions::message;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: UpdateFeaturesRequest) -> Reply<UpdateFeaturesResponse> {
+pub fn handle(ctx: &Ctx, request: UpdateFeaturesRequest) -> MaybeReady<UpdateFeaturesResponse> {
     let version = ctx.api_version;
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
-        return Reply::Now(answer(version, &request, Err(problem)));
+        return MaybeReady::Now(response(version, &request, Err(problem)));
     }
     let updates = match updates(version, &request.feature_updates) {
         Ok(updates) => updates,
-        Err(problem) => return Reply::Now(answer(version, &request, Err(problem))),
+        Err(problem) => return MaybeReady::Now(response(version, &request, Err(problem))),
     };
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let result = update(&ctx, updates, request.validate_only).await;
-        answer(version, &request, result)
+        response(version, &request, result)
     })
 }
 
@@ -82,7 +82,7 @@ fn updates(version: i16, requested: &[FeatureUpdateKey]) -> Result<Vec<FeatureUp
     Ok(updates)
 }
 
-fn answer(
+fn response(
     version: i16,
     request: &UpdateFeaturesRequest,
     result: Result<(), Problem>,

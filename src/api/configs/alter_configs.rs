@@ -9,9 +9,9 @@ use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceRespon
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::validation::{Alteration, RequestedKey, RequestedResource, ResourceResult, alter, error_fields};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: AlterConfigsRequest) -> Reply<AlterConfigsResponse> {
+pub fn handle(ctx: &Ctx, request: AlterConfigsRequest) -> MaybeReady<AlterConfigsResponse> {
     let alteration = Alteration {
         resources: request.resources.iter().map(requested_resource).collect(),
         validate_only: request.validate_only,

@@ -26,14 +26,14 @@ use ottla_metadata::image::{ConfigKind, ConfigResource};
 
 use super::{BROKER_LOGGER, authorize, dynamic_configs, effective, loggers};
 use crate::authorizer::Operation;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// Maximum number of keys in a response, in addition to the keys of all existing topics. Each key takes some hundred
 /// bytes.
 const KEYS_MAX: usize = 100_000;
 const KEYS_OF_TOPIC: usize = 40;
 
-pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> Reply<DescribeConfigsResponse> {
+pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> MaybeReady<DescribeConfigsResponse> {
     let is_unknown = |resource: &&DescribeConfigsResource| {
         ConfigKind::from_code(resource.resource_type).is_none() && resource.resource_type != BROKER_LOGGER
     };
@@ -41,7 +41,7 @@ pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> Reply<DescribeConfi
         Some(unknown) => refuse_all(&request, unknown),
         None => describe_all(ctx, &request),
     };
-    Reply::Now(DescribeConfigsResponse::default().with_results(results))
+    MaybeReady::Now(DescribeConfigsResponse::default().with_results(results))
 }
 
 /// As in Kafka, an unknown resource type fails the whole request.

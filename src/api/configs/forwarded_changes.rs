@@ -12,7 +12,7 @@ use ottla_kraft::controller_client::Controllers;
 use ottla_metadata::Problem;
 use ottla_metadata::image::ConfigResource;
 
-use super::validation::{Answers, SplitRequest};
+use super::validation::{ChangeResults, SplitRequest};
 use crate::conversions::text;
 use crate::{Ctx, forwarding};
 
@@ -44,7 +44,7 @@ pub(super) async fn replace(
     controllers: &Controllers,
     sorted: &SplitRequest,
     validate_only: bool,
-) -> Answers {
+) -> ChangeResults {
     let request = AlterConfigsRequest::default()
         .with_resources(resources!(full, sorted, |config, change| config))
         .with_validate_only(validate_only);
@@ -59,7 +59,7 @@ pub(super) async fn change_some(
     controllers: &Controllers,
     sorted: &SplitRequest,
     validate_only: bool,
-) -> Answers {
+) -> ChangeResults {
     let with_operation = resources!(incremental, sorted, |config, change| {
         config.with_config_operation(change.op as i8)
     });

@@ -8,9 +8,12 @@ use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsRe
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::validation::{Alteration, RequestedKey, RequestedResource, ResourceResult, alter, error_fields};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: IncrementalAlterConfigsRequest) -> Reply<IncrementalAlterConfigsResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: IncrementalAlterConfigsRequest,
+) -> MaybeReady<IncrementalAlterConfigsResponse> {
     let alteration = Alteration {
         resources: request.resources.iter().map(requested_resource).collect(),
         validate_only: request.validate_only,

@@ -13,9 +13,9 @@ use ottla_metadata::image::ConfigKind;
 
 use super::BROKER_LOGGER;
 use crate::authorizer::Operation;
-use crate::{Ctx, Reply, endpoints};
+use crate::{Ctx, MaybeReady, endpoints};
 
-pub fn handle(ctx: &Ctx, request: ListConfigResourcesRequest) -> Reply<ListConfigResourcesResponse> {
+pub fn handle(ctx: &Ctx, request: ListConfigResourcesRequest) -> MaybeReady<ListConfigResourcesResponse> {
     let supported: &[i8] = if ctx.api_version == 0 {
         &[CLIENT_METRICS]
     } else {
@@ -23,14 +23,14 @@ pub fn handle(ctx: &Ctx, request: ListConfigResourcesRequest) -> Reply<ListConfi
     };
     let response = ListConfigResourcesResponse::default();
     if !ctx.authorize_cluster(Operation::DescribeConfigs) {
-        return Reply::Now(response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code()));
+        return MaybeReady::Now(response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code()));
     }
     if request
         .resource_types
         .iter()
         .any(|kind| !supported.contains(kind))
     {
-        return Reply::Now(response.with_error_code(ErrorCode::UnsupportedVersion.code()));
+        return MaybeReady::Now(response.with_error_code(ErrorCode::UnsupportedVersion.code()));
     }
     let is_requested =
         |kind: &&i8| request.resource_types.is_empty() || request.resource_types.contains(*kind);
@@ -39,7 +39,7 @@ pub fn handle(ctx: &Ctx, request: ListConfigResourcesRequest) -> Reply<ListConfi
         .iter()
         .filter(is_requested)
         .flat_map(|kind| resources(ctx, &image, *kind));
-    Reply::Now(response.with_config_resources(resources.collect()))
+    MaybeReady::Now(response.with_config_resources(resources.collect()))
 }
 
 const TOPIC: i8 = ConfigKind::Topic as i8;

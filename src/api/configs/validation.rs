@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 
 use super::{BROKER_LOGGER, authorize, dynamic_configs, effective, forwarded_changes, loggers};
 use crate::authorizer::Operation;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// A resource of an AlterConfigs or IncrementalAlterConfigs request.
 pub(super) struct RequestedResource {
@@ -47,14 +47,14 @@ pub(super) fn alter<R: Send + 'static>(
     ctx: &Ctx,
     alteration: Alteration,
     response: impl FnOnce(Vec<ResourceResult>) -> R + Send + 'static,
-) -> Reply<R> {
+) -> MaybeReady<R> {
     let (validate_only, replaces_all) = (alteration.validate_only, alteration.replaces_all);
     let mut sorted = split_request(ctx, alteration);
     if sorted.for_controller.is_empty() {
-        return Reply::Now(response(merge(&mut sorted, Ok(Vec::new()))));
+        return MaybeReady::Now(response(merge(&mut sorted, Ok(Vec::new()))));
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         check_stores(&ctx, &mut sorted).await;
         let responses = if sorted.for_controller.is_empty() {
             Ok(Vec::new())
@@ -136,9 +136,9 @@ async fn check_stores(ctx: &Ctx, sorted: &mut SplitRequest) {
     }
 }
 
-pub(super) type Answers = Result<Vec<Result<(), Problem>>, ErrorCode>;
+pub(super) type ChangeResults = Result<Vec<Result<(), Problem>>, ErrorCode>;
 
-async fn replace(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> Answers {
+async fn replace(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> ChangeResults {
     if let Some(controllers) = ctx.controllers() {
         return forwarded_changes::replace(ctx, controllers, sorted, validate_only).await;
     }
@@ -155,7 +155,7 @@ async fn replace(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> Answe
     Ok(written.await?.into_iter().map(|(_, response)| response).collect())
 }
 
-async fn change_some(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> Answers {
+async fn change_some(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> ChangeResults {
     if let Some(controllers) = ctx.controllers() {
         return forwarded_changes::change_some(ctx, controllers, sorted, validate_only).await;
     }
@@ -171,9 +171,9 @@ async fn change_some(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> A
 }
 
 /// Merges in the controller's results, which are in the order of the resources sent to it.
-fn merge(sorted: &mut SplitRequest, answered: Answers) -> Vec<ResourceResult> {
+fn merge(sorted: &mut SplitRequest, change_results: ChangeResults) -> Vec<ResourceResult> {
     let positions = sorted.for_controller.iter().map(|(index, ..)| *index);
-    match answered {
+    match change_results {
         Ok(responses) => {
             for (position, response) in positions.zip(responses) {
                 let outcome = response.map_err(|problem| ConfigError {

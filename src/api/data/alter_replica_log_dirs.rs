@@ -16,13 +16,13 @@ use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_replica::dir_moves::{Move, MoveError};
 
 use crate::authorizer::Operation;
-use crate::{Ctx, Node, Reply};
+use crate::{Ctx, MaybeReady, Node};
 
-pub fn handle(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> Reply<AlterReplicaLogDirsResponse> {
+pub fn handle(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> MaybeReady<AlterReplicaLogDirsResponse> {
     let ctx = ctx.clone();
-    Reply::later(async move {
-        let begun = tokio::task::spawn_blocking(move || start_moves(&ctx, request)).await;
-        begun.unwrap_or_default()
+    MaybeReady::later(async move {
+        let started_move = tokio::task::spawn_blocking(move || start_moves(&ctx, request)).await;
+        started_move.unwrap_or_default()
     })
 }
 
@@ -38,7 +38,7 @@ fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLo
         };
         for topic in wanted.topics {
             let name: Arc<str> = topic.name.as_str().into();
-            let answers = topic.partitions.iter().map(|index| {
+            let responses = topic.partitions.iter().map(|index| {
                 let name = TopicPartition::new(name.clone(), *index);
                 let error = dir
                     .as_ref()
@@ -48,13 +48,13 @@ fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLo
                     .with_partition_index(*index)
                     .with_error_code(error.err().unwrap_or(ErrorCode::None).code())
             });
-            let answers: Vec<_> = answers.collect();
+            let responses: Vec<_> = responses.collect();
             let topic_index = *index_by_topic.entry(topic.name.clone()).or_insert(results.len());
             match results.get_mut(topic_index) {
-                Some(result) => result.partitions.extend(answers),
+                Some(result) => result.partitions.extend(responses),
                 None => results.push(
                     AlterReplicaLogDirTopicResult::default()
-                        .with_partitions(answers)
+                        .with_partitions(responses)
                         .with_topic_name(topic.name),
                 ),
             }
@@ -84,8 +84,8 @@ fn directory(ctx: &Ctx, wanted: &AlterReplicaLogDir) -> Result<Uuid, ErrorCode> 
 fn start_move(ctx: &Ctx, name: &TopicPartition, dir: Uuid) -> Result<(), ErrorCode> {
     match ctx.node.replicas.start_move(name, dir) {
         Ok(None) => Ok(()),
-        Ok(Some(begun)) => {
-            tokio::spawn(run_move(ctx.node.clone(), begun));
+        Ok(Some(started_move)) => {
+            tokio::spawn(run_move(ctx.node.clone(), started_move));
             Ok(())
         }
         Err(error) => {
@@ -98,16 +98,16 @@ fn start_move(ctx: &Ctx, name: &TopicPartition, dir: Uuid) -> Result<(), ErrorCo
 /// Resumes moves that a restart interrupted.
 pub async fn resume_moves(node: Arc<Node>) {
     let replicas = node.replicas.clone();
-    let begun = tokio::task::spawn_blocking(move || replicas.resume_moves()).await;
-    for begun in begun.unwrap_or_default() {
-        tokio::spawn(run_move(node.clone(), begun));
+    let started_move = tokio::task::spawn_blocking(move || replicas.resume_moves()).await;
+    for started_move in started_move.unwrap_or_default() {
+        tokio::spawn(run_move(node.clone(), started_move));
     }
 }
 
-async fn run_move(node: Arc<Node>, begun: Move) {
-    let id = begun.partition().id();
-    let (name, dir) = (begun.partition().name().clone(), begun.dir_id());
-    match tokio::task::spawn_blocking(move || begun.run()).await {
+async fn run_move(node: Arc<Node>, started_move: Move) {
+    let id = started_move.partition().id();
+    let (name, dir) = (started_move.partition().name().clone(), started_move.dir_id());
+    match tokio::task::spawn_blocking(move || started_move.run()).await {
         Ok(Ok(true)) => {}
         Ok(Ok(false)) => return,
         Ok(Err(error)) => return tracing::error!(partition = %name, %error, "replica move failed"),

@@ -16,18 +16,18 @@ use tokio::time::Instant;
 
 use super::partition_lookup;
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// Low watermark in error responses.
 const NO_LOW_WATERMARK: i64 = -1;
 
 /// Followers receive the new log start offset with their next fetch and confirm it with the one after. The response
 /// waits for all live followers. Does not run on a reactor thread, because the log may be locked by a roll or an fsync.
-pub fn handle(ctx: &Ctx, request: DeleteRecordsRequest) -> Reply<DeleteRecordsResponse> {
+pub fn handle(ctx: &Ctx, request: DeleteRecordsRequest) -> MaybeReady<DeleteRecordsResponse> {
     let ctx = ctx.clone();
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let deleted = tokio::task::spawn_blocking(move || delete_all(&ctx, request)).await;
         let mut topics = Vec::new();
         for (name, partitions) in deleted.unwrap_or_default() {

@@ -18,15 +18,15 @@ use ottla_wire::messages::describe_log_dirs::{
 };
 
 use crate::authorizer::Operation;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// Queries the file system, so this does not run on a reactor thread.
-pub fn handle(ctx: &Ctx, request: DescribeLogDirsRequest) -> Reply<DescribeLogDirsResponse> {
+pub fn handle(ctx: &Ctx, request: DescribeLogDirsRequest) -> MaybeReady<DescribeLogDirsResponse> {
     if !ctx.authorize_cluster(Operation::Describe) {
-        return Reply::Now(response(ErrorCode::ClusterAuthorizationFailed, Vec::new()));
+        return MaybeReady::Now(response(ErrorCode::ClusterAuthorizationFailed, Vec::new()));
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let described = cold_read(move || describe(&ctx, request)).await;
         described.unwrap_or_else(|| response(ErrorCode::UnknownServerError, Vec::new()))
     })

@@ -17,11 +17,11 @@ use ottla_storage::ProducerSummary;
 
 use super::partition_lookup;
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: DescribeProducersRequest) -> Reply<DescribeProducersResponse> {
+pub fn handle(ctx: &Ctx, request: DescribeProducersRequest) -> MaybeReady<DescribeProducersResponse> {
     let ctx = ctx.clone();
-    Reply::later(async move { describe(&ctx, request).await })
+    MaybeReady::later(async move { describe(&ctx, request).await })
 }
 
 async fn describe(ctx: &Ctx, request: DescribeProducersRequest) -> DescribeProducersResponse {

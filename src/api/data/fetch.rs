@@ -57,7 +57,7 @@ use super::partition_lookup;
 use crate::authorizer::{Operation, Resource};
 use crate::endpoints::Endpoint;
 use crate::quorum::metadata_fetch;
-use crate::{Ctx, Reply, Response};
+use crate::{Ctx, MaybeReady, Response};
 
 const LEADER_HINT_FROM: i16 = 16;
 /// First version in which consumers may fetch from followers.
@@ -105,7 +105,7 @@ impl FetchState {
     }
 }
 
-pub fn handle(ctx: &Ctx, request: FetchRequest) -> Reply<Response> {
+pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
     // The metadata log is the only partition on controllers.
     if ctx.connection.listener.is_controller {
         return metadata_fetch::handle(ctx, request);
@@ -124,7 +124,7 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> Reply<Response> {
             ctx.node.meters.failures.record_error(ctx.api_key, error);
             let session_id = NO_SESSION;
             let session = SessionResponse { error, session_id };
-            return Reply::Now(encode(ctx.api_version, &session, &[], &mut [], &[]).into());
+            return MaybeReady::Now(encode(ctx.api_version, &session, &[], &mut [], &[]).into());
         }
     };
     let fetch = Fetch {
@@ -141,7 +141,7 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> Reply<Response> {
     let unrecorded = if read.would_block {
         read.unaccepted()
     } else if wait_ms == 0 || fetch.has_min_bytes(&read) {
-        return Reply::Now(fetch.respond(ctx, read).into());
+        return MaybeReady::Now(fetch.respond(ctx, read).into());
     } else {
         Vec::new()
     };
@@ -149,9 +149,9 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> Reply<Response> {
     let (is_large, fetch) = (fetch.is_large(), Arc::new(fetch));
     let response = fetch.wait(ctx.clone(), deadline, unrecorded);
     if is_large {
-        Reply::exclusive(response)
+        MaybeReady::exclusive(response)
     } else {
-        Reply::later(response)
+        MaybeReady::later(response)
     }
 }
 

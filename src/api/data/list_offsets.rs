@@ -26,7 +26,7 @@ use ottla_storage::{Blocking, Log};
 
 use super::partition_lookup;
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -45,16 +45,16 @@ const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 /// Requests with more partitions than this yield to other tasks between lookups, each of which may read a large batch.
 const IMMEDIATE_PARTITIONS_MAX: usize = 64;
 
-pub fn handle(ctx: &Ctx, mut request: ListOffsetsRequest) -> Reply<ListOffsetsResponse> {
+pub fn handle(ctx: &Ctx, mut request: ListOffsetsRequest) -> MaybeReady<ListOffsetsResponse> {
     let lookup = Lookup::new(ctx, &mut request);
     let topics = request.topics;
     let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
     if partitions <= IMMEDIATE_PARTITIONS_MAX
-        && let Some(answer) = lookup.answer(&topics)
+        && let Some(response) = lookup.try_respond(&topics)
     {
-        return Reply::Now(answer);
+        return MaybeReady::Now(response);
     }
-    Reply::later(Arc::new(lookup).answer_waiting(topics))
+    MaybeReady::later(Arc::new(lookup).respond_waiting(topics))
 }
 
 /// An offset with the timestamp and leader epoch of its record; −1 if unknown.
@@ -94,12 +94,12 @@ impl Lookup {
             }
         }
         if !duplicates.is_empty() {
-            let mut unanswered = duplicates.clone();
+            let mut unreported = duplicates.clone();
             for topic in &mut request.topics {
                 let name = &topic.name;
                 topic.partitions.retain(|partition| {
                     let key = (name.clone(), partition.partition_index);
-                    !duplicates.contains(&key) || unanswered.remove(&key)
+                    !duplicates.contains(&key) || unreported.remove(&key)
                 });
             }
         }
@@ -113,7 +113,7 @@ impl Lookup {
     }
 
     /// Answers without blocking. Returns `None` if data of a partition is not in memory or must be decompressed.
-    fn answer(&self, topics: &[ListOffsetsTopic]) -> Option<ListOffsetsResponse> {
+    fn try_respond(&self, topics: &[ListOffsetsTopic]) -> Option<ListOffsetsResponse> {
         let topics = topics.iter().map(|topic| {
             let is_allowed = self.may_describe(&topic.name);
             let partitions = topic.partitions.iter().map(|wanted| {
@@ -129,10 +129,10 @@ impl Lookup {
         Some(ListOffsetsResponse::default().with_topics(topics.collect::<Option<_>>()?))
     }
 
-    /// Like [`Self::answer`], but looks up partitions one after the other if the lookup has to wait for a disk or to
+    /// Like [`Self::try_respond`], but looks up partitions one after the other if the lookup has to wait for a disk or to
     /// decompress a batch, so that a request holds no more than one batch.
-    async fn answer_waiting(self: Arc<Self>, topics: Vec<ListOffsetsTopic>) -> ListOffsetsResponse {
-        let mut answered = Vec::with_capacity(topics.len());
+    async fn respond_waiting(self: Arc<Self>, topics: Vec<ListOffsetsTopic>) -> ListOffsetsResponse {
+        let mut topic_responses = Vec::with_capacity(topics.len());
         for topic in topics {
             let is_allowed = self.may_describe(&topic.name);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -145,13 +145,13 @@ impl Lookup {
                 };
                 partitions.push(self.partition_response(index, found));
             }
-            answered.push(
+            topic_responses.push(
                 ListOffsetsTopicResponse::default()
                     .with_partitions(partitions)
                     .with_name(topic.name),
             );
         }
-        ListOffsetsResponse::default().with_topics(answered)
+        ListOffsetsResponse::default().with_topics(topic_responses)
     }
 
     async fn find_waiting(
@@ -199,13 +199,13 @@ impl Lookup {
         wanted: &ListOffsetsPartition,
         blocking: Blocking,
     ) -> Option<Result<Found, ErrorCode>> {
-        match self.look(partition, wanted, blocking) {
+        match self.find_in_log(partition, wanted, blocking) {
             Err(error) if error.would_block() => None,
             found => Some(found.map_err(|error| error.code())),
         }
     }
 
-    fn look(
+    fn find_in_log(
         &self,
         partition: &Partition,
         wanted: &ListOffsetsPartition,

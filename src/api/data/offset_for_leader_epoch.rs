@@ -11,9 +11,9 @@ use ottla_metadata::Image;
 
 use super::partition_lookup;
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: OffsetForLeaderEpochRequest) -> Reply<OffsetForLeaderEpochResponse> {
+pub fn handle(ctx: &Ctx, request: OffsetForLeaderEpochRequest) -> MaybeReady<OffsetForLeaderEpochResponse> {
     let image = ctx.image();
     // Brokers can query any topic.
     let is_broker = ctx.allows_on_cluster(Operation::ClusterAction);
@@ -25,13 +25,13 @@ pub fn handle(ctx: &Ctx, request: OffsetForLeaderEpochRequest) -> Reply<OffsetFo
             } else {
                 Err(ErrorCode::TopicAuthorizationFailed)
             };
-            answer(partition.partition, found)
+            partition_response(partition.partition, found)
         });
         OffsetForLeaderTopicResult::default()
             .with_partitions(partitions.collect())
             .with_topic(topic.topic)
     });
-    Reply::Now(OffsetForLeaderEpochResponse::default().with_topics(topics.collect()))
+    MaybeReady::Now(OffsetForLeaderEpochResponse::default().with_topics(topics.collect()))
 }
 
 fn end_offset(
@@ -46,7 +46,7 @@ fn end_offset(
         .map_err(|error| error.code())
 }
 
-fn answer(partition: i32, found: Result<Option<(i32, i64)>, ErrorCode>) -> EpochEndOffset {
+fn partition_response(partition: i32, found: Result<Option<(i32, i64)>, ErrorCode>) -> EpochEndOffset {
     let (error, (epoch, end_offset)) = match found {
         Ok(found) => (ErrorCode::None, found.unwrap_or((-1, -1))),
         Err(error) => (error, (-1, -1)),

@@ -27,7 +27,7 @@ use super::produce_partition::{Failure, PendingBatch, ProducePartition, State};
 use crate::authorizer::{Operation, Resource};
 use crate::cpu_permits::Step;
 use crate::txn::verification::{LocalCheck, Support, Target, Verification, Verified};
-use crate::{Ctx, Reply, Response};
+use crate::{Ctx, MaybeReady, Response};
 
 pub(super) const ACKS_NONE: i16 = 0;
 const ACKS_LEADER: i16 = 1;
@@ -36,7 +36,7 @@ const ZSTD_FROM: i16 = 7;
 /// Client id of Kafka's admin client, which may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
-pub fn handle(ctx: &Ctx, mut request: ProduceRequest) -> Reply<Response> {
+pub fn handle(ctx: &Ctx, mut request: ProduceRequest) -> MaybeReady<Response> {
     let transactional_id = request.transactional_id.take();
     let transactional_id = transactional_id.as_deref();
     let mut produce = Produce::prepare(ctx, request, transactional_id);
@@ -44,7 +44,7 @@ pub fn handle(ctx: &Ctx, mut request: ProduceRequest) -> Reply<Response> {
         return produce.append(ctx);
     };
     let ctx = ctx.clone();
-    Reply::exclusive(async move {
+    MaybeReady::exclusive(async move {
         let verified = verification.complete(check).await;
         produce.set_verified(verified, verification.support);
         produce.append(&ctx).ready().await
@@ -188,13 +188,13 @@ impl Produce {
     }
 
     /// Appends all batches in order and completes the request.
-    fn append(mut self, ctx: &Ctx) -> Reply<Response> {
+    fn append(mut self, ctx: &Ctx) -> MaybeReady<Response> {
         let (permits, now_ms) = (&ctx.node.cpu_permits, ctx.now_ms());
         if permits.try_run_steps(|budget| self.append_next(budget, now_ms)) {
             return self.complete(ctx);
         }
         let ctx = ctx.clone();
-        Reply::exclusive(async move {
+        MaybeReady::exclusive(async move {
             let now_ms = ctx.now_ms();
             let appended = ctx.node.cpu_permits.run(move || {
                 while self.append_next(&mut WorkBudget::unlimited(), now_ms) == Step::More {}

@@ -11,21 +11,21 @@ use tokio::time::Instant;
 use super::produce::{ACKS_ALL, ACKS_NONE, Produce};
 use super::produce_partition::{ProducePartition, State};
 use super::{partition_lookup, produce_response};
-use crate::{Ctx, Reply, Response};
+use crate::{Ctx, MaybeReady, Response};
 
 const LEADER_HINT_FROM: i16 = 10;
 
 impl Produce {
     /// Returns the response when the requirements of `acks` are met. All batches must be appended or queued.
-    pub fn complete(mut self, ctx: &Ctx) -> Reply<Response> {
+    pub fn complete(mut self, ctx: &Ctx) -> MaybeReady<Response> {
         let must_wait = self.needs_disk() || (self.acks == ACKS_ALL && self.is_waiting());
         if !must_wait {
             // Respond without yielding to the tasks that wait for the new records, because a yield makes the runtime
             // wake another thread.
-            return Reply::Now(self.response(ctx));
+            return MaybeReady::Now(self.response(ctx));
         }
         let ctx = ctx.clone();
-        Reply::later(async move {
+        MaybeReady::later(async move {
             self.wait_appended().await;
             let timeout = Duration::from_millis(u64::try_from(self.timeout_ms).unwrap_or(0));
             let deadline = Instant::now() + timeout;

@@ -111,7 +111,7 @@ impl SearchRequest {
         let mut seen = SearchResult::default();
         let partitions = self.partitions(ctx, &mut seen)?;
         let end = Instant::now() + SCAN_TIME_MAX;
-        let mut look = Search {
+        let mut search = Search {
             browse: self,
             until: end,
             bytes_max: SCANNED_BYTES_MAX,
@@ -119,19 +119,19 @@ impl SearchRequest {
         };
         let mut found = Vec::new();
         for (done, partition) in partitions.iter().enumerate() {
-            look.share(end, partitions.len() - done);
-            let (records, range) = look.partition(partition)?;
-            if std::mem::take(&mut look.seen.is_cut_short) {
+            search.share(end, partitions.len() - done);
+            let (records, range) = search.partition(partition)?;
+            if std::mem::take(&mut search.seen.is_cut_short) {
                 let index = partition.name().partition;
-                look.seen.unfinished_partitions.push((index, range));
+                search.seen.unfinished_partitions.push((index, range));
             }
             found.extend(records);
             match partitions.len() {
-                1 => look.seen.range = Some(range),
+                1 => search.seen.range = Some(range),
                 _ => self.choose(&mut found),
             }
         }
-        let mut seen = look.seen;
+        let mut seen = search.seen;
         seen.is_cut_short = !seen.unfinished_partitions.is_empty();
         seen.records = found;
         Ok(seen)

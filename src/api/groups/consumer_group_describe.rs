@@ -16,15 +16,15 @@ use ottla_coordinator::request::DescribeConsumerGroups;
 use super::common::{is_consumer_protocol_enabled, owned, submit_by_partition};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::{Ctx, Reply, operations};
+use crate::{Ctx, MaybeReady, operations};
 
-pub fn handle(ctx: &Ctx, request: ConsumerGroupDescribeRequest) -> Reply<ConsumerGroupDescribeResponse> {
+pub fn handle(ctx: &Ctx, request: ConsumerGroupDescribeRequest) -> MaybeReady<ConsumerGroupDescribeResponse> {
     let ids: Vec<String> = request.group_ids.iter().map(|id| owned(id)).collect();
     if !is_consumer_protocol_enabled(ctx) {
         let groups = ids
             .into_iter()
             .map(|id| failed(id, ErrorCode::UnsupportedVersion));
-        return Reply::Now(response(groups.collect()));
+        return MaybeReady::Now(response(groups.collect()));
     }
     let (ids, refused): (Vec<String>, Vec<String>) = ids
         .into_iter()
@@ -41,7 +41,7 @@ pub fn handle(ctx: &Ctx, request: ConsumerGroupDescribeRequest) -> Reply<Consume
     let with_operations = request.include_authorized_operations;
     let by_partition = submit_by_partition(ctx, ids, DescribeConsumerGroups);
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         for (group_ids, result) in by_partition.await {
             match result {
                 Ok(described) => {

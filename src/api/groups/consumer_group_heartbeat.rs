@@ -16,28 +16,31 @@ use ottla_coordinator::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
 use super::common::{client_host, is_consumer_protocol_enabled, owned, owned_option, visible_topics};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: ConsumerGroupHeartbeatRequest) -> Reply<ConsumerGroupHeartbeatResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: ConsumerGroupHeartbeatRequest,
+) -> MaybeReady<ConsumerGroupHeartbeatResponse> {
     if !is_consumer_protocol_enabled(ctx) {
-        return Reply::Now(failed(ErrorCode::UnsupportedVersion, None));
+        return MaybeReady::Now(failed(ErrorCode::UnsupportedVersion, None));
     }
     if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
-        return Reply::Now(failed(ErrorCode::GroupAuthorizationFailed, None));
+        return MaybeReady::Now(failed(ErrorCode::GroupAuthorizationFailed, None));
     }
     let topics = request.subscribed_topic_names.iter().flatten();
     // Check every topic, so that the log contains all denied ones.
     let refused = topics.filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic));
     if refused.count() > 0 {
-        return Reply::Now(failed(ErrorCode::TopicAuthorizationFailed, None));
+        return MaybeReady::Now(failed(ErrorCode::TopicAuthorizationFailed, None));
     }
     let heartbeat = command(ctx, &request);
     let assignors = &ctx.node.groups.options().assignors;
     if let Err(rejected) = heartbeat.validate(assignors) {
-        return Reply::Now(failed(rejected.error, Some(rejected.message)));
+        return MaybeReady::Now(failed(rejected.error, Some(rejected.message)));
     }
     let result = ctx.node.groups.submit(&request.group_id, heartbeat);
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match result.await {
             Ok(Ok(accepted)) => response(accepted),
             Ok(Err(rejected)) => failed(rejected.error, Some(rejected.message)),

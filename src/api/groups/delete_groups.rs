@@ -12,9 +12,9 @@ use ottla_wire::messages::delete_groups::{DeletableGroupResult, DeleteGroupsResp
 use super::common::{owned, submit_by_partition};
 use crate::authorizer::{Operation, Resource};
 use crate::share::delete_group_states;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: DeleteGroupsRequest) -> Reply<DeleteGroupsResponse> {
+pub fn handle(ctx: &Ctx, request: DeleteGroupsRequest) -> MaybeReady<DeleteGroupsResponse> {
     let mut seen = HashSet::new();
     let named = request.groups_names.iter();
     let (ids, refused): (Vec<String>, Vec<String>) = named
@@ -22,7 +22,7 @@ pub fn handle(ctx: &Ctx, request: DeleteGroupsRequest) -> Reply<DeleteGroupsResp
         .map(|id| owned(id))
         .partition(|id| ctx.authorize(Operation::Delete, Resource::Group, id));
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let prepared = ids.into_iter().map(|id| async {
             let prepared = delete_group_states(&ctx.node, &id).await;
             (id, prepared)

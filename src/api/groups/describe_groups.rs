@@ -12,9 +12,9 @@ use ottla_coordinator::request::DescribeGroups;
 use super::common::{owned, submit_by_partition};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::{Ctx, Reply, operations};
+use crate::{Ctx, MaybeReady, operations};
 
-pub fn handle(ctx: &Ctx, request: DescribeGroupsRequest) -> Reply<DescribeGroupsResponse> {
+pub fn handle(ctx: &Ctx, request: DescribeGroupsRequest) -> MaybeReady<DescribeGroupsResponse> {
     let version = ctx.api_version;
     let with_operations = request.include_authorized_operations;
     let ids: Vec<String> = request.groups.iter().map(|id| owned(id)).collect();
@@ -28,7 +28,7 @@ pub fn handle(ctx: &Ctx, request: DescribeGroupsRequest) -> Reply<DescribeGroups
     let mut described: HashMap<String, DescribedGroup> = refused.collect();
     let by_partition = submit_by_partition(ctx, allowed, DescribeGroups);
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         for (group_ids, result) in by_partition.await {
             match result {
                 Ok(groups) => {

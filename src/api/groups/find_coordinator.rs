@@ -15,15 +15,15 @@ use ottla_coordinator_runtime::group_coordinator::internal_topics::InternalTopic
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::endpoints::{self, Endpoint};
-use crate::{Ctx, Reply, client_failover};
+use crate::{Ctx, MaybeReady, client_failover};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-pub fn handle(ctx: &Ctx, request: FindCoordinatorRequest) -> Reply<FindCoordinatorResponse> {
+pub fn handle(ctx: &Ctx, request: FindCoordinatorRequest) -> MaybeReady<FindCoordinatorResponse> {
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         if let Some(fencing) = client_failover::fencing(&ctx, &|_, _| true) {
             fencing.await;
         }

@@ -7,14 +7,14 @@ use ottla_coordinator::command::Heartbeat;
 
 use super::common::{owned, owned_option};
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: HeartbeatRequest) -> Reply<HeartbeatResponse> {
+pub fn handle(ctx: &Ctx, request: HeartbeatRequest) -> MaybeReady<HeartbeatResponse> {
     if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
-        return Reply::Now(response(ErrorCode::GroupAuthorizationFailed));
+        return MaybeReady::Now(response(ErrorCode::GroupAuthorizationFailed));
     }
     if request.group_id.is_empty() {
-        return Reply::Now(response(ErrorCode::InvalidGroupId));
+        return MaybeReady::Now(response(ErrorCode::InvalidGroupId));
     }
     let heartbeat = Heartbeat {
         group_id: owned(&request.group_id),
@@ -23,7 +23,7 @@ pub fn handle(ctx: &Ctx, request: HeartbeatRequest) -> Reply<HeartbeatResponse> 
         generation_id: request.generation_id,
     };
     let result = ctx.node.groups.submit(&request.group_id, heartbeat);
-    Reply::later(async move {
+    MaybeReady::later(async move {
         response(match result.await {
             Ok(error) => error,
             // Session timeouts do not run while the group is loading, so the heartbeat succeeds.

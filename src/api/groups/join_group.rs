@@ -13,21 +13,21 @@ use ottla_coordinator::command::{JoinGroup, Joined, JoinedMember, Protocol};
 use super::common::{client_host, copied, owned, owned_option};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: JoinGroupRequest) -> Reply<JoinGroupResponse> {
+pub fn handle(ctx: &Ctx, request: JoinGroupRequest) -> MaybeReady<JoinGroupResponse> {
     let version = ctx.api_version;
     if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
         let joined = Joined::error("", ErrorCode::GroupAuthorizationFailed);
-        return Reply::Now(response(joined, version));
+        return MaybeReady::Now(response(joined, version));
     }
     if request.group_id.is_empty() {
         let joined = Joined::error(&request.member_id, ErrorCode::InvalidGroupId);
-        return Reply::Now(response(joined, version));
+        return MaybeReady::Now(response(joined, version));
     }
     let join = command(ctx, &request);
     let result = ctx.node.groups.submit(&request.group_id, join);
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match result.await {
             Ok(joined) => response(joined, version),
             Err(error) => response(Joined::error("", error), version),

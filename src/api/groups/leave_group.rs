@@ -10,14 +10,14 @@ use ottla_coordinator::command::{LeaveGroup, LeavingMember, LeftMember};
 use super::common::{owned, owned_option};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: LeaveGroupRequest) -> Reply<LeaveGroupResponse> {
+pub fn handle(ctx: &Ctx, request: LeaveGroupRequest) -> MaybeReady<LeaveGroupResponse> {
     if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
-        return Reply::Now(failed(ErrorCode::GroupAuthorizationFailed));
+        return MaybeReady::Now(failed(ErrorCode::GroupAuthorizationFailed));
     }
     if request.group_id.is_empty() {
-        return Reply::Now(failed(ErrorCode::InvalidGroupId));
+        return MaybeReady::Now(failed(ErrorCode::InvalidGroupId));
     }
     let has_members = ctx.api_version >= 3;
     let members = if has_members {
@@ -34,7 +34,7 @@ pub fn handle(ctx: &Ctx, request: LeaveGroupRequest) -> Reply<LeaveGroupResponse
         members,
     };
     let result = ctx.node.groups.submit(&request.group_id, leave);
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match result.await {
             Ok(members) if has_members => {
                 LeaveGroupResponse::default().with_members(members.into_iter().map(left).collect())

@@ -11,13 +11,13 @@ use ottla_coordinator::command::{self, ListGroups};
 
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: ListGroupsRequest) -> Reply<ListGroupsResponse> {
+pub fn handle(ctx: &Ctx, request: ListGroupsRequest) -> MaybeReady<ListGroupsResponse> {
     let states = request.states_filter.iter().map(|state| state.as_str());
     let types = request.types_filter.iter().map(|one| one.as_str());
     let listed = listed(ctx, ListGroups::new(states, types));
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match listed.await {
             Ok(groups) => ListGroupsResponse::default().with_groups(groups.into_iter().map(group).collect()),
             Err(error) => ListGroupsResponse::default().with_error_code(error.code()),

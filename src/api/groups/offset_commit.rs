@@ -12,15 +12,15 @@ use ottla_wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitReque
 use super::commit_topics::CommitResults;
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::topic_name;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: OffsetCommitRequest) -> Reply<OffsetCommitResponse> {
+pub fn handle(ctx: &Ctx, request: OffsetCommitRequest) -> MaybeReady<OffsetCommitResponse> {
     let may_commit = ctx.authorize(Operation::Read, Resource::Group, &request.group_id);
     let refusal = (!may_commit).then_some(ErrorCode::GroupAuthorizationFailed);
     let topics = request.topics.into_iter().map(commit_topic);
     let (results, topics) = CommitResults::check(ctx, topics, ctx.api_version >= 10, refusal);
     if topics.is_empty() {
-        return Reply::Now(response(results.into_errors()));
+        return MaybeReady::Now(response(results.into_errors()));
     }
     let commit = CommitOffsets {
         group_id: request.group_id.clone(),
@@ -37,7 +37,7 @@ pub fn handle(ctx: &Ctx, request: OffsetCommitRequest) -> Reply<OffsetCommitResp
         topics,
     };
     let result = ctx.node.groups.submit(&request.group_id, commit);
-    Reply::later(async move { response(results.complete(result.await)) })
+    MaybeReady::later(async move { response(results.complete(result.await)) })
 }
 
 fn commit_topic(topic: OffsetCommitRequestTopic) -> CommitTopic {

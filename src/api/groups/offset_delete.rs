@@ -13,14 +13,14 @@ use ottla_metadata::Image;
 
 use super::common::owned;
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: OffsetDeleteRequest) -> Reply<OffsetDeleteResponse> {
+pub fn handle(ctx: &Ctx, request: OffsetDeleteRequest) -> MaybeReady<OffsetDeleteResponse> {
     if !ctx.authorize(Operation::Delete, Resource::Group, &request.group_id) {
-        return Reply::Now(failed(ErrorCode::GroupAuthorizationFailed));
+        return MaybeReady::Now(failed(ErrorCode::GroupAuthorizationFailed));
     }
     if request.group_id.is_empty() {
-        return Reply::Now(failed(ErrorCode::InvalidGroupId));
+        return MaybeReady::Now(failed(ErrorCode::InvalidGroupId));
     }
     let image = ctx.image();
     let names = request.topics.iter().map(|topic| topic.name.clone());
@@ -51,7 +51,7 @@ pub fn handle(ctx: &Ctx, request: OffsetDeleteRequest) -> Reply<OffsetDeleteResp
             .collect(),
     };
     let result = ctx.node.groups.submit(&request.group_id, delete);
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match result.await {
             Ok(results) => {
                 let errors = results.into_iter().flat_map(|topic| {

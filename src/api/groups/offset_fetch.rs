@@ -21,16 +21,16 @@ use ottla_wire::messages::offset_fetch::{
 
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{text, topic_name};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: OffsetFetchRequest) -> Reply<EncodedResponse> {
+pub fn handle(ctx: &Ctx, request: OffsetFetchRequest) -> MaybeReady<EncodedResponse> {
     let groups = requested_groups(&request, ctx.api_version);
     let returns_all = groups.iter().any(|group| group.topics.is_none());
     if !returns_all {
-        return Reply::later(respond(ctx, groups, request.require_stable));
+        return MaybeReady::later(respond(ctx, groups, request.require_stable));
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let response = async { respond(&ctx, groups, request.require_stable).await };
         ctx.node.cpu_permits.build_response(response.boxed()).await
     })

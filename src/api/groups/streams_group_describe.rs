@@ -15,19 +15,19 @@ use ottla_wire::messages::streams_group_describe::{
 use super::common::{is_streams_protocol_enabled, submit_by_partition, task_ids};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::shortened;
-use crate::{Ctx, Reply, operations};
+use crate::{Ctx, MaybeReady, operations};
 
 // Values of TopologyDescriptionStatus. Kafka stores topology descriptions only with a Java plugin (KIP-1331).
 const DESCRIPTION_NOT_REQUESTED: i8 = 0;
 const DESCRIPTION_NOT_STORED: i8 = 1;
 
-pub fn handle(ctx: &Ctx, request: StreamsGroupDescribeRequest) -> Reply<StreamsGroupDescribeResponse> {
+pub fn handle(ctx: &Ctx, request: StreamsGroupDescribeRequest) -> MaybeReady<StreamsGroupDescribeResponse> {
     let ids = request.group_ids;
     if !is_streams_protocol_enabled(ctx) {
         let groups = ids
             .into_iter()
             .map(|id| failed(id, ErrorCode::UnsupportedVersion));
-        return Reply::Now(response(groups.collect()));
+        return MaybeReady::Now(response(groups.collect()));
     }
     let mut groups = Vec::new();
     let mut allowed = Vec::new();
@@ -48,7 +48,7 @@ pub fn handle(ctx: &Ctx, request: StreamsGroupDescribeRequest) -> Reply<StreamsG
     };
     let by_partition = submit_by_partition(ctx, allowed, DescribeStreamsGroups);
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         for (group_ids, result) in by_partition.await {
             match result {
                 Ok(described) => {

@@ -24,23 +24,23 @@ use super::common::{client_host, is_streams_protocol_enabled, task_ids};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::shortened;
 use crate::topics::auto_create::create_for_client;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// Longer than a normal topic creation, and much shorter than the session timeout of a member.
 const CREATION_WAIT_MAX: Duration = Duration::from_secs(2);
 
-pub fn handle(ctx: &Ctx, request: StreamsGroupHeartbeatRequest) -> Reply<StreamsGroupHeartbeatResponse> {
+pub fn handle(ctx: &Ctx, request: StreamsGroupHeartbeatRequest) -> MaybeReady<StreamsGroupHeartbeatResponse> {
     if let Err((error, message)) = admit(ctx, &request) {
-        return Reply::Now(failed(error, message));
+        return MaybeReady::Now(failed(error, message));
     }
     let heartbeat = command(ctx, request);
     if let Err(refusal) = heartbeat.validate() {
-        return Reply::Now(failed(refusal.error, Some(refusal.message)));
+        return MaybeReady::Now(failed(refusal.error, Some(refusal.message)));
     }
     let (group_id, member_id) = (heartbeat.group_id.clone(), heartbeat.member_id.clone());
     let result = ctx.node.groups.submit(&group_id, heartbeat);
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match result.await {
             Ok(Ok(mut accepted)) => {
                 let missing = std::mem::take(&mut accepted.missing_topics);

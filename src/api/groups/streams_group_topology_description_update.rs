@@ -11,9 +11,9 @@ use ottla_wire::messages::streams_group_topology_description_update::{
 
 use super::common::is_streams_protocol_enabled;
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: Request) -> Reply<Response> {
+pub fn handle(ctx: &Ctx, request: Request) -> MaybeReady<Response> {
     let (error, message) = if !is_streams_protocol_enabled(ctx) {
         (ErrorCode::UnsupportedVersion, "Streams groups are disabled.")
     } else if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
@@ -24,7 +24,7 @@ pub fn handle(ctx: &Ctx, request: Request) -> Reply<Response> {
             "This broker does not store topology descriptions.",
         )
     };
-    Reply::Now(Response {
+    MaybeReady::Now(Response {
         throttle_time_ms: 0,
         error_code: error.code(),
         error_message: Some(message.to_owned()),

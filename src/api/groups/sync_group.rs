@@ -9,18 +9,18 @@ use ottla_coordinator::command::{SyncGroup, Synced};
 use super::common::{copied, owned, owned_option};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: SyncGroupRequest) -> Reply<SyncGroupResponse> {
+pub fn handle(ctx: &Ctx, request: SyncGroupRequest) -> MaybeReady<SyncGroupResponse> {
     let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     if ctx.api_version >= 5 && !names_protocol {
-        return Reply::Now(response(Synced::error(ErrorCode::InconsistentGroupProtocol)));
+        return MaybeReady::Now(response(Synced::error(ErrorCode::InconsistentGroupProtocol)));
     }
     if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
-        return Reply::Now(response(Synced::error(ErrorCode::GroupAuthorizationFailed)));
+        return MaybeReady::Now(response(Synced::error(ErrorCode::GroupAuthorizationFailed)));
     }
     if request.group_id.is_empty() {
-        return Reply::Now(response(Synced::error(ErrorCode::InvalidGroupId)));
+        return MaybeReady::Now(response(Synced::error(ErrorCode::InvalidGroupId)));
     }
     let assignments = request.assignments.iter();
     let sync = SyncGroup {
@@ -35,7 +35,7 @@ pub fn handle(ctx: &Ctx, request: SyncGroupRequest) -> Reply<SyncGroupResponse> 
             .collect(),
     };
     let result = ctx.node.groups.submit(&request.group_id, sync);
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match result.await {
             Ok(synced) => response(synced),
             Err(error) => response(Synced::error(error)),

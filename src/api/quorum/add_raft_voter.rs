@@ -10,11 +10,11 @@ use ottla_wire::messages::add_raft_voter::AddRaftVoterRequest;
 
 use super::check_operator;
 use crate::conversions::message;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: AddRaftVoterRequest) -> Reply<AddRaftVoterResponse> {
+pub fn handle(ctx: &Ctx, request: AddRaftVoterRequest) -> MaybeReady<AddRaftVoterResponse> {
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match add(&ctx, request).await {
             Ok(()) => AddRaftVoterResponse::default(),
             Err(problem) => AddRaftVoterResponse::default()

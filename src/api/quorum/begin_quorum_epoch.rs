@@ -10,11 +10,11 @@ use ottla_base::ErrorCode;
 use ottla_kraft::ControllerHandle;
 use ottla_metadata::raft::{LeaderAnnouncement, PartitionResponse};
 
-use super::{address_in, answer, meant, reject_other_leader};
-use crate::{Ctx, Reply};
+use super::{address_in, meant, reject_other_leader, respond};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: BeginQuorumEpochRequest) -> Reply<BeginQuorumEpochResponse> {
-    answer!(
+pub fn handle(ctx: &Ctx, request: BeginQuorumEpochRequest) -> MaybeReady<BeginQuorumEpochResponse> {
+    respond!(
         ctx,
         request,
         BeginQuorumEpochResponse,

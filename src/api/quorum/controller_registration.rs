@@ -8,11 +8,14 @@ use ottla_metadata::{Image, Problem};
 
 use crate::brokers::run_on_controller;
 use crate::conversions::message;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: ControllerRegistrationRequest) -> Reply<ControllerRegistrationResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: ControllerRegistrationRequest,
+) -> MaybeReady<ControllerRegistrationResponse> {
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let own_id = ctx.node.config.node_id;
         let registered = run_on_controller(&ctx, move |c, image, _| {
             check(image, own_id, request.controller_id)?;

@@ -8,11 +8,11 @@ use ottla_base::{ErrorCode, Uuid};
 use ottla_kraft::ControllerHandle;
 use ottla_metadata::raft::{LeaderAnnouncement, PartitionResponse, ReplicaKey};
 
-use super::{address_in, answer, reject_other_leader};
-use crate::{Ctx, Reply};
+use super::{address_in, reject_other_leader, respond};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: EndQuorumEpochRequest) -> Reply<EndQuorumEpochResponse> {
-    answer!(
+pub fn handle(ctx: &Ctx, request: EndQuorumEpochRequest) -> MaybeReady<EndQuorumEpochResponse> {
+    respond!(
         ctx,
         request,
         EndQuorumEpochResponse,

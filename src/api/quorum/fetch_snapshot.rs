@@ -12,17 +12,17 @@ use ottla_kraft::metadata_log::snapshot_file::SnapshotId;
 use ottla_metadata::raft::ReplicaKey;
 
 use super::{Leader, check, is_metadata, led, only, with_endpoint};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: FetchSnapshotRequest) -> Reply<FetchSnapshotResponse> {
+pub fn handle(ctx: &Ctx, request: FetchSnapshotRequest) -> MaybeReady<FetchSnapshotResponse> {
     let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).max(1);
     let replica_id = request.replica_id;
     let (topic, requested) = match parse_request(ctx, request) {
         Ok(requested) => requested,
-        Err(error) => return Reply::Now(FetchSnapshotResponse::default().with_error_code(error.code())),
+        Err(error) => return MaybeReady::Now(FetchSnapshotResponse::default().with_error_code(error.code())),
     };
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let piece = if is_metadata(&topic, requested.partition) {
             piece(&ctx, replica_id, &requested, max_bytes).await
         } else {

@@ -22,13 +22,13 @@ use ottla_wire::messages::{FetchPartition, FetchRequest};
 use tracing::error;
 
 use super::{Leader, check, is_metadata, led, only};
-use crate::{Ctx, Reply, Response};
+use crate::{Ctx, MaybeReady, Response};
 
 /// First version with the last fetched epoch in the request and the current leader in the response.
 const EPOCHS_FROM: i16 = 12;
 const ENDPOINTS_FROM: i16 = 16;
 
-pub fn handle(ctx: &Ctx, request: FetchRequest) -> Reply<Response> {
+pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
     let wait_ms = request.max_wait_ms;
     let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
     let replica_id = request.replica_id;
@@ -36,11 +36,11 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> Reply<Response> {
         Ok(requested) => requested,
         Err(error) => {
             let response = FetchResponse::default().with_error_code(error.code());
-            return Reply::Now(encoded(ctx, response));
+            return MaybeReady::Now(encoded(ctx, response));
         }
     };
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let key = ReplicaKey {
             id: replica_id,
             directory_id: requested.replica_directory_id,

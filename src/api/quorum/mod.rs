@@ -46,9 +46,9 @@ struct Leader {
 }
 
 impl Leader {
-    /// Returns the leader for a response to `asker`. If the request is rejected, the response does not name `asker`
+    /// Returns the leader for a response to `requester`. If the request is rejected, the response does not name `requester`
     /// itself as the leader, because it may have resigned in the meantime.
-    fn of(ctx: &Ctx, asker: BrokerId, is_refused: bool) -> Self {
+    fn of(ctx: &Ctx, requester: BrokerId, is_refused: bool) -> Self {
         let known_leader = ctx.node.controller.here().map(ControllerHandle::known_leader);
         let KnownLeader {
             epoch,
@@ -56,7 +56,7 @@ impl Leader {
             address,
             ..
         } = known_leader.unwrap_or_default();
-        let leader_id = leader_id.filter(|id| !(is_refused && *id == asker.0));
+        let leader_id = leader_id.filter(|id| !(is_refused && *id == requester.0));
         Self::new(ctx, leader_id, epoch, address)
     }
 
@@ -161,11 +161,11 @@ use with_endpoint;
 
 /// Handles a leadership request. `$ask` passes the data of its only partition to the controller. `$finish` adds the
 /// fields of the partition that are specific to the API.
-macro_rules! answer {
+macro_rules! respond {
     ($ctx:expr, $request:expr, $response:ident, $parts:ident, $ask:expr, $finish:expr) => {{
         let ctx = $ctx.clone();
         let mut request = $request;
-        $crate::Reply::later(async move {
+        $crate::MaybeReady::later(async move {
             let refused = |error: ErrorCode| $response::default().with_error_code(error.code());
             if let Err(error) = super::check(&ctx, request.cluster_id.as_ref()) {
                 return refused(error);
@@ -199,7 +199,7 @@ macro_rules! answer {
         })
     }};
 }
-use answer;
+use respond;
 
 /// Returns the address of a leader: its endpoint on the first listener in `controller.listener.names`.
 macro_rules! address_in {

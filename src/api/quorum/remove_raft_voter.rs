@@ -7,11 +7,11 @@ use ottla_metadata::raft::ReplicaKey;
 
 use super::check_operator;
 use crate::conversions::message;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: RemoveRaftVoterRequest) -> Reply<RemoveRaftVoterResponse> {
+pub fn handle(ctx: &Ctx, request: RemoveRaftVoterRequest) -> MaybeReady<RemoveRaftVoterResponse> {
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match remove(&ctx, request).await {
             Ok(()) => RemoveRaftVoterResponse::default(),
             Err(problem) => RemoveRaftVoterResponse::default()

@@ -11,12 +11,12 @@ use ottla_base::ErrorCode;
 use ottla_metadata::image::Voter;
 
 use super::{Leader, check};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: UpdateRaftVoterRequest) -> Reply<UpdateRaftVoterResponse> {
+pub fn handle(ctx: &Ctx, request: UpdateRaftVoterRequest) -> MaybeReady<UpdateRaftVoterResponse> {
     let ctx = ctx.clone();
     let voter_id = BrokerId(request.voter_id);
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let (error, leader) = match update(&ctx, request).await {
             Ok((error, leader)) => (error, leader),
             Err(error) => (error, Leader::of(&ctx, voter_id, true)),

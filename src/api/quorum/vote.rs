@@ -9,14 +9,14 @@ use ottla_base::ErrorCode;
 use ottla_kraft::ControllerHandle;
 use ottla_metadata::raft::{PartitionResponse, ReplicaKey, VoteRequest as Candidacy};
 
-use super::{answer, meant, reject_other_leader};
-use crate::{Ctx, Reply};
+use super::{meant, reject_other_leader, respond};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: VoteRequest) -> Reply<VoteResponse> {
+pub fn handle(ctx: &Ctx, request: VoteRequest) -> MaybeReady<VoteResponse> {
     let granted = |partition: PartitionData, response: &PartitionResponse| {
         partition.with_vote_granted(response.vote_granted)
     };
-    answer!(ctx, request, VoteResponse, vote_response, vote, granted)
+    respond!(ctx, request, VoteResponse, vote_response, vote, granted)
 }
 
 async fn vote(

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::alter_client_quotas_request::EntryData;
-use kafka_protocol::messages::alter_client_quotas_response::{EntityData, EntryData as Answered};
+use kafka_protocol::messages::alter_client_quotas_response::{EntityData, EntryData as ResponseEntry};
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use ottla_metadata::controller::{Problem, QuotaChange};
 use ottla_metadata::image::QuotaEntity;
@@ -11,15 +11,15 @@ use tokio::net::lookup_host;
 
 use crate::authorizer::Operation;
 use crate::conversions::{message, text};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: AlterClientQuotasRequest) -> Reply<AlterClientQuotasResponse> {
+pub fn handle(ctx: &Ctx, request: AlterClientQuotasRequest) -> MaybeReady<AlterClientQuotasResponse> {
     let changes: Vec<QuotaChange> = request.entries.iter().map(change).collect();
     if let Err(problem) = ctx.check_cluster(Operation::AlterConfigs) {
-        return Reply::Now(refused(changes, &problem));
+        return MaybeReady::Now(refused(changes, &problem));
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let unknown = unknown_hosts(&changes).await;
         let is_host = move |name: &str| !unknown.contains(name);
         let controller = &ctx.node.controller;
@@ -31,7 +31,7 @@ pub fn handle(ctx: &Ctx, request: AlterClientQuotasRequest) -> Reply<AlterClient
             Ok(results) => {
                 let results = results
                     .into_iter()
-                    .map(|(entity, result)| answer(&entity, result));
+                    .map(|(entity, result)| response_entry(&entity, result));
                 AlterClientQuotasResponse::default().with_entries(results.collect())
             }
             Err(code) => refused(requested, &Problem::new(code, code.name())),
@@ -74,17 +74,17 @@ async fn unknown_hosts(changes: &[QuotaChange]) -> BTreeSet<String> {
 fn refused(changes: Vec<QuotaChange>, problem: &Problem) -> AlterClientQuotasResponse {
     let responses = changes
         .into_iter()
-        .map(|change| answer(&change.entity, Err(problem.clone())));
+        .map(|change| response_entry(&change.entity, Err(problem.clone())));
     AlterClientQuotasResponse::default().with_entries(responses.collect())
 }
 
-fn answer(entity: &QuotaEntity, result: Result<(), Problem>) -> Answered {
+fn response_entry(entity: &QuotaEntity, result: Result<(), Problem>) -> ResponseEntry {
     let parts = entity.parts().iter().map(|(kind, name)| {
         EntityData::default()
             .with_entity_type(text(kind.as_str()))
             .with_entity_name(name.as_deref().map(text))
     });
-    let response = Answered::default()
+    let response = ResponseEntry::default()
         .with_entity(parts.collect())
         .with_error_message(None);
     match result {

@@ -12,14 +12,14 @@ use ottla_metadata::image::{ClientQuotas, QuotaEntity};
 
 use crate::authorizer::Operation;
 use crate::conversions::{message, text};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 const TYPES: [&str; 3] = ["user", "client-id", "ip"];
 
-pub fn handle(ctx: &Ctx, request: DescribeClientQuotasRequest) -> Reply<DescribeClientQuotasResponse> {
+pub fn handle(ctx: &Ctx, request: DescribeClientQuotasRequest) -> MaybeReady<DescribeClientQuotasResponse> {
     let allowed = ctx.check_cluster(Operation::DescribeConfigs);
     let filter = allowed.and_then(|()| filter(&request.components));
-    Reply::Now(match filter {
+    MaybeReady::Now(match filter {
         Ok(filter) => {
             let entries = entries(&ctx.image().client_quotas, &filter, request.strict);
             DescribeClientQuotasResponse::default().with_entries(Some(entries))

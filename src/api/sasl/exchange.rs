@@ -50,7 +50,7 @@ pub struct User {
 }
 
 /// Data for verifying a client message, if obtaining it takes time.
-pub enum Evidence {
+pub enum VerificationData {
     Delegation(Token),
     /// Result of validating an OAUTHBEARER token.
     Bearer(Result<Bearer, Refusal>),
@@ -76,30 +76,38 @@ impl Exchange {
     }
 
     /// Obtains the data for verifying a client message if that cannot be done immediately.
-    pub fn evidence(
+    pub fn verification_data(
         &self,
         message: &[u8],
         node: &Node,
         listener: &Listener,
-    ) -> Option<BoxFuture<'static, Option<Evidence>>> {
+    ) -> Option<BoxFuture<'static, Option<VerificationData>>> {
         match self {
             Self::Scram(mechanism) => {
                 let token = delegation(message, *mechanism, node)?;
-                let made = spawn_blocking(token).map(|token| token.ok().map(Evidence::Delegation));
+                let made = spawn_blocking(token).map(|token| token.ok().map(VerificationData::Delegation));
                 Some(made.boxed())
             }
             Self::Bearer => {
                 let token = bearer::ClientFirst::read(message).ok()?.token.to_owned();
                 let bearers = node.logins.offer(listener)?.bearers.clone()?;
                 let now_ms = node.clock.now_ms();
-                let evidence = async move { bearers.check_token(token, now_ms).await.map(Evidence::Bearer) };
-                Some(evidence.boxed())
+                let verification_data = async move {
+                    bearers
+                        .check_token(token, now_ms)
+                        .await
+                        .map(VerificationData::Bearer)
+                };
+                Some(verification_data.boxed())
             }
             Self::Ticket => {
                 let (tickets, token) = (tickets(node, listener)?, message.to_vec());
                 let now_ms = node.clock.now_ms();
                 let task = spawn_blocking(move || tickets.accept(&token, now_ms));
-                Some(task.map(|result| result.ok()?.map(Evidence::Ticket)).boxed())
+                Some(
+                    task.map(|result| result.ok()?.map(VerificationData::Ticket))
+                        .boxed(),
+                )
             }
             _ => None,
         }
@@ -109,7 +117,7 @@ impl Exchange {
     pub fn step(
         self,
         message: &[u8],
-        evidence: Option<Evidence>,
+        verification_data: Option<VerificationData>,
         node: &Node,
         listener: &Listener,
     ) -> Result<Step, Failure> {
@@ -121,8 +129,8 @@ impl Exchange {
             }
             Self::Scram(mechanism) => {
                 let first = scram::ClientFirst::read(message)?;
-                let (credential, token_end_ms) = match evidence {
-                    Some(Evidence::Delegation(token)) => (token.credential, Some(token.end_ms)),
+                let (credential, token_end_ms) = match verification_data {
+                    Some(VerificationData::Delegation(token)) => (token.credential, Some(token.end_ms)),
                     _ => (credential(node, &first, mechanism), None),
                 };
                 let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
@@ -141,13 +149,13 @@ impl Exchange {
             }
             Self::Bearer => {
                 let first = bearer::ClientFirst::read(message)?;
-                match evidence {
-                    Some(Evidence::Bearer(result)) => by_bearer(&first, result),
+                match verification_data {
+                    Some(VerificationData::Bearer(result)) => by_bearer(&first, result),
                     _ => Err(Failure::Undecided),
                 }
             }
             Self::Ticket => {
-                let Some(Evidence::Ticket(result)) = evidence else {
+                let Some(VerificationData::Ticket(result)) = verification_data else {
                     return Err(Failure::Undecided);
                 };
                 Ok(match result? {
@@ -226,7 +234,7 @@ fn by_bearer(first: &bearer::ClientFirst<'_>, result: Result<Bearer, Refusal>) -
             Ok(Step::Done(user, Vec::new()))
         }
         Err(refusal) => {
-            let (response, why) = (refusal.answer(), refusal.to_string());
+            let (response, why) = (refusal.error_response(), refusal.to_string());
             let bytes = response.clone().into_bytes();
             Ok(Step::Next(
                 Exchange::Refused(Failure::Token { response, why }),

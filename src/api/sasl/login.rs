@@ -10,7 +10,7 @@ use ottla_wire::service::ConnectionInfo;
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::exchange::{self, Evidence, Exchange};
+use super::exchange::{self, Exchange, VerificationData};
 use crate::Node;
 
 /// Minimum interval between reauthentications.
@@ -127,15 +127,15 @@ impl Login {
         Handshake::GoOn
     }
 
-    /// See [`Exchange::evidence`].
-    pub fn evidence(
+    /// See [`Exchange::verification_data`].
+    pub fn verification_data(
         &self,
         message: &[u8],
         node: &Node,
         listener: &Listener,
-    ) -> Option<BoxFuture<'static, Option<Evidence>>> {
+    ) -> Option<BoxFuture<'static, Option<VerificationData>>> {
         match &self.stage {
-            Stage::Tokens { exchange, .. } => exchange.as_ref()?.evidence(message, node, listener),
+            Stage::Tokens { exchange, .. } => exchange.as_ref()?.verification_data(message, node, listener),
             _ => None,
         }
     }
@@ -144,11 +144,11 @@ impl Login {
     pub fn process(
         &mut self,
         message: &[u8],
-        evidence: Option<Evidence>,
+        verification_data: Option<VerificationData>,
         node: &Node,
         connection: &ConnectionInfo,
     ) -> Result<Step, Refusal> {
-        let step = self.try_process(message, evidence, node, connection);
+        let step = self.try_process(message, verification_data, node, connection);
         if step.is_err() {
             node.meters
                 .failures
@@ -161,7 +161,7 @@ impl Login {
     fn try_process(
         &mut self,
         message: &[u8],
-        evidence: Option<Evidence>,
+        verification_data: Option<VerificationData>,
         node: &Node,
         connection: &ConnectionInfo,
     ) -> Result<Step, Refusal> {
@@ -176,7 +176,7 @@ impl Login {
         let another = || Refusal::silent("SASL mechanism changed during re-authentication");
         let exchange = exchange.ok_or_else(another)?;
         let is_renewal = connection.principal.is_known();
-        let step = exchange.step(message, evidence, node, &connection.listener);
+        let step = exchange.step(message, verification_data, node, &connection.listener);
         match step.map_err(|failure| Refusal::of(failure, mechanism, is_renewal))? {
             exchange::Step::Next(exchange, response) => {
                 self.stage = Stage::Tokens {

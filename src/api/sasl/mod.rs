@@ -32,7 +32,7 @@ use uuid::Uuid;
 use self::kerberos_listener::KerberosListener;
 use self::login::{Admission, Login};
 use self::oauth_listener::OauthListener;
-use super::{Node, Reply, Response};
+use super::{MaybeReady, Node, Response};
 
 /// SASL configuration of all listeners. Built once, from the configuration file.
 pub struct Logins {
@@ -134,24 +134,29 @@ pub fn set_token_authenticated(connection: &ConnectionInfo, is_by_token: bool) {
 }
 
 /// Checks a frame of a SASL listener. Returns `None` if it is a request that may be handled now.
-pub fn admit(node: &Arc<Node>, connection: &Arc<ConnectionInfo>, frame: &Bytes) -> Option<Reply<Response>> {
+pub fn admit(
+    node: &Arc<Node>,
+    connection: &Arc<ConnectionInfo>,
+    frame: &Bytes,
+) -> Option<MaybeReady<Response>> {
     let key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
     match connection.state.with(|login: &mut Login| login.admit(key)) {
         Admission::Request => None,
-        Admission::Never(reason) => Some(Reply::Now(Response::close(reason))),
+        Admission::Never(reason) => Some(MaybeReady::Now(Response::close(reason))),
         Admission::Token => {
-            let response = answer_bare(node.clone(), connection.clone(), frame.clone());
-            Some(Reply::exclusive(response))
+            let response = respond_bare(node.clone(), connection.clone(), frame.clone());
+            Some(MaybeReady::exclusive(response))
         }
     }
 }
 
 /// Handles a token without a request header. The response has no header either.
-async fn answer_bare(node: Arc<Node>, connection: Arc<ConnectionInfo>, token: Bytes) -> Response {
+async fn respond_bare(node: Arc<Node>, connection: Arc<ConnectionInfo>, token: Bytes) -> Response {
     let state = &connection.state;
-    let evidence = state.with(|login: &mut Login| login.evidence(&token, &node, &connection.listener));
-    let evidence = OptionFuture::from(evidence).await.flatten();
-    match state.with(|login: &mut Login| login.process(&token, evidence, &node, &connection)) {
+    let verification_data =
+        state.with(|login: &mut Login| login.verification_data(&token, &node, &connection.listener));
+    let verification_data = OptionFuture::from(verification_data).await.flatten();
+    match state.with(|login: &mut Login| login.process(&token, verification_data, &node, &connection)) {
         Ok(step) => Body::from(Bytes::from(step.response)).into(),
         Err(refusal) => {
             sleep(node.logins.failure_delay).await;

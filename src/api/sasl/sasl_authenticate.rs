@@ -8,31 +8,31 @@ use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse
 use ottla_base::ErrorCode;
 use tokio::time::sleep;
 
-use super::exchange::Evidence;
+use super::exchange::VerificationData;
 use super::login::{Login, Refusal};
 use crate::conversions::message;
-use crate::{Ctx, Reply, Response};
+use crate::{Ctx, MaybeReady, Response};
 
-pub fn handle(ctx: &Ctx, request: SaslAuthenticateRequest) -> Reply<Response<SaslAuthenticateResponse>> {
+pub fn handle(ctx: &Ctx, request: SaslAuthenticateRequest) -> MaybeReady<Response<SaslAuthenticateResponse>> {
     let message = request.auth_bytes;
     let listener = &ctx.connection.listener;
-    let (awaits_token, evidence) = ctx.connection.state.with(|login: &mut Login| {
-        let evidence = login.evidence(&message, &ctx.node, listener);
-        (login.awaits_token(), evidence)
+    let (awaits_token, verification_data) = ctx.connection.state.with(|login: &mut Login| {
+        let verification_data = login.verification_data(&message, &ctx.node, listener);
+        (login.awaits_token(), verification_data)
     });
     if !awaits_token {
         let text = "SaslAuthenticate request received after successful authentication";
-        return Reply::Now(refusal(ErrorCode::IllegalSaslState, text).into());
+        return MaybeReady::Now(refusal(ErrorCode::IllegalSaslState, text).into());
     }
-    let Some(evidence) = evidence else {
+    let Some(verification_data) = verification_data else {
         return match process_token(ctx, &message, None) {
-            Ok(response) => Reply::Now(response.into()),
-            Err(refused) => Reply::exclusive(refuse(refused, ctx.node.logins.failure_delay)),
+            Ok(response) => MaybeReady::Now(response.into()),
+            Err(refused) => MaybeReady::exclusive(refuse(refused, ctx.node.logins.failure_delay)),
         };
     };
     let ctx = ctx.clone();
-    Reply::exclusive(async move {
-        match process_token(&ctx, &message, evidence.await) {
+    MaybeReady::exclusive(async move {
+        match process_token(&ctx, &message, verification_data.await) {
             Ok(response) => response.into(),
             Err(refused) => refuse(refused, ctx.node.logins.failure_delay).await,
         }
@@ -42,12 +42,12 @@ pub fn handle(ctx: &Ctx, request: SaslAuthenticateRequest) -> Reply<Response<Sas
 fn process_token(
     ctx: &Ctx,
     message: &[u8],
-    evidence: Option<Evidence>,
+    verification_data: Option<VerificationData>,
 ) -> Result<SaslAuthenticateResponse, Refusal> {
     let step = ctx
         .connection
         .state
-        .with(|login: &mut Login| login.process(message, evidence, &ctx.node, &ctx.connection))?;
+        .with(|login: &mut Login| login.process(message, verification_data, &ctx.node, &ctx.connection))?;
     let response = SaslAuthenticateResponse::default()
         .with_auth_bytes(Bytes::from(step.response))
         .with_session_lifetime_ms(i64::try_from(step.session_ms).unwrap_or(i64::MAX));

@@ -9,9 +9,9 @@ use tokio::time::sleep;
 
 use super::login::{Handshake, Login};
 use crate::conversions::text;
-use crate::{Ctx, Reply, Response};
+use crate::{Ctx, MaybeReady, Response};
 
-pub fn handle(ctx: &Ctx, request: SaslHandshakeRequest) -> Reply<Response<SaslHandshakeResponse>> {
+pub fn handle(ctx: &Ctx, request: SaslHandshakeRequest) -> MaybeReady<Response<SaslHandshakeResponse>> {
     let logins = &ctx.node.logins;
     let offer = logins.offer(&ctx.connection.listener).into_iter();
     let offered = offer.flat_map(|offer| offer.mechanisms.iter().map(|(mechanism, _)| *mechanism));
@@ -19,7 +19,7 @@ pub fn handle(ctx: &Ctx, request: SaslHandshakeRequest) -> Reply<Response<SaslHa
     let refusal = |code: ErrorCode| SaslHandshakeResponse::default().with_error_code(code.code());
     if offered.is_empty() {
         // The listener does not use SASL.
-        return Reply::Now(refusal(ErrorCode::IllegalSaslState).into());
+        return MaybeReady::Now(refusal(ErrorCode::IllegalSaslState).into());
     }
     let requested = offered
         .iter()
@@ -32,10 +32,10 @@ pub fn handle(ctx: &Ctx, request: SaslHandshakeRequest) -> Reply<Response<SaslHa
         .with(|login: &mut Login| login.start(requested, are_bare));
     let mechanisms = offered.iter().map(|mechanism| text(mechanism.name())).collect();
     let (response, reason) = match (started, requested) {
-        (Handshake::LoggedIn, _) => return Reply::Now(refusal(ErrorCode::IllegalSaslState).into()),
+        (Handshake::LoggedIn, _) => return MaybeReady::Now(refusal(ErrorCode::IllegalSaslState).into()),
         (Handshake::GoOn, Some(_)) => {
             let response = SaslHandshakeResponse::default().with_mechanisms(mechanisms);
-            return Reply::Now(response.into());
+            return MaybeReady::Now(response.into());
         }
         (Handshake::GoOn, None) => (
             refusal(ErrorCode::UnsupportedSaslMechanism).with_mechanisms(mechanisms),
@@ -48,7 +48,7 @@ pub fn handle(ctx: &Ctx, request: SaslHandshakeRequest) -> Reply<Response<SaslHa
         .failures
         .record_failed_login(&ctx.connection.listener.name);
     let delay = logins.failure_delay;
-    Reply::exclusive(async move {
+    MaybeReady::exclusive(async move {
         sleep(delay).await;
         Response::from(response).and_close(reason)
     })

@@ -16,17 +16,20 @@ use super::common::{initialize_states, is_share_protocol_enabled};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{error_message, message, topic_name};
 use crate::groups::common::owned;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: AlterShareGroupOffsetsRequest) -> Reply<AlterShareGroupOffsetsResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: AlterShareGroupOffsetsRequest,
+) -> MaybeReady<AlterShareGroupOffsetsResponse> {
     if !is_share_protocol_enabled(ctx) {
-        return Reply::Now(failed(ErrorCode::UnsupportedVersion));
+        return MaybeReady::Now(failed(ErrorCode::UnsupportedVersion));
     }
     if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
-        return Reply::Now(failed(ErrorCode::GroupAuthorizationFailed));
+        return MaybeReady::Now(failed(ErrorCode::GroupAuthorizationFailed));
     }
     if request.group_id.is_empty() {
-        return Reply::Now(failed(ErrorCode::InvalidGroupId));
+        return MaybeReady::Now(failed(ErrorCode::InvalidGroupId));
     }
     let image = ctx.image();
     let id_of = move |topic: &str| image.topics.by_name(topic).map_or(Uuid::nil(), |topic| topic.id);
@@ -44,7 +47,7 @@ pub fn handle(ctx: &Ctx, request: AlterShareGroupOffsetsRequest) -> Reply<AlterS
         };
         let partitions = topic.partitions.iter();
         let errors = partitions.map(|partition| (partition.partition_index, error));
-        topics.push(answered(
+        topics.push(topic_response(
             &topic.topic_name,
             id_of(&topic.topic_name),
             errors.collect(),
@@ -56,7 +59,7 @@ pub fn handle(ctx: &Ctx, request: AlterShareGroupOffsetsRequest) -> Reply<AlterS
         .groups
         .submit(&group_id, AlterShareStates(group_id.clone(), altered));
     let node = ctx.node.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let (results, states) = match altering.await {
             Ok(altering) => altering,
             // A missing group is created, so this group has another type. Apache Kafka's tool prints the message.
@@ -78,7 +81,7 @@ pub fn handle(ctx: &Ctx, request: AlterShareGroupOffsetsRequest) -> Reply<AlterS
                     *error = *problem;
                 }
             }
-            topics.push(answered(&name, topic_id, partitions.into_iter().collect()));
+            topics.push(topic_response(&name, topic_id, partitions.into_iter().collect()));
         }
         AlterShareGroupOffsetsResponse::default().with_responses(topics)
     })
@@ -94,7 +97,7 @@ fn topic_to_alter(topic: &AlterShareGroupOffsetsRequestTopic) -> AlterTopic {
     }
 }
 
-fn answered(
+fn topic_response(
     name: &str,
     topic_id: Uuid,
     partitions: BTreeMap<i32, ErrorCode>,

@@ -12,24 +12,27 @@ use super::common::{delete_states, is_share_protocol_enabled, step};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{error_message, text, topic_name};
 use crate::groups::common::owned;
-use crate::{Ctx, Node, Reply};
+use crate::{Ctx, MaybeReady, Node};
 
-pub fn handle(ctx: &Ctx, request: DeleteShareGroupOffsetsRequest) -> Reply<DeleteShareGroupOffsetsResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: DeleteShareGroupOffsetsRequest,
+) -> MaybeReady<DeleteShareGroupOffsetsResponse> {
     if !is_share_protocol_enabled(ctx) {
-        return Reply::Now(failed(ErrorCode::UnsupportedVersion));
+        return MaybeReady::Now(failed(ErrorCode::UnsupportedVersion));
     }
     if !ctx.authorize(Operation::Delete, Resource::Group, &request.group_id) {
-        return Reply::Now(failed(ErrorCode::GroupAuthorizationFailed));
+        return MaybeReady::Now(failed(ErrorCode::GroupAuthorizationFailed));
     }
     if request.group_id.is_empty() {
-        return Reply::Now(failed(ErrorCode::InvalidGroupId));
+        return MaybeReady::Now(failed(ErrorCode::InvalidGroupId));
     }
     let names = request.topics.iter().map(|topic| owned(&topic.topic_name));
     let (names, refused): (Vec<String>, Vec<String>) =
         names.partition(|name| ctx.authorize(Operation::Read, Resource::Topic, name));
     let mut topics: Vec<_> = refused
         .iter()
-        .map(|name| answered(name, Uuid::nil(), ErrorCode::TopicAuthorizationFailed))
+        .map(|name| topic_response(name, Uuid::nil(), ErrorCode::TopicAuthorizationFailed))
         .collect();
     let group_id = owned(&request.group_id);
     let deleting = ctx
@@ -37,7 +40,7 @@ pub fn handle(ctx: &Ctx, request: DeleteShareGroupOffsetsRequest) -> Reply<Delet
         .groups
         .submit(&group_id, BeginShareStateDeletion(group_id.clone(), names));
     let node = ctx.node.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match delete(&node, &group_id, deleting.await).await {
             Ok(deleted) => topics.extend(deleted),
             Err(error) => return failed(error),
@@ -67,21 +70,21 @@ async fn delete(
     let image = node.image.load_full();
     let topics = done.into_iter().chain(left).map(|id| {
         let name = image.topics.by_id(id).map(|topic| &*topic.name);
-        answered(name.unwrap_or_default(), id, problem(id))
+        topic_response(name.unwrap_or_default(), id, problem(id))
     });
     Ok(topics.chain(nothing.into_iter().map(nothing_to_delete)).collect())
 }
 
 fn nothing_to_delete(nothing: NothingToDelete) -> DeleteShareGroupOffsetsResponseTopic {
-    let answered = answered(&nothing.topic, Uuid::nil(), ErrorCode::UnknownTopicOrPartition);
+    let topic_response = topic_response(&nothing.topic, Uuid::nil(), ErrorCode::UnknownTopicOrPartition);
     if nothing.is_unknown {
-        answered
+        topic_response
     } else {
-        answered.with_error_message(Some(text("The group has no offsets for this topic.")))
+        topic_response.with_error_message(Some(text("The group has no offsets for this topic.")))
     }
 }
 
-fn answered(name: &str, topic_id: Uuid, error: ErrorCode) -> DeleteShareGroupOffsetsResponseTopic {
+fn topic_response(name: &str, topic_id: Uuid, error: ErrorCode) -> DeleteShareGroupOffsetsResponseTopic {
     DeleteShareGroupOffsetsResponseTopic::default()
         .with_topic_name(topic_name(name))
         .with_topic_id(topic_id)

@@ -8,9 +8,9 @@ use ottla_wire::messages::share_group_state::delete::{
 };
 
 use super::states;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: Request) -> Reply<Response> {
+pub fn handle(ctx: &Ctx, request: Request) -> MaybeReady<Response> {
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(operation);
         (topic.topic_id, partitions.collect())

@@ -23,7 +23,7 @@ use ottla_wire::messages::describe_share_group_offsets::{
 use super::common::is_share_protocol_enabled;
 use crate::authorizer::{Operation, Resource};
 use crate::groups::common::owned;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// Start offset of partitions that the group has not read, and unknown lag.
 const UNKNOWN: i64 = -1;
@@ -31,13 +31,13 @@ const UNKNOWN: i64 = -1;
 pub fn handle(
     ctx: &Ctx,
     request: DescribeShareGroupOffsetsRequest,
-) -> Reply<DescribeShareGroupOffsetsResponse> {
+) -> MaybeReady<DescribeShareGroupOffsetsResponse> {
     let groups = request
         .groups
         .into_iter()
         .map(|group| describe(ctx.clone(), group));
     let groups = join_all(groups.collect::<Vec<_>>());
-    Reply::later(async move {
+    MaybeReady::later(async move {
         DescribeShareGroupOffsetsResponse {
             groups: groups.await,
             ..DescribeShareGroupOffsetsResponse::default()

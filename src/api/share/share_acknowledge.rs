@@ -15,16 +15,16 @@ use super::member::{member, settings};
 use super::sessions::FINAL_EPOCH;
 use crate::data::partition_lookup;
 use crate::endpoints::Endpoint;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: ShareAcknowledgeRequest) -> Reply<ShareAcknowledgeResponse> {
+pub fn handle(ctx: &Ctx, request: ShareAcknowledgeRequest) -> MaybeReady<ShareAcknowledgeResponse> {
     let epoch = request.share_session_epoch;
     let asks = member(ctx, request.group_id, request.member_id)
         .and_then(|member| ctx.node.shares.check(&member, epoch).map(|()| member));
     let member = match asks {
         Ok(member) => member,
         Err(error) => {
-            return Reply::Now(ShareAcknowledgeResponse {
+            return MaybeReady::Now(ShareAcknowledgeResponse {
                 error_code: error.code(),
                 ..ShareAcknowledgeResponse::default()
             });
@@ -39,16 +39,16 @@ pub fn handle(ctx: &Ctx, request: ShareAcknowledgeRequest) -> Reply<ShareAcknowl
     };
     let acknowledged = acknowledger.apply(&request.topics);
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let acknowledged = acknowledged.await;
         if epoch == FINAL_EPOCH {
             ctx.node.shares.close(&member);
         }
-        answer(&ctx, acknowledged, settings.lock_duration_ms)
+        response(&ctx, acknowledged, settings.lock_duration_ms)
     })
 }
 
-fn answer(ctx: &Ctx, acknowledged: Vec<Acknowledged>, lock_duration_ms: i32) -> ShareAcknowledgeResponse {
+fn response(ctx: &Ctx, acknowledged: Vec<Acknowledged>, lock_duration_ms: i32) -> ShareAcknowledgeResponse {
     let mut endpoints = Vec::new();
     let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
     for Acknowledged {
@@ -66,17 +66,17 @@ fn answer(ctx: &Ctx, acknowledged: Vec<Acknowledged>, lock_duration_ms: i32) -> 
             };
             partition_lookup::add_endpoint(&mut endpoints, hint.endpoint);
         }
-        let answered = PartitionData {
+        let partition_response = PartitionData {
             partition_index: partition.partition,
             error_code: error.code(),
             error_message: message,
             current_leader,
         };
         match responses.last_mut() {
-            Some(topic) if topic.topic_id == partition.topic_id => topic.partitions.push(answered),
+            Some(topic) if topic.topic_id == partition.topic_id => topic.partitions.push(partition_response),
             _ => responses.push(ShareAcknowledgeTopicResponse {
                 topic_id: partition.topic_id,
-                partitions: vec![answered],
+                partitions: vec![partition_response],
             }),
         }
     }

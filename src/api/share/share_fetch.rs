@@ -24,19 +24,19 @@ use super::sessions::{FINAL_EPOCH, Member, PartitionResult, SessionRequest};
 use super::share_fetch_read::{Acquisition, Limits, Plan};
 use super::share_fetch_response::{FetchedShare, ShareFetchResponseData, encode};
 use crate::data::partition_lookup;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: ShareFetchRequest) -> Reply<Body> {
+pub fn handle(ctx: &Ctx, request: ShareFetchRequest) -> MaybeReady<Body> {
     let wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0);
     let wait = Duration::from_millis(wait_ms);
     match Fetch::begin(ctx, request) {
-        Ok(fetch) => fetch.reply(wait),
+        Ok(fetch) => fetch.respond(wait),
         // Delay the error, because the member retries immediately.
-        Err(error @ ErrorCode::ShareSessionLimitReached) => Reply::later(async move {
+        Err(error @ ErrorCode::ShareSessionLimitReached) => MaybeReady::later(async move {
             sleep(wait).await;
             refused(error)
         }),
-        Err(error) => Reply::Now(refused(error)),
+        Err(error) => MaybeReady::Now(refused(error)),
     }
 }
 
@@ -87,7 +87,7 @@ impl Fetch {
         })
     }
 
-    fn reply(mut self, wait: Duration) -> Reply<Body> {
+    fn respond(mut self, wait: Duration) -> MaybeReady<Body> {
         let acknowledged = self.acknowledged.take();
         if acknowledged.is_none()
             && let Some(pass) = self.plan.read(&self.settings, Blocking::Forbidden)
@@ -95,10 +95,10 @@ impl Fetch {
                 self.plan
                     .acquire(pass, &self.settings, self.ctx.monotonic_ms(), wait.is_zero())
         {
-            return Reply::Now(self.answer(fetched, Vec::new()));
+            return MaybeReady::Now(self.response(fetched, Vec::new()));
         }
         let deadline = Instant::now() + wait;
-        Reply::later(async move {
+        MaybeReady::later(async move {
             // Acquire records last, because their lock timeout starts then and persisting the acknowledgements may take
             // long.
             let acknowledged = match acknowledged {
@@ -109,11 +109,15 @@ impl Fetch {
                 .plan
                 .wait(&self.settings, &self.ctx.node.clock, deadline)
                 .await;
-            self.answer(fetched, acknowledged)
+            self.response(fetched, acknowledged)
         })
     }
 
-    fn answer(self, fetched: Vec<(TopicIdPartition, FetchedShare)>, acknowledged: Vec<Acknowledged>) -> Body {
+    fn response(
+        self,
+        fetched: Vec<(TopicIdPartition, FetchedShare)>,
+        acknowledged: Vec<Acknowledged>,
+    ) -> Body {
         let bytes = fetched
             .iter()
             .map(|(_, partition)| partition.records_bytes())
@@ -136,21 +140,21 @@ impl Fetch {
             .into_iter()
             .zip(is_included)
             .filter(|(_, is_included)| *is_included);
-        let mut answer = ShareFetchResponseData::new(error, self.settings.lock_duration_ms);
+        let mut response = ShareFetchResponseData::new(error, self.settings.lock_duration_ms);
         for ((id, partition), _) in included {
-            self.add(&mut answer, id, partition);
+            self.add(&mut response, id, partition);
         }
-        acknowledged.into_iter().for_each(|one| answer.acknowledge(one));
-        encode(answer)
+        acknowledged.into_iter().for_each(|one| response.acknowledge(one));
+        encode(response)
     }
 
-    fn add(&self, answer: &mut ShareFetchResponseData, id: TopicIdPartition, mut partition: FetchedShare) {
+    fn add(&self, response: &mut ShareFetchResponseData, id: TopicIdPartition, mut partition: FetchedShare) {
         let key = TopicKey::Id(id.topic_id);
         if let Some(hint) = partition_lookup::hint_after(&self.ctx, partition.error, &key, id.partition) {
             partition.current_leader = (hint.leader_id, hint.leader_epoch);
-            partition_lookup::add_endpoint(&mut answer.node_endpoints, hint.endpoint);
+            partition_lookup::add_endpoint(&mut response.node_endpoints, hint.endpoint);
         }
-        answer.add(id, partition);
+        response.add(id, partition);
     }
 }
 

@@ -180,7 +180,7 @@ impl Plan {
         if !pass.is_enough && !is_last {
             return Acquisition::TooLittle;
         }
-        let mut wish = AcquireRequest {
+        let mut request = AcquireRequest {
             member: self.member_id.clone(),
             records_max: self.limits.max_records,
             batch_size: self.limits.batch_size,
@@ -194,9 +194,9 @@ impl Plan {
             let partition = match (&target.share, found) {
                 (_, Found::Closed) => continue,
                 (_, Found::Failed(error)) => FetchedShare::failed(target.id.partition, error),
-                (Ok(share), Found::Open(Some(stretch))) if wish.records_max > 0 => {
-                    let taken = stretch.acquire(share, &wish, settings);
-                    wish.records_max -= taken.as_ref().map_or(0, |taken| taken.count());
+                (Ok(share), Found::Open(Some(stretch))) if request.records_max > 0 => {
+                    let taken = stretch.acquire(share, &request, settings);
+                    request.records_max -= taken.as_ref().map_or(0, |taken| taken.count());
                     FetchedShare::of(target.id.partition, taken)
                 }
                 _ => FetchedShare::of(target.id.partition, None),

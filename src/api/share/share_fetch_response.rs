@@ -98,14 +98,14 @@ impl ShareFetchResponseData {
     }
 }
 
-pub fn encode(mut answer: ShareFetchResponseData) -> Body {
-    let node_endpoints = std::mem::take(&mut answer.node_endpoints);
+pub fn encode(mut response: ShareFetchResponseData) -> Body {
+    let node_endpoints = std::mem::take(&mut response.node_endpoints);
     let mut out = ResponseWriter::new(true);
     out.i32(0);
-    out.i16(answer.error.code());
+    out.i16(response.error.code());
     out.text(None);
-    out.i32(answer.lock_duration_ms);
-    let topics = answer.topics();
+    out.i32(response.lock_duration_ms);
+    let topics = response.topics();
     out.length(topics.len());
     for (topic_id, partitions) in topics {
         out.bytes(topic_id.as_bytes());

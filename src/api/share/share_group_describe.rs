@@ -12,13 +12,13 @@ use super::common::is_share_protocol_enabled;
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::groups::common::{owned, submit_by_partition};
-use crate::{Ctx, Reply, operations};
+use crate::{Ctx, MaybeReady, operations};
 
-pub fn handle(ctx: &Ctx, request: ShareGroupDescribeRequest) -> Reply<ShareGroupDescribeResponse> {
+pub fn handle(ctx: &Ctx, request: ShareGroupDescribeRequest) -> MaybeReady<ShareGroupDescribeResponse> {
     let ids = request.group_ids.iter().map(|id| owned(id));
     if !is_share_protocol_enabled(ctx) {
         let groups = ids.map(|id| failed(id, ErrorCode::UnsupportedVersion));
-        return Reply::Now(response(groups.collect()));
+        return MaybeReady::Now(response(groups.collect()));
     }
     let (mut groups, mut group_ids) = (Vec::new(), Vec::new());
     for id in ids {
@@ -33,7 +33,7 @@ pub fn handle(ctx: &Ctx, request: ShareGroupDescribeRequest) -> Reply<ShareGroup
     let with_operations = request.include_authorized_operations;
     let by_partition = submit_by_partition(ctx, group_ids, DescribeShareGroups);
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         for (group_ids, result) in by_partition.await {
             match result {
                 Ok(described) => {

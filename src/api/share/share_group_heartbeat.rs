@@ -14,23 +14,23 @@ use super::common::{initialize_states, is_share_protocol_enabled};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::groups::common::{client_host, owned, owned_option};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// Length of a UUID in text form; members generate their own id.
 const MEMBER_ID_CHARS_MAX: usize = 36;
 
-pub fn handle(ctx: &Ctx, request: ShareGroupHeartbeatRequest) -> Reply<ShareGroupHeartbeatResponse> {
+pub fn handle(ctx: &Ctx, request: ShareGroupHeartbeatRequest) -> MaybeReady<ShareGroupHeartbeatResponse> {
     if let Err(error) = admit(ctx, &request) {
-        return Reply::Now(failed(error, None));
+        return MaybeReady::Now(failed(error, None));
     }
     let heartbeat = command(ctx, &request);
     if let Err(error) = heartbeat.validate() {
-        return Reply::Now(failed(ErrorCode::InvalidRequest, Some(error.to_string())));
+        return MaybeReady::Now(failed(ErrorCode::InvalidRequest, Some(error.to_string())));
     }
     let (group_id, member_id) = (heartbeat.group_id.clone(), heartbeat.member_id.clone());
     let result = ctx.node.groups.submit(&group_id, heartbeat);
     let node = ctx.node.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let mut accepted = match result.await {
             Ok(Ok(accepted)) => accepted,
             Ok(Err(rejected)) => return failed(rejected.error, Some(rejected.message)),

@@ -8,7 +8,7 @@ use ottla_coordinator::request::Request;
 use ottla_coordinator::share_state::command::{Response, StateOperation};
 
 use crate::authorizer::Operation;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// A value for each partition, by topic and in request order.
 pub type ByPartition<T> = Vec<(Uuid, Vec<(i32, T)>)>;
@@ -21,9 +21,9 @@ pub fn respond<Q: Request<StateOperation, Response>, T: Send + 'static, R: Send 
     topics: ByPartition<Q>,
     topic: impl Fn(Uuid, Vec<(i32, Result<Q::Response, ErrorCode>)>) -> T + Send + 'static,
     response: impl FnOnce(Vec<T>) -> R + Send + 'static,
-) -> Reply<R> {
+) -> MaybeReady<R> {
     let responses = submit_commands(ctx, group_id, topics);
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let topics = responses.await.into_iter();
         response(topics.map(|(id, partitions)| topic(id, partitions)).collect())
     })

@@ -8,12 +8,12 @@ use ottla_config::{Settings, keys};
 
 use super::instance::Instance;
 use super::subscription::{ACCEPTED_CODECS, Subscription};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 pub fn handle(
     ctx: &Ctx,
     request: GetTelemetrySubscriptionsRequest,
-) -> Reply<GetTelemetrySubscriptionsResponse> {
+) -> MaybeReady<GetTelemetrySubscriptionsResponse> {
     let id = match request.client_instance_id {
         id if id.is_nil() => random_id(),
         id => id,
@@ -21,10 +21,10 @@ pub fn handle(
     let subscription = Subscription::of_client(ctx, id);
     let now_ms = ctx.monotonic_ms();
     if let Err(error) = Instance::with(ctx, id, &subscription, |instance| instance.get(now_ms)) {
-        return Reply::Now(GetTelemetrySubscriptionsResponse::default().with_error_code(error.code()));
+        return MaybeReady::Now(GetTelemetrySubscriptionsResponse::default().with_error_code(error.code()));
     }
     let metrics = subscription.metrics.iter().cloned().map(StrBytes::from_string);
-    Reply::Now(
+    MaybeReady::Now(
         GetTelemetrySubscriptionsResponse::default()
             .with_error_code(ErrorCode::None.code())
             .with_client_instance_id(id)

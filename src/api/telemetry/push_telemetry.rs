@@ -8,14 +8,14 @@ use ottla_storage::batch::{Codec, compression};
 
 use super::instance::Instance;
 use super::subscription::{ACCEPTED_CODECS, Subscription};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// Code for no compression. It is always accepted and therefore not listed.
 const UNCOMPRESSED: i8 = 0;
 
-pub fn handle(ctx: &Ctx, request: PushTelemetryRequest) -> Reply<PushTelemetryResponse> {
+pub fn handle(ctx: &Ctx, request: PushTelemetryRequest) -> MaybeReady<PushTelemetryResponse> {
     let error = check(ctx, &request).err().unwrap_or(ErrorCode::None);
-    Reply::Now(PushTelemetryResponse::default().with_error_code(error.code()))
+    MaybeReady::Now(PushTelemetryResponse::default().with_error_code(error.code()))
 }
 
 fn check(ctx: &Ctx, request: &PushTelemetryRequest) -> Result<(), ErrorCode> {

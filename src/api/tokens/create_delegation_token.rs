@@ -9,16 +9,16 @@ use ottla_metadata::records::DelegationTokenRecord;
 use super::{NO_TIME_MS, check_requester, parts, principal};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::{Ctx, Reply, forwarding};
+use crate::{Ctx, MaybeReady, forwarding};
 
-pub fn handle(ctx: &Ctx, request: CreateDelegationTokenRequest) -> Reply<CreateDelegationTokenResponse> {
+pub fn handle(ctx: &Ctx, request: CreateDelegationTokenRequest) -> MaybeReady<CreateDelegationTokenResponse> {
     let new_token = token_to_create(ctx, &request);
     let blank = blank(ctx, &new_token);
     if let Err(code) = check(ctx, &request, &new_token) {
-        return Reply::Now(refused(blank, code));
+        return MaybeReady::Now(refused(blank, code));
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         if let Some(controllers) = ctx.controllers() {
             let response = forwarding::call_controller(&ctx, controllers, &request).await;
             return response.unwrap_or_else(|code| refused(blank, code));

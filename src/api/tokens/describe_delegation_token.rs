@@ -14,9 +14,12 @@ use ottla_security::tokens::TokenKey;
 use super::{check_requester, parts, principal};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: DescribeDelegationTokenRequest) -> Reply<DescribeDelegationTokenResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: DescribeDelegationTokenRequest,
+) -> MaybeReady<DescribeDelegationTokenResponse> {
     let key = check_requester(ctx).and_then(|()| {
         let key = ctx.node.logins.token_key.clone();
         key.ok_or(ErrorCode::DelegationTokenAuthDisabled)
@@ -24,7 +27,7 @@ pub fn handle(ctx: &Ctx, request: DescribeDelegationTokenRequest) -> Reply<Descr
     let key = match key {
         Ok(key) => key,
         Err(code) => {
-            return Reply::Now(DescribeDelegationTokenResponse::default().with_error_code(code.code()));
+            return MaybeReady::Now(DescribeDelegationTokenResponse::default().with_error_code(code.code()));
         }
     };
     // A null list selects the tokens of all owners, an empty one none.
@@ -35,7 +38,7 @@ pub fn handle(ctx: &Ctx, request: DescribeDelegationTokenRequest) -> Reply<Descr
     });
     let ctx = ctx.clone();
     // Runs on a blocking thread, because the secret of each token must be computed.
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let node = ctx.node.clone();
         let described = node.cpu_permits.run(move || {
             let image = ctx.image();

@@ -4,12 +4,12 @@ use kafka_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTok
 use ottla_base::ErrorCode;
 use ottla_metadata::Controller;
 
-use super::answer_change;
-use crate::{Ctx, Reply};
+use super::respond_to_change;
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: ExpireDelegationTokenRequest) -> Reply<ExpireDelegationTokenResponse> {
+pub fn handle(ctx: &Ctx, request: ExpireDelegationTokenRequest) -> MaybeReady<ExpireDelegationTokenResponse> {
     let fields = |request: ExpireDelegationTokenRequest| (request.hmac, request.expiry_time_period_ms);
-    answer_change(ctx, request, fields, Controller::expire_token, response)
+    respond_to_change(ctx, request, fields, Controller::expire_token, response)
 }
 
 fn response(code: ErrorCode, end_ms: i64) -> ExpireDelegationTokenResponse {

@@ -19,7 +19,7 @@ use ottla_wire::PeerRequest;
 use ottla_wire::service::ConnectionInfo;
 
 use super::conversions::text;
-use super::{Ctx, Reply, forwarding, sasl};
+use super::{Ctx, MaybeReady, forwarding, sasl};
 
 /// Expiry time in error responses of the broker. Error responses of the controller contain 0.
 const NO_TIME_MS: i64 = -1;
@@ -44,22 +44,22 @@ type Change = fn(&Controller, &Image, &TokenChange, i64) -> Result<Outcome<i64>,
 
 /// Handles a request that changes the expiry time of a token, locally or on the active controller. `response` builds
 /// the response from error and expiry time.
-fn answer_change<Q>(
+fn respond_to_change<Q>(
     ctx: &Ctx,
     request: Q,
     fields: fn(Q) -> (Bytes, i64),
     how: Change,
-    response: fn(ErrorCode, i64) -> Q::Answer,
-) -> Reply<Q::Answer>
+    response: fn(ErrorCode, i64) -> Q::Response,
+) -> MaybeReady<Q::Response>
 where
     Q: PeerRequest + Send + Sync + 'static,
-    Q::Answer: Send + 'static,
+    Q::Response: Send + 'static,
 {
     if let Err(code) = check_requester(ctx) {
-        return Reply::Now(response(code, NO_TIME_MS));
+        return MaybeReady::Now(response(code, NO_TIME_MS));
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         if let Some(controllers) = ctx.controllers() {
             let forwarded = forwarding::call_controller(&ctx, controllers, &request).await;
             return forwarded.unwrap_or_else(|code| response(code, NO_TIME_MS));

@@ -4,12 +4,12 @@ use kafka_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationToken
 use ottla_base::ErrorCode;
 use ottla_metadata::Controller;
 
-use super::answer_change;
-use crate::{Ctx, Reply};
+use super::respond_to_change;
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: RenewDelegationTokenRequest) -> Reply<RenewDelegationTokenResponse> {
+pub fn handle(ctx: &Ctx, request: RenewDelegationTokenRequest) -> MaybeReady<RenewDelegationTokenResponse> {
     let fields = |request: RenewDelegationTokenRequest| (request.hmac, request.renew_period_ms);
-    answer_change(ctx, request, fields, Controller::renew_token, response)
+    respond_to_change(ctx, request, fields, Controller::renew_token, response)
 }
 
 fn response(code: ErrorCode, end_ms: i64) -> RenewDelegationTokenResponse {

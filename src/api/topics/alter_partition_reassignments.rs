@@ -17,12 +17,12 @@ use ottla_metadata::controller::{Problem, Reassignment};
 use super::check_partition_count;
 use crate::authorizer::Operation;
 use crate::conversions::{message, plain_ids, topic_name};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 pub fn handle(
     ctx: &Ctx,
     request: AlterPartitionReassignmentsRequest,
-) -> Reply<AlterPartitionReassignmentsResponse> {
+) -> MaybeReady<AlterPartitionReassignmentsResponse> {
     // In version 0, the field has its default: the replication factor may change.
     let allow_factor_change = request.allow_replication_factor_change;
     let moves = moves(&request);
@@ -34,17 +34,17 @@ pub fn handle(
             .with_error_code(problem.code.code())
             .with_error_message(message(&problem.message))
             .with_responses(by_topic(refused.collect()));
-        return Reply::Now(response);
+        return MaybeReady::Now(response);
     }
     let requested = request.topics.iter().map(|topic| topic.partitions.len()).sum();
     if let Err(problem) = check_partition_count(&ctx.image(), requested) {
         let response = AlterPartitionReassignmentsResponse::default()
             .with_error_code(problem.code.code())
             .with_error_message(message(&problem.message));
-        return Reply::Now(response);
+        return MaybeReady::Now(response);
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let controller = &ctx.node.controller;
         let write = controller
             .write(move |c, image, _now_ms| c.alter_reassignments(image, &moves, allow_factor_change));

@@ -14,13 +14,13 @@ use ottla_metadata::controller::{CreatePartitions, Problem};
 
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{message, plain_ids, topic_name};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 const STRICT_QUOTA_FROM: i16 = 3;
 
-pub fn handle(ctx: &Ctx, request: CreatePartitionsRequest) -> Reply<CreatePartitionsResponse> {
+pub fn handle(ctx: &Ctx, request: CreatePartitionsRequest) -> MaybeReady<CreatePartitionsResponse> {
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let (mut results, accepted) = split_request(&ctx, &request.topics);
         results.extend(create(&ctx, accepted, request.validate_only).await);
         CreatePartitionsResponse::default().with_results(results)

@@ -23,14 +23,14 @@ use ottla_metadata::controller::{CreateTopic, CreatedTopic, Problem};
 use crate::authorizer::{Operation, Resource};
 use crate::configs::effective;
 use crate::conversions::{message, plain_ids, text, topic_name};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 const STRICT_QUOTA_FROM: i16 = 6;
 
-pub fn handle(ctx: &Ctx, request: CreateTopicsRequest) -> Reply<CreateTopicsResponse> {
+pub fn handle(ctx: &Ctx, request: CreateTopicsRequest) -> MaybeReady<CreateTopicsResponse> {
     let (refused, accepted) = split_request(ctx, &request.topics);
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let mut topics = refused;
         topics.extend(create(&ctx, accepted, request.validate_only).await);
         CreateTopicsResponse::default().with_topics(topics)

@@ -20,18 +20,18 @@ use ottla_metadata::controller::Problem;
 
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{message, topic_name};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 const STRICT_QUOTA_FROM: i16 = 5;
 
-pub fn handle(ctx: &Ctx, request: DeleteTopicsRequest) -> Reply<DeleteTopicsResponse> {
+pub fn handle(ctx: &Ctx, request: DeleteTopicsRequest) -> MaybeReady<DeleteTopicsResponse> {
     let requested = requested_topics(request);
     if !ctx.node.config.get(keys::DELETE_TOPIC_ENABLE) {
-        return Reply::Now(answer(disabled(ctx, &requested)));
+        return MaybeReady::Now(response(disabled(ctx, &requested)));
     }
     let resolved = resolve(&Permissions::of(ctx), &ctx.image(), &requested);
     let ctx = ctx.clone();
-    Reply::later(async move { answer(delete(&ctx, resolved).await) })
+    MaybeReady::later(async move { response(delete(&ctx, resolved).await) })
 }
 
 /// Converts the topics of a request to the format of version 6.
@@ -174,7 +174,7 @@ async fn delete(ctx: &Ctx, resolved: Vec<Resolved>) -> Vec<DeletableTopicResult>
     resolved.into_iter().map(result).collect()
 }
 
-fn answer(responses: Vec<DeletableTopicResult>) -> DeleteTopicsResponse {
+fn response(responses: Vec<DeletableTopicResult>) -> DeleteTopicsResponse {
     DeleteTopicsResponse::default().with_responses(responses)
 }
 

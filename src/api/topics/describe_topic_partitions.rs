@@ -22,9 +22,12 @@ use ottla_metadata::image::{Partition, Topic};
 use super::partition_view::view;
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{broker_ids, topic_name};
-use crate::{Ctx, Reply, operations};
+use crate::{Ctx, MaybeReady, operations};
 
-pub fn handle(ctx: &Ctx, request: DescribeTopicPartitionsRequest) -> Reply<DescribeTopicPartitionsResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: DescribeTopicPartitionsRequest,
+) -> MaybeReady<DescribeTopicPartitionsResponse> {
     let image = ctx.image();
     let first = request
         .cursor
@@ -34,7 +37,7 @@ pub fn handle(ctx: &Ctx, request: DescribeTopicPartitionsRequest) -> Reply<Descr
         .as_ref()
         .is_some_and(|cursor| !is_possible(&request, cursor))
     {
-        return Reply::Now(refused(&request));
+        return MaybeReady::Now(refused(&request));
     }
     let limit_max = ctx.node.config.get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT);
     let limit = request.response_partition_limit.min(limit_max);
@@ -57,7 +60,7 @@ pub fn handle(ctx: &Ctx, request: DescribeTopicPartitionsRequest) -> Reply<Descr
         page.fill(names.into_iter(), first.as_ref());
         page.response.topics.extend(hidden.into_iter().map(unauthorized));
     }
-    Reply::Now(page.response)
+    MaybeReady::Now(page.response)
 }
 
 /// Returns whether the cursor points to a partition of a requested topic.

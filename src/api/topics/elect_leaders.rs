@@ -17,28 +17,28 @@ use ottla_metadata::controller::{ElectionKind, ElectionResult, Problem};
 use super::check_partition_count;
 use crate::authorizer::Operation;
 use crate::conversions::{message, topic_name};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: ElectLeadersRequest) -> Reply<ElectLeadersResponse> {
+pub fn handle(ctx: &Ctx, request: ElectLeadersRequest) -> MaybeReady<ElectLeadersResponse> {
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
-        return Reply::Now(failed(ctx.api_version, &request, &problem));
+        return MaybeReady::Now(failed(ctx.api_version, &request, &problem));
     }
     let kind = match request.election_type {
         0 => ElectionKind::Preferred,
         1 => ElectionKind::Unclean,
         _ => {
             let problem = Problem::new(ErrorCode::InvalidRequest, "Unknown election type.");
-            return Reply::Now(failed(ctx.api_version, &request, &problem));
+            return MaybeReady::Now(failed(ctx.api_version, &request, &problem));
         }
     };
     let topics = request.topic_partitions.iter().flatten();
     let requested = topics.map(|topic| topic.partitions.len()).sum();
     if let Err(problem) = check_partition_count(&ctx.image(), requested) {
-        return Reply::Now(too_many_partitions(ctx.api_version, &request, problem.code));
+        return MaybeReady::Now(too_many_partitions(ctx.api_version, &request, problem.code));
     }
     let partitions = requested_partitions(&request);
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let controller = &ctx.node.controller;
         let write =
             controller.write(move |c, image, _now_ms| c.elect_leaders(image, kind, partitions.as_deref()));

@@ -13,14 +13,14 @@ use ottla_metadata::controller::ongoing_reassignments;
 
 use crate::authorizer::Operation;
 use crate::conversions::{broker_ids, message, topic_name};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 pub fn handle(
     ctx: &Ctx,
     request: ListPartitionReassignmentsRequest,
-) -> Reply<ListPartitionReassignmentsResponse> {
+) -> MaybeReady<ListPartitionReassignmentsResponse> {
     if let Err(problem) = ctx.check_cluster(Operation::Describe) {
-        return Reply::Now(refused(request, &problem));
+        return MaybeReady::Now(refused(request, &problem));
     }
     let of = request.topics.map(|topics| {
         let partitions = topics.iter().flat_map(|topic| {
@@ -46,7 +46,7 @@ pub fn handle(
             .with_name(topic_name(&name))
             .with_partitions(partitions)
     });
-    Reply::Now(
+    MaybeReady::Now(
         ListPartitionReassignmentsResponse::default()
             .with_error_message(None)
             .with_topics(topics.collect()),

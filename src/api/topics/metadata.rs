@@ -30,15 +30,15 @@ use super::auto_create;
 use super::partition_view::view;
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{broker_ids, topic_name};
-use crate::{Ctx, Reply, client_failover, endpoints, operations};
+use crate::{Ctx, MaybeReady, client_failover, endpoints, operations};
 
-pub fn handle(ctx: &Ctx, request: MetadataRequest) -> Reply<MetadataResponse> {
+pub fn handle(ctx: &Ctx, request: MetadataRequest) -> MaybeReady<MetadataResponse> {
     let is_named = |image: &Image, broker| is_named(image, &request, broker);
     let Some(fencing) = client_failover::fencing(ctx, &is_named) else {
         return respond(ctx, request);
     };
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         fencing.await;
         respond(&ctx, request).ready().await
     })
@@ -58,9 +58,9 @@ fn is_named(image: &Image, request: &MetadataRequest, broker: i32) -> bool {
     }
 }
 
-fn respond(ctx: &Ctx, mut request: MetadataRequest) -> Reply<MetadataResponse> {
+fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<MetadataResponse> {
     if has_unsupported_ids(ctx, &request) {
-        return Reply::Now(refused(&request, ErrorCode::InvalidRequest));
+        return MaybeReady::Now(refused(&request, ErrorCode::InvalidRequest));
     }
     if ctx.api_version == 0 {
         request.topics = request.topics.filter(|topics| !topics.is_empty());
@@ -72,12 +72,12 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> Reply<MetadataResponse> {
     let hidden = remove_unauthorized(ctx, &mut request);
     let (missing, errors) = missing_topics(ctx, &request);
     if missing.is_empty() {
-        return Reply::Now(answer(ctx, &request, &errors, hidden));
+        return MaybeReady::Now(response(ctx, &request, &errors, hidden));
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         auto_create::create(&ctx, missing).await;
-        answer(&ctx, &request, &errors, hidden)
+        response(&ctx, &request, &errors, hidden)
     })
 }
 
@@ -151,7 +151,7 @@ fn missing_topics(ctx: &Ctx, request: &MetadataRequest) -> (Vec<String>, Errors)
 }
 
 /// `hidden` contains the responses for topics that the client may not describe.
-fn answer(
+fn response(
     ctx: &Ctx,
     request: &MetadataRequest,
     errors: &Errors,

@@ -9,22 +9,22 @@ use ottla_coordinator_runtime::group_coordinator::internal_topics::CONSUMER_OFFS
 
 use super::common::fenced_as;
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// First version that supports PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 2;
 
-pub fn handle(ctx: &Ctx, request: AddOffsetsToTxnRequest) -> Reply<AddOffsetsToTxnResponse> {
+pub fn handle(ctx: &Ctx, request: AddOffsetsToTxnRequest) -> MaybeReady<AddOffsetsToTxnResponse> {
     let may_write = ctx.authorize(
         Operation::Write,
         Resource::TransactionalId,
         &request.transactional_id,
     );
     if !may_write {
-        return Reply::Now(response(ErrorCode::TransactionalIdAuthorizationFailed));
+        return MaybeReady::Now(response(ErrorCode::TransactionalIdAuthorizationFailed));
     }
     if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
-        return Reply::Now(response(ErrorCode::GroupAuthorizationFailed));
+        return MaybeReady::Now(response(ErrorCode::GroupAuthorizationFailed));
     }
     let partition = ctx.node.groups.partition_for(&request.group_id);
     let add = AddPartitions {
@@ -36,7 +36,7 @@ pub fn handle(ctx: &Ctx, request: AddOffsetsToTxnRequest) -> Reply<AddOffsetsToT
     };
     let result = ctx.node.transactions.submit(&request.transactional_id, add);
     let version = ctx.api_version;
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let error = match result.await {
             Ok(()) => ErrorCode::None,
             Err(error) => fenced_as(error, version, KNOWS_FENCED),

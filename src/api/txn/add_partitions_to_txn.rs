@@ -24,7 +24,7 @@ use ottla_metadata::Image;
 
 use super::common::fenced_as;
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// First version that supports PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 2;
@@ -34,11 +34,11 @@ const BATCHED: i16 = 4;
 /// Result of each partition, by topic and index.
 type Results = BTreeMap<(Arc<str>, i32), ErrorCode>;
 
-pub fn handle(ctx: &Ctx, request: AddPartitionsToTxnRequest) -> Reply<AddPartitionsToTxnResponse> {
+pub fn handle(ctx: &Ctx, request: AddPartitionsToTxnRequest) -> MaybeReady<AddPartitionsToTxnResponse> {
     let version = ctx.api_version;
     if version >= BATCHED && !ctx.authorize_cluster(Operation::ClusterAction) {
         let refused = ErrorCode::ClusterAuthorizationFailed.code();
-        return Reply::Now(AddPartitionsToTxnResponse::default().with_error_code(refused));
+        return MaybeReady::Now(AddPartitionsToTxnResponse::default().with_error_code(refused));
     }
     let transactions = if version < BATCHED {
         vec![of_client(request)]
@@ -50,7 +50,7 @@ pub fn handle(ctx: &Ctx, request: AddPartitionsToTxnRequest) -> Reply<AddPartiti
         .into_iter()
         .map(|transaction| submit(ctx, &image, transaction))
         .collect();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let results = join_all(results).await.into_iter();
         let response = AddPartitionsToTxnResponse::default();
         if version < BATCHED {

@@ -14,9 +14,9 @@ use ottla_coordinator::transaction::command::Description;
 
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: DescribeTransactionsRequest) -> Reply<DescribeTransactionsResponse> {
+pub fn handle(ctx: &Ctx, request: DescribeTransactionsRequest) -> MaybeReady<DescribeTransactionsResponse> {
     // Describe each id only once, even if the request repeats it, because a transaction may have thousands of
     // partitions.
     let mut seen = HashSet::new();
@@ -36,7 +36,9 @@ pub fn handle(ctx: &Ctx, request: DescribeTransactionsRequest) -> Reply<Describe
         }
     });
     let states = join_all(states.collect::<Vec<_>>());
-    Reply::later(async move { DescribeTransactionsResponse::default().with_transaction_states(states.await) })
+    MaybeReady::later(
+        async move { DescribeTransactionsResponse::default().with_transaction_states(states.await) },
+    )
 }
 
 fn state(ctx: &Ctx, id: TransactionalId, result: Result<Description, ErrorCode>) -> TransactionState {

@@ -11,18 +11,18 @@ use ottla_coordinator::transaction::state::EPOCH_BUMP_VERSION;
 
 use super::common::fenced_as;
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// First version that supports PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 2;
 /// First version for clients with `transaction.version` 2.
 const BUMPS_EPOCH: i16 = 5;
 
-pub fn handle(ctx: &Ctx, request: EndTxnRequest) -> Reply<EndTxnResponse> {
+pub fn handle(ctx: &Ctx, request: EndTxnRequest) -> MaybeReady<EndTxnResponse> {
     let version = ctx.api_version;
     let id = &request.transactional_id;
     if !ctx.authorize(Operation::Write, Resource::TransactionalId, id) {
-        return Reply::Now(failed(ErrorCode::TransactionalIdAuthorizationFailed));
+        return MaybeReady::Now(failed(ErrorCode::TransactionalIdAuthorizationFailed));
     }
     let end = EndTransaction {
         transactional_id: request.transactional_id.as_str().to_owned(),
@@ -37,7 +37,7 @@ pub fn handle(ctx: &Ctx, request: EndTxnRequest) -> Reply<EndTxnResponse> {
         fresh_producer_id: None,
     };
     let node = ctx.node.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match node.transactions.end_transaction(end).await {
             Ok((producer_id, producer_epoch)) => EndTxnResponse::default()
                 .with_producer_id(ProducerId(producer_id))

@@ -14,24 +14,24 @@ use ottla_coordinator::transaction::command::InitProducerId;
 
 use super::common::fenced_as;
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 const NONE: i64 = -1;
 
 /// First version that supports PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 4;
 
-pub fn handle(ctx: &Ctx, request: InitProducerIdRequest) -> Reply<InitProducerIdResponse> {
+pub fn handle(ctx: &Ctx, request: InitProducerIdRequest) -> MaybeReady<InitProducerIdResponse> {
     if let Err(error) = authorize(ctx, request.transactional_id.as_ref().map(|id| id.as_str())) {
-        return Reply::Now(failed(error));
+        return MaybeReady::Now(failed(error));
     }
     // To increase its epoch, a producer must send both id and epoch.
     if (request.producer_id.0 == NONE) != (i64::from(request.producer_epoch) == NONE) {
-        return Reply::Now(failed(ErrorCode::InvalidRequest));
+        return MaybeReady::Now(failed(ErrorCode::InvalidRequest));
     }
     let node = ctx.node.clone();
     let Some(transactional_id) = request.transactional_id else {
-        return Reply::later(async move {
+        return MaybeReady::later(async move {
             match node.producer_ids.next().await {
                 Ok(producer_id) => initialized(producer_id, 0),
                 Err(error) => failed(error),
@@ -45,7 +45,7 @@ pub fn handle(ctx: &Ctx, request: InitProducerIdRequest) -> Reply<InitProducerId
         ..InitProducerId::default()
     };
     let version = ctx.api_version;
-    Reply::later(async move {
+    MaybeReady::later(async move {
         match node.transactions.init_producer_id(init).await {
             Ok((producer_id, producer_epoch)) => initialized(producer_id, producer_epoch),
             Err(error) => failed(fenced_as(error, version, KNOWS_FENCED)),

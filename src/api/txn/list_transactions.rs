@@ -17,12 +17,12 @@ use tracing::info;
 
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// Time limit for matching the pattern. An ordinary pattern takes a few milliseconds for 10,000 ids.
 const MATCHING_TIME_MAX: Duration = Duration::from_secs(1);
 
-pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> Reply<ListTransactionsResponse> {
+pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> MaybeReady<ListTransactionsResponse> {
     let filters = ListTransactions {
         states: request
             .state_filters
@@ -36,7 +36,7 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> Reply<ListTransact
     let pattern = pattern.filter(|pattern| !pattern.is_empty());
     // Validate the pattern even if there is nothing to list.
     let Ok(pattern) = pattern.map(Re2Pattern::for_text).transpose() else {
-        return Reply::Now(failed(ErrorCode::InvalidRegularExpression));
+        return MaybeReady::Now(failed(ErrorCode::InvalidRegularExpression));
     };
     let filters = Arc::new(filters);
     let unknown = filters.unknown_states().map(|state| text(state.to_owned()));
@@ -46,7 +46,7 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> Reply<ListTransact
     let by_partition = partitions.map(|partition| transactions.submit_to(partition, filters.clone()));
     let by_partition = join_all(by_partition.collect::<Vec<_>>());
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let mut listed = Vec::new();
         for result in by_partition.await {
             match result {

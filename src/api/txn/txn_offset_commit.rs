@@ -18,26 +18,26 @@ use ottla_wire::messages::txn_offset_commit::{
 use super::verification::{Support, Target, Verification};
 use crate::authorizer::{Operation, Resource};
 use crate::groups::commit_topics::CommitResults;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// First version whose clients handle COORDINATOR_LOAD_IN_PROGRESS.
 const LOADING_KNOWN_FROM: i16 = 2;
 /// First version with KIP-1319.
 const TOPIC_IDS_FROM: i16 = 6;
 
-pub fn handle(ctx: &Ctx, mut request: TxnOffsetCommitRequest) -> Reply<TxnOffsetCommitResponse> {
+pub fn handle(ctx: &Ctx, mut request: TxnOffsetCommitRequest) -> MaybeReady<TxnOffsetCommitResponse> {
     let version = ctx.api_version;
     let topics = std::mem::take(&mut request.topics).into_iter().map(commit_topic);
     let (results, topics) =
         CommitResults::check(ctx, topics, version >= TOPIC_IDS_FROM, refusal(ctx, &request));
     if topics.is_empty() {
-        return Reply::Now(response(results.into_errors(), version));
+        return MaybeReady::Now(response(results.into_errors(), version));
     }
     if request.group_id.is_empty() {
-        return Reply::Now(response(results.fail(ErrorCode::InvalidGroupId), version));
+        return MaybeReady::Now(response(results.fail(ErrorCode::InvalidGroupId), version));
     }
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let transaction = match verify(&ctx, &request).await {
             Ok(transaction) => transaction,
             Err(error) => return response(results.fail(unverified(error)), version),

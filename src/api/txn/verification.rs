@@ -155,9 +155,9 @@ impl Verification {
             takeover_deadline: None,
         };
         loop {
-            let replies = self.request_verification(results).await;
-            let Some(delay) = retries.delay(&replies, Instant::now()) else {
-                return replies;
+            let responses = self.request_verification(results).await;
+            let Some(delay) = retries.delay(&responses, Instant::now()) else {
+                return responses;
             };
             sleep(delay).await;
             results = self.check_locally().known().await;
@@ -173,16 +173,16 @@ impl Verification {
         if partitions.is_empty() {
             return results;
         }
-        let replies = self.node.verifier.verify(VerifyTransaction {
+        let responses = self.node.verifier.verify(VerifyTransaction {
             transactional_id: self.transactional_id.clone(),
             producer_id: self.producer_id,
             producer_epoch: self.producer_epoch,
             partitions,
             adds_partitions: self.support == Support::AddsPartitions,
         });
-        let mut replies = replies.await.into_iter();
+        let mut responses = responses.await.into_iter();
         for result in results.iter_mut().filter(|result| matches!(result, Ok(Some(_)))) {
-            let error = replies.next().unwrap_or(ErrorCode::UnknownServerError);
+            let error = responses.next().unwrap_or(ErrorCode::UnknownServerError);
             if error != ErrorCode::None {
                 *result = Err(self.producer_error(error));
             }
@@ -215,10 +215,10 @@ struct Retries {
 
 impl Retries {
     /// Returns the delay before the next attempt, or `None` if the replies are final.
-    fn delay(&mut self, replies: &[Verified], now: Instant) -> Option<Duration> {
-        let is_in_takeover = replies.iter().any(|reply| {
+    fn delay(&mut self, responses: &[Verified], now: Instant) -> Option<Duration> {
+        let is_in_takeover = responses.iter().any(|response| {
             matches!(
-                reply,
+                response,
                 Err(ErrorCode::CoordinatorNotAvailable
                     | ErrorCode::CoordinatorLoadInProgress
                     | ErrorCode::NotCoordinator)
@@ -230,7 +230,7 @@ impl Retries {
             self.takeover_delay = (delay * 2).min(TAKEOVER_DELAY_MAX);
             return (now < deadline.min(self.deadline)).then_some(delay);
         }
-        let is_ending = replies.contains(&Err(ErrorCode::ConcurrentTransactions));
+        let is_ending = responses.contains(&Err(ErrorCode::ConcurrentTransactions));
         (is_ending && now < self.end_deadline.min(self.deadline)).then_some(self.end_delay)
     }
 }

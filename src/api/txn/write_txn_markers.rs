@@ -19,18 +19,18 @@ use ottla_wire::messages::write_txn_markers::{WritableTxnMarker, WriteTxnMarkers
 
 use crate::authorizer::Operation;
 use crate::conversions::topic_name;
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 /// Results of one producer, by topic and partition.
 type Results = BTreeMap<String, BTreeMap<i32, ErrorCode>>;
 
-pub fn handle(ctx: &Ctx, request: WriteTxnMarkersRequest) -> Reply<WriteTxnMarkersResponse> {
+pub fn handle(ctx: &Ctx, request: WriteTxnMarkersRequest) -> MaybeReady<WriteTxnMarkersResponse> {
     // ALTER permission is also sufficient, because administrators use this request to abort hanging transactions.
     let is_allowed =
         ctx.allows_on_cluster(Operation::Alter) || ctx.authorize_cluster(Operation::ClusterAction);
     let markers = ctx.node.markers.clone();
     let writer = is_allowed.then_some(markers);
-    Reply::later(async move { response(write_all(writer.as_deref(), request.markers).await) })
+    MaybeReady::later(async move { response(write_all(writer.as_deref(), request.markers).await) })
 }
 
 /// Writes the markers one by one, because the markers of a producer must stay in order. Without a `writer`, the client

@@ -14,19 +14,19 @@ use ottla_security::scram::{Credential, Mechanism};
 
 use crate::authorizer::Operation;
 use crate::conversions::{message, text};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 pub fn handle(
     ctx: &Ctx,
     request: AlterUserScramCredentialsRequest,
-) -> Reply<AlterUserScramCredentialsResponse> {
+) -> MaybeReady<AlterUserScramCredentialsResponse> {
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
         let deleted = request.deletions.iter().map(|deletion| deletion.name.to_string());
         let set = request
             .upsertions
             .iter()
             .map(|upsertion| upsertion.name.to_string());
-        return Reply::Now(refused(deleted.chain(set).collect(), &problem));
+        return MaybeReady::Now(refused(deleted.chain(set).collect(), &problem));
     }
     let removals = request.deletions.iter().map(|deletion| ScramChange::Remove {
         user: deletion.name.to_string(),
@@ -39,12 +39,14 @@ pub fn handle(
     let changes: Vec<ScramChange> = removals.chain(settings).collect();
     let users: BTreeSet<String> = changes.iter().map(|change| change.user().to_owned()).collect();
     let ctx = ctx.clone();
-    Reply::later(async move {
+    MaybeReady::later(async move {
         let controller = &ctx.node.controller;
         let written = controller.write(move |c, image, _now_ms| c.alter_scram_credentials(image, changes));
         match written.await {
             Ok(results) => {
-                let results = results.into_iter().map(|(user, result)| answer(user, result));
+                let results = results
+                    .into_iter()
+                    .map(|(user, result)| user_result(user, result));
                 AlterUserScramCredentialsResponse::default().with_results(results.collect())
             }
             Err(code) => refused(users, &Problem::new(code, code.name())),
@@ -54,7 +56,9 @@ pub fn handle(
 
 /// Returns the same error for every user, without duplicates.
 fn refused(users: BTreeSet<String>, problem: &Problem) -> AlterUserScramCredentialsResponse {
-    let results = users.into_iter().map(|user| answer(user, Err(problem.clone())));
+    let results = users
+        .into_iter()
+        .map(|user| user_result(user, Err(problem.clone())));
     AlterUserScramCredentialsResponse::default().with_results(results.collect())
 }
 
@@ -80,7 +84,7 @@ fn record(upsertion: &ScramCredentialUpsertion) -> UserScramCredentialRecord {
     }
 }
 
-fn answer(user: String, result: Result<(), Problem>) -> AlterUserScramCredentialsResult {
+fn user_result(user: String, result: Result<(), Problem>) -> AlterUserScramCredentialsResult {
     let (code, why) = match result {
         Ok(()) => (ErrorCode::None, None),
         Err(problem) => (problem.code, message(&problem.message)),

@@ -11,12 +11,12 @@ use ottla_metadata::image::{Scram, ScramMechanism};
 
 use crate::authorizer::Operation;
 use crate::conversions::{message, text};
-use crate::{Ctx, Reply};
+use crate::{Ctx, MaybeReady};
 
 pub fn handle(
     ctx: &Ctx,
     request: DescribeUserScramCredentialsRequest,
-) -> Reply<DescribeUserScramCredentialsResponse> {
+) -> MaybeReady<DescribeUserScramCredentialsResponse> {
     if let Err(problem) = ctx.check_cluster(Operation::Describe) {
         let (code, why) = (problem.code.code(), message(&problem.message));
         let result = DescribeUserScramCredentialsResult::default();
@@ -28,7 +28,7 @@ pub fn handle(
                 .unwrap_or_default()
                 .len()
         ]);
-        return Reply::Now(refused.with_error_code(code).with_error_message(why));
+        return MaybeReady::Now(refused.with_error_code(code).with_error_message(why));
     }
     let image = ctx.image();
     // Number of times that the request contains each user, to detect duplicates. A request without names selects all
@@ -47,7 +47,7 @@ pub fn handle(
     let results = users
         .into_iter()
         .map(|(user, times)| describe(&image.scram, user, times));
-    Reply::Now(DescribeUserScramCredentialsResponse::default().with_results(results.collect()))
+    MaybeReady::Now(DescribeUserScramCredentialsResponse::default().with_results(results.collect()))
 }
 
 fn describe(scram: &Scram, user: String, times: usize) -> DescribeUserScramCredentialsResult {

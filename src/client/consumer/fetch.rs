@@ -69,7 +69,7 @@ impl Fetch {
 impl PeerRequest for Fetch {
     const KEY: i16 = <FetchRequest as PeerRequest>::KEY;
     const VERSION_MAX: i16 = <FetchRequest as PeerRequest>::VERSION_MAX;
-    type Answer = FetchResponse;
+    type Response = FetchResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let mut request = self.0.clone();

@@ -440,8 +440,8 @@ impl Consumer {
     fn accept(&mut self, fetched: Fetched) -> Result<(), ClientError> {
         self.busy_leaders.remove(&fetched.leader);
         self.is_fetch_due = true;
-        let answer = match fetched.result.map_err(ClientError::from) {
-            Ok(answer) => answer,
+        let response = match fetched.result.map_err(ClientError::from) {
+            Ok(response) => response,
             Err(error) if error.is_temporary() => {
                 tracing::debug!(%error, "fetch failed; searching for the leader");
                 let of_leader = |assigned: &&mut Assigned| assigned.in_flight == Some(fetched.request);
@@ -453,8 +453,8 @@ impl Consumer {
             }
             Err(error) => return Err(error),
         };
-        check(answer.error_code, None)?;
-        for topic in answer.responses {
+        check(response.error_code, None)?;
+        for topic in response.responses {
             let name = match self.topics.get(&topic.topic_id) {
                 Some(name) if !topic.topic_id.is_nil() => name.clone(),
                 _ => (**topic.topic).into(),

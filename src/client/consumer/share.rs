@@ -204,9 +204,9 @@ impl ShareConsumer {
             .with_member_id(Some(text(&*self.member_id)))
             .with_share_session_epoch(LEAVE)
             .with_topics(topics);
-        let answer = self.client.broker(leader, &request).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
-        for data in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+        let response = self.client.broker(leader, &request).await?;
+        check(response.error_code, response.error_message.as_ref())?;
+        for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
             check(data.error_code, data.error_message.as_ref())?;
         }
         Ok(())
@@ -219,8 +219,8 @@ impl ShareConsumer {
             .with_member_id(text(&*self.member_id))
             .with_member_epoch(self.member_epoch)
             .with_subscribed_topic_names(Some(names).filter(|_| self.member_epoch == JOIN));
-        let answer = self.client.group_coordinator(&self.group, &request).await?;
-        match check(answer.error_code, answer.error_message.as_ref()) {
+        let response = self.client.group_coordinator(&self.group, &request).await?;
+        match check(response.error_code, response.error_message.as_ref()) {
             Err(error)
                 if [ErrorCode::UnknownMemberId, ErrorCode::FencedMemberEpoch].contains(&error.code) =>
             {
@@ -230,17 +230,17 @@ impl ShareConsumer {
             }
             checked => checked?,
         }
-        self.member_epoch = answer.member_epoch;
-        let interval = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
+        self.member_epoch = response.member_epoch;
+        let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
         // The first assignment may follow soon.
-        let is_waiting = self.assigned.is_empty() && answer.assignment.is_none();
+        let is_waiting = self.assigned.is_empty() && response.assignment.is_none();
         self.heartbeat_at = Instant::now()
             + if is_waiting {
                 interval.min(RETRY_BACKOFF * 5)
             } else {
                 interval
             };
-        if let Some(assignment) = answer.assignment {
+        if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.into_iter();
             self.assigned = topics.flat_map(|topic| topic.partitions).collect();
         }
@@ -291,18 +291,18 @@ impl ShareConsumer {
         for (leader, request) in &requests {
             calls.push(client.broker_within(*leader, request, limit));
         }
-        let answers = join_all(calls).await;
+        let responses = join_all(calls).await;
         // After an error, the other responses are still accepted.
         let mut result = Ok(());
-        for (&(leader, ref request), answer) in requests.iter().zip(answers) {
-            let checked = answer.and_then(|answer| {
-                check(answer.error_code, answer.error_message.as_ref())?;
-                Ok(answer)
+        for (&(leader, ref request), response) in requests.iter().zip(responses) {
+            let checked = response.and_then(|response| {
+                check(response.error_code, response.error_message.as_ref())?;
+                Ok(response)
             });
             match checked {
-                Ok(answer) => {
+                Ok(response) => {
                     self.sessions.entry(leader).or_default().epoch += 1;
-                    for data in answer.responses.into_iter().flat_map(|topic| topic.partitions) {
+                    for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
                         result = result.and(self.accept_partition(leader, data));
                     }
                 }

@@ -152,12 +152,12 @@ impl Client {
         self.retry(|| async {
             let cluster = self.refresh().await?;
             let request = ListGroupsRequest::default();
-            let answers = try_join_all(cluster.nodes.keys().map(|id| self.broker(*id, &request))).await?;
+            let responses = try_join_all(cluster.nodes.keys().map(|id| self.broker(*id, &request))).await?;
             // A group is listed twice if its coordinator has just changed.
             let mut groups = BTreeMap::new();
-            for answer in answers {
-                check(answer.error_code, None)?;
-                for group in answer.groups {
+            for response in responses {
+                check(response.error_code, None)?;
+                for group in response.groups {
                     let state = Some(group.group_state).filter(|state| !state.is_empty());
                     let listed = ListedGroup {
                         id: group.group_id.to_string(),
@@ -204,12 +204,12 @@ impl Client {
         ids: &[String],
     ) -> Result<GroupResults<Group>, ClientError> {
         let request = ConsumerGroupDescribeRequest::default().with_group_ids(group_ids(ids));
-        let answer = match self.broker(node.id, &request).await {
+        let response = match self.broker(node.id, &request).await {
             Err(ClientError::Peer(PeerError::UnsupportedVersion { .. })) => return Ok(BTreeMap::new()),
-            answer => answer?,
+            response => response?,
         };
         let mut groups = BTreeMap::new();
-        for group in answer.groups {
+        for group in response.groups {
             let result = check(group.error_code, group.error_message.as_ref());
             let id = group.group_id.to_string();
             let group = keep_permanent(result)?.map(|()| consumer::group(group, node));
@@ -271,9 +271,9 @@ impl Client {
             .with_group_id(GroupId(text(group)))
             .with_members(members.collect());
         self.retry(|| async {
-            let answer = self.group_coordinator(group, &request).await?;
-            check(answer.error_code, None)?;
-            for member in answer.members {
+            let response = self.group_coordinator(group, &request).await?;
+            check(response.error_code, None)?;
+            for member in response.members {
                 match check(member.error_code, None) {
                     // The member has left in the meantime.
                     Err(error) if error.code == ErrorCode::UnknownMemberId => {}
@@ -290,7 +290,7 @@ impl Client {
         &self,
         group: &str,
         request: &R,
-    ) -> Result<R::Answer, ClientError> {
+    ) -> Result<R::Response, ClientError> {
         let coordinator = self.coordinator(CoordinatorKind::Group, group).await?;
         self.broker(coordinator, request).await
     }

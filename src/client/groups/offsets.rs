@@ -62,12 +62,12 @@ impl Client {
             let mut fetched = Vec::new();
             for (node, ids) in self.coordinators(groups).await? {
                 match self.broker(node.id, &FetchOffsets::all(&ids)).await {
-                    Ok(answer) => fetched.extend(fetched_offsets(answer, &ids)?),
+                    Ok(response) => fetched.extend(fetched_offsets(response, &ids)?),
                     Err(ClientError::Peer(PeerError::Wire { .. })) if ids.len() > 1 => {
                         for id in &ids {
                             let group = std::slice::from_ref(id);
-                            let answer = self.broker(node.id, &FetchOffsets::all(group)).await?;
-                            fetched.extend(fetched_offsets(answer, group)?);
+                            let response = self.broker(node.id, &FetchOffsets::all(group)).await?;
+                            fetched.extend(fetched_offsets(response, group)?);
                         }
                     }
                     Err(error) => return Err(error),
@@ -98,8 +98,8 @@ impl Client {
             offsets.map(|(partition, offset)| (partition, OffsetAndEpoch::new(*offset, -1))),
         );
         self.retry(|| async {
-            let answer = self.group_coordinator(group, &request).await?;
-            for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+            let response = self.group_coordinator(group, &request).await?;
+            for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
                 check(partition.error_code, None)?;
             }
             Ok(())
@@ -126,9 +126,9 @@ impl Client {
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.collect());
         self.retry(|| async {
-            let answer = self.group_coordinator(group, &request).await?;
-            check(answer.error_code, None)?;
-            let results = answer.topics.into_iter().flat_map(|topic| {
+            let response = self.group_coordinator(group, &request).await?;
+            check(response.error_code, None)?;
+            let results = response.topics.into_iter().flat_map(|topic| {
                 in_topic(&topic.name, topic.partitions, |partition| {
                     (partition.partition_index, check(partition.error_code, None))
                 })
@@ -184,7 +184,7 @@ impl<'a> FetchOffsets<'a> {
 impl PeerRequest for FetchOffsets<'_> {
     const KEY: i16 = <OffsetFetchRequest as PeerRequest>::KEY;
     const VERSION_MAX: i16 = <OffsetFetchRequest as PeerRequest>::VERSION_MAX;
-    type Answer = OffsetFetchResponse;
+    type Response = OffsetFetchResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let groups = group_ids(self.groups);
@@ -227,16 +227,16 @@ type FetchedOffsets = PartitionResults<Option<OffsetAndEpoch>>;
 
 /// Converts a response for these groups. Before version 8, it does not contain their names.
 pub(crate) fn fetched_offsets(
-    answer: OffsetFetchResponse,
+    response: OffsetFetchResponse,
     groups: &[String],
 ) -> Result<Vec<(String, FetchedOffsets)>, ClientError> {
-    check(answer.error_code, None)?;
+    check(response.error_code, None)?;
     let committed = |error_code, offset, leader_epoch| {
         let committed = Some(OffsetAndEpoch::new(offset, leader_epoch)).filter(|_| offset >= 0);
         check(error_code, None).map(|()| committed)
     };
-    if answer.groups.is_empty() {
-        let offsets = answer.topics.into_iter().flat_map(|topic| {
+    if response.groups.is_empty() {
+        let offsets = response.topics.into_iter().flat_map(|topic| {
             in_topic(&topic.name, topic.partitions, |p| {
                 let offset = committed(p.error_code, p.committed_offset, p.committed_leader_epoch);
                 (p.partition_index, offset)
@@ -245,7 +245,7 @@ pub(crate) fn fetched_offsets(
         let group = groups.first().cloned().unwrap_or_default();
         return Ok(vec![(group, offsets.collect())]);
     }
-    let groups = answer.groups.into_iter().map(|group| {
+    let groups = response.groups.into_iter().map(|group| {
         check(group.error_code, None)?;
         let offsets = group.topics.into_iter().flat_map(|topic| {
             in_topic(&topic.name, topic.partitions, |p| {

@@ -52,9 +52,9 @@ impl Client {
     /// Returns the positions of a share group in all its partitions.
     pub async fn share_offsets(&self, group: &str) -> Result<PartitionResults<ShareOffset>, ClientError> {
         self.retry(|| async {
-            let answer = self.group_coordinator(group, &DescribeOffsets { group }).await?;
+            let response = self.group_coordinator(group, &DescribeOffsets { group }).await?;
             let mut offsets = BTreeMap::new();
-            for group in answer.groups {
+            for group in response.groups {
                 check(group.error_code, group.error_message.map(text).as_ref())?;
                 for topic in group.topics {
                     offsets.extend(in_topic(&topic.topic_name, topic.partitions, |partition| {
@@ -94,9 +94,9 @@ impl Client {
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.collect());
         self.retry(|| async {
-            let answer = self.group_coordinator(group, &request).await?;
-            check(answer.error_code, answer.error_message.as_ref())?;
-            for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+            let response = self.group_coordinator(group, &request).await?;
+            check(response.error_code, response.error_message.as_ref())?;
+            for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
                 check(partition.error_code, partition.error_message.as_ref())?;
             }
             Ok(())
@@ -117,9 +117,9 @@ impl Client {
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.iter().map(topic).collect());
         self.retry(|| async {
-            let answer = self.group_coordinator(group, &request).await?;
-            check(answer.error_code, answer.error_message.as_ref())?;
-            let results = answer.responses.into_iter().map(|topic| {
+            let response = self.group_coordinator(group, &request).await?;
+            check(response.error_code, response.error_message.as_ref())?;
+            let results = response.responses.into_iter().map(|topic| {
                 let result = check(topic.error_code, topic.error_message.as_ref());
                 (topic.topic_name.to_string(), result)
             });
@@ -168,7 +168,7 @@ struct DescribeOffsets<'a> {
 impl PeerRequest for DescribeOffsets<'_> {
     const KEY: i16 = <DescribeShareGroupOffsetsRequest as PeerRequest>::KEY;
     const VERSION_MAX: i16 = 1;
-    type Answer = DescribeShareGroupOffsetsResponse;
+    type Response = DescribeShareGroupOffsetsResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let group = DescribeShareGroupOffsetsRequestGroup::default()

@@ -64,9 +64,9 @@ impl Client {
         self.retry(|| async {
             let coordinator = self.coordinator(CoordinatorKind::Group, id).await?;
             let coordinator = self.node(coordinator).await?;
-            let mut answer = self.broker(coordinator.id, &request).await?;
+            let mut response = self.broker(coordinator.id, &request).await?;
             let missing = || ApiError::new(ErrorCode::GroupIdNotFound, None);
-            let description = answer.groups.pop().ok_or_else(missing)?;
+            let description = response.groups.pop().ok_or_else(missing)?;
             let message = description.error_message.clone().map(text);
             check(description.error_code, message.as_ref())?;
             Ok(StreamsGroup {

@@ -35,12 +35,12 @@ impl Client {
             .with_election_type(election as i8)
             .with_topic_partitions(topics)
             .with_timeout_ms(self.request_timeout_ms());
-        let answer = self.retry(|| async {
-            let answer = self.controller(&request).await?;
-            check(answer.error_code, None)?;
-            Ok(answer)
+        let response = self.retry(|| async {
+            let response = self.controller(&request).await?;
+            check(response.error_code, None)?;
+            Ok(response)
         });
-        let topics = answer.await?.replica_election_results.into_iter();
+        let topics = response.await?.replica_election_results.into_iter();
         let results = topics.flat_map(|topic| {
             in_topic(&topic.topic, topic.partition_result, |result| {
                 let outcome = check(result.error_code, result.error_message.as_ref());

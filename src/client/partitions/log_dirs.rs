@@ -25,9 +25,9 @@ impl Client {
     /// Returns the log directories of a broker with all replicas. A directory that failed has an error code.
     pub async fn log_dirs(&self, broker: i32) -> Result<Vec<DescribeLogDirsResult>, ClientError> {
         self.retry(|| async {
-            let answer = self.broker(broker, &AllLogDirs).await?;
-            check(answer.error_code, None)?;
-            Ok(answer.results)
+            let response = self.broker(broker, &AllLogDirs).await?;
+            check(response.error_code, None)?;
+            Ok(response.results)
         })
         .await
     }
@@ -81,8 +81,8 @@ impl Client {
                     .with_topics(topics.collect())
             });
             let request = AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect());
-            let answer = self.retry(|| self.broker(broker, &request)).await?;
-            for topic in answer.results {
+            let response = self.retry(|| self.broker(broker, &request)).await?;
+            for topic in response.results {
                 for result in topic.partitions {
                     let partition = TopicPartition::new(&**topic.topic_name, result.partition_index);
                     results.insert(Replica { broker, partition }, check(result.error_code, None));
@@ -99,7 +99,7 @@ struct AllLogDirs;
 impl PeerRequest for AllLogDirs {
     const KEY: i16 = <DescribeLogDirsRequest as PeerRequest>::KEY;
     const VERSION_MAX: i16 = 5;
-    type Answer = DescribeLogDirsResponse;
+    type Response = DescribeLogDirsResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         DescribeLogDirsRequest::default()

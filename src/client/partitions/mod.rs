@@ -84,7 +84,7 @@ impl Client {
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
         request: impl Fn(&[TopicPartition]) -> R,
-        results: impl Fn(R::Answer) -> Vec<(TopicPartition, (i16, T))>,
+        results: impl Fn(R::Response) -> Vec<(TopicPartition, (i16, T))>,
     ) -> PartitionResults<T> {
         let mut pending: BTreeSet<TopicPartition> = partitions.into_iter().collect();
         let mut done = PartitionResults::new();
@@ -128,12 +128,12 @@ impl Client {
         &self,
         partitions: &BTreeSet<TopicPartition>,
         request: &impl Fn(&[TopicPartition]) -> R,
-        results: &impl Fn(R::Answer) -> Vec<(TopicPartition, (i16, T))>,
+        results: &impl Fn(R::Response) -> Vec<(TopicPartition, (i16, T))>,
     ) -> Result<Vec<(TopicPartition, Result<T, ApiError>)>, ClientError> {
         let (leaders, without_leader) = self.leaders(partitions).await?;
-        let answers = join_all(leaders.into_iter().map(|(leader, partitions)| async move {
+        let responses = join_all(leaders.into_iter().map(|(leader, partitions)| async move {
             match self.broker(leader, &request(&partitions)).await {
-                Ok(answer) => results(answer)
+                Ok(response) => results(response)
                     .into_iter()
                     .map(|(partition, (code, value))| (partition, check_leader(code).map(|()| value)))
                     .collect::<Vec<_>>(),
@@ -146,7 +146,7 @@ impl Client {
                 }
             }
         }));
-        let mut all: Vec<_> = answers.await.into_iter().flatten().collect();
+        let mut all: Vec<_> = responses.await.into_iter().flatten().collect();
         let failed = without_leader
             .into_iter()
             .map(|(partition, error)| (partition, Err(error)));

@@ -208,8 +208,8 @@ impl Client {
                 .with_topics(topics.collect())
                 .with_timeout_ms(self.request_timeout_ms())
         };
-        let results = |answer: DeleteRecordsResponse| {
-            let topics = answer.topics.into_iter().flat_map(|topic| {
+        let results = |response: DeleteRecordsResponse| {
+            let topics = response.topics.into_iter().flat_map(|topic| {
                 in_topic(&topic.name, topic.partitions, |result| {
                     (result.partition_index, (result.error_code, result.low_watermark))
                 })
@@ -221,8 +221,8 @@ impl Client {
     }
 }
 
-fn found_offsets(answer: ListOffsetsResponse) -> Vec<(TopicPartition, (i16, FoundOffset))> {
-    let topics = answer.topics.into_iter().flat_map(|topic| {
+fn found_offsets(response: ListOffsetsResponse) -> Vec<(TopicPartition, (i16, FoundOffset))> {
+    let topics = response.topics.into_iter().flat_map(|topic| {
         in_topic(&topic.name, topic.partitions, |result| {
             let found = FoundOffset {
                 offset: Some(result.offset).filter(|offset| *offset >= 0),

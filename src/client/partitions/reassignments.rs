@@ -28,12 +28,12 @@ impl Client {
         let request = ListPartitionReassignmentsRequest::default()
             .with_topics(None)
             .with_timeout_ms(self.request_timeout_ms());
-        let answer = self.retry(|| async {
-            let answer = self.controller(&request).await?;
-            check(answer.error_code, answer.error_message.as_ref())?;
-            Ok(answer)
+        let response = self.retry(|| async {
+            let response = self.controller(&request).await?;
+            check(response.error_code, response.error_message.as_ref())?;
+            Ok(response)
         });
-        let reassignments = answer.await?.topics.into_iter().flat_map(|topic| {
+        let reassignments = response.await?.topics.into_iter().flat_map(|topic| {
             in_topic(&topic.name, topic.partitions, |partition| {
                 let reassignment = Reassignment {
                     replicas: ids(partition.replicas),
@@ -71,12 +71,12 @@ impl Client {
             version: i16::from(!allow_replication_factor_change),
             request,
         };
-        let answer = self.retry(|| async {
-            let answer = self.controller(&request).await?;
-            check(answer.error_code, answer.error_message.as_ref())?;
-            Ok(answer)
+        let response = self.retry(|| async {
+            let response = self.controller(&request).await?;
+            check(response.error_code, response.error_message.as_ref())?;
+            Ok(response)
         });
-        let results = answer.await?.responses.into_iter().flat_map(|topic| {
+        let results = response.await?.responses.into_iter().flat_map(|topic| {
             in_topic(&topic.name, topic.partitions, |result| {
                 let outcome = check(result.error_code, result.error_message.as_ref());
                 (result.partition_index, outcome)

@@ -55,11 +55,11 @@ impl Client {
             max_wait_ms: millis(limits.max_wait),
         };
         let time_limit = self.settings().request_timeout + limits.max_wait;
-        let answer = self.broker_within(broker, &request, time_limit).await?;
-        check(answer.error_code, None)?;
+        let response = self.broker_within(broker, &request, time_limit).await?;
+        check(response.error_code, None)?;
         let name = |id: Uuid| topic_ids.iter().find(|(_, known)| **known == id);
         let mut records = BTreeMap::new();
-        for topic in answer.responses {
+        for topic in response.responses {
             let name = match name(topic.topic_id) {
                 Some((name, _)) if !topic.topic_id.is_nil() => name.clone(),
                 _ => topic.topic.to_string(),
@@ -85,7 +85,7 @@ struct ReplicaFetch<'a> {
 impl PeerRequest for ReplicaFetch<'_> {
     const KEY: i16 = <FetchRequest as PeerRequest>::KEY;
     const VERSION_MAX: i16 = <FetchRequest as PeerRequest>::VERSION_MAX;
-    type Answer = FetchResponse;
+    type Response = FetchResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let topics = self.topics.iter().map(|(name, partitions)| {

@@ -42,7 +42,7 @@ pub(super) struct Submitted {
     records: Bytes,
     /// Start of the request timeout.
     since: Instant,
-    reply_to: oneshot::Sender<Result<i64, ClientError>>,
+    response_sender: oneshot::Sender<Result<i64, ClientError>>,
 }
 
 impl Submitted {
@@ -61,7 +61,7 @@ impl Response {
     /// Waits for the base offset of the batch.
     pub async fn offset(self) -> Result<i64, ClientError> {
         match self {
-            Self::Pending(reply) => reply.await.unwrap_or_else(|_| {
+            Self::Pending(receiver) => receiver.await.unwrap_or_else(|_| {
                 let why = "the response does not contain the partition";
                 Err(ApiError::new(ErrorCode::UnknownServerError, Some(why)).into())
             }),
@@ -79,7 +79,7 @@ impl<T> Core<T> {
         partition: TopicPartition,
         records: Bytes,
     ) -> Response {
-        let (reply_to, reply) = oneshot::channel();
+        let (response_sender, receiver) = oneshot::channel();
         let mut senders = self.senders.lock();
         let channel = senders.entry(broker).or_insert_with(|| {
             let is_explicit = self.is_transactional() && !self.transactions.is_implicit();
@@ -101,9 +101,9 @@ impl<T> Core<T> {
             partition,
             records,
             since: Instant::now(),
-            reply_to,
+            response_sender,
         });
-        Response::Pending(reply)
+        Response::Pending(receiver)
     }
 }
 
@@ -150,10 +150,10 @@ impl Sender {
             peer.call_up_to(self.version_max, &request, limit).await.map(Some)
         };
         match result.map_err(ClientError::from) {
-            Ok(Some(response)) => reply(&peer, batches, &response),
+            Ok(Some(response)) => complete_batches(&peer, batches, &response),
             Ok(None) => {
                 for batch in batches {
-                    let _ = batch.reply_to.send(Ok(-1));
+                    let _ = batch.response_sender.send(Ok(-1));
                 }
             }
             Err(error) => fail(batches, error),
@@ -197,7 +197,7 @@ fn next_request(queue: &mut Vec<Submitted>, bytes_max: usize) -> Vec<Submitted> 
     taken.collect()
 }
 
-fn reply(peer: &Peer, batches: Vec<Submitted>, response: &ProduceResponse) {
+fn complete_batches(peer: &Peer, batches: Vec<Submitted>, response: &ProduceResponse) {
     let mut results: HashMap<(&str, i32), &PartitionProduceResponse> = HashMap::new();
     for topic in &response.responses {
         for partition in &topic.partition_responses {
@@ -212,7 +212,7 @@ fn reply(peer: &Peer, batches: Vec<Submitted>, response: &ProduceResponse) {
     for batch in batches {
         let result = results.get(&(&*batch.partition.topic, batch.partition.partition));
         if let Some(result) = result.copied().map(base_offset) {
-            let _ = batch.reply_to.send(result);
+            let _ = batch.response_sender.send(result);
         }
     }
 }
@@ -233,10 +233,10 @@ fn fail(batches: Vec<Submitted>, error: ClientError) {
     let mut batches = batches.into_iter();
     let first = batches.next();
     for batch in batches {
-        let _ = batch.reply_to.send(Err(copy(&error)));
+        let _ = batch.response_sender.send(Err(copy(&error)));
     }
     if let Some(first) = first {
-        let _ = first.reply_to.send(Err(error));
+        let _ = first.response_sender.send(Err(error));
     }
 }
 
@@ -267,7 +267,7 @@ struct Produce {
 impl PeerRequest for Produce {
     const KEY: i16 = <ProduceRequest as PeerRequest>::KEY;
     const VERSION_MAX: i16 = VERSION_MAX;
-    type Answer = ProduceResponse;
+    type Response = ProduceResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         frame.reserve(self.size_bytes);

@@ -169,10 +169,12 @@ impl<T> Core<T> {
             .with_transaction_timeout_ms(self.settings.transaction_timeout_ms)
             .with_producer_id(ProducerId(current.id))
             .with_producer_epoch(current.epoch);
-        let answer = self.call(i16::MAX, &request, |answer| answer.error_code).await?;
+        let response = self
+            .call(i16::MAX, &request, |response| response.error_code)
+            .await?;
         Ok(ProducerIdentity {
-            id: answer.producer_id.0,
-            epoch: answer.producer_epoch,
+            id: response.producer_id.0,
+            epoch: response.producer_epoch,
         })
     }
 
@@ -224,13 +226,13 @@ impl<T> Core<T> {
                 .with_committed(is_commit);
             let is_implicit = self.transactions.is_implicit();
             let version_max = if is_implicit { 5 } else { 4 };
-            let answer = self
-                .call(version_max, &request, |answer| answer.error_code)
+            let response = self
+                .call(version_max, &request, |response| response.error_code)
                 .await?;
-            if is_implicit && answer.producer_id.0 >= 0 {
+            if is_implicit && response.producer_id.0 >= 0 {
                 next = ProducerIdentity {
-                    id: answer.producer_id.0,
-                    epoch: answer.producer_epoch,
+                    id: response.producer_id.0,
+                    epoch: response.producer_epoch,
                 };
             } else if !is_commit {
                 // Batches of the aborted transaction that are still in flight are rejected because of their epoch.
@@ -254,8 +256,8 @@ impl<T> Core<T> {
             .with_v3_and_below_producer_id(ProducerId(producer.id))
             .with_v3_and_below_producer_epoch(producer.epoch)
             .with_v3_and_below_topics(vec![topic]);
-        let error_code = |answer: &AddPartitionsToTxnResponse| {
-            let topics = answer.results_by_topic_v3_and_below.iter();
+        let error_code = |response: &AddPartitionsToTxnResponse| {
+            let topics = response.results_by_topic_v3_and_below.iter();
             let partitions = topics.flat_map(|topic| &topic.results_by_partition);
             let mut codes = partitions.map(|partition| partition.partition_error_code);
             codes.find(|code| *code != 0).unwrap_or(0)
@@ -276,23 +278,23 @@ impl<T> Core<T> {
         &self,
         version_max: i16,
         request: &R,
-        error_code: impl Fn(&R::Answer) -> i16,
-    ) -> Result<R::Answer, ClientError> {
+        error_code: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, ClientError> {
         let settings = self.client.settings();
         let attempt = || async {
-            let answer = match &self.settings.transactional_id {
+            let response = match &self.settings.transactional_id {
                 Some(id) => {
                     let coordinator = self.client.coordinator(CoordinatorKind::Transaction, id).await?;
                     let peer = self.client.broker_peer(coordinator).await?;
-                    let answer = peer
+                    let response = peer
                         .call_up_to(version_max, request, settings.request_timeout)
                         .await;
-                    answer.map_err(|error| self.client.node_failed(error))?
+                    response.map_err(|error| self.client.node_failed(error))?
                 }
                 None => self.client.any(request).await?,
             };
-            check(error_code(&answer), None)?;
-            Ok(answer)
+            check(error_code(&response), None)?;
+            Ok(response)
         };
         self.client.retry(attempt).await
     }

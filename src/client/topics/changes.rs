@@ -68,8 +68,8 @@ impl Client {
             .with_topics(vec![created])
             .with_validate_only(validate_only)
             .with_timeout_ms(self.request_timeout_ms());
-        let results = self.change_topics(&request, |answer| {
-            let results = answer.topics.into_iter().map(|result| {
+        let results = self.change_topics(&request, |response| {
+            let results = response.topics.into_iter().map(|result| {
                 let outcome = check(result.error_code, result.error_message.as_ref());
                 (result.name.to_string(), outcome)
             });
@@ -105,8 +105,8 @@ impl Client {
             .with_topics(changes.collect())
             .with_validate_only(validate_only)
             .with_timeout_ms(self.request_timeout_ms());
-        let results = self.change_topics(&request, |answer| {
-            let results = answer.results.into_iter().map(|result| {
+        let results = self.change_topics(&request, |response| {
+            let results = response.results.into_iter().map(|result| {
                 let outcome = check(result.error_code, result.error_message.as_ref());
                 (result.name.to_string(), outcome)
             });
@@ -128,8 +128,8 @@ impl Client {
         let request = DeleteTopicsRequest::default()
             .with_topics(names.iter().map(topic).collect())
             .with_timeout_ms(self.request_timeout_ms());
-        let results = self.change_topics(&request, |answer| {
-            let results = answer.responses.into_iter().map(|result| {
+        let results = self.change_topics(&request, |response| {
+            let results = response.responses.into_iter().map(|result| {
                 let outcome = check(result.error_code, result.error_message.as_ref());
                 let name = result.name.map(|name| name.to_string());
                 (name.unwrap_or_default(), outcome)
@@ -161,7 +161,7 @@ impl Client {
     async fn change_topics<R: PeerRequest>(
         &self,
         request: &R,
-        results: impl Fn(R::Answer) -> TopicResults<()>,
+        results: impl Fn(R::Response) -> TopicResults<()>,
     ) -> Result<TopicResults<()>, ClientError> {
         self.retry(|| async {
             let results = results(self.controller(request).await?);

@@ -128,13 +128,13 @@ impl Client {
             .with_topics(names.iter().map(name).collect())
             .with_response_partition_limit(partitions_max);
         loop {
-            let answer = match self.any(&request).await {
+            let response = match self.any(&request).await {
                 Err(ClientError::Peer(PeerError::UnsupportedVersion { .. })) => {
                     return self.topics(names).await;
                 }
-                answer => answer?,
+                response => response?,
             };
-            for topic in answer.topics {
+            for topic in response.topics {
                 match (topics.last_mut(), described_topic(topic)) {
                     // The partitions of a topic can continue in the next response.
                     (Some((last, Ok(known))), (name, Ok(more))) if *last == name => {
@@ -143,7 +143,7 @@ impl Client {
                     (_, topic) => topics.push(topic),
                 }
             }
-            let Some(next) = answer.next_cursor else {
+            let Some(next) = response.next_cursor else {
                 return Ok(topics);
             };
             let cursor = Cursor::default().with_topic_name(next.topic_name);
@@ -160,9 +160,9 @@ impl Client {
         let request = MetadataRequest::default()
             .with_topics(names.map(|names| names.iter().map(topic).collect()))
             .with_allow_auto_topic_creation(create);
-        let answer = self.any(&request).await?;
-        check(answer.error_code, None)?;
-        Ok(answer.topics.into_iter().map(self::topic).collect())
+        let response = self.any(&request).await?;
+        check(response.error_code, None)?;
+        Ok(response.topics.into_iter().map(self::topic).collect())
     }
 }
 

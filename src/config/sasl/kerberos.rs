@@ -16,7 +16,7 @@ const GSSAPI: Option<SaslMechanism> = Some(SaslMechanism::Gssapi);
 const SERVICE_NAME: Key<Option<String>> = keys::SASL_KERBEROS_SERVICE_NAME;
 const RULES: Key<Vec<String>> = keys::SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES;
 const CLOCK_SKEW_S: i64 = 300;
-const CENTER_PORT: u16 = 88;
+const KDC_PORT: u16 = 88;
 
 /// Service principal, keytab and name mapping of a GSSAPI listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct KerberosClientSettings {
     /// Service name: the first part of the other nodes' principals, before the host.
     pub service: String,
     /// KDCs of the realm.
-    pub centers: Vec<Address>,
+    pub kdcs: Vec<Address>,
 }
 
 /// Returns the settings for logging in to other nodes through a listener.
@@ -58,10 +58,10 @@ pub(crate) fn client_settings(
         ..
     } = reader.try_kerberos(options.as_ref())?;
     let realm = principal.rsplit_once('@').map_or("", |(_, realm)| realm);
-    let centers = Krb5Conf::of(&reader).centers;
-    let centers = centers.into_iter().filter(|(of, _)| of == realm);
-    let centers: Vec<Address> = centers.map(|(_, center)| center).collect();
-    if centers.is_empty() {
+    let kdcs = Krb5Conf::of(&reader).kdcs;
+    let kdcs = kdcs.into_iter().filter(|(of, _)| of == realm);
+    let kdcs: Vec<Address> = kdcs.map(|(_, kdc)| kdc).collect();
+    if kdcs.is_empty() {
         let why = format!(
             "GSSAPI connections to other nodes (listener {}) require a krb5.conf with a kdc of {realm}, in /etc or named by -Djava.security.krb5.conf in KAFKA_OPTS",
             listener.name
@@ -72,7 +72,7 @@ pub(crate) fn client_settings(
         keytab,
         principal,
         service,
-        centers,
+        kdcs,
     })
 }
 
@@ -157,7 +157,7 @@ struct Krb5Conf {
     default_realm: Option<String>,
     clock_skew_s: Option<i64>,
     /// Realm and address of each KDC.
-    centers: Vec<(String, Address)>,
+    kdcs: Vec<(String, Address)>,
 }
 
 impl Krb5Conf {
@@ -192,8 +192,8 @@ impl Krb5Conf {
                 ("libdefaults", "clockskew") => settings.clock_skew_s = value.parse().ok(),
                 ("realms", _) if value.starts_with('{') => realm = key,
                 ("realms", "kdc") => settings
-                    .centers
-                    .extend(center(value).map(|center| (realm.to_owned(), center))),
+                    .kdcs
+                    .extend(kdc(value).map(|kdc| (realm.to_owned(), kdc))),
                 _ => {}
             }
         }
@@ -202,11 +202,11 @@ impl Krb5Conf {
 }
 
 /// Parses a host with an optional port. IPv6 addresses are in brackets.
-fn center(text: &str) -> Option<Address> {
+fn kdc(text: &str) -> Option<Address> {
     let is_port = |port: &str| !port.contains([']', ':']);
     let (host, port) = match text.rsplit_once(':').filter(|(_, port)| is_port(port)) {
         Some((host, port)) => (host, port.parse().ok()?),
-        None => (text, CENTER_PORT),
+        None => (text, KDC_PORT),
     };
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     Some(Address { host, port })
@@ -304,10 +304,10 @@ mod tests {
     }
 
     #[test]
-    fn a_realm_has_its_centers() {
+    fn a_realm_has_its_kdcs() {
         let text = "[libdefaults]\n default_realm = A\n clockskew=10\n[realms]\n A = {\n  kdc = one\n  kdc = two:750\n  admin_server = x\n }\n \
                     B = {\n kdc = [::1]:88\n }\n[logging]\n kdc = FILE:/log\n";
-        let center = |realm: &str, host: &str, port| {
+        let kdc = |realm: &str, host: &str, port| {
             (
                 realm.to_owned(),
                 Address {
@@ -319,11 +319,7 @@ mod tests {
         let expected = Krb5Conf {
             default_realm: Some("A".to_owned()),
             clock_skew_s: Some(10),
-            centers: vec![
-                center("A", "one", 88),
-                center("A", "two", 750),
-                center("B", "::1", 88),
-            ],
+            kdcs: vec![kdc("A", "one", 88), kdc("A", "two", 750), kdc("B", "::1", 88)],
         };
         assert_eq!(Krb5Conf::parse(text), expected);
     }

@@ -19,7 +19,7 @@ const HEX_BYTES_MAX: usize = 512;
 /// Reads records from the log. Blocks on disk I/O.
 pub fn get(ctx: &Ctx, topic: &str, query: &Query) -> Result<Value, Problem> {
     let browse = parse(topic, query)?;
-    Ok(answer(&browse, &browse.run(ctx)?))
+    Ok(response(&browse, &browse.run(ctx)?))
 }
 
 fn parse(topic: &str, query: &Query) -> Result<SearchRequest, Problem> {
@@ -53,7 +53,7 @@ fn parse(topic: &str, query: &Query) -> Result<SearchRequest, Problem> {
 }
 
 /// The newest records come first, unless the request continues from an offset.
-fn answer(browse: &SearchRequest, browsed: &SearchResult) -> Value {
+fn response(browse: &SearchRequest, browsed: &SearchResult) -> Value {
     let mut records: Vec<Value> = browsed.records.iter().map(record).collect();
     if matches!(browse.from, Position::Newest(_)) {
         records.reverse();

@@ -255,12 +255,12 @@ impl GroupTransition<'_> {
             ErrorCode::None => (self.group.protocol_type.clone(), self.group.protocol.clone()),
             _ => (None, None),
         };
-        let mut answered = Vec::new();
+        let mut responded = Vec::new();
         for member in self.group.members_mut() {
             let Some(token) = member.awaiting_sync.take() else {
                 continue;
             };
-            answered.push(member.id.clone());
+            responded.push(member.id.clone());
             let synced = Synced {
                 error,
                 protocol_type: protocol_type.clone(),
@@ -270,7 +270,7 @@ impl GroupTransition<'_> {
             self.out.responses.push((token, Response::Synced(synced)));
         }
         // No heartbeats were expected while the requests were pending. The session timeouts start now.
-        for id in answered {
+        for id in responded {
             self.reset_session(&id);
         }
     }

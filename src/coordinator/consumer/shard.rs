@@ -114,7 +114,7 @@ impl GroupShard {
         }
         let mut step = GroupOutcome::records(records);
         if let Some(group) = new_group.filter(|_| is_upgrade) {
-            step.dismissed = self.upgraded(&group, &member.id, now);
+            step.rejections = self.upgraded(&group, &member.id, now);
         }
         Ok((step, response))
     }

@@ -25,7 +25,7 @@ pub(crate) struct GroupOutcome {
     /// The response, sent after the records are written.
     pub response: Option<(Token, Response)>,
     /// Responses to pending requests that can no longer complete.
-    pub dismissed: Vec<(Token, Response)>,
+    pub rejections: Vec<(Token, Response)>,
     /// The classic group that replaces this group.
     pub becomes: Option<Downgraded>,
     /// Command to execute after the records are written.
@@ -52,7 +52,7 @@ pub struct PendingWrite {
 impl GroupShard {
     pub(crate) fn write_outcome(&mut self, id: Arc<str>, step: GroupOutcome) -> Outcome<Self> {
         let mut outcome = Outcome {
-            responses: step.dismissed,
+            responses: step.rejections,
             ..Outcome::default()
         };
         if step.records.is_empty() {

@@ -102,7 +102,7 @@ impl Client {
         // Clients that wait for other members to join send no heartbeats.
         let waits = self
             .pending_request
-            .is_some_and(|token| !coordinator.has_answer(token));
+            .is_some_and(|token| !coordinator.has_response(token));
         // An unprocessed response is considered as old as its request.
         let response_ms = match self.pending_request {
             Some(_) => self.request_ms,

@@ -91,7 +91,7 @@ impl Coordinator {
         self.responses.remove(&token)
     }
 
-    pub fn has_answer(&self, token: Token) -> bool {
+    pub fn has_response(&self, token: Token) -> bool {
         self.responses.contains_key(&token)
     }
 

@@ -245,9 +245,9 @@ impl TransactionShard {
         } else if entry.current.producer_epoch < 0 {
             // The first record of the transactional id could not be written, so no producer uses the id and it can be
             // removed.
-            let dismissed = self.reject_waiting(&id);
+            let rejections = self.reject_waiting(&id);
             self.entries.remove(&id);
-            return dismissed;
+            return rejections;
         }
         if entry.current.state.is_prepared() {
             return match appended {

@@ -223,7 +223,7 @@ pub(super) fn join_group(group_id: &str, member_id: &str) -> JoinGroup {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_waits_until_its_record_is_committed() {
+async fn a_response_waits_until_its_record_is_committed() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
     log.set(|inner| inner.is_lagging = true);
@@ -398,10 +398,10 @@ async fn uncommitted_state_is_not_returned() {
     let shard = loaded(&log).await;
     assert!(is_committed(&shard.submit(commit("g", 1, "")).await));
     log.set(|inner| inner.is_lagging = true);
-    let unanswered = shard.submit(commit("g", 2, ""));
+    let in_flight = shard.submit(commit("g", 2, ""));
     tokio::time::sleep(Duration::from_millis(10)).await;
     assert_eq!(log.0.lock().end_offset, 2);
-    drop(unanswered);
+    drop(in_flight);
     shard.close();
 
     let shard = open(&log);

@@ -25,7 +25,7 @@ use ottla_base::log_limit::LogLimit;
 use ottla_base::{Clock, ErrorCode};
 use ottla_config::AuthorizerSettings;
 use ottla_kraft::ControllerLink;
-use ottla_kraft::controller_client::ANSWER_WAIT_MAX;
+use ottla_kraft::controller_client::RESPONSE_WAIT_MAX;
 use ottla_metadata::Image;
 use ottla_metadata::controller::unlimited;
 use ottla_peers::PeerError;
@@ -214,7 +214,7 @@ impl DeadLetterWriter {
             // The shorter limit for the requests of clients would use up the attempts during an outage of the controllers.
             let created = controllers
                 .requests()
-                .create_topics(&topics, None, ANSWER_WAIT_MAX);
+                .create_topics(&topics, None, RESPONSE_WAIT_MAX);
             created.await.map_err(WriteError::Create)?
         } else {
             let created = self.controller.create_topics(topics, None, unlimited);

@@ -137,17 +137,17 @@ mod tests {
             Arc::new(RequestBatcher::default()),
             Arc::new(Mutex::new(Vec::new())),
         );
-        let answered = sent.clone();
+        let responded = sent.clone();
         let send = move |operations: BatchedPartitions| {
-            let sent = answered.clone();
+            let sent = responded.clone();
             async move {
                 // Other operations arrive while this request is in flight.
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 let partitions: Vec<i32> = operations.iter().map(|(id, _)| id.partition).collect();
                 sent.lock().push(partitions);
                 // The response omits partition 4.
-                let answered = operations.into_iter().filter(|(id, _)| id.partition != 4);
-                answered.map(|(id, _)| (id, Response::Done)).collect()
+                let responded = operations.into_iter().filter(|(id, _)| id.partition != 4);
+                responded.map(|(id, _)| (id, Response::Done)).collect()
             }
         };
         let calls = partitions.iter().map(|index| {

@@ -25,7 +25,7 @@ pub struct ClusterMarkers {
 
 impl MarkerSender for ClusterMarkers {
     fn send(&self, image: Arc<Image>, markers: Markers) -> Sending {
-        if is_alone(&image) {
+        if is_single_broker(&image) {
             return self.local.send(image, markers);
         }
         let sent = by_leader(&image, &markers, self.others.node_id).into_iter();
@@ -76,7 +76,7 @@ impl ClusterMarkers {
     }
 }
 
-fn is_alone(image: &Image) -> bool {
+fn is_single_broker(image: &Image) -> bool {
     image.brokers.len() <= 1
 }
 
@@ -114,7 +114,7 @@ pub struct ClusterVerifier {
 impl TransactionVerifier for ClusterVerifier {
     fn verify(&self, request: VerifyTransaction) -> Verifying {
         let image = self.local.image.load_full();
-        if is_alone(&image) {
+        if is_single_broker(&image) {
             return self.local.verify(request);
         }
         let coordinator = self.local.broker_for(&request.transactional_id);

@@ -17,10 +17,10 @@ use tracing::warn;
 
 use super::clock_jumps::ClockJumps;
 use super::record_batches::cut;
-use super::{Command, Job, OpenError, Options, Reply, RespondAfter};
+use super::{Command, Job, OpenError, Options, RespondAfter, Responder};
 use crate::metadata_log::leading::LeaderLog;
 use crate::metadata_log::store::{MetadataLog, MetadataLogError, apply_control};
-use crate::metadata_publisher::thread::Replies;
+use crate::metadata_publisher::thread::PendingResponses;
 
 /// Maximum number of commands that share one fsync.
 const COMMANDS_PER_ROUND_MAX: usize = 256;
@@ -57,9 +57,9 @@ pub(super) struct Proposed {
     pub changes: Option<(Replay, Delta)>,
     pub size_bytes: u64,
     /// Responses to send as soon as the records are committed.
-    pub early_replies: Replies,
+    pub early_responses: PendingResponses,
     /// Responses to send after this node's subscribers have applied the change.
-    pub replies: Replies,
+    pub responses: PendingResponses,
 }
 
 /// Kind of records that have been written since the last fsync.
@@ -191,36 +191,36 @@ impl Active {
         first: Option<Command>,
         commands: &mut mpsc::Receiver<Command>,
     ) -> Result<Option<oneshot::Sender<()>>, MetadataLogError> {
-        let (mut replies, mut early_replies) = (Vec::new(), Vec::new());
+        let (mut responses, mut early_responses) = (Vec::new(), Vec::new());
         let mut stop = None;
         // Process queued heartbeats first, so that brokers whose heartbeats arrived while this thread was blocked are
         // not fenced.
         let mut next = first.or_else(|| commands.try_recv().ok());
         while let Some(command) = next {
             match command {
-                Command::Write(job, RespondAfter::Published) => replies.push(self.write(job)?),
-                Command::Write(job, RespondAfter::Committed) => early_replies.push(self.write(job)?),
+                Command::Write(job, RespondAfter::Published) => responses.push(self.write(job)?),
+                Command::Write(job, RespondAfter::Committed) => early_responses.push(self.write(job)?),
                 Command::Stop(sender) => {
                     stop = Some(sender);
                     break;
                 }
             }
-            next = match replies.len() + early_replies.len() {
+            next = match responses.len() + early_responses.len() {
                 COMMANDS_PER_ROUND_MAX.. => None,
                 _ => commands.try_recv().ok(),
             };
         }
         self.run_periodic_tasks()?;
         self.write_no_op_if_idle()?;
-        self.propose(early_replies, replies);
+        self.propose(early_responses, responses);
         Ok(stop)
     }
 
     /// Proposes all records written since the last call. Read-only operations also get their responses only after the
     /// commit, because they may have read uncommitted records.
-    pub(super) fn propose(&mut self, early_replies: Replies, replies: Replies) {
+    pub(super) fn propose(&mut self, early_responses: PendingResponses, responses: PendingResponses) {
         let size_bytes = std::mem::take(&mut self.appended_bytes);
-        if size_bytes == 0 && early_replies.is_empty() && replies.is_empty() {
+        if size_bytes == 0 && early_responses.is_empty() && responses.is_empty() {
             return;
         }
         let delta = self.replay.take_delta();
@@ -229,8 +229,8 @@ impl Active {
             end_offset: self.replay.image().offset + 1,
             changes,
             size_bytes,
-            early_replies,
-            replies,
+            early_responses,
+            responses,
         });
     }
 
@@ -279,9 +279,9 @@ impl Active {
 
     /// Runs one operation. Records that cannot be encoded or applied are never appended; then only the operation fails,
     /// not the log.
-    fn write(&mut self, job: Job) -> Result<(Reply, Result<(), ErrorCode>), MetadataLogError> {
+    fn write(&mut self, job: Job) -> Result<(Responder, Result<(), ErrorCode>), MetadataLogError> {
         let now_ms = self.read_clock();
-        let (records, reply) = job(&mut self.controller, self.replay.image(), now_ms);
+        let (records, respond) = job(&mut self.controller, self.replay.image(), now_ms);
         let mut trial = self.replay.image().clone();
         let mut ignored = ottla_metadata::Delta::default();
         let applied = records
@@ -289,16 +289,16 @@ impl Active {
             .try_for_each(|record| trial.apply(record, trial.offset + 1, &mut ignored));
         if let Err(error) = applied {
             warn!(%error, "controller operation failed: its records contradict the metadata image");
-            return Ok((reply, Err(ErrorCode::UnknownServerError)));
+            return Ok((respond, Err(ErrorCode::UnknownServerError)));
         }
         match cut(&records, self.replay.image().features.metadata_version()) {
             Ok(batches) => self.append_all(&batches, now_ms)?,
             Err(error) => {
                 warn!(%error, "controller operation failed: its records cannot be encoded");
-                return Ok((reply, Err(ErrorCode::InvalidRequest)));
+                return Ok((respond, Err(ErrorCode::InvalidRequest)));
             }
         }
-        Ok((reply, Ok(())))
+        Ok((respond, Ok(())))
     }
 
     /// Appends the records of a periodic task.

@@ -28,7 +28,7 @@ pub(super) enum Event {
     Change(VoterChange, oneshot::Sender<Result<(), Problem>>),
     /// Response of the prospective voter with its supported `kraft.version` levels.
     Levels(ReplicaKey, Levels),
-    Answered(Call, Response),
+    Response(Call, Response),
     /// A follower has confirmed, in this leader epoch, that it has all records before this offset; `None` if it has no
     /// log yet.
     Confirmed(i32, ReplicaKey, Option<i64>),
@@ -44,31 +44,33 @@ impl QuorumMember {
         // Responses are sent only after the new quorum state is durable. A failure to send is ignored, because the
         // requester may have disconnected.
         match event {
-            Event::Vote(request, reply_to) => {
+            Event::Vote(request, response_sender) => {
                 let (response, actions) = self.quorum.vote(now, &request);
                 info!(?request, granted = response.vote_granted, "answered vote request");
                 self.perform(actions)?;
-                let _ = reply_to.send(response);
+                let _ = response_sender.send(response);
             }
-            Event::Begin(claim, reply_to) => {
+            Event::Begin(claim, response_sender) => {
                 let (response, actions) = self.quorum.begin_quorum_epoch(now, &claim);
                 self.perform(actions)?;
-                let _ = reply_to.send(response);
+                let _ = response_sender.send(response);
             }
-            Event::End(claim, preferred, reply_to) => {
+            Event::End(claim, preferred, response_sender) => {
                 let (response, actions) = self.quorum.end_quorum_epoch(now, &claim, &preferred);
                 self.perform(actions)?;
-                let _ = reply_to.send(response);
+                let _ = response_sender.send(response);
             }
-            Event::Update(epoch, voter, reply_to) => {
+            Event::Update(epoch, voter, response_sender) => {
                 let response = self.update_voter(epoch, voter)?;
-                let _ = reply_to.send(response);
+                let _ = response_sender.send(response);
             }
-            Event::Change(wish, reply_to) => self.change_voters(wish, reply_to)?,
+            Event::Change(voter_change, response_sender) => {
+                self.change_voters(voter_change, response_sender)?
+            }
             Event::Levels(key, levels) => self.handle_levels(key, levels)?,
-            Event::Answered(call, response) => {
+            Event::Response(call, response) => {
                 self.calls_under_way = self.calls_under_way.saturating_sub(1);
-                let actions = self.quorum.answered(now, &call, response);
+                let actions = self.quorum.call_completed(now, &call, response);
                 self.perform(actions)?;
             }
             Event::Confirmed(epoch, replica, offset) if epoch == self.quorum.leader().0 => {

@@ -302,7 +302,7 @@ impl QuorumMember {
         let appended = self.metadata.log.append_fetched(records, epoch, now_ms);
         let is_as_before = self.metadata.log.log().log_end_offset() == before;
         match appended {
-            Err(error) if error.is_bad_answer() && is_as_before => {
+            Err(error) if error.is_bad_response() && is_as_before => {
                 self.following.switch_controller(&error);
                 return Ok(false);
             }
@@ -373,7 +373,7 @@ impl QuorumMember {
             }
         }
         let delta = match self.metadata.install(id) {
-            Err(error) if error.is_bad_answer() => {
+            Err(error) if error.is_bad_response() => {
                 self.following.switch_controller(&error);
                 return Ok(());
             }

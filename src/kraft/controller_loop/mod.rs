@@ -58,7 +58,7 @@ use super::metadata_log::leading::LeaderLog;
 use super::metadata_log::snapshot_file::SnapshotError;
 use super::metadata_log::store::{MetadataLog, MetadataLogError};
 use super::metadata_publisher::Publisher;
-use super::metadata_publisher::thread::Reply;
+use super::metadata_publisher::thread::Responder;
 
 /// Capacity of the command queue. Further callers wait until there is space.
 const QUEUED_MAX: usize = 1024;
@@ -100,7 +100,7 @@ pub enum OpenError {
 
 /// Runs on the controller thread. Returns the records, and the callback that receives the result when they are
 /// committed or have failed.
-type Job = Box<dyn FnOnce(&mut Controller, &Image, i64) -> (Vec<Record>, Reply) + Send>;
+type Job = Box<dyn FnOnce(&mut Controller, &Image, i64) -> (Vec<Record>, Responder) + Send>;
 
 enum Command {
     Write(Job, RespondAfter),
@@ -171,11 +171,11 @@ impl ControllerHandle {
         let (sender, receiver) = oneshot::channel();
         let job: Job = Box::new(move |controller, image, now_ms| {
             let Outcome { records, response } = operation(controller, image, now_ms);
-            let reply = move |result: Result<(), ErrorCode>| {
+            let respond = move |result: Result<(), ErrorCode>| {
                 // The caller may have stopped waiting; the records stay committed.
                 let _ = sender.send(result.map(|()| response));
             };
-            (records, Box::new(reply))
+            (records, Box::new(respond))
         });
         let sent = self.commands.send(Command::Write(job, when)).await;
         sent.map_err(|_| ErrorCode::NotController)?;
@@ -235,7 +235,8 @@ impl ControllerHandle {
 
     /// Handles a Vote request of another voter.
     pub async fn vote(&self, request: VoteRequest) -> Result<PartitionResponse, ErrorCode> {
-        self.send_event(|reply_to| Event::Vote(request, reply_to)).await
+        self.send_event(|response_sender| Event::Vote(request, response_sender))
+            .await
     }
 
     /// Handles a BeginQuorumEpoch request: another voter has become leader.
@@ -243,7 +244,8 @@ impl ControllerHandle {
         &self,
         claim: LeaderAnnouncement,
     ) -> Result<PartitionResponse, ErrorCode> {
-        self.send_event(|reply_to| Event::Begin(claim, reply_to)).await
+        self.send_event(|response_sender| Event::Begin(claim, response_sender))
+            .await
     }
 
     /// Handles an EndQuorumEpoch request: the leader resigns and names its preferred successors.
@@ -252,13 +254,13 @@ impl ControllerHandle {
         claim: LeaderAnnouncement,
         preferred: Vec<ReplicaKey>,
     ) -> Result<PartitionResponse, ErrorCode> {
-        self.send_event(|reply_to| Event::End(claim, preferred, reply_to))
+        self.send_event(|response_sender| Event::End(claim, preferred, response_sender))
             .await
     }
 
     /// Handles an UpdateRaftVoter request, in which a voter sends its endpoints and versions to the leader of `epoch`.
     pub async fn update_voter(&self, epoch: i32, voter: Voter) -> Result<PartitionResponse, ErrorCode> {
-        self.send_event(|reply_to| Event::Update(epoch, voter, reply_to))
+        self.send_event(|response_sender| Event::Update(epoch, voter, response_sender))
             .await
     }
 
@@ -278,9 +280,11 @@ impl ControllerHandle {
         self.change_voters(VoterChange::Upgrade { validate_only }).await
     }
 
-    async fn change_voters(&self, wish: VoterChange) -> Result<(), Problem> {
+    async fn change_voters(&self, voter_change: VoterChange) -> Result<(), Problem> {
         let stopped = || Problem::new(ErrorCode::BrokerNotAvailable, "");
-        let changed = self.send_event(|reply_to| Event::Change(wish, reply_to)).await;
+        let changed = self
+            .send_event(|response_sender| Event::Change(voter_change, response_sender))
+            .await;
         changed.unwrap_or_else(|_| Err(stopped()))
     }
 

@@ -28,7 +28,7 @@ use crate::metadata_log::leading::Confirmations;
 use crate::metadata_log::quorum_state::QuorumState;
 use crate::metadata_log::store::{MetadataLog, MetadataLogError};
 use crate::metadata_publisher::Publisher;
-use crate::metadata_publisher::thread::{MetadataChange, Publishing, Replies};
+use crate::metadata_publisher::thread::{MetadataChange, PendingResponses, Publishing};
 
 /// Longest wait between checks of the deadlines.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -372,20 +372,22 @@ impl QuorumMember {
                 self.metadata.commit_applied(replay, done.size_bytes, now_ms);
                 (self.metadata.image(), delta)
             });
-            for (reply, result) in done.early_replies {
-                reply(result);
+            for (respond, result) in done.early_responses {
+                respond(result);
             }
-            self.publish(change, done.replies);
+            self.publish(change, done.responses);
         }
     }
 
-    pub(super) fn publish(&mut self, change: MetadataChange, replies: Replies) {
+    pub(super) fn publish(&mut self, change: MetadataChange, responses: PendingResponses) {
         match &mut self.publishing {
-            Some(publishing) if change.is_some() || !replies.is_empty() => {
-                publishing.publish(change, replies, self.options.clock.monotonic_ms());
+            Some(publishing) if change.is_some() || !responses.is_empty() => {
+                publishing.publish(change, responses, self.options.clock.monotonic_ms());
             }
             Some(_) => {}
-            None => replies.into_iter().for_each(|(reply, result)| reply(result)),
+            None => responses
+                .into_iter()
+                .for_each(|(respond, result)| respond(result)),
         }
     }
 
@@ -463,11 +465,11 @@ impl QuorumMember {
     fn write_snapshot_if_due(&mut self) {
         let now_ms = self.options.clock.now_ms();
         if let Some(publishing) = &mut self.publishing {
-            publishing.send_overdue_replies(self.options.clock.monotonic_ms());
+            publishing.send_overdue_responses(self.options.clock.monotonic_ms());
         }
         let log = self.metadata.log.clone();
-        let alone = self.active.as_ref().filter(|_| self.is_only_voter());
-        let served = alone.map(|active| active.served().clone());
+        let only_voter = self.active.as_ref().filter(|_| self.is_only_voter());
+        let served = only_voter.map(|active| active.served().clone());
         self.metadata.write_snapshot_if_due(now_ms, || {
             let end = log.sync()?;
             // Advance the high watermark before the snapshot is written: a follower that loads a snapshot treats all of

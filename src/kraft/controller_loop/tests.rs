@@ -161,7 +161,7 @@ impl Node {
         });
         let thread = controller.start(publisher, Handle::current()).unwrap();
         let identity = identity(1, directory_id, previous);
-        let lifecycle = BrokerLifecycle::register(ControllerLink::Here(handle.clone()), identity)
+        let lifecycle = BrokerLifecycle::register(ControllerLink::Local(handle.clone()), identity)
             .await
             .unwrap();
         unfence(&lifecycle).await;
@@ -323,7 +323,7 @@ async fn a_clock_that_is_set_neither_fences_brokers_nor_keeps_them() {
     let short = [("broker.session.timeout.ms", "4000")];
     let node = Node::start_on(dir.path(), &short, clock.clone(), |path| Disk::new(path)).await;
     let other = identity(2, Uuid::from_u128(7000), -1);
-    let other = BrokerLifecycle::register(ControllerLink::Here(node.handle.clone()), other).await;
+    let other = BrokerLifecycle::register(ControllerLink::Local(node.handle.clone()), other).await;
     let last_response = Instant::now();
     unfence(&other.unwrap()).await;
     let is_fenced = || node.image().brokers.get(&2).unwrap().fenced;
@@ -350,7 +350,7 @@ async fn a_clock_that_is_set_during_a_command_fences_no_broker() {
     let long = [("broker.session.timeout.ms", "3600000")];
     let node = Node::start_on(dir.path(), &long, clock.clone(), |path| Disk::new(path)).await;
     let other = identity(2, Uuid::from_u128(7000), -1);
-    let other = BrokerLifecycle::register(ControllerLink::Here(node.handle.clone()), other).await;
+    let other = BrokerLifecycle::register(ControllerLink::Local(node.handle.clone()), other).await;
     unfence(&other.unwrap()).await;
     let set_clock = node.handle.write(move |_, _, _| {
         clock.0.store(7_200_000, Ordering::SeqCst);

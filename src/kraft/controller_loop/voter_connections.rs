@@ -34,7 +34,7 @@ impl VoterConnections {
             // Should not happen: a controller does not start without connection settings if there are other voters.
             options
                 .runtime
-                .spawn(async move { events.send(Event::Answered(call, Response::Failed)).await });
+                .spawn(async move { events.send(Event::Response(call, Response::Failed)).await });
             return;
         };
         let me = Caller {
@@ -45,7 +45,7 @@ impl VoterConnections {
         options.runtime.spawn(critical("quorum request", async move {
             let response = peer.call_voter(&me, &call, limit).await;
             // If the controller has stopped, the result is not needed.
-            let _ = events.send(Event::Answered(call, response)).await;
+            let _ = events.send(Event::Response(call, response)).await;
         }));
     }
 

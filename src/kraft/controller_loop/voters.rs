@@ -35,12 +35,12 @@ pub(super) enum VoterChange {
 pub(super) struct Change {
     step: Step,
     until: Instant,
-    reply_to: oneshot::Sender<Result<(), Problem>>,
+    response_sender: oneshot::Sender<Result<(), Problem>>,
 }
 
 enum Step {
     /// Waiting for the new voter to return its supported versions.
-    Asking(Voter, bool),
+    AwaitingVersions(Voter, bool),
     /// The new voters have been written to the log at this offset.
     Written(i64),
 }
@@ -56,20 +56,23 @@ impl QuorumMember {
     /// Handles AddRaftVoter, RemoveRaftVoter and the upgrade of `kraft.version`.
     pub(super) fn change_voters(
         &mut self,
-        wish: VoterChange,
-        reply_to: oneshot::Sender<Result<(), Problem>>,
+        voter_change: VoterChange,
+        response_sender: oneshot::Sender<Result<(), Problem>>,
     ) -> Result<(), OpenError> {
-        let others = match wish {
+        let others = match voter_change {
             VoterChange::Add(voter, may_wait) => {
                 let result = self.request_voter_levels(&voter);
-                self.start_change(result.map(|()| Step::Asking(voter, may_wait)), reply_to);
+                self.start_change(
+                    result.map(|()| Step::AwaitingVersions(voter, may_wait)),
+                    response_sender,
+                );
                 return Ok(());
             }
             VoterChange::Remove(key) => self.quorum.remove_voter(key).map(|voters| (None, voters)),
             VoterChange::Upgrade { validate_only } => {
                 let voters = self.quorum.upgrade();
                 if validate_only {
-                    let _ = reply_to.send(voters.map(drop));
+                    let _ = response_sender.send(voters.map(drop));
                     return Ok(());
                 }
                 voters.map(|voters| (Some(VOTERS_IN_LOG), voters))
@@ -79,14 +82,14 @@ impl QuorumMember {
             Ok((kraft_version, voters)) => self.write_voters(kraft_version, voters)?,
             Err(problem) => Err(problem),
         };
-        self.start_change(written.map(Step::Written), reply_to);
+        self.start_change(written.map(Step::Written), response_sender);
         Ok(())
     }
 
     fn start_change(
         &mut self,
         first_step: Result<Step, Problem>,
-        reply_to: oneshot::Sender<Result<(), Problem>>,
+        response_sender: oneshot::Sender<Result<(), Problem>>,
     ) {
         match first_step {
             Ok(step) => {
@@ -94,23 +97,23 @@ impl QuorumMember {
                 self.change = Some(Change {
                     step,
                     until,
-                    reply_to,
+                    response_sender,
                 });
                 // If only one voter remains, the change is already committed.
                 self.complete_change();
             }
             // The caller may have stopped waiting.
-            Err(problem) => drop(reply_to.send(Err(problem))),
+            Err(problem) => drop(response_sender.send(Err(problem))),
         }
     }
 
     /// Handles the response of the prospective voter, or its failure.
     pub(super) fn handle_levels(&mut self, key: ReplicaKey, levels: Levels) -> Result<(), OpenError> {
-        let is_waiting = |change: &mut Change| matches!(&change.step, Step::Asking(voter, _) if ReplicaKey::of(voter) == key);
+        let is_waiting = |change: &mut Change| matches!(&change.step, Step::AwaitingVersions(voter, _) if ReplicaKey::of(voter) == key);
         let Some(mut change) = self.change.take_if(is_waiting) else {
             return Ok(());
         };
-        let Step::Asking(voter, may_wait) = change.step else {
+        let Step::AwaitingVersions(voter, may_wait) = change.step else {
             return Ok(());
         };
         let voters = levels.and_then(|kraft_versions| {
@@ -130,7 +133,7 @@ impl QuorumMember {
                 self.change = Some(change);
                 self.complete_change();
             }
-            done => drop(change.reply_to.send(done.map(drop))),
+            done => drop(change.response_sender.send(done.map(drop))),
         }
         Ok(())
     }
@@ -154,7 +157,7 @@ impl QuorumMember {
     pub(super) fn end_change(&mut self, result: Result<(), Problem>) {
         if let Some(change) = self.change.take() {
             // The caller may have stopped waiting.
-            let _ = change.reply_to.send(result);
+            let _ = change.response_sender.send(result);
         }
     }
 

@@ -279,7 +279,7 @@ mod tests {
         let part = other.snapshot_part(SNAPSHOT);
         fs::write(&part, &snapshot[..snapshot.len() - 1]).unwrap();
         let torn = other.install_snapshot(SNAPSHOT).err().unwrap();
-        assert!(torn.is_bad_answer(), "{torn}");
+        assert!(torn.is_bad_response(), "{torn}");
         fs::write(&part, &snapshot).unwrap();
         let installed = other.install_snapshot(SNAPSHOT).unwrap();
         assert_eq!(installed.replay.image(), loaded.replay.image());

@@ -177,7 +177,7 @@ impl LeaderLog {
     pub async fn fetch(self: &Arc<Self>, request: FollowerFetch) -> Result<BatchRange, ErrorCode> {
         self.check_epoch(request.leader_epoch)?;
         let mut marks = self.limits.subscribe();
-        let now = self.clone().look(request).await?;
+        let now = self.clone().find_on_blocking_pool(request).await?;
         if matches!(now.result, FetchResult::Records(_))
             && let Some(replica) = request.replica
         {
@@ -195,7 +195,7 @@ impl LeaderLog {
             .await
             .is_ok();
         if has_changed {
-            self.clone().look(request).await
+            self.clone().find_on_blocking_pool(request).await
         } else {
             self.check_epoch(request.leader_epoch).map(|()| now)
         }
@@ -239,10 +239,10 @@ impl LeaderLog {
         }
     }
 
-    async fn look(self: Arc<Self>, request: FollowerFetch) -> Result<BatchRange, ErrorCode> {
+    async fn find_on_blocking_pool(self: Arc<Self>, request: FollowerFetch) -> Result<BatchRange, ErrorCode> {
         let this = Arc::clone(&self);
-        let looked = spawn_blocking(move || self.find(&request)).await;
-        match looked {
+        let found = spawn_blocking(move || self.find(&request)).await;
+        match found {
             // If the leadership has ended meanwhile, the records that were read may have been written by another
             // leader.
             _ if this.limits.borrow().is_leaderless() => Err(ErrorCode::NotLeaderOrFollower),

@@ -89,7 +89,7 @@ pub enum MetadataLogError {
 impl MetadataLogError {
     /// Returns whether the fetched data was damaged in transit or on the sender. This log is unchanged, and the same
     /// data can be fetched again.
-    pub fn is_bad_answer(&self) -> bool {
+    pub fn is_bad_response(&self) -> bool {
         matches!(
             self,
             Self::Batch(_)

@@ -21,19 +21,19 @@ use parking_lot::Mutex;
 use super::Publisher;
 
 /// Maximum time that a response waits for the subscribers.
-const ANSWER_WAIT_MS: i64 = 5_000;
+const RESPONSE_WAIT_MS: i64 = 5_000;
 
 /// Sends the result of a change to its caller.
-pub(crate) type Reply = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
+pub(crate) type Responder = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
 
-pub(crate) type Replies = Vec<(Reply, Result<(), ErrorCode>)>;
+pub(crate) type PendingResponses = Vec<(Responder, Result<(), ErrorCode>)>;
 
 /// New metadata image and its changes; `None` if nothing has changed.
 pub(crate) type MetadataChange = Option<(Arc<Image>, Delta)>;
 
 /// Replies that wait until a change is published. They are sent either by the publish thread after the subscribers have
 /// applied the change, or by the controller if that takes too long, whichever takes them first.
-type Pending = Arc<Mutex<Replies>>;
+type Pending = Arc<Mutex<PendingResponses>>;
 
 pub(crate) struct Publishing {
     sender: mpsc::Sender<(MetadataChange, Pending)>,
@@ -56,12 +56,12 @@ impl Publishing {
     }
 
     /// Publishes a change to the subscribers, then sends the replies that wait for it.
-    pub(crate) fn publish(&mut self, change: MetadataChange, replies: Replies, now_ms: i64) {
-        let pending = Arc::new(Mutex::new(replies));
+    pub(crate) fn publish(&mut self, change: MetadataChange, responses: PendingResponses, now_ms: i64) {
+        let pending = Arc::new(Mutex::new(responses));
         self.waiting.push_back((now_ms, Arc::clone(&pending)));
         // Callers detect a failed thread with [`Self::has_died`].
         let _ = self.sender.send((change, pending));
-        self.send_overdue_replies(now_ms);
+        self.send_overdue_responses(now_ms);
     }
 
     /// Returns whether the thread has ended because a subscriber panicked. The node would then serve outdated metadata.
@@ -70,13 +70,13 @@ impl Publishing {
     }
 
     /// Sends the replies that have waited for the maximum time.
-    pub(crate) fn send_overdue_replies(&mut self, now_ms: i64) {
+    pub(crate) fn send_overdue_responses(&mut self, now_ms: i64) {
         while let Some((since_ms, pending)) = self.waiting.front() {
             let is_done = pending.lock().is_empty();
-            if !is_done && now_ms - since_ms < ANSWER_WAIT_MS {
+            if !is_done && now_ms - since_ms < RESPONSE_WAIT_MS {
                 return;
             }
-            answer(pending);
+            respond_to_all(pending);
             self.waiting.pop_front();
         }
     }
@@ -105,7 +105,7 @@ fn run(mut publisher: Publisher, changes: &mpsc::Receiver<(MetadataChange, Pendi
                     image = new_image;
                     publisher.publish(&image, &delta);
                 }
-                answer(&pending);
+                respond_to_all(&pending);
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
@@ -124,10 +124,10 @@ fn run(mut publisher: Publisher, changes: &mpsc::Receiver<(MetadataChange, Pendi
     }
 }
 
-fn answer(pending: &Pending) {
-    let replies = std::mem::take(&mut *pending.lock());
-    for (reply, result) in replies {
-        reply(result);
+fn respond_to_all(pending: &Pending) {
+    let responses = std::mem::take(&mut *pending.lock());
+    for (respond, result) in responses {
+        respond(result);
     }
 }
 
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
     use std::sync::mpsc::channel;
 
-    fn reply_to(sender: &mpsc::Sender<u32>, number: u32) -> Replies {
+    fn pending_response(sender: &mpsc::Sender<u32>, number: u32) -> PendingResponses {
         let sender = sender.clone();
         vec![(Box::new(move |_| sender.send(number).unwrap()), Ok(()))]
     }
@@ -146,28 +146,28 @@ mod tests {
     }
 
     #[test]
-    fn replies_wait_for_the_subscribers_until_a_timeout() {
+    fn responses_wait_for_the_subscribers_until_a_timeout() {
         let (release, gate) = channel::<()>();
-        let (responses, answered) = channel();
+        let (responses, received) = channel();
         let slow = move |_: &Arc<Image>, _: &Delta| gate.recv().unwrap();
         let mut publishing = Publishing::start(Publisher::default().then(slow)).unwrap();
-        publishing.publish(news(), reply_to(&responses, 1), 0);
-        publishing.send_overdue_replies(ANSWER_WAIT_MS - 1);
+        publishing.publish(news(), pending_response(&responses, 1), 0);
+        publishing.send_overdue_responses(RESPONSE_WAIT_MS - 1);
         assert!(
-            answered.try_recv().is_err(),
+            received.try_recv().is_err(),
             "the subscriber has not processed the change"
         );
         release.send(()).unwrap();
-        assert_eq!(answered.recv(), Ok(1));
-        publishing.publish(news(), reply_to(&responses, 2), 0);
-        publishing.publish(None, reply_to(&responses, 3), 1);
-        publishing.send_overdue_replies(ANSWER_WAIT_MS);
-        assert_eq!(answered.recv(), Ok(2), "the subscriber is too slow");
-        assert!(answered.try_recv().is_err());
+        assert_eq!(received.recv(), Ok(1));
+        publishing.publish(news(), pending_response(&responses, 2), 0);
+        publishing.publish(None, pending_response(&responses, 3), 1);
+        publishing.send_overdue_responses(RESPONSE_WAIT_MS);
+        assert_eq!(received.recv(), Ok(2), "the subscriber is too slow");
+        assert!(received.try_recv().is_err());
         release.send(()).unwrap();
-        assert_eq!(answered.recv(), Ok(3));
+        assert_eq!(received.recv(), Ok(3));
         publishing.finish();
-        assert!(answered.try_recv().is_err(), "nobody is answered twice");
+        assert!(received.try_recv().is_err(), "nobody is answered twice");
     }
 
     #[test]
@@ -205,13 +205,13 @@ mod tests {
         let faulty = |_: &Arc<Image>, _: &Delta| panic!("a fault in a subscriber");
         let mut publishing = Publishing::start(Publisher::default().then(faulty)).unwrap();
         assert!(!publishing.has_died());
-        let (responses, answered) = channel();
-        publishing.publish(news(), reply_to(&responses, 1), 0);
+        let (responses, received) = channel();
+        publishing.publish(news(), pending_response(&responses, 1), 0);
         while !publishing.has_died() {
             std::thread::yield_now();
         }
         publishing.finish();
         drop(responses);
-        assert!(answered.recv().is_err(), "unprocessed changes are not confirmed");
+        assert!(received.recv().is_err(), "unprocessed changes are not confirmed");
     }
 }

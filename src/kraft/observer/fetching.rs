@@ -165,7 +165,7 @@ impl Follower {
     /// Fetches damaged data again. Data damaged in transit will be intact the next time. If the leader's copy is
     /// damaged, the next leader's may be intact.
     async fn refetch_damaged(&mut self, error: MetadataLogError) -> Result<Option<Delta>, ObserverError> {
-        if !error.is_bad_answer() || self.damaged >= DAMAGED_MAX {
+        if !error.is_bad_response() || self.damaged >= DAMAGED_MAX {
             return Err(error.into());
         }
         let pause = (PAUSE * 2_u32.saturating_pow(self.damaged)).min(DAMAGED_PAUSE_MAX);

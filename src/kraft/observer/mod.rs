@@ -238,7 +238,7 @@ impl Follower {
                 error!("metadata publisher panicked; shutting down");
                 break None;
             }
-            publishing.send_overdue_replies(self.clock.monotonic_ms());
+            publishing.send_overdue_responses(self.clock.monotonic_ms());
             let log = self.metadata.log.clone();
             self.metadata
                 .write_snapshot_if_due(self.clock.now_ms(), || log.sync());

@@ -42,7 +42,7 @@ fn follower(dir: &Path) -> Follower {
         controllers: PeerSettings {
             client_id: "test".to_owned(),
             security: Arc::new(Security::none("CONTROLLER")),
-            answer_bytes_max: 1 << 20,
+            response_bytes_max: 1 << 20,
         },
     };
     Follower::open(options).unwrap()

@@ -54,7 +54,7 @@ pub struct Heartbeat {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HeartbeatReply {
+pub struct HeartbeatResponse {
     pub is_caught_up: bool,
     pub is_fenced: bool,
     pub should_shut_down: bool,
@@ -91,7 +91,7 @@ impl Controller {
         image: &Image,
         request: &Heartbeat,
         now_ms: i64,
-    ) -> Result<Outcome<HeartbeatReply>, Problem> {
+    ) -> Result<Outcome<HeartbeatResponse>, Problem> {
         let broker = check_epoch(image, request.broker_id, request.broker_epoch)?;
         let before = state_of(broker);
         let session = self
@@ -116,14 +116,14 @@ impl Controller {
             session.is_suspected = false;
             session.metadata_offset = request.current_metadata_offset;
         }
-        let reply = HeartbeatReply {
+        let response = HeartbeatResponse {
             is_caught_up: request.current_metadata_offset >= broker.epoch,
             is_fenced: matches!(next, State::Fenced | State::ShutdownNow),
             should_shut_down: next == State::ShutdownNow,
         };
         Ok(Outcome {
             records: draft.records,
-            response: reply,
+            response,
         })
     }
 

@@ -39,7 +39,7 @@ use ottla_base::ErrorCode;
 use ottla_config::{BrokerConfig, EffectiveConfig, Settings as _, keys};
 
 pub use alter_partition::{AlterPartition, AlterPartitionResult, IsrMember};
-pub use brokers::{Heartbeat, HeartbeatReply};
+pub use brokers::{Heartbeat, HeartbeatResponse};
 pub use configs::AlterConfigsResult;
 pub use elections::{ElectionKind, ElectionResult};
 pub use features::{FeatureUpdate, UpgradeType, failed_for_all};

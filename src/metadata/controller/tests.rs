@@ -141,7 +141,7 @@ impl TestController {
         Ok(self.done(outcome))
     }
 
-    fn heartbeat(&mut self, want_fence: bool, want_shut_down: bool) -> HeartbeatReply {
+    fn heartbeat(&mut self, want_fence: bool, want_shut_down: bool) -> HeartbeatResponse {
         let image = self.image();
         let request = Heartbeat {
             broker_id: 1,

@@ -54,8 +54,10 @@ pub enum ImageError {
     UnsupportedFeature { name: String, level: i16 },
     #[error("unknown SCRAM mechanism {0}")]
     UnknownScramMechanism(i8),
-    #[error("{0} inside a metadata transaction that is already open, or without one")]
-    UnbalancedTransaction(&'static str),
+    #[error("cannot begin a metadata transaction: another one is already open")]
+    TransactionAlreadyOpen,
+    #[error("cannot apply {0}: no metadata transaction is open")]
+    NoOpenTransaction(&'static str),
 }
 
 fn supported_levels(feature: &str) -> String {
@@ -149,8 +151,9 @@ impl Image {
                 delta.delegation_tokens = true;
             }
             Record::NoOp(_) | Record::ZkMigrationState(_) => {}
-            Record::BeginTransaction(_) | Record::EndTransaction(_) | Record::AbortTransaction(_) => {
-                return Err(ImageError::UnbalancedTransaction(record.name()));
+            Record::BeginTransaction(_) => return Err(ImageError::TransactionAlreadyOpen),
+            Record::EndTransaction(_) | Record::AbortTransaction(_) => {
+                return Err(ImageError::NoOpenTransaction(record.name()));
             }
         }
         self.offset = offset;

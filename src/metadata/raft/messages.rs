@@ -102,7 +102,7 @@ pub enum Action {
     /// All records before this offset are committed. Never decreases.
     HighWatermark(i64),
     /// Send this request without waiting for the response. Pass the result to
-    /// [`Quorum::answered`](super::Quorum::answered).
+    /// [`Quorum::call_completed`](super::Quorum::call_completed).
     Send(Call),
 }
 

@@ -195,9 +195,9 @@ impl Quorum {
     /// Handles an appended KRaftVoters record. It takes effect immediately, before it is committed.
     pub fn voters_appended(&mut self, now: Now, offset: i64, voters: Vec<Voter>) -> Vec<Action> {
         self.set_now(now);
-        let was_alone = !self.has_other_voters();
+        let was_only_voter = !self.has_other_voters();
         self.history.add_voters(offset, voters);
-        if was_alone {
+        if was_only_voter {
             self.wait_for_majority();
         }
         self.raise_high_watermark();

@@ -7,7 +7,7 @@ use super::{Action, Call, Now, PartitionResponse, Quorum, Request, Response};
 
 impl Quorum {
     /// Handles the response to an [`Action::Send`]. Responses may arrive late, twice or never.
-    pub fn answered(&mut self, now: Now, call: &Call, response: Response) -> Vec<Action> {
+    pub fn call_completed(&mut self, now: Now, call: &Call, response: Response) -> Vec<Action> {
         self.set_now(now);
         match response {
             Response::Partition(response) => self.handle_response(call, &response),

@@ -339,9 +339,9 @@ impl Quorum {
     }
 
     fn has_to_resign(&self, leading: &Leading) -> bool {
-        let is_alone = self.has_other_voters() && leading.majority_by_ms <= self.now.ms;
+        let has_lost_majority = self.has_other_voters() && leading.majority_by_ms <= self.now.ms;
         let was_removed = !self.is_voter() && leading.high_watermark > self.history.voters_offset();
-        is_alone || was_removed
+        has_lost_majority || was_removed
     }
 
     /// Returns whether this node can be a candidate. Voters can, and so can a voter that has just been removed.
@@ -350,7 +350,7 @@ impl Quorum {
     /// that lack the record of the removal need its vote, but its log is longer than theirs, so it cannot vote for
     /// them. It does not count itself towards the majority, and resigns once the record is committed.
     fn can_be_candidate(&self) -> bool {
-        self.history.voted_lately(&self.me)
+        self.history.is_recent_voter(&self.me)
     }
 
     pub(super) fn has_other_voters(&self) -> bool {

@@ -71,7 +71,7 @@ impl QuorumHistory {
 
     /// Returns whether `key` is in the latest set of voters, or in the previous set while the latest may still be
     /// uncommitted.
-    pub(super) fn voted_lately(&self, key: &ReplicaKey) -> bool {
+    pub(super) fn is_recent_voter(&self, key: &ReplicaKey) -> bool {
         let newest = self.voters.iter().rev().take(2);
         newest
             .flat_map(|(_, voters)| voters)

@@ -114,7 +114,7 @@ async fn clients_that_do_not_read_are_closed_when_their_responses_take_too_much_
 }
 
 #[tokio::test]
-async fn all_pipelined_requests_are_answered_if_each_response_reaches_the_backlog_limit() {
+async fn all_pipelined_requests_get_responses_if_each_response_reaches_the_backlog_limit() {
     let node = node(NetLimits {
         backlog_bytes_max: 1,
         ..NetLimits::default()

@@ -105,12 +105,12 @@ impl ListenerTls {
             .await
             .map_err(io::Error::other)?;
         let server = identity.server().clone();
-        let answered = spawn_blocking(move || {
+        let accepted = spawn_blocking(move || {
             let _permit = permit;
             hello.into_connection(server)
         });
-        let answered = answered.await.map_err(io::Error::other)?;
-        answered.map_err(|(error, alert)| refuse(stream, error, alert))
+        let accepted = accepted.await.map_err(io::Error::other)?;
+        accepted.map_err(|(error, alert)| refuse(stream, error, alert))
     }
 }
 

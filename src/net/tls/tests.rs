@@ -13,7 +13,7 @@ use ottla_config::tls::{ClientAuth, StoreLocation, TlsSettings, TlsVersion};
 use ottla_config::{Listener, SecurityProtocol};
 use ottla_security::tls::Identity;
 use ottla_wire::service::{ConnectionInfo, Service};
-use ottla_wire::{Body, Reply, Response};
+use ottla_wire::{Body, MaybeReady, Response};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 use tokio::runtime::Runtime;
@@ -31,14 +31,14 @@ impl Service for Echo {
         true
     }
 
-    fn call(&self, _connection: &Arc<ConnectionInfo>, frame: Bytes) -> Reply<Response> {
+    fn call(&self, _connection: &Arc<ConnectionInfo>, frame: Bytes) -> MaybeReady<Response> {
         if &frame[..] != b"file" {
-            return Reply::Now(Body::from(frame).into());
+            return MaybeReady::Now(Body::from(frame).into());
         }
         let mut body = Body::from(Bytes::from_static(b"head"));
         body.push_file(self.0.clone());
         body.push_bytes(Bytes::from_static(b"tail"));
-        Reply::Now(body.into())
+        MaybeReady::Now(body.into())
     }
 }
 
@@ -152,7 +152,7 @@ fn receive(stream: &mut impl Read) -> Vec<u8> {
 }
 
 #[test]
-fn answers_arrive_whole_and_in_order() {
+fn responses_arrive_whole_and_in_order() {
     for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
         let node = Node::start(version);
         let mut stream = node.connect();

@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
-use ottla_config::{LoginSettings, Proof, SaslMechanism};
+use ottla_config::{Credentials, LoginSettings, SaslMechanism};
 
 use super::*;
 use crate::fetch::Fetch;
@@ -15,10 +15,10 @@ async fn assert_closed(stream: &mut TcpStream) {
     assert_eq!(read.expect("the connection is still open").unwrap(), 0);
 }
 
-async fn answer_heartbeat(stream: &mut TcpStream, error: ErrorCode) {
+async fn respond_to_heartbeat(stream: &mut TcpStream, error: ErrorCode) {
     let (header, _) = request(stream).await;
     let response = BrokerHeartbeatResponse::default().with_error_code(error.code());
-    answer(stream, &header, &response).await;
+    respond(stream, &header, &response).await;
 }
 
 #[tokio::test]
@@ -38,9 +38,9 @@ async fn a_standby_controller_gets_one_request_per_connection() {
     let (_leads, controller) = active_at(&fake.listener);
     let server = async {
         let mut standby = fake.accept().await;
-        answer_heartbeat(&mut standby, ErrorCode::NotController).await;
+        respond_to_heartbeat(&mut standby, ErrorCode::NotController).await;
         assert_closed(&mut standby).await;
-        answer_heartbeat(&mut fake.accept().await, ErrorCode::None).await;
+        respond_to_heartbeat(&mut fake.accept().await, ErrorCode::None).await;
     };
     let beat = Heartbeat::default();
     tokio::join!(server, controller.heartbeat(&beat, LIMIT))
@@ -57,7 +57,7 @@ async fn a_request_to_a_silent_controller_is_repeated_on_a_new_connection() {
         let mut silent = fake.accept().await;
         request(&mut silent).await;
         assert_closed(&mut silent).await;
-        answer_heartbeat(&mut fake.accept().await, ErrorCode::None).await;
+        respond_to_heartbeat(&mut fake.accept().await, ErrorCode::None).await;
     };
     let beat = Heartbeat::default();
     tokio::join!(server, controller.heartbeat(&beat, LIMIT * 6))
@@ -73,7 +73,7 @@ async fn the_metadata_log_is_not_fetched_twice_from_a_follower() {
         let (header, _) = request(&mut stream).await;
         let partition = PartitionData::default().with_error_code(ErrorCode::NotLeaderOrFollower.code());
         let topic = FetchableTopicResponse::default().with_partitions(vec![partition]);
-        answer(
+        respond(
             &mut stream,
             &header,
             &FetchResponse::default().with_responses(vec![topic]),
@@ -105,7 +105,7 @@ async fn a_connection_is_replaced_only_if_all_responses_indicate_the_wrong_node(
     peer.check_errors([wrong, ErrorCode::None]);
     peer.check_errors([wrong]);
     let heartbeat = BrokerHeartbeatRequest::default();
-    let server = answer_heartbeat(&mut stream, ErrorCode::None);
+    let server = respond_to_heartbeat(&mut stream, ErrorCode::None);
     tokio::join!(server, peer.call(&heartbeat, LIMIT)).1.unwrap();
     tokio::time::sleep(MISROUTED_MAX).await;
     peer.check_errors([wrong]);
@@ -175,7 +175,7 @@ async fn a_connection_that_ends_during_the_login_is_not_a_refusal() {
     let (fake, peer) = FakeNode::new().await;
     let login = LoginSettings {
         mechanism: SaslMechanism::Plain,
-        proof: Proof::Password {
+        credentials: Credentials::Password {
             user: "broker".to_owned(),
             password: "secret".to_owned(),
         },

@@ -81,9 +81,9 @@ fn a_hanging_directory_blocks_no_other_directory_and_loses_no_job() {
         })
         .unzip();
     for _ in 0..100 {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         world.wait(world.run(A, || {}));
-        assert!(begun.elapsed() < TIMEOUT / 2, "{:?}", begun.elapsed());
+        assert!(started_at.elapsed() < TIMEOUT / 2, "{:?}", started_at.elapsed());
     }
     assert!(hung.iter().all(|hung| !hung.is_finished()));
     drop(gates);

@@ -122,7 +122,7 @@ impl Watch {
                 IDLE_CHECK_MS
             };
             thread::sleep(Duration::from_millis(pause_ms));
-            if self.look(&mut seen) {
+            if self.update_stuck_dirs(&mut seen) {
                 idle_checks = 0
             } else {
                 idle_checks += 1
@@ -132,7 +132,7 @@ impl Watch {
             }
             idle_checks = 0;
             self.is_watching.store(false, Ordering::SeqCst);
-            if self.look(&mut seen) {
+            if self.update_stuck_dirs(&mut seen) {
                 // A thread that took a slot after `is_watching` was cleared may already have set it again.
                 self.is_watching.store(true, Ordering::SeqCst);
             } else if self.sleep_until_used() {
@@ -143,7 +143,7 @@ impl Watch {
 
     /// Updates the set of stuck directories. Returns false if no slot is occupied and none was used since the last
     /// check.
-    fn look(&self, seen: &mut [u64]) -> bool {
+    fn update_stuck_dirs(&self, seen: &mut [u64]) -> bool {
         let mut is_busy = false;
         let mut stuck = vec![false; self.stuck.len()];
         for (slot, seen) in self.slots.iter().zip(seen) {
@@ -170,11 +170,11 @@ impl Watch {
 
     /// Sleeps until a thread takes a slot. Returns true if the sleep lasted so long that the watchdog thread must exit.
     fn sleep_until_used(&self) -> bool {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         while !self.is_watching.load(Ordering::SeqCst) {
             thread::park_timeout(REST_MAX);
             let mut thread = self.thread.lock();
-            if !self.is_watching.load(Ordering::SeqCst) && begun.elapsed() >= REST_MAX {
+            if !self.is_watching.load(Ordering::SeqCst) && started_at.elapsed() >= REST_MAX {
                 *thread = None;
                 return true;
             }

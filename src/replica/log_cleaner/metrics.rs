@@ -67,7 +67,7 @@ impl CleanerMetrics {
         ActiveThreadGuard(&self.active_threads)
     }
 
-    pub(super) fn looked(&self, found: &Found) {
+    pub(super) fn record_scan(&self, found: &Found) {
         let ratio = found.dirtiest_ratio.to_bits();
         self.dirtiest_ratio.store(ratio, Ordering::Relaxed);
         self.overdue_ms.store(found.overdue_ms, Ordering::Relaxed);
@@ -151,7 +151,7 @@ mod tests {
         metrics.cleaned(0, pass(9_000, 9_000, 90));
         metrics.cleaned(0, pass(100, 30, 5));
         metrics.cleaned(1, pass(300, 10, 2));
-        metrics.looked(&Found {
+        metrics.record_scan(&Found {
             job: None,
             dirtiest_ratio: 0.427,
             overdue_ms: 12_345,

@@ -36,7 +36,7 @@ pub struct LeaderData {
 impl Partition {
     /// Returns the position for the next fetch from `leader`, or `None` if this node does not follow it.
     pub fn fetch_position(&self, leader: i32) -> Option<FetchPosition> {
-        let role = self.look();
+        let role = self.read_role();
         let Role::Follower {
             epoch,
             leader: current_leader,

@@ -17,7 +17,11 @@ use crate::purgatory::{Change, PartitionWatcher, Registration};
 impl Partition {
     /// Returns an error if this node is not the leader, or if the replica is not assigned to the partition.
     pub fn check_replica(&self, replica_id: i32) -> Result<(), ReplicaError> {
-        self.look().leadership()?.isr.lock().check_replica(replica_id)
+        self.read_role()
+            .leadership()?
+            .isr
+            .lock()
+            .check_replica(replica_id)
     }
 
     /// Returns whether the leader temporarily sends no records to a follower, because the follower is out of sync and
@@ -26,7 +30,7 @@ impl Partition {
         let is_in_sync = |leadership: &Leadership| leadership.isr.lock().members().contains(&replica_id);
         self.throttled.as_leader()
             && self.cluster.throttles.sent.closed_until().is_some()
-            && !self.look().leadership().is_ok_and(is_in_sync)
+            && !self.read_role().leadership().is_ok_and(is_in_sync)
     }
 
     /// Counts the bytes sent to a follower towards the throttle.
@@ -45,7 +49,7 @@ impl Partition {
         leader_end: i64,
         leader_epoch: i32,
     ) -> Result<(), ReplicaError> {
-        let role = self.look();
+        let role = self.read_role();
         check_epoch(&role, leader_epoch)?;
         let leadership = role.leadership()?;
         let moment = self.cluster.now();
@@ -80,7 +84,7 @@ impl Partition {
         result: &ReadResult,
     ) -> Option<Registration> {
         let registration = self.waiters.register_watcher(watcher, self.id);
-        let (role, log) = (self.look(), self.log.load());
+        let (role, log) = (self.read_role(), self.log.load());
         let leadership = role.leadership().ok()?;
         let is_unchanged = leadership.epoch == leader_epoch
             && log.log_end_offset() == result.log_end_offset
@@ -92,9 +96,9 @@ impl Partition {
 
     /// Requests the removal of followers that have fallen behind from the ISR.
     pub(crate) fn check_isr(self: &Arc<Self>) {
-        let role = self.look();
+        let role = self.read_role();
         let Role::Leader(leadership) = &*role else { return };
-        if leadership.is_alone {
+        if leadership.is_only_replica {
             return;
         }
         let log_end = self.log.load().log_end_offset();
@@ -109,24 +113,24 @@ impl Partition {
 
     /// Returns the pending ISR change, if there still is one.
     pub(crate) fn isr_change(&self) -> Option<AlterPartition> {
-        let role = self.look();
+        let role = self.read_role();
         let leadership = role.leadership().ok()?;
         leadership.isr.lock().request(self.id, &self.cluster.now())
     }
 
     /// Applies the controller's response to an ISR change.
-    pub(crate) fn isr_answered(
+    pub(crate) fn handle_isr_response(
         &self,
         request: &AlterPartition,
         response: &AlterPartitionResult,
     ) -> IsrChangeResult {
-        let role = self.look();
+        let role = self.read_role();
         let Role::Leader(leadership) = &*role else {
             return IsrChangeResult::Settled;
         };
         let mut isr = leadership.isr.lock();
         let before = isr.members().to_vec();
-        let answered = isr.answered(request, response);
+        let result = isr.handle_response(request, response);
         self.cluster.isr_counts.note(&before, isr.members());
         drop(isr);
         if response.is_err() {
@@ -140,15 +144,15 @@ impl Partition {
         if has_advanced {
             self.waiters.wake();
         }
-        answered
+        result
     }
 
     /// Returns the lowest log start offset of all live replicas.
     pub fn low_watermark(&self) -> Result<i64, ReplicaError> {
-        let role = self.look();
+        let role = self.read_role();
         let leadership = role.leadership()?;
         let log_start = self.log.load().log_start_offset();
-        if leadership.is_alone {
+        if leadership.is_only_replica {
             return Ok(log_start);
         }
         let image = self.cluster.now().image;
@@ -178,8 +182,11 @@ impl Partition {
     /// Returns the preferred read replica for a consumer in `rack`, or `None` if that is this one (KIP-392). The consumer
     /// can reach only brokers that have its `listener`.
     pub fn preferred_replica(&self, rack: &str, listener: &str, offset: i64) -> Option<i32> {
-        let role = self.look();
-        let leadership = role.leadership().ok().filter(|leadership| !leadership.is_alone)?;
+        let role = self.read_role();
+        let leadership = role
+            .leadership()
+            .ok()
+            .filter(|leadership| !leadership.is_only_replica)?;
         let image = self.cluster.now().image;
         let is_in_rack = |id: i32| {
             let broker = image.active_broker(id);

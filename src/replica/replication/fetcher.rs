@@ -201,7 +201,7 @@ impl Fetcher {
     async fn fetch(&self, changes: SessionChanges) -> Result<(Arc<dyn Leader>, Fetched), NextFetch> {
         let (registration, leader) = self.leader()?;
         let request = self.request(&changes);
-        let in_flight = leader.fetch(request, changes.removed, self.settings.answer_wait_max);
+        let in_flight = leader.fetch(request, changes.removed, self.settings.response_wait_max);
         let response = tokio::select! {
             biased;
             response = self.response_or_cancel(&*leader, in_flight) => response,

@@ -45,10 +45,10 @@ pub(super) async fn run(cluster: Arc<Cluster>, controller: Arc<dyn IsrController
             tracing::warn!(error = error.name(), "AlterPartition request failed");
             vec![Err(error); changes.len()]
         });
-        let answered = partitions.into_iter().zip(&changes).zip(responses);
-        let again: Vec<_> = answered
+        let results = partitions.into_iter().zip(&changes).zip(responses);
+        let again: Vec<_> = results
             .filter(|((partition, change), response)| {
-                partition.isr_answered(change, response) == IsrChangeResult::Retry
+                partition.handle_isr_response(change, response) == IsrChangeResult::Retry
             })
             .map(|((partition, _), _)| partition)
             .collect();

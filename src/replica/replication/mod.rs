@@ -38,7 +38,7 @@ use super::ReplicaManager;
 use fetchers::Fetchers;
 
 /// Timeout of an offset request.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Client of a fetcher for its leader.
 pub trait Leader: Send + Sync {
@@ -86,7 +86,7 @@ impl Leader for FollowedPeer {
                 spec,
             } = request;
             let peer = &self.peer;
-            let response = peer.list_offset(replica_id, &partition, leader_epoch, spec, ANSWER_WAIT_MAX);
+            let response = peer.list_offset(replica_id, &partition, leader_epoch, spec, RESPONSE_WAIT_MAX);
             Ok(response.await?.map(|(offset, _)| offset))
         })
     }
@@ -157,13 +157,13 @@ struct FetchSettings {
     max_bytes: i32,
     partition_max_bytes: i32,
     backoff: Duration,
-    answer_wait_max: Duration,
+    response_wait_max: Duration,
 }
 
 impl FetchSettings {
     fn of(config: &EffectiveConfig) -> Self {
         let backoff_ms = config.get(keys::REPLICA_FETCH_BACKOFF_MS);
-        let answer_wait_max_ms = config.get(keys::REPLICA_SOCKET_TIMEOUT_MS);
+        let response_wait_max_ms = config.get(keys::REPLICA_SOCKET_TIMEOUT_MS);
         Self {
             listener: config.node().listeners.inter_broker.clone(),
             fetchers: config.get(keys::NUM_REPLICA_FETCHERS),
@@ -172,7 +172,7 @@ impl FetchSettings {
             max_bytes: config.get(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES),
             partition_max_bytes: config.get(keys::REPLICA_FETCH_MAX_BYTES),
             backoff: Duration::from_millis(u64::try_from(backoff_ms).unwrap_or(0)),
-            answer_wait_max: Duration::from_millis(u64::try_from(answer_wait_max_ms).unwrap_or(0)),
+            response_wait_max: Duration::from_millis(u64::try_from(response_wait_max_ms).unwrap_or(0)),
         }
     }
 }

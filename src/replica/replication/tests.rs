@@ -84,7 +84,7 @@ impl Leader for LeaderConnection {
                 self.session.lock().clone_from(&session);
                 ErrorCode::None
             };
-            let partitions = session.values().map(|from| self.answer(&fetch, from));
+            let partitions = session.values().map(|from| self.respond(&fetch, from));
             Ok(Fetched {
                 error,
                 partitions: partitions.collect(),
@@ -113,7 +113,7 @@ impl Leader for LeaderConnection {
 }
 
 impl LeaderConnection {
-    fn answer(&self, fetch: &Fetch, from: &From) -> FetchedPartition {
+    fn respond(&self, fetch: &Fetch, from: &From) -> FetchedPartition {
         let mut response = FetchedPartition {
             partition: from.partition,
             error: ErrorCode::None,

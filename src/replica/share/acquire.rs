@@ -83,17 +83,17 @@ impl Records {
     /// Returns the last offset that may be acquired, and the maximum number of records.
     fn allowed(
         &self,
-        wish: &AcquireRequest,
+        request: &AcquireRequest,
         settings: &ShareSettings,
         from: i64,
         last: i64,
     ) -> Option<(i64, i64)> {
         let locks_remaining = settings.record_locks_max - self.in_flight();
         let allowed = if locks_remaining > 0 {
-            (last, wish.records_max.min(locks_remaining))
+            (last, request.records_max.min(locks_remaining))
         } else {
             // Released records can be acquired again even if the limit of record locks is reached.
-            (last.min(self.next - 1), wish.records_max.min(self.next - from))
+            (last.min(self.next - 1), request.records_max.min(self.next - from))
         };
         (allowed.1 > 0).then_some(allowed)
     }

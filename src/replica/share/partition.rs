@@ -159,7 +159,7 @@ impl SharePartition {
     /// Acquires the available records in `found`, which contains the batches of the log starting at offset `from`.
     pub fn acquire(
         self: &Arc<Self>,
-        wish: &AcquireRequest,
+        request: &AcquireRequest,
         settings: &ShareSettings,
         from: i64,
         batches: &[LogBatch],
@@ -169,7 +169,7 @@ impl SharePartition {
             return Vec::new();
         };
         active.settings = *settings;
-        let acquired = active.records.acquire(wish, settings, from, batches);
+        let acquired = active.records.acquire(request, settings, from, batches);
         self.watch_locks(active);
         acquired
     }
@@ -288,16 +288,16 @@ share.retire_and_remove();
             .clone()
             .read(self.key.clone(), self.leader_epoch)
             .await;
-        let begun = match read {
+        let initialized = match read {
             Ok(state) => self.records_of(&state, &settings).await,
             Err(error) => Err(member_error(error)),
         };
-        if let (Err(error), Some(owner)) = (&begun, self.registry.upgrade()) {
+        if let (Err(error), Some(owner)) = (&initialized, self.registry.upgrade()) {
             owner.log_failed_load(&self.key, *error);
         }
         let mut state = self.lock_state();
         if matches!(*state, State::Loading) {
-            *state = match begun {
+            *state = match initialized {
                 Ok((records, state_epoch)) => State::Active(Active {
                     records,
                     state_epoch,

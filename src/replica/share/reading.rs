@@ -148,10 +148,10 @@ impl UnacquiredBatches {
     pub fn acquire(
         self,
         share: &Arc<SharePartition>,
-        wish: &AcquireRequest,
+        request: &AcquireRequest,
         settings: &ShareSettings,
     ) -> Option<AcquiredData> {
-        let acquired = share.acquire(wish, settings, self.from, &self.batches);
+        let acquired = share.acquire(request, settings, self.from, &self.batches);
         let (first, last) = (acquired.first()?.first_offset, acquired.last()?.last_offset);
         // Send the batches from the one that contains the first record to the one that contains the last.
         let begin = self.batches.partition_point(|batch| batch.last < first);
@@ -174,15 +174,15 @@ impl UnacquiredBatches {
 /// Tracks the producers with an aborted transaction during a scan of the log.
 struct Aborted {
     /// Aborted transactions that start later in the log, in reverse order.
-    coming: Vec<AbortedRange>,
+    upcoming: Vec<AbortedRange>,
     producers: HashSet<i64>,
 }
 
 impl Aborted {
-    fn new(mut coming: Vec<AbortedRange>) -> Self {
-        coming.sort_unstable_by_key(|range| Reverse(range.first_offset));
+    fn new(mut upcoming: Vec<AbortedRange>) -> Self {
+        upcoming.sort_unstable_by_key(|range| Reverse(range.first_offset));
         Self {
-            coming,
+            upcoming,
             producers: HashSet::new(),
         }
     }
@@ -193,7 +193,7 @@ impl Aborted {
             return false;
         };
         while let Some(range) = self
-            .coming
+            .upcoming
             .pop_if(|range| range.first_offset <= header.last_offset())
         {
             self.producers.insert(range.producer_id);

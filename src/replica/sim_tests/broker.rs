@@ -42,7 +42,7 @@ impl Broker {
     }
 
     /// Returns the response to a follower's fetch, or `None` if the broker is down.
-    pub fn answer(
+    pub fn respond(
         &self,
         replica_id: i32,
         epoch: i64,

@@ -269,7 +269,7 @@ impl SimulatedCluster {
 
     /// Drops a message. For requests to the controller, the broker sees a closed connection and retries.
     fn lose(&mut self, mail: &InFlightMessage) {
-        let (asker, change) = match &mail.what {
+        let (requester, change) = match &mail.what {
             What::Change(change) => (mail.from, change),
             What::Changed(change, _) => (mail.to, change),
             _ => return,
@@ -278,7 +278,7 @@ impl SimulatedCluster {
         let lost = What::Changed(change, Err(ErrorCode::NetworkException));
         self.deliver(InFlightMessage {
             from: 0,
-            to: asker,
+            to: requester,
             epoch: mail.epoch,
             what: lost,
         });
@@ -293,7 +293,7 @@ impl SimulatedCluster {
         } = mail;
         match what {
             What::Fetch(position) => {
-                let response = self.broker(to).answer(from, epoch, &position);
+                let response = self.broker(to).respond(from, epoch, &position);
                 if let Some(response) = response {
                     self.send(to, from, epoch, What::Fetched(position, response));
                 }
@@ -316,7 +316,7 @@ impl SimulatedCluster {
             What::Changed(change, response) if self.broker(to).epoch == epoch => {
                 let broker = self.broker(to);
                 if let Some(partition) = broker.partition()
-                    && partition.isr_answered(&change, &response) == IsrChangeResult::Retry
+                    && partition.handle_isr_response(&change, &response) == IsrChangeResult::Retry
                 {
                     broker.node.manager.cluster.isr_changes.submit(partition);
                 }

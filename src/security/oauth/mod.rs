@@ -40,7 +40,7 @@ pub enum Refusal {
 
 impl Refusal {
     /// Error response for the client, with Kafka's wording (RFC 7628, section 3.2.2).
-    pub fn answer(&self) -> String {
+    pub fn error_response(&self) -> String {
         match self {
             Self::Scope(required) => {
                 format!("{{\"status\":\"insufficient_scope\", \"scope\":\"[{required}]\"}}")

@@ -63,7 +63,11 @@ fn only_supported_algorithms_are_accepted() {
     // or has another type.
     for token in strings(&data["bad"]) {
         let refusal = signed::check(token, &keys, &rules(), NOW_MS).unwrap_err();
-        assert_eq!(refusal.answer(), "{\"status\":\"invalid_token\"}", "{token}");
+        assert_eq!(
+            refusal.error_response(),
+            "{\"status\":\"invalid_token\"}",
+            "{token}"
+        );
     }
 }
 
@@ -141,7 +145,7 @@ fn unsigned_tokens_are_validated_as_in_kafka() {
     claims["scope"] = json!("a b");
     let refusal = check(claims).unwrap_err();
     assert_eq!(
-        refusal.answer(),
+        refusal.error_response(),
         "{\"status\":\"insufficient_scope\", \"scope\":\"[a, b]\"}"
     );
     let token = unsigned(&good);

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_answered_as_kafka_answers_them() {
+    fn messages_get_the_responses_of_kafka() {
         let check = |message: &str| users().check(message.as_bytes());
         assert_eq!(check("\0alice\0wonder land").as_deref(), Ok("alice"));
         assert_eq!(check("alice\0alice\0wonder land").as_deref(), Ok("alice"));

@@ -124,7 +124,7 @@ pub fn validate(
     mut batch: Bytes,
     rules: &ValidationRules,
     now_ms: i64,
-    pace: &mut WorkBudget<impl LongWork>,
+    budget: &mut WorkBudget<impl LongWork>,
 ) -> Result<ValidBatch, ValidationError> {
     let original = only_batch(&mut batch)?;
     check_frame(&batch, &original, rules)?;
@@ -139,7 +139,7 @@ pub fn validate(
     };
     let mut body = batch;
     body.advance(HEADER_BYTES);
-    let found = check_records(&original, source, &body, rules, now_ms, pace)?;
+    let found = check_records(&original, source, &body, rules, now_ms, budget)?;
     let mut valid = ValidBatch {
         header: original,
         body,
@@ -149,7 +149,7 @@ pub fn validate(
     if is_rebuilt {
         let mut rebuild = || rebuild(&mut valid, source, target, &found);
         let rebuilt = if found.records_bytes > REBUILT_AT_ONCE_BYTES_MAX {
-            pace.run_long(rebuild).ok_or(ValidationError::Postponed)?
+            budget.run_long(rebuild).ok_or(ValidationError::Postponed)?
         } else {
             rebuild()
         };
@@ -259,21 +259,22 @@ fn check_records(
     body: &[u8],
     rules: &ValidationRules,
     now_ms: i64,
-    pace: &mut WorkBudget<impl LongWork>,
+    budget: &mut WorkBudget<impl LongWork>,
 ) -> Result<Found, ValidationError> {
     if source == Codec::None {
         return Pass::new(header, Scanner::unlimited(body), rules, now_ms).finish();
     }
     let stream = compression::decoder(source, body, DECOMPRESSED_BATCH_BYTES_MAX)
         .map_err(|error| malformed(&compression::stream_error(&error)))?;
-    let scanner = Scanner::limited(stream, pace.quick_bytes(), rules.max_decompressed_message_bytes);
+    let scanner = Scanner::limited(stream, budget.quick_bytes(), rules.max_decompressed_message_bytes);
     let mut pass = Pass::new(header, scanner, rules, now_ms);
     let is_over = pass.check_up_to_pause()?;
-    pace.spend(pass.scanner.read_bytes());
+    budget.spend(pass.scanner.read_bytes());
     if is_over {
         pass.finish()
     } else {
-        pace.run_long(|| pass.finish())
+        budget
+            .run_long(|| pass.finish())
             .unwrap_or(Err(ValidationError::Postponed))
     }
 }

@@ -116,9 +116,9 @@ fn long_validations_are_passed_to_long_work() {
             (5, value.len(), 1, 1),
         ] {
             let (sent, elsewhere) = (of_records(codec, count, value_bytes), Elsewhere::default());
-            let mut pace = WorkBudget::new(QUICK_BYTES, &elsewhere);
+            let mut budget = WorkBudget::new(QUICK_BYTES, &elsewhere);
             for _ in 0..batches {
-                let valid = super::validate(sent.clone(), &rules(), NOW_MS, &mut pace).unwrap();
+                let valid = super::validate(sent.clone(), &rules(), NOW_MS, &mut budget).unwrap();
                 assert_eq!(whole(&valid), sent);
             }
             assert_eq!(elsewhere.0.get(), long, "{codec:?} {count} x {value_bytes}");
@@ -131,8 +131,8 @@ fn long_validations_are_passed_to_long_work() {
     };
     for (count, long) in [(1, 0), (20, 1)] {
         let elsewhere = Elsewhere::default();
-        let mut pace = WorkBudget::new(QUICK_BYTES, &elsewhere);
-        super::validate(of_records(Codec::None, count, 1000), &zstd, NOW_MS, &mut pace).unwrap();
+        let mut budget = WorkBudget::new(QUICK_BYTES, &elsewhere);
+        super::validate(of_records(Codec::None, count, 1000), &zstd, NOW_MS, &mut budget).unwrap();
         assert_eq!(elsewhere.0.get(), long, "{count}");
     }
 }

@@ -40,7 +40,7 @@ impl<'a> LogCompaction<'a> {
         log: &'a Log,
         cleanable: &Cleanable,
         memory: &'a CleanerMemory,
-        pace: &'a dyn CleanerThrottle,
+        throttle: &'a dyn CleanerThrottle,
         now_ms: i64,
     ) -> Self {
         let config = log.config();
@@ -53,7 +53,7 @@ impl<'a> LogCompaction<'a> {
                 index_bytes: config.segment_index_bytes() as u64,
                 first_uncleanable: cleanable.first_uncleanable,
             },
-            throttle: pace,
+            throttle,
             now_ms,
             dirty: cleanable.first_dirty..cleanable.first_uncleanable,
             truncations: cleanable.truncations,
@@ -171,7 +171,7 @@ impl<'a> LogCompaction<'a> {
         while let Some(found) = walk.next_complete() {
             let (positioned, bytes) = found.map_err(|error| segment.walk_failed(error))?;
             self.done.bytes_indexed += bytes.len() as u64;
-            throttle(self.throttle, bytes.len() as u64)?;
+            apply_throttle(self.throttle, bytes.len() as u64)?;
             let noted = add_keys(&positioned.batch, bytes, self.dirty.start, map, transactions)
                 .map_err(|error| unreadable(segment, &positioned.batch, &error))?;
             if !noted {
@@ -276,7 +276,7 @@ impl<'a> LogCompaction<'a> {
                 output.push_aborted(&txn)?;
                 index_entries.push(txn);
             }
-            throttle(self.throttle, moved)?;
+            apply_throttle(self.throttle, moved)?;
         }
         Ok(is_changed || segment.txn_index().entries()? != index_entries)
     }
@@ -312,8 +312,8 @@ fn add_keys(
     Ok(has_capacity)
 }
 
-fn throttle(pace: &dyn CleanerThrottle, bytes: u64) -> Result<(), CleanError> {
-    if pace.moved(bytes) {
+fn apply_throttle(throttle: &dyn CleanerThrottle, bytes: u64) -> Result<(), CleanError> {
+    if throttle.moved(bytes) {
         Ok(())
     } else {
         Err(CleanError::Aborted)

@@ -157,11 +157,11 @@ impl Job {
         &self,
         dirs: &LogDirs,
         memory: &CleanerMemory,
-        pace: &dyn CleanerThrottle,
+        throttle: &dyn CleanerThrottle,
         now_ms: i64,
     ) -> Option<Cleaned> {
         let claim = self.log.cleaning().claim()?;
-        match self.log.clean(&self.cleanable, memory, pace, now_ms) {
+        match self.log.clean(&self.cleanable, memory, throttle, now_ms) {
             Ok(cleaned) => {
                 if let Err(error) = dirs.checkpoint_cleaned(&self.log) {
                     tracing::error!(%error, "failed to write cleaner-offset-checkpoint");
@@ -195,7 +195,7 @@ impl Log {
         &self,
         cleanable: &Cleanable,
         memory: &CleanerMemory,
-        pace: &dyn CleanerThrottle,
+        throttle: &dyn CleanerThrottle,
         now_ms: i64,
     ) -> Result<Cleaned, CleanError> {
         self.check_segments(0..cleanable.first_uncleanable)?;
@@ -209,7 +209,7 @@ impl Log {
         }
         // Otherwise, a power failure could lose the new value of a key after compaction has removed the old one.
         self.flush_rolled()?;
-        let cleaned = log_compaction::LogCompaction::new(self, cleanable, memory, pace, now_ms).run();
+        let cleaned = log_compaction::LogCompaction::new(self, cleanable, memory, throttle, now_ms).run();
         if let Err(CleanError::Storage(StorageError::Corrupt { .. })) = cleaned {
             // Records the damaged range, so that it is reported and not served.
             self.recheck_segments_before(cleanable.first_uncleanable)?;

@@ -12,7 +12,7 @@ use crate::txn_index::AbortedTxn;
 #[derive(Default)]
 pub(super) struct TransactionsInPass {
     /// Aborted transactions that start after the current position, by first offset.
-    coming: VecDeque<AbortedTxn>,
+    upcoming: VecDeque<AbortedTxn>,
     /// The current aborted transaction of each producer. The flag is set once a batch of the transaction was found.
     aborted: HashMap<i64, (AbortedTxn, bool)>,
     /// Producers for which a batch of a committed transaction was found.
@@ -32,9 +32,9 @@ pub(super) enum MarkerUse {
 impl TransactionsInPass {
     /// Adds the aborted transactions that overlap the next segment.
     pub fn expect(&mut self, mut aborted: Vec<AbortedTxn>) {
-        aborted.retain(|txn| !self.coming.contains(txn));
-        self.coming.extend(aborted);
-        self.coming
+        aborted.retain(|txn| !self.upcoming.contains(txn));
+        self.upcoming.extend(aborted);
+        self.upcoming
             .make_contiguous()
             .sort_unstable_by_key(|txn| txn.first_offset);
     }
@@ -71,11 +71,11 @@ impl TransactionsInPass {
     }
 
     fn begin_up_to(&mut self, offset: i64) {
-        while let Some(txn) = self.coming.front()
+        while let Some(txn) = self.upcoming.front()
             && txn.first_offset <= offset
         {
             let txn = *txn;
-            self.coming.pop_front();
+            self.upcoming.pop_front();
             self.aborted.entry(txn.producer_id).or_insert((txn, false));
         }
     }

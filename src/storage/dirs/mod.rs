@@ -154,7 +154,7 @@ impl LogDirs {
         other
     }
 
-    fn delist(&self, partition: &TopicPartition) {
+    fn unregister(&self, partition: &TopicPartition) {
         if let Some(log) = self.logs.write().remove(partition) {
             self.count(&log, -1);
         }
@@ -219,7 +219,7 @@ impl LogDirs {
     fn retire(&self, log: &Arc<Log>, suffix: &str) -> Result<()> {
         let partition = log.topic_partition();
         log.close_for_appends();
-        self.delist(partition);
+        self.unregister(partition);
         let from = log.path();
         let name = suffixed_dir_name(partition, Uuid::new_v4(), suffix);
         let to = from.parent().map(|parent| parent.join(name)).unwrap_or_default();

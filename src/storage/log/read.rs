@@ -147,7 +147,7 @@ impl Log {
     /// Reads up to `max_bytes` from the batch that contains `offset`, below `bound`. Never skips a known damaged range.
     pub fn read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
         let is_gone = |error: &ReadError| matches!(error, ReadError::Storage(error) if error.is_not_found());
-        match look_twice(|| self.try_read(options), is_gone) {
+        match retry_if_deleted(|| self.try_read(options), is_gone) {
             // A header was damaged after it was written or checked. The verification records the damaged range.
             Err(ReadError::Storage(StorageError::Corrupt { .. })) if !options.verify => {
                 self.read(&ReadOptions {
@@ -299,12 +299,12 @@ fn first_unreadable(gaps: &[DamagedRange], options: &ReadOptions<'_>) -> Option<
 
 /// Repeats a lookup once if its segment was deleted between reading the segment list and opening the file. The second
 /// attempt uses the new list.
-pub(super) fn look_twice<T, E>(
-    look: impl Fn() -> Result<T, E>,
+pub(super) fn retry_if_deleted<T, E>(
+    lookup: impl Fn() -> Result<T, E>,
     is_gone: impl Fn(&E) -> bool,
 ) -> Result<T, E> {
-    match look() {
-        Err(error) if is_gone(&error) => look(),
+    match lookup() {
+        Err(error) if is_gone(&error) => lookup(),
         other => other,
     }
 }

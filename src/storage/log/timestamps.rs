@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
-use super::read::look_twice;
+use super::read::retry_if_deleted;
 use super::{Log, first_damaged_offset};
 use crate::batch::header::NO_LEADER_EPOCH;
 use crate::batch::{self, AnyBatch, BatchError, Codec};
@@ -32,7 +32,7 @@ impl Log {
     /// Returns the first record whose timestamp is at least `timestamp`. If a damaged range directly precedes it and may contain
     /// such a record, returns the start of that range, so that a consumer does not skip it without an error.
     pub fn offset_for_timestamp(&self, timestamp: i64, blocking: Blocking) -> Result<Option<FoundTimestamp>> {
-        let found = look_twice(
+        let found = retry_if_deleted(
             || self.find_timestamp(timestamp, blocking),
             StorageError::is_not_found,
         )?;
@@ -54,7 +54,7 @@ impl Log {
 
     /// Returns the first record with the maximum timestamp of the log.
     pub fn max_timestamp_offset(&self, blocking: Blocking) -> Result<Option<FoundTimestamp>> {
-        look_twice(|| self.find_max_timestamp(blocking), StorageError::is_not_found)
+        retry_if_deleted(|| self.find_max_timestamp(blocking), StorageError::is_not_found)
     }
 
     fn find_timestamp(&self, timestamp: i64, blocking: Blocking) -> Result<Option<FoundTimestamp>> {

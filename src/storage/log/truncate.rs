@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::end::{End, LastBatch};
-use super::read::look_twice;
+use super::read::retry_if_deleted;
 use super::{Log, Writer, limits_of};
 use crate::dirs::DirCheckpoints;
 use crate::error::{Result, StorageError};
@@ -24,7 +24,7 @@ impl Log {
     pub fn truncate_to(&self, offset: i64) -> Result<()> {
         if offset < self.log_end_offset() {
             // Retention may remove the segment during the check.
-            look_twice(
+            retry_if_deleted(
                 || self.check_segments(offset..offset + 1),
                 StorageError::is_not_found,
             )?;

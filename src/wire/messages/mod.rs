@@ -25,7 +25,7 @@ macro_rules! generated_requests {
             impl $crate::PeerRequest for $module::$request {
                 const KEY: i16 = $key;
                 const VERSION_MAX: i16 = <Self as ottla_base::schema::Schema>::VERSION_MAX;
-                type Answer = $response;
+                type Response = $response;
 
                 fn write_body(&self, version: i16, frame: &mut bytes::BytesMut) -> Result<(), $crate::WireError> {
                     frame.extend_from_slice(&super::encode_schema(self, version)?);
@@ -56,7 +56,7 @@ macro_rules! generated_responses {
             }
 
             impl $crate::peer_call::PeerResponseBody for $module::$response {
-                fn decode_answer(_key: i16, version: i16, body: &mut bytes::Bytes) -> Result<Self, $crate::WireError> {
+                fn decode_response(_key: i16, version: i16, body: &mut bytes::Bytes) -> Result<Self, $crate::WireError> {
                     super::decode_schema(version, body)
                 }
             }

@@ -15,7 +15,7 @@ pub trait StateCall: PeerRequest {
     fn about(group_id: String, partitions: Vec<(Uuid, Self::RequestPartition)>) -> Self;
 
     /// Returns the partitions of a response, each with its error code and result.
-    fn results(response: Self::Answer) -> Vec<(TopicIdPartition, i16, Self::ResponsePartition)>;
+    fn results(response: Self::Response) -> Vec<(TopicIdPartition, i16, Self::ResponsePartition)>;
 }
 
 /// Declares an API by the names of its types: request, topic of the request, response, topic of the response.

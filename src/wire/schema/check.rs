@@ -5,7 +5,7 @@
 use ottla_base::limits::{ARRAY_ELEMENTS_MAX, TAGGED_FIELDS_MAX};
 use thiserror::Error;
 
-use super::{Field, Kind, Message, answer, message};
+use super::{Field, Kind, Message, message, response_message};
 use crate::WireError;
 
 /// Reason why a field is invalid.
@@ -59,7 +59,7 @@ pub fn check(key: i16, version: i16, body: &[u8]) -> Result<usize, WireError> {
 
 /// Like [`check`], for the response to a request of this node.
 pub fn check_response(key: i16, version: i16, body: &[u8]) -> Result<usize, WireError> {
-    check_shape(answer(key), key, version, body, 0)
+    check_shape(response_message(key), key, version, body, 0)
 }
 
 /// Returns whether a response contains this error code in any field.
@@ -69,7 +69,7 @@ pub fn contains_error(code: i16, key: i16, version: i16, body: &[u8]) -> bool {
 
 /// Returns the error codes other than NONE in all fields of a response. Returns none if the response is invalid.
 pub fn error_codes(key: i16, version: i16, body: &[u8]) -> Vec<i16> {
-    let Some(response) = answer(key) else {
+    let Some(response) = response_message(key) else {
         return Vec::new();
     };
     let mut walk = Walk::new(response, version, body);

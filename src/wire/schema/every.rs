@@ -15,13 +15,13 @@ enum Task {
     ReadRequest,
     /// Decode and encode the request.
     RepeatRequest,
-    ReadAnswer,
+    ReadResponse,
     /// Decode and encode the response.
-    RepeatAnswer,
+    RepeatResponse,
     /// Encode a response with default values.
-    DefaultAnswer,
+    DefaultResponse,
     /// Decode the response and format it as text.
-    PrintAnswer,
+    PrintResponse,
 }
 
 /// Decodes a request and encodes it again. Returns `None` if kafka-protocol lacks the key or the version.
@@ -35,27 +35,27 @@ pub fn decode_only(key: i16, version: i16, body: &[u8]) -> Option<Result<(), Wir
 }
 
 /// Decodes the body of a response. Returns `None` if kafka-protocol lacks the key or the version.
-pub fn decode_answer(key: i16, version: i16, body: &[u8]) -> Option<Result<(), WireError>> {
-    by_key(Task::ReadAnswer, key, version, body).map(|read| read.map(drop))
+pub fn decode_response(key: i16, version: i16, body: &[u8]) -> Option<Result<(), WireError>> {
+    by_key(Task::ReadResponse, key, version, body).map(|read| read.map(drop))
 }
 
 /// Decodes a response and encodes it again. Returns `None` if kafka-protocol lacks the key or the version.
-pub fn answer_through_kafka_protocol(
+pub fn response_through_kafka_protocol(
     key: i16,
     version: i16,
     body: &[u8],
 ) -> Option<Result<Vec<u8>, WireError>> {
-    by_key(Task::RepeatAnswer, key, version, body)
+    by_key(Task::RepeatResponse, key, version, body)
 }
 
 /// Returns the body of a response with default values, or `None` if kafka-protocol lacks the key or the version.
-pub fn default_answer(key: i16, version: i16) -> Option<Vec<u8>> {
-    by_key(Task::DefaultAnswer, key, version, &[])?.ok()
+pub fn default_response(key: i16, version: i16) -> Option<Vec<u8>> {
+    by_key(Task::DefaultResponse, key, version, &[])?.ok()
 }
 
 /// Formats the body of a response as text. Returns `None` if kafka-protocol lacks the key or the version.
-pub fn print_answer(key: i16, version: i16, body: &[u8]) -> Option<Result<String, WireError>> {
-    let printed = by_key(Task::PrintAnswer, key, version, body)?;
+pub fn print_response(key: i16, version: i16, body: &[u8]) -> Option<Result<String, WireError>> {
+    let printed = by_key(Task::PrintResponse, key, version, body)?;
     Some(printed.map(|text| String::from_utf8_lossy(&text).into_owned()))
 }
 
@@ -67,7 +67,7 @@ fn run<T: Message + Decodable + Encodable + Default + Debug>(
     let is_supported = (T::VERSIONS.min..=T::VERSIONS.max).contains(&version);
     is_supported.then(|| {
         let mut out = BytesMut::new();
-        if task == Task::DefaultAnswer {
+        if task == Task::DefaultResponse {
             T::default().encode(&mut out, version).map_err(unencodable)?;
             return Ok(out.to_vec());
         }
@@ -78,11 +78,11 @@ fn run<T: Message + Decodable + Encodable + Default + Debug>(
             return Err(WireError::Malformed(format!("{} bytes left", body.len())));
         }
         match task {
-            Task::RepeatRequest | Task::RepeatAnswer => {
+            Task::RepeatRequest | Task::RepeatResponse => {
                 message.encode(&mut out, version).map_err(unencodable)?
             }
-            Task::PrintAnswer => return Ok(format!("{message:?}").into_bytes()),
-            Task::ReadRequest | Task::ReadAnswer | Task::DefaultAnswer => {}
+            Task::PrintResponse => return Ok(format!("{message:?}").into_bytes()),
+            Task::ReadRequest | Task::ReadResponse | Task::DefaultResponse => {}
         }
         Ok(out.to_vec())
     })

@@ -67,7 +67,7 @@ pub fn message(key: i16) -> Option<&'static Message> {
 }
 
 /// Returns the structure of the response to the request with this key.
-pub fn answer(key: i16) -> Option<&'static Message> {
+pub fn response_message(key: i16) -> Option<&'static Message> {
     find(tables::RESPONSES, key)
 }
 

@@ -2,7 +2,7 @@
 
 use counting_allocator::allocated;
 
-use super::every::{answer_through_kafka_protocol, decode_only, through_kafka_protocol};
+use super::every::{decode_only, response_through_kafka_protocol, through_kafka_protocol};
 use super::sample::{Form, Length, Sample, sample, with_many_elements};
 use super::tables::{REQUESTS, RESPONSES};
 use super::{Message, Problem, check, check_response, memory_limit_bytes, message};
@@ -35,7 +35,7 @@ fn response_types_agree_with_the_tables() {
     let lacking = compare_types(
         RESPONSES,
         check_response,
-        [answer_through_kafka_protocol, repeat_response],
+        [response_through_kafka_protocol, repeat_response],
     );
     assert!(lacking.is_empty(), "{lacking:?}");
 }

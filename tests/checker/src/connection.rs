@@ -36,8 +36,8 @@ impl Connection {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = self::request(version, self.correlation_id, &self.client_id, request)?;
         self.stream.write_all(&frame).await?;
-        let mut answer = self.receive().await?;
-        let header = ResponseHeader::decode(&mut answer, Q::Response::header_version(version))?;
+        let mut response = self.receive().await?;
+        let header = ResponseHeader::decode(&mut response, Q::Response::header_version(version))?;
         if header.correlation_id != self.correlation_id {
             bail!(
                 "an answer to request {} came for {}",
@@ -45,7 +45,7 @@ impl Connection {
                 self.correlation_id
             );
         }
-        Q::Response::decode(&mut answer, version)
+        Q::Response::decode(&mut response, version)
     }
 
     async fn receive(&mut self) -> Result<Bytes> {

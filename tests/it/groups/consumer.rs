@@ -63,16 +63,16 @@ impl Member {
 
     /// Sends a heartbeat and applies the assignment in the response.
     fn beat(&mut self, client: &mut Client, version: i16, topic_id: Uuid) -> ConsumerGroupHeartbeatResponse {
-        let answer = client.call(version, &self.request(topic_id));
-        if answer.error_code != 0 {
-            return answer;
+        let response = client.call(version, &self.request(topic_id));
+        if response.error_code != 0 {
+            return response;
         }
-        self.epoch = answer.member_epoch;
-        if let Some(assignment) = &answer.assignment {
+        self.epoch = response.member_epoch;
+        if let Some(assignment) = &response.assignment {
             let partitions = assignment.topic_partitions.iter().flat_map(|t| &t.partitions);
             self.owned = partitions.copied().collect();
         }
-        answer
+        response
     }
 }
 
@@ -158,21 +158,21 @@ fn a_regular_expression_is_resolved_apart_from_the_heartbeat() {
     };
     let refused = beat(&mut client, 0, Some("(?:.?){5000}x"));
     assert_eq!(refused.error_code, code(ErrorCode::InvalidRegularExpression));
-    let mut answer = beat(&mut client, 0, Some("t|other.*"));
+    let mut response = beat(&mut client, 0, Some("t|other.*"));
     let started = Instant::now();
-    while answer
+    while response
         .assignment
         .as_ref()
         .is_none_or(|found| found.topic_partitions.is_empty())
     {
         assert!(
-            answer.error_code == 0 && started.elapsed() < TIMEOUT,
-            "{answer:?}"
+            response.error_code == 0 && started.elapsed() < TIMEOUT,
+            "{response:?}"
         );
         sleep(Duration::from_millis(10));
-        answer = beat(&mut client, answer.member_epoch, None);
+        response = beat(&mut client, response.member_epoch, None);
     }
-    let assigned = answer.assignment.unwrap().topic_partitions;
+    let assigned = response.assignment.unwrap().topic_partitions;
     assert_eq!((assigned.len(), assigned[0].topic_id), (1, topic_id));
 }
 
@@ -214,21 +214,24 @@ fn group_configs_apply_immediately_and_after_a_restart() {
         .with_configs(vec![heartbeat]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     assert_eq!(client.call(1, &request).responses[0].error_code, 0);
-    let answer = members[0].beat(&mut client, 1, topic_id);
-    assert_eq!(answer.heartbeat_interval_ms, 7000);
+    let response = members[0].beat(&mut client, 1, topic_id);
+    assert_eq!(response.heartbeat_interval_ms, 7000);
 
     node.restart();
     let mut client = node.client();
     let deadline = std::time::Instant::now() + TIMEOUT;
-    let answer = loop {
-        let answer = members[0].beat(&mut client, 1, topic_id);
-        if !is_starting(answer.error_code) || std::time::Instant::now() > deadline {
-            break answer;
+    let response = loop {
+        let response = members[0].beat(&mut client, 1, topic_id);
+        if !is_starting(response.error_code) || std::time::Instant::now() > deadline {
+            break response;
         }
         std::thread::sleep(Duration::from_millis(20));
     };
-    assert_eq!((answer.error_code, answer.member_epoch), (0, members[0].epoch));
-    assert_eq!(answer.heartbeat_interval_ms, 7000);
+    assert_eq!(
+        (response.error_code, response.member_epoch),
+        (0, members[0].epoch)
+    );
+    assert_eq!(response.heartbeat_interval_ms, 7000);
     assert_eq!(members[0].owned, [0, 1]);
 }
 
@@ -237,7 +240,7 @@ fn without_the_protocol_its_requests_are_refused() {
     let node = Node::start_with(&[("group.coordinator.rebalance.protocols", "classic")]);
     let mut client = node.client();
     let refused = code(ErrorCode::UnsupportedVersion);
-    let answer = Member::new("a").beat(&mut client, 1, Uuid::nil());
-    assert_eq!(answer.error_code, refused);
+    let response = Member::new("a").beat(&mut client, 1, Uuid::nil());
+    assert_eq!(response.error_code, refused);
     assert_eq!(describe(&mut client, 1, "g").error_code, refused);
 }

@@ -35,7 +35,7 @@ pub fn join_request(group_id: &str, member_id: &str) -> JoinGroupRequest {
 
 /// Joins as clients do: since version 4, the first response only returns the member id, with which the client joins
 /// again.
-fn join_answer(client: &mut Client, version: i16, group_id: &str, member_id: &str) -> JoinGroupResponse {
+fn join_response(client: &mut Client, version: i16, group_id: &str, member_id: &str) -> JoinGroupResponse {
     let response = client.call(version, &join_request(group_id, member_id));
     if response.error_code != code(ErrorCode::MemberIdRequired) {
         return response;
@@ -45,7 +45,7 @@ fn join_answer(client: &mut Client, version: i16, group_id: &str, member_id: &st
 }
 
 pub fn join(client: &mut Client, version: i16, group_id: &str) -> Member {
-    let joined = join_answer(client, version, group_id, "");
+    let joined = join_response(client, version, group_id, "");
     assert_eq!(joined.error_code, 0, "v{version}");
     assert_eq!(joined.leader, joined.member_id, "v{version}");
     assert_eq!(joined.members.len(), 1, "v{version}");

@@ -51,9 +51,9 @@ fn released_records_are_redelivered_but_accepted_ones_are_not() {
     let said = [(0, 0, ACCEPT), (1, 1, RELEASE)];
     assert_eq!(read(&mut client, &topic, 1, &said), [(1, 1, 2)]);
     // The lag does not include records that were acknowledged after an unacknowledged one.
-    let told = client.call(1, &fetch(&topic, 2, &[(3, 3, ACCEPT)]));
-    let mut partitions = told.responses.iter().flat_map(|topic| &topic.partitions);
-    assert!(told.error_code == 0 && partitions.all(|partition| partition.acknowledge_error_code == 0));
+    let response = client.call(1, &fetch(&topic, 2, &[(3, 3, ACCEPT)]));
+    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    assert!(response.error_code == 0 && partitions.all(|partition| partition.acknowledge_error_code == 0));
     let shown = json(&node, "/api/groups/g");
     assert_eq!(shown["offsets"][0]["committed"], 1, "{shown}");
     assert_eq!(shown["offsets"][0]["lag"], 2, "{shown}");
@@ -88,17 +88,17 @@ pub fn join(client: &mut Client, topic: &Topic) {
         .with_member_id(text(MEMBER))
         .with_subscribed_topic_names(Some(vec![topic.name.clone()]));
     loop {
-        let told = client.call(1, &says);
-        assert_eq!(told.error_code, 0, "{:?}", told.error_message);
-        if told
+        let response = client.call(1, &says);
+        assert_eq!(response.error_code, 0, "{:?}", response.error_message);
+        if response
             .assignment
-            .is_some_and(|told| !told.topic_partitions.is_empty())
+            .is_some_and(|response| !response.topic_partitions.is_empty())
         {
             return;
         }
         assert!(Instant::now() < deadline, "there is nothing to read");
         says = says
-            .with_member_epoch(told.member_epoch)
+            .with_member_epoch(response.member_epoch)
             .with_subscribed_topic_names(None);
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -109,12 +109,12 @@ pub fn read(client: &mut Client, topic: &Topic, epoch: i32, said: &[(i64, i64, i
     let deadline = Instant::now() + TIMEOUT;
     let mut request = fetch(topic, epoch, said);
     loop {
-        let answer = client.call(1, &request);
-        let given = acquired(&answer);
+        let response = client.call(1, &request);
+        let given = acquired(&response);
         if !given.is_empty() {
             return given;
         }
-        assert!(Instant::now() < deadline, "nothing comes: {answer:?}");
+        assert!(Instant::now() < deadline, "nothing comes: {response:?}");
         std::thread::sleep(Duration::from_millis(20));
         // If the node did not lead the partition yet, the share session was not created, so request a new one with
         // epoch 0 again. Otherwise, continue the session with the next epoch.
@@ -149,8 +149,8 @@ pub fn fetch(topic: &Topic, epoch: i32, said: &[(i64, i64, i8)]) -> ShareFetchRe
         .with_topics(vec![wanted])
 }
 
-fn acquired(answer: &ShareFetchResponse) -> Vec<Acquired> {
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+fn acquired(response: &ShareFetchResponse) -> Vec<Acquired> {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let acquired = partitions.flat_map(|partition| &partition.acquired_records);
     acquired
         .map(|records| (records.first_offset, records.last_offset, records.delivery_count))

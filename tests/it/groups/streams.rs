@@ -36,9 +36,9 @@ fn call<R: Schema>(client: &mut Client, key: i16, request: &impl Schema) -> R {
     let mut frame: Bytes = client.receive_frame().expect("the broker answers");
     ResponseHeader::decode(&mut frame, 1).unwrap();
     let mut reader = Reader::new(&frame);
-    let answer = R::decode(&mut reader, 0).unwrap();
+    let response = R::decode(&mut reader, 0).unwrap();
     reader.expect_end().unwrap();
-    answer
+    response
 }
 
 /// Returns the heartbeat of a joining member whose topology reads `input` and has a state store.
@@ -88,9 +88,9 @@ fn beat_until(
 ) -> StreamsGroupHeartbeatResponse {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let answer: StreamsGroupHeartbeatResponse = call(client, HEARTBEAT, request);
-        if is_done(&answer) || Instant::now() > deadline {
-            return answer;
+        let response: StreamsGroupHeartbeatResponse = call(client, HEARTBEAT, request);
+        if is_done(&response) || Instant::now() > deadline {
+            return response;
         }
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -107,8 +107,8 @@ fn a_topology_gets_its_topics_and_its_tasks() {
     const MISSING_INTERNAL_TOPICS: i8 = 3;
     assert_eq!(joined.status.unwrap()[0].status_code, MISSING_INTERNAL_TOPICS);
 
-    let assigned = beat_until(&mut client, &beats(2, Vec::new()), |answer| {
-        answer.member_epoch == 3
+    let assigned = beat_until(&mut client, &beats(2, Vec::new()), |response| {
+        response.member_epoch == 3
     });
     let tasks = assigned.active_tasks.unwrap();
     assert_eq!(
@@ -139,8 +139,8 @@ fn a_topology_gets_its_topics_and_its_tasks() {
 
     node.restart();
     let mut client = node.client();
-    let goes_on = beat_until(&mut client, &beats(3, tasks), |answer| {
-        !is_starting(answer.error_code)
+    let goes_on = beat_until(&mut client, &beats(3, tasks), |response| {
+        !is_starting(response.error_code)
     });
     assert_eq!(
         (goes_on.error_code, goes_on.member_epoch, goes_on.active_tasks),
@@ -156,13 +156,13 @@ fn invalid_topologies_are_rejected() {
     let mut client = node.client();
     find_coordinator(&mut client);
     for topic in ["__consumer_offsets", "a/b", ""] {
-        let answer: StreamsGroupHeartbeatResponse = call(&mut client, HEARTBEAT, &joins(topic));
+        let response: StreamsGroupHeartbeatResponse = call(&mut client, HEARTBEAT, &joins(topic));
         assert_eq!(
-            answer.error_code,
+            response.error_code,
             code(ErrorCode::StreamsInvalidTopology),
             "{topic}"
         );
-        assert!(answer.error_message.is_some());
+        assert!(response.error_message.is_some());
     }
 }
 
@@ -170,6 +170,6 @@ fn invalid_topologies_are_rejected() {
 fn without_the_protocol_its_requests_are_refused() {
     let node = start(&[("group.coordinator.rebalance.protocols", "classic,consumer")]);
     let mut client = node.client();
-    let answer: StreamsGroupHeartbeatResponse = call(&mut client, HEARTBEAT, &joins("input"));
-    assert_eq!(answer.error_code, code(ErrorCode::UnsupportedVersion));
+    let response: StreamsGroupHeartbeatResponse = call(&mut client, HEARTBEAT, &joins("input"));
+    assert_eq!(response.error_code, code(ErrorCode::UnsupportedVersion));
 }

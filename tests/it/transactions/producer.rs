@@ -214,7 +214,7 @@ impl Producer {
         loop {
             match ask(self) {
                 Err(error) if passes(error) && Instant::now() < deadline => sleep(Duration::from_millis(5)),
-                answer => return answer,
+                response => return response,
             }
         }
     }

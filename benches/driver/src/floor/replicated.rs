@@ -18,13 +18,13 @@ use clap::Args;
 use super::{Appender, Place, ProduceOptions, Scratch, TOPIC, accept, joined, metered, send_all};
 use crate::follower_catch_up;
 use crate::frames::{self, FETCH};
-use crate::pipeline::{Answers, connect};
+use crate::pipeline::{Responses, connect};
 use crate::process::{Cpu, Meter, Processes, Work};
 use crate::produce::Shape;
 
 const FOLLOWERS: usize = 2;
 /// Length, correlation id and an empty body, as written by [`Appender`].
-const ANSWER_BYTES: usize = 12;
+const RESPONSE_BYTES: usize = 12;
 /// Kafka's default for `replica.fetch.max.bytes`.
 const FETCH_MAX_BYTES: usize = 1 << 20;
 
@@ -111,11 +111,11 @@ pub fn catch_up(options: CatchUpOptions) -> Result<()> {
 fn receive(address: &str, request: &[u8], bytes: u64, copy: &File) -> Result<Cpu> {
     let before = Cpu::of_this_thread()?;
     let mut stream = connect(address)?;
-    let mut answers = Answers::of(&stream)?;
+    let mut responses = Responses::of(&stream)?;
     let mut position = 0;
     while position < bytes {
         stream.write_all(request)?;
-        let records = answers.next()?;
+        let records = responses.next()?;
         black_box(crc_fast::crc32_iscsi(records));
         copy.write_all_at(records, position)?;
         position += records.len() as u64;
@@ -142,16 +142,16 @@ fn append_replicated(
     frame_bytes: usize,
 ) -> Result<()> {
     let mut appender = Appender::new(log, frame_bytes);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     while let Some(frames) = appender.receive(&mut producer)? {
         for follower in &mut followers {
             follower.write_all(frames)?;
         }
-        answers.resize(frames.len() / frame_bytes * ANSWER_BYTES, 0);
+        responses.resize(frames.len() / frame_bytes * RESPONSE_BYTES, 0);
         for follower in &mut followers {
-            follower.read_exact(&mut answers)?;
+            follower.read_exact(&mut responses)?;
         }
-        appender.answer(&mut producer)?;
+        appender.respond(&mut producer)?;
     }
     Ok(())
 }
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leader_answers_after_all_replicas_have_appended_the_request() {
+    fn leader_responds_after_all_replicas_have_appended_the_request() {
         const FRAME: [u8; 40] = [7; 40];
         let dir = std::env::temp_dir();
         let logs = [10, 11, 12].map(|number| Scratch::new(&dir, number).unwrap());
@@ -223,9 +223,9 @@ mod tests {
                 scope
                     .spawn(move || append_replicated(accept(listener).unwrap(), followers, log, FRAME.len()));
             }
-            let mut answers = Answers::of(&producer).unwrap();
+            let mut responses = Responses::of(&producer).unwrap();
             for _ in 0..3 {
-                assert_eq!(answers.next().unwrap(), [7, 7, 7, 7, 0, 0, 0, 0]);
+                assert_eq!(responses.next().unwrap(), [7, 7, 7, 7, 0, 0, 0, 0]);
             }
             for log in &logs {
                 let body = (FRAME.len() - super::super::FRAME_HEAD_BYTES) as u64;

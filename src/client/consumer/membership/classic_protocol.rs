@@ -84,8 +84,8 @@ pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
     let request = LeaveGroupRequest::default()
         .with_group_id(GroupId(text(&*member.settings.id)))
         .with_members(vec![leaving]);
-    let answer = member.call(&request, Duration::ZERO).await?;
-    member.check(answer.error_code)
+    let response = member.call(&request, Duration::ZERO).await?;
+    member.check(response.error_code)
 }
 
 impl ClassicMember<'_> {
@@ -182,13 +182,13 @@ impl ClassicMember<'_> {
                     .map(protocol)
                     .collect::<Result<_, ClientError>>()?,
             );
-        let answer = self.member.call(&request, rebalance_timeout).await?;
-        if !answer.member_id.is_empty() {
-            self.member.identity.lock().member_id = answer.member_id.to_string();
+        let response = self.member.call(&request, rebalance_timeout).await?;
+        if !response.member_id.is_empty() {
+            self.member.identity.lock().member_id = response.member_id.to_string();
         }
-        self.member.check(answer.error_code)?;
-        self.member.identity.lock().epoch = answer.generation_id;
-        Ok(answer)
+        self.member.check(response.error_code)?;
+        self.member.identity.lock().epoch = response.generation_id;
+        Ok(response)
     }
 
     /// Returns the assignment of this member. The leader sends those of all members.
@@ -206,15 +206,15 @@ impl ClassicMember<'_> {
             .with_protocol_type(Some(text(PROTOCOL_TYPE)))
             .with_protocol_name(joined.protocol_name)
             .with_assignments(assignments);
-        let answer = self
+        let response = self
             .member
             .call(&request, self.member.settings.rebalance_timeout)
             .await?;
-        self.member.check(answer.error_code)?;
-        if answer.assignment.is_empty() {
+        self.member.check(response.error_code)?;
+        if response.assignment.is_empty() {
             return Ok(BTreeSet::new());
         }
-        let assignment: ConsumerProtocolAssignment = decode(&answer.assignment)?;
+        let assignment: ConsumerProtocolAssignment = decode(&response.assignment)?;
         let topics = assignment.assigned_partitions.iter();
         let partitions = topics.flat_map(|topic| topic_partitions(&topic.topic, &topic.partitions));
         Ok(partitions.collect())
@@ -298,8 +298,8 @@ impl ClassicMember<'_> {
             .with_generation_id(identity.epoch)
             .with_member_id(text(identity.member_id))
             .with_group_instance_id(self.member.settings.instance_id.as_deref().map(text));
-        let answer = self.member.call(&request, Duration::ZERO).await?;
-        self.member.check(answer.error_code)
+        let response = self.member.call(&request, Duration::ZERO).await?;
+        self.member.check(response.error_code)
     }
 }
 

@@ -85,8 +85,8 @@ pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
     let is_static = member.settings.instance_id.is_some();
     let epoch = if is_static { LEAVE_TEMPORARILY } else { LEAVE };
     let request = request(member).with_member_epoch(epoch);
-    let answer = member.call(&request, Duration::ZERO).await?;
-    member.check(answer.error_code)
+    let response = member.call(&request, Duration::ZERO).await?;
+    member.check(response.error_code)
 }
 
 fn request(member: &Member) -> ConsumerGroupHeartbeatRequest {
@@ -156,19 +156,19 @@ impl ConsumerMember<'_> {
             });
             request.topic_partitions = Some(owned.collect());
         }
-        let answer: ConsumerGroupHeartbeatResponse = self.member.call(&request, Duration::ZERO).await?;
-        self.member.check(answer.error_code)?;
+        let response: ConsumerGroupHeartbeatResponse = self.member.call(&request, Duration::ZERO).await?;
+        self.member.check(response.error_code)?;
         (self.send_owned, self.send_topics) = (false, false);
         {
             let mut identity = self.member.identity.lock();
-            identity.epoch = answer.member_epoch;
-            if let Some(id) = &answer.member_id {
+            identity.epoch = response.member_epoch;
+            if let Some(id) = &response.member_id {
                 identity.member_id = id.to_string();
             }
         }
-        self.heartbeat = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
-        self.has_assignment |= answer.assignment.is_some();
-        self.target = answer.assignment.or(self.target.take());
+        self.heartbeat = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
+        self.has_assignment |= response.assignment.is_some();
+        self.target = response.assignment.or(self.target.take());
         Ok(())
     }
 

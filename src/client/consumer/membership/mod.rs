@@ -297,7 +297,7 @@ impl Member {
 
     /// Sends a request to the coordinator of the group. `wait` is the time that the coordinator may wait for other
     /// members.
-    async fn call<R: PeerRequest>(&self, request: &R, wait: Duration) -> Result<R::Answer, ClientError> {
+    async fn call<R: PeerRequest>(&self, request: &R, wait: Duration) -> Result<R::Response, ClientError> {
         let known = *self.coordinator.lock();
         let id = match known {
             Some(id) => id,
@@ -310,11 +310,11 @@ impl Member {
         let node = self.client.node(id).await?;
         *self.coordinator.lock() = Some(id);
         let limit = self.client.settings().request_timeout + wait;
-        let answer = self.peers.at(id, node.address).call(request, limit).await;
-        if answer.is_err() {
+        let response = self.peers.at(id, node.address).call(request, limit).await;
+        if response.is_err() {
             *self.coordinator.lock() = None;
         }
-        answer.map_err(|error| self.client.node_failed(error))
+        response.map_err(|error| self.client.node_failed(error))
     }
 
     /// Checks an error code of the coordinator. The next request searches for the coordinator again if it has moved.
@@ -342,8 +342,8 @@ impl Member {
                 .with_generation_id_or_member_epoch(epoch)
                 .with_member_id(text(member_id))
                 .with_group_instance_id(self.settings.instance_id.as_deref().map(text));
-            let answer = self.call(&request, Duration::ZERO).await?;
-            let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            let response = self.call(&request, Duration::ZERO).await?;
+            let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.try_for_each(|partition| self.check(partition.error_code))
         };
         self.client.retry_for(limit, commit).await
@@ -365,8 +365,8 @@ impl Member {
                 partitions: Some(&fetched),
                 member: has_consumer_protocol.then_some((member_id, epoch)),
             };
-            let answer = self.call(&request, Duration::ZERO).await?;
-            let committed = fetched_offsets(answer, groups).and_then(|groups| {
+            let response = self.call(&request, Duration::ZERO).await?;
+            let committed = fetched_offsets(response, groups).and_then(|groups| {
                 let offsets = groups.into_iter().flat_map(|(_, offsets)| offsets);
                 let offsets = offsets.map(|(partition, offset)| Ok((partition, offset?)));
                 Ok(offsets.collect::<Result<BTreeMap<_, _>, ApiError>>()?)

@@ -197,7 +197,7 @@ mod tests {
     use super::super::ALLOWED_URLS;
     use super::super::tests::{JAAS, MODULE, load};
     use super::*;
-    use crate::peer_connections::Proof;
+    use crate::peer_connections::Credentials;
 
     const LOGIN: &str = "listener.name.safe.oauthbearer.sasl.login.callback.handler.class";
     const CLIENT: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler";
@@ -208,8 +208,8 @@ mod tests {
             let properties = [&[(JAAS, jaas)], more].concat();
             let java = format!("-D{ALLOWED_URLS}=https://there/token");
             let config = load(&properties, &java).unwrap();
-            match config.broker_link().map(|link| link.login.unwrap().proof) {
-                Ok(Proof::Token(tokens)) => Ok(tokens),
+            match config.broker_link().map(|link| link.login.unwrap().credentials) {
+                Ok(Credentials::Token(tokens)) => Ok(tokens),
                 Ok(_) => panic!("no token"),
                 Err(error) => Err(error.to_string()),
             }

@@ -100,7 +100,7 @@ impl Stage for ScriptedCoordinator {
             "producer" => self.producer(&args),
             "put" => self.put(&args),
             "config" => self.configure(&args),
-            "lose-answer" => self.lose_answer(args.name()),
+            "lose-response" => self.lose_response(args.name()),
             _ => {
                 let command = self.command(&args);
                 self.submit(args.name(), command);
@@ -469,7 +469,7 @@ impl ScriptedCoordinator {
     }
 
     /// Simulates a lost response: the producer does not receive its new epoch.
-    fn lose_answer(&mut self, name: &str) {
+    fn lose_response(&mut self, name: &str) {
         let producer = self.producers.get_mut(name).expect("has begun");
         producer.epoch -= 1;
     }

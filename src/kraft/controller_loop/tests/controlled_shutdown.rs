@@ -13,7 +13,7 @@ async fn other_brokers_report_new_leaders_without_waiting_for_the_next_heartbeat
     let register = async |id: i32| {
         let mut identity = identity(id, Uuid::from_u128(7000 + u128::from(id.unsigned_abs())), -1);
         identity.heartbeat_interval_ms = 3_600_000;
-        let link = ControllerLink::Here(node.handle.clone());
+        let link = ControllerLink::Local(node.handle.clone());
         let lifecycle = BrokerLifecycle::register(link, identity).await.unwrap();
         unfence(&lifecycle).await;
         lifecycle

@@ -19,7 +19,7 @@ async fn with_other_broker(dir: &Path, is_enabled: &str) -> (Node, i64, TcpSocke
     let mut other = identity(2, Uuid::from_u128(7000), -1);
     other.endpoints[0].host = "127.0.0.1".into();
     other.endpoints[0].port = port.local_addr().unwrap().port();
-    let other = BrokerLifecycle::register(ControllerLink::Here(node.handle.clone()), other).await;
+    let other = BrokerLifecycle::register(ControllerLink::Local(node.handle.clone()), other).await;
     let other = other.unwrap();
     unfence(&other).await;
     (node, other.epoch(), port)

@@ -21,7 +21,7 @@ fn member(dir: &Path, extra: &[(&str, &str)]) -> QuorumMember {
         controllers: Ok(PeerSettings {
             client_id: "test".to_owned(),
             security: Arc::new(Security::none("CONTROLLER")),
-            answer_bytes_max: 1 << 20,
+            response_bytes_max: 1 << 20,
         }),
         ..options(dir, &dirs, extra, Arc::new(SystemClock))
     };

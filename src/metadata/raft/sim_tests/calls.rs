@@ -12,8 +12,8 @@ use super::simulated_quorum::{Message, Sender, SimulatedQuorum};
 impl SimulatedQuorum {
     pub(super) fn take_call(&mut self, from: Sender, to: usize, call: Call) {
         if matches!(call.request, Request::Vote { pre_vote: true, .. }) && self.old.contains(&to) {
-            let message = Message::Answer(call, Response::Unsupported);
-            return self.reply(to, from, message);
+            let message = Message::Response(call, Response::Unsupported);
+            return self.respond(to, from, message);
         }
         let Some(response) = self.ask(from, to, &call) else {
             return;
@@ -26,7 +26,7 @@ impl SimulatedQuorum {
         {
             self.checks.votes(self.nodes[to].key(), epoch, from.key);
         }
-        self.reply(to, from, Message::Answer(call, Response::Partition(response)));
+        self.respond(to, from, Message::Response(call, Response::Partition(response)));
     }
 
     /// Returns `None` if the replica crashes while it handles the request.
@@ -41,14 +41,14 @@ impl SimulatedQuorum {
             Request::Vote { .. } => self.ask_for_vote(to, &vote_request(from.key, call)?),
             Request::BeginQuorumEpoch { epoch } => {
                 let claim = claim(*epoch);
-                self.answer(to, |quorum, now| quorum.begin_quorum_epoch(now, &claim))
+                self.act_with_result(to, |quorum, now| quorum.begin_quorum_epoch(now, &claim))
             }
             Request::EndQuorumEpoch { epoch, preferred } => {
                 let claim = claim(*epoch);
-                self.answer(to, |quorum, now| quorum.end_quorum_epoch(now, &claim, preferred))
+                self.act_with_result(to, |quorum, now| quorum.end_quorum_epoch(now, &claim, preferred))
             }
-            wish => {
-                let error = self.change(to, wish)?;
+            voter_change => {
+                let error = self.change(to, voter_change)?;
                 Some(self.nodes[to].quorum.as_ref()?.partition_response(error))
             }
         }
@@ -56,7 +56,7 @@ impl SimulatedQuorum {
 
     fn ask_for_vote(&mut self, to: usize, request: &VoteRequest) -> Option<PartitionResponse> {
         let is_blind = self.bug == Some(Bug::AnyLogElected);
-        self.answer(to, |quorum, now| {
+        self.act_with_result(to, |quorum, now| {
             let blind = Now {
                 end_offset: 0,
                 last_epoch: 0,

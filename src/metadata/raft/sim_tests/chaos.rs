@@ -191,7 +191,7 @@ impl SimulatedQuorum {
             return self.upgrade(index);
         }
         let (other, old) = (self.pick(self.nodes.len()), self.pick(history.voters().len()));
-        let wish = if self.chance(500) {
+        let voter_change = if self.chance(500) {
             Request::RemoveRaftVoter {
                 voter: ReplicaKey::of(&history.voters()[old]),
             }
@@ -200,14 +200,14 @@ impl SimulatedQuorum {
                 voter: self.nodes[other].as_voter(),
             }
         };
-        self.change(index, &wish);
+        self.change(index, &voter_change);
     }
 
     /// Handles a request to change the voters. Returns `None` if the node crashes.
-    pub(super) fn change(&mut self, index: usize, wish: &Request) -> Option<ErrorCode> {
+    pub(super) fn change(&mut self, index: usize, voter_change: &Request) -> Option<ErrorCode> {
         let is_hasty = self.bug == Some(Bug::ChangesOverlap);
-        let changed = self.answer(index, |quorum, now| match wish {
-            _ if is_hasty => (Ok(changed_anyhow(quorum, wish)), Vec::new()),
+        let changed = self.act_with_result(index, |quorum, now| match voter_change {
+            _ if is_hasty => (Ok(changed_anyhow(quorum, voter_change)), Vec::new()),
             Request::AddRaftVoter { voter } => (quorum.add_voter(now, voter.clone()).map(Some), Vec::new()),
             Request::RemoveRaftVoter { voter } => (quorum.remove_voter(*voter).map(Some), Vec::new()),
             Request::UpdateRaftVoter { epoch, voter } => match quorum.check_leader(*epoch) {
@@ -242,7 +242,7 @@ impl SimulatedQuorum {
 
     /// Upgrades from static voters to voters in the log, once all voters have sent their data.
     fn upgrade(&mut self, index: usize) {
-        let upgraded = self.answer(index, |quorum, _| (quorum.upgrade(), Vec::new()));
+        let upgraded = self.act_with_result(index, |quorum, _| (quorum.upgrade(), Vec::new()));
         if let Some(Ok(voters)) = upgraded {
             self.counts.upgrades += 1;
             self.append_voters(index, vec![Body::KRaftVersion(1), Body::Voters(Arc::new(voters))]);
@@ -270,9 +270,9 @@ fn updated(quorum: &mut Quorum, now: Now, voter: Voter) -> (Changed, Vec<Action>
     }
 }
 
-fn changed_anyhow(quorum: &Quorum, wish: &Request) -> Option<Vec<Voter>> {
+fn changed_anyhow(quorum: &Quorum, voter_change: &Request) -> Option<Vec<Voter>> {
     let mut voters = quorum.voters().to_vec();
-    match wish {
+    match voter_change {
         Request::AddRaftVoter { voter } => {
             voters.retain(|known| known.id != voter.id);
             voters.push(voter.clone());

@@ -94,7 +94,7 @@ impl SimulatedQuorum {
             return;
         };
         let response = quorum.partition_response_to(fetch.key.id, error);
-        self.reply(to, from, Message::Fetched(fetch.number, response, fetched));
+        self.respond(to, from, Message::Fetched(fetch.number, response, fetched));
     }
 
     /// Returns the response to a fetch, or `None` if the node crashes.
@@ -129,7 +129,7 @@ impl SimulatedQuorum {
         let len = enough.map_or(rest.len(), |more| RECORDS_PER_FETCH + more + 1);
         let records = rest[..len].to_vec();
         let high_watermark = match self.bug {
-            Some(Bug::OldHighWatermarkTold) => Some(node.high_watermark as i64),
+            Some(Bug::OldHighWatermarkSent) => Some(node.high_watermark as i64),
             _ => node.quorum.as_ref().and_then(Quorum::high_watermark),
         };
         self.checks.check_high_watermark(fetch.epoch, high_watermark);
@@ -162,7 +162,7 @@ impl SimulatedQuorum {
         node.fetching = None;
         node.fetch_ms = self.ms + IDLE_MS;
         self.checks.check_leader(&self.nodes[index], response);
-        if self.answer(index, |quorum, now| quorum.update_leader(now, response)) != Some(true) {
+        if self.act_with_result(index, |quorum, now| quorum.update_leader(now, response)) != Some(true) {
             return;
         }
         let high_watermark = match fetched {

@@ -35,7 +35,7 @@ enum Bug {
     FollowerConfirmsUnsynced,
     /// A new leader sends the high watermark that it knows from the previous one, which may have sent a higher one to
     /// others.
-    OldHighWatermarkTold,
+    OldHighWatermarkSent,
     /// Voters are changed before the previous change is committed.
     ChangesOverlap,
     /// Voters remain in effect after their record was truncated.
@@ -50,7 +50,7 @@ impl Bug {
         Self::OlderEpochCommitted,
         Self::LeaderCountsUnsynced,
         Self::FollowerConfirmsUnsynced,
-        Self::OldHighWatermarkTold,
+        Self::OldHighWatermarkSent,
         Self::ChangesOverlap,
         Self::VotersNotReverted,
     ];

@@ -15,7 +15,7 @@ use crate::image::Voter;
 #[derive(Clone, Debug)]
 pub(super) enum Message {
     Call(Call),
-    Answer(Call, Response),
+    Response(Call, Response),
     Fetch(Fetch),
     Fetched(u64, PartitionResponse, Fetched),
     /// Acknowledgement that a leader processes later: epoch, replica, and the offset up to which the replica has the
@@ -212,10 +212,11 @@ impl SimulatedQuorum {
 
     /// Calls the state machine and performs its actions. Returns whether the node is still running.
     pub fn act(&mut self, index: usize, ask: impl FnOnce(&mut Quorum, Now) -> Vec<Action>) -> bool {
-        self.answer(index, |quorum, now| ((), ask(quorum, now))).is_some()
+        self.act_with_result(index, |quorum, now| ((), ask(quorum, now)))
+            .is_some()
     }
 
-    pub fn answer<T>(
+    pub fn act_with_result<T>(
         &mut self,
         index: usize,
         ask: impl FnOnce(&mut Quorum, Now) -> (T, Vec<Action>),
@@ -317,7 +318,7 @@ impl SimulatedQuorum {
         self.post(from, to, None, message);
     }
 
-    pub(super) fn reply(&mut self, from: usize, to: Sender, message: Message) {
+    pub(super) fn respond(&mut self, from: usize, to: Sender, message: Message) {
         self.post(from, to.index, Some(to.life), message);
     }
 
@@ -366,11 +367,11 @@ impl SimulatedQuorum {
         }
         match letter.message {
             Message::Call(call) => self.take_call(from, to, call),
-            Message::Answer(call, response) => {
+            Message::Response(call, response) => {
                 if let Response::Partition(response) = &response {
                     self.checks.check_leader(&self.nodes[to], response);
                 }
-                self.act(to, |quorum, now| quorum.answered(now, &call, response));
+                self.act(to, |quorum, now| quorum.call_completed(now, &call, response));
             }
             Message::Fetch(fetch) => self.serve(from, to, fetch),
             Message::Fetched(number, response, fetched) => self.receive(to, number, &response, fetched),

@@ -304,7 +304,7 @@ fn a_removed_leader_resigns_after_the_commit() {
         panic!("{:?}", node.actions)
     };
     let call = call.clone();
-    node.quorum.answered(node.now, &call, Response::Unsupported);
+    node.quorum.call_completed(node.now, &call, Response::Unsupported);
     assert_eq!(node.quorum.leader().0, EPOCH, "no new epoch without a trial");
     node.hears_vote(2, true);
     node.hears_vote(2, true);
@@ -371,7 +371,7 @@ fn static_voters_are_written_after_all_have_sent_their_endpoints() {
         };
         node.actions = node
             .quorum
-            .answered(node.now, &call.clone(), Response::Partition(response));
+            .call_completed(node.now, &call.clone(), Response::Partition(response));
     }
     node.appends(1);
     node.syncs();
@@ -431,7 +431,7 @@ fn followers_send_their_endpoints_to_the_leader() {
         panic!("{requests:?}")
     };
     let response = Response::Partition(node.response(ErrorCode::None));
-    node.quorum.answered(node.now, &call, response);
+    node.quorum.call_completed(node.now, &call, response);
     node.pass(FETCH_MS - 1);
     assert_eq!(node.sent(), []);
 

@@ -170,7 +170,7 @@ impl Node {
         };
         self.actions = self
             .quorum
-            .answered(self.now, &call, Response::Partition(response));
+            .call_completed(self.now, &call, Response::Partition(response));
     }
 
     /// Returns the response to a vote request of node 3, which has the same log.

@@ -76,7 +76,7 @@ fn disturb(node: &mut Node, random: &mut Random) {
                 _ => None,
             });
             call.map_or_else(Vec::new, |call| {
-                quorum.answered(now, &call, Response::Partition(any_response(random)))
+                quorum.call_completed(now, &call, Response::Partition(any_response(random)))
             })
         }
     };

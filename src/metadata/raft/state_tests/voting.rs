@@ -358,14 +358,14 @@ fn voters_without_pre_vote_get_vote_requests() {
         panic!("no vote request")
     };
     let call = call.clone();
-    node.actions = node.quorum.answered(node.now, &call, Response::Unsupported);
+    node.actions = node.quorum.call_completed(node.now, &call, Response::Unsupported);
     assert!(matches!(
         node.sent()[..],
         [(2, Request::Vote { pre_vote: false, .. }), (3, _)]
     ));
     // A duplicate response has no effect, because the node is already a candidate.
     let epoch = node.quorum.leader().0;
-    node.quorum.answered(node.now, &call, Response::Unsupported);
+    node.quorum.call_completed(node.now, &call, Response::Unsupported);
     assert_eq!(node.quorum.leader().0, epoch);
 }
 
@@ -404,7 +404,7 @@ fn responses_contain_the_leader() {
 }
 
 #[test]
-fn an_answer_that_was_late_keeps_the_leader() {
+fn a_response_that_was_late_keeps_the_leader() {
     for is_noticed in [false, true] {
         let mut node = settled();
         node.now.ms += FETCH_MS;
@@ -519,7 +519,7 @@ fn voters_do_not_compete_after_their_leader_has_refused_connections() {
 }
 
 #[test]
-fn unanswered_pre_votes_are_followed_by_a_search_for_the_leader() {
+fn pre_votes_without_response_are_followed_by_a_search_for_the_leader() {
     let mut node = Node::prospective();
     assert_eq!(node.quorum.fetch_from(), super::super::FetchFrom::Nowhere);
     node.pass(2 * ELECTION_MS);

@@ -8,7 +8,7 @@ fn acquired() -> Bench {
     let mut bench = Bench::new();
     bench.settings.has_dead_letter_queue = true;
     bench.settings.delivery_count_max = 2;
-    assert_eq!(bench.take(&wish("a", 10), &[(0, 9)]), [(0, 9, 1)]);
+    assert_eq!(bench.take(&acquire_request("a", 10), &[(0, 9)]), [(0, 9, 1)]);
     bench
 }
 
@@ -54,7 +54,7 @@ fn rejected_records_are_archived_in_three_steps() {
 
     assert_eq!(bench.dead_letters(), [(0, 1, 1, Rejected)]);
     assert!(!bench.records.has_no_pending_writes());
-    assert_eq!(bench.take(&wish("b", 10), &[(0, 9)]), []);
+    assert_eq!(bench.take(&acquire_request("b", 10), &[(0, 9)]), []);
     let again = bench.acknowledge("a", &[acknowledged(0, 0, &[Accept])]);
     assert_eq!(again, Err(Refusal::NotHeld));
 
@@ -87,7 +87,7 @@ fn releases_and_expired_locks_at_the_delivery_limit_write_dead_letters() {
     let mut bench = acquired();
     bench.acknowledge_all(0, 9, Release);
     assert_eq!(bench.write(true), [(0, 9, 0, 1)]);
-    assert_eq!(bench.take(&wish("a", 10), &[(0, 9)]), [(0, 9, 2)]);
+    assert_eq!(bench.take(&acquire_request("a", 10), &[(0, 9)]), [(0, 9, 2)]);
     bench.acknowledge_all(0, 2, Release);
     bench.records.expire(LOCK_MS, &bench.settings);
     assert_eq!(bench.dead_letters(), []);

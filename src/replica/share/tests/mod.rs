@@ -31,7 +31,7 @@ pub fn settings() -> ShareSettings {
     }
 }
 
-fn wish(member: &str, records_max: i64) -> AcquireRequest {
+fn acquire_request(member: &str, records_max: i64) -> AcquireRequest {
     AcquireRequest {
         member: Arc::from(member),
         records_max,
@@ -79,12 +79,12 @@ impl Bench {
         }
     }
 
-    fn take(&mut self, wish: &AcquireRequest, found: &[(i64, i64)]) -> Vec<(i64, i64, i16)> {
+    fn take(&mut self, request: &AcquireRequest, found: &[(i64, i64)]) -> Vec<(i64, i64, i16)> {
         let Some(from) = self.records.next_read_offset(&self.settings) else {
             return Vec::new();
         };
         let found = log(found);
-        let acquired = self.records.acquire(wish, &self.settings, from, &found);
+        let acquired = self.records.acquire(request, &self.settings, from, &found);
         self.records.check();
         shown(&acquired)
     }
@@ -123,9 +123,9 @@ impl Bench {
 fn records_are_acquired_once_and_the_start_offset_advances() {
     let mut bench = Bench::new();
     let found = [(0, 4), (5, 9), (10, 14)];
-    assert_eq!(bench.take(&wish("a", 7), &found), [(0, 9, 1)]);
-    assert_eq!(bench.take(&wish("b", 7), &found), [(10, 14, 1)]);
-    assert_eq!(bench.take(&wish("c", 7), &found), []);
+    assert_eq!(bench.take(&acquire_request("a", 7), &found), [(0, 9, 1)]);
+    assert_eq!(bench.take(&acquire_request("b", 7), &found), [(10, 14, 1)]);
+    assert_eq!(bench.take(&acquire_request("c", 7), &found), []);
     assert_eq!(
         bench.acknowledge("b", &[acknowledged(0, 4, &[Accept])]),
         Err(Refusal::NotHeld)
@@ -162,7 +162,7 @@ fn records_are_acquired_once_and_the_start_offset_advances() {
 #[test]
 fn invalid_acknowledgements_change_nothing() {
     let mut bench = Bench::new();
-    bench.take(&wish("a", 10), &[(0, 9)]);
+    bench.take(&acquire_request("a", 10), &[(0, 9)]);
     let each = [Accept, Accept, Release, Release, Reject];
     let refused = bench.acknowledge("a", &[acknowledged(0, 4, &each), acknowledged(5, 10, &[Accept])]);
     assert_eq!(refused, Err(Refusal::NotDelivered));
@@ -170,13 +170,13 @@ fn invalid_acknowledgements_change_nothing() {
     assert_eq!(bench.acknowledge("a", &[acknowledged(0, 4, &each)]), Ok(Some(0)));
     assert_eq!(bench.write(true), [(0, 1, 2, 1), (2, 3, 0, 1), (4, 4, 4, 1)]);
     assert_eq!(bench.bounds(), (2, 10));
-    assert_eq!(bench.take(&wish("b", 10), &[(0, 9)]), [(2, 3, 2)]);
+    assert_eq!(bench.take(&acquire_request("b", 10), &[(0, 9)]), [(2, 3, 2)]);
 }
 
 #[test]
 fn failed_writes_keep_the_acquisition_lock() {
     let mut bench = Bench::new();
-    bench.take(&wish("a", 10), &[(0, 9)]);
+    bench.take(&acquire_request("a", 10), &[(0, 9)]);
     bench.acknowledge("a", &[acknowledged(0, 9, &[Accept])]).unwrap();
     let write = bench.records.take_write().unwrap();
     assert_eq!(write.delivery_complete_count, 10);
@@ -184,11 +184,11 @@ fn failed_writes_keep_the_acquisition_lock() {
     assert!(!bench.records.expire(LOCK_MS, &bench.settings));
     assert_eq!(bench.records.next_expiry_ms(), None);
     bench.records.written(write.number, false);
-    assert_eq!(bench.take(&wish("b", 10), &[(0, 9)]), []);
+    assert_eq!(bench.take(&acquire_request("b", 10), &[(0, 9)]), []);
     assert_eq!(bench.records.next_expiry_ms(), Some(LOCK_MS));
     assert!(!bench.records.expire(LOCK_MS - 1, &bench.settings));
     assert!(bench.records.expire(LOCK_MS, &bench.settings));
-    assert_eq!(bench.take(&wish("b", 10), &[(0, 9)]), [(0, 9, 2)]);
+    assert_eq!(bench.take(&acquire_request("b", 10), &[(0, 9)]), [(0, 9, 2)]);
     // The write contains the first delivery, whose lock has expired, but not the second one, which is still in
     // progress.
     assert_eq!(bench.write(true), [(0, 9, 0, 1)]);
@@ -197,7 +197,7 @@ fn failed_writes_keep_the_acquisition_lock() {
 #[test]
 fn acquisition_locks_can_be_renewed() {
     let mut bench = Bench::new();
-    bench.take(&wish("a", 10), &[(0, 9)]);
+    bench.take(&acquire_request("a", 10), &[(0, 9)]);
     let renew = [acknowledged(0, 9, &[Renew])];
     let later = LOCK_MS - 1;
     let renewed = bench.records.acknowledge("a", &renew, &bench.settings, later);
@@ -210,28 +210,31 @@ fn acquisition_locks_can_be_renewed() {
 #[test]
 fn leaving_members_release_their_records() {
     let mut bench = Bench::new();
-    bench.take(&wish("a", 5), &[(0, 4)]);
-    bench.take(&wish("b", 5), &[(5, 9)]);
+    bench.take(&acquire_request("a", 5), &[(0, 4)]);
+    bench.take(&acquire_request("b", 5), &[(5, 9)]);
     assert_eq!(bench.records.release("c", &bench.settings), None);
     assert_eq!(bench.records.release("a", &bench.settings), Some(0));
     assert_eq!(bench.write(true), [(0, 4, 0, 1)]);
-    assert_eq!(bench.take(&wish("b", 50), &[(0, 4), (5, 9)]), [(0, 4, 2)]);
+    assert_eq!(
+        bench.take(&acquire_request("b", 50), &[(0, 4), (5, 9)]),
+        [(0, 4, 2)]
+    );
 }
 
 #[test]
 fn records_in_flight_are_limited() {
     let mut bench = Bench::new();
     bench.settings.record_locks_max = 20;
-    assert_eq!(bench.take(&wish("a", 15), &[(0, 14)]), [(0, 14, 1)]);
+    assert_eq!(bench.take(&acquire_request("a", 15), &[(0, 14)]), [(0, 14, 1)]);
     // Batches are not split.
-    assert_eq!(bench.take(&wish("a", 15), &[(15, 29)]), [(15, 29, 1)]);
+    assert_eq!(bench.take(&acquire_request("a", 15), &[(15, 29)]), [(15, 29, 1)]);
     assert_eq!(bench.records.next_read_offset(&bench.settings), None);
     bench
         .acknowledge("a", &[acknowledged(10, 12, &[Release])])
         .unwrap();
     bench.write(true);
     assert_eq!(bench.records.next_read_offset(&bench.settings), Some(10));
-    let again = bench.take(&wish("b", 500), &[(0, 14), (15, 29), (30, 44)]);
+    let again = bench.take(&acquire_request("b", 500), &[(0, 14), (15, 29), (30, 44)]);
     assert_eq!(again, [(10, 12, 2)]);
     assert_eq!(bench.bounds(), (0, 30));
 }
@@ -241,7 +244,7 @@ fn the_record_limit_is_strict_in_record_limit_mode() {
     let mut bench = Bench::new();
     let counting = |member, records_max| AcquireRequest {
         counts_records: true,
-        ..wish(member, records_max)
+        ..acquire_request(member, records_max)
     };
     let found = [(0, 9), (10, 19)];
     assert_eq!(bench.take(&counting("a", 3), &found), [(0, 2, 1)]);
@@ -259,7 +262,7 @@ fn small_batches_are_given_out_in_stretches() {
     let mut bench = Bench::new();
     let small = AcquireRequest {
         batch_size: 4,
-        ..wish("a", 500)
+        ..acquire_request("a", 500)
     };
     let found = [(0, 1), (2, 4), (5, 5), (6, 20), (21, 21)];
     let stretches = [(0, 4, 1), (5, 20, 1), (21, 21, 1)];
@@ -272,7 +275,7 @@ fn repeatedly_released_records_are_isolated_and_archived() {
     let found = [(0, 99)];
     let mut sizes = Vec::new();
     for round in 1.. {
-        let taken = bench.take(&wish("a", 500), &found);
+        let taken = bench.take(&acquire_request("a", 500), &found);
         let [(0, last, delivery_count)] = taken.as_slice() else {
             break;
         };
@@ -284,7 +287,7 @@ fn repeatedly_released_records_are_isolated_and_archived() {
     // After repeated releases, the batch is halved, and then the record is delivered alone.
     assert_eq!(sizes, [100, 100, 100, 50, 1]);
     assert_eq!(bench.records.start(), 1);
-    assert_eq!(bench.take(&wish("a", 500), &found), [(2, 2, 5)]);
+    assert_eq!(bench.take(&acquire_request("a", 500), &found), [(2, 2, 5)]);
 }
 
 #[test]
@@ -312,7 +315,7 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
         assert_eq!(bench.acknowledge("a", &[lost]), Err(Refusal::NotHeld));
     }
     let found = [(0, 9), (10, 19), (20, 24), (28, 39)];
-    let taken = bench.take(&wish("a", 500), &found);
+    let taken = bench.take(&acquire_request("a", 500), &found);
     assert_eq!(taken, [(5, 9, 1), (15, 19, 2), (20, 29, 1), (35, 39, 1)]);
     assert_eq!(bench.bounds(), (5, 40));
     let done = Records::load(5, &state(&[batch(5, 9, 2)]), &settings()).unwrap();
@@ -334,11 +337,14 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
 #[test]
 fn deleted_records_do_not_block_the_group() {
     let mut bench = Bench::new();
-    bench.take(&wish("a", 500), &[(0, 9), (10, 19)]);
+    bench.take(&acquire_request("a", 500), &[(0, 9), (10, 19)]);
     bench.acknowledge("a", &[acknowledged(0, 3, &[Release])]).unwrap();
     bench.write(true);
     // The records were compacted while members had acquired them.
-    assert_eq!(bench.take(&wish("b", 500), &[(1000, 1009)]), [(1000, 1009, 1)]);
+    assert_eq!(
+        bench.take(&acquire_request("b", 500), &[(1000, 1009)]),
+        [(1000, 1009, 1)]
+    );
     assert_eq!(bench.bounds(), (4, 1010));
     bench.records.log_starts_at(12);
     bench.records.check();
@@ -359,7 +365,7 @@ fn aborted_records_are_nobodys() {
     let mut found = log(&[(0, 4), (5, 9), (10, 14), (15, 19)]);
     found[0].is_aborted = true;
     found[2].is_aborted = true;
-    let taken = records.acquire(&wish("a", 500), &settings(), 0, &found);
+    let taken = records.acquire(&acquire_request("a", 500), &settings(), 0, &found);
     assert_eq!(shown(&taken), [(5, 9, 1), (15, 19, 1)]);
     records.check();
     assert_eq!((records.start(), records.next()), (5, 20));

@@ -202,14 +202,14 @@ impl Model {
             return;
         };
         let found = self.read(from, batches_max);
-        let wish = AcquireRequest {
+        let request = AcquireRequest {
             member: Arc::from(MEMBERS[member]),
             records_max,
             batch_size: 20,
             counts_records,
             now_ms: self.now_ms,
         };
-        let acquired = self.records.acquire(&wish, &self.settings, from, &found);
+        let acquired = self.records.acquire(&request, &self.settings, from, &found);
         let mut count = 0;
         for records in &acquired {
             for offset in records.first_offset..=records.last_offset {

@@ -88,11 +88,11 @@ impl Bench {
         let Some(stretch) = self.read(share, records_max) else {
             return Vec::new();
         };
-        let wish = AcquireRequest {
+        let request = AcquireRequest {
             now_ms: self.node.clock.monotonic_ms(),
-            ..wish(member, records_max)
+            ..acquire_request(member, records_max)
         };
-        let taken = stretch.acquire(share, &wish, &self.settings);
+        let taken = stretch.acquire(share, &request, &self.settings);
         taken.map_or_else(Vec::new, |taken| shown(&taken.acquired))
     }
 

@@ -31,7 +31,7 @@ fn ask() -> (TicketRequest, Vec<u8>) {
 }
 
 /// Returns the response of a key distribution center, encrypted with `key`.
-fn answer(key: &Key, nonce: u32) -> Vec<u8> {
+fn as_reply(key: &Key, nonce: u32) -> Vec<u8> {
     let nothing = AnyRef::from_der(&[0x30, 0]).unwrap();
     let part = EncKdcRepPart {
         key: Typed {
@@ -94,7 +94,7 @@ fn the_request_contains_pre_authentication() {
 fn with_its_ticket_this_node_is_let_in() {
     let (request, _) = ask();
     let ticket = request
-        .read(&answer(&aes256(OWN_KEY), NONCE), &own_keytab())
+        .read(&as_reply(&aes256(OWN_KEY), NONCE), &own_keytab())
         .unwrap_or_else(|doubt| panic!("{doubt}"));
     assert_eq!(ticket.ends_ms, NOW_MS + 1000);
     let (pending, token) = ticket.create_ap_request(NOW_MS + 1, 9, &[3; 16]).unwrap();
@@ -119,11 +119,11 @@ fn with_its_ticket_this_node_is_let_in() {
 }
 
 #[test]
-fn an_answer_that_is_not_for_this_request_is_refused() {
+fn a_response_that_is_not_for_this_request_is_refused() {
     let read = |response: &[u8]| ask().0.read(response, &own_keytab()).err();
-    assert_eq!(read(&answer(&aes256([9; 32]), NONCE)), Some(TicketError::Key));
+    assert_eq!(read(&as_reply(&aes256([9; 32]), NONCE)), Some(TicketError::Key));
     assert_eq!(
-        read(&answer(&aes256(OWN_KEY), NONCE + 1)),
+        read(&as_reply(&aes256(OWN_KEY), NONCE + 1)),
         Some(TicketError::Message)
     );
     assert_eq!(read(b"HTTP/1.1 400"), Some(TicketError::Message));

@@ -96,7 +96,7 @@ fn kip_890_a_batch_that_is_late_by_one_transaction_opens_none() {
 /// The coordinator confirmed an open transaction, but the marker that ended it was written before the response arrived.
 /// The guard is therefore invalid.
 #[test]
-fn kip_890_an_answer_that_was_overtaken_by_the_marker_proves_nothing() {
+fn kip_890_a_response_that_was_overtaken_by_the_marker_proves_nothing() {
     with_producer(false, |producer| {
         let overtaken = producer.verify(0, 0);
         producer.end(0, 1).unwrap();

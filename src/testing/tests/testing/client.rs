@@ -21,7 +21,7 @@ use kafka_protocol::records::{
 use ottla_testing::{Broker, Cluster, ErrorCode};
 use ottla_wire::PeerRequest;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
-use ottla_wire::peer_call::read_answer;
+use ottla_wire::peer_call::read_response;
 
 pub const TOPIC: TopicName = TopicName(StrBytes::from_static_str("orders"));
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -58,7 +58,7 @@ impl Client {
     }
 
     /// Returns `None` if the broker has closed the connection.
-    pub fn receive<Q: PeerRequest>(&mut self, version: i16) -> Option<Q::Answer> {
+    pub fn receive<Q: PeerRequest>(&mut self, version: i16) -> Option<Q::Response> {
         let mut size = [0; 4];
         if let Err(error) = self.0.read_exact(&mut size) {
             assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "no response");
@@ -68,10 +68,10 @@ impl Client {
         self.0.read_exact(&mut frame).unwrap();
         let mut frame = Bytes::from(frame);
         assert_eq!(ResponseHeader::read(Q::KEY, version, &mut frame).unwrap(), 7);
-        Some(read_answer::<Q>(version, frame).unwrap())
+        Some(read_response::<Q>(version, frame).unwrap())
     }
 
-    pub fn call<Q: PeerRequest>(&mut self, version: i16, request: &Q) -> Q::Answer {
+    pub fn call<Q: PeerRequest>(&mut self, version: i16, request: &Q) -> Q::Response {
         self.send(version, request);
         self.receive::<Q>(version).expect("the connection stays open")
     }

@@ -25,7 +25,11 @@ fn broker_with_topic() -> (Broker, Client) {
 }
 
 /// Checks for every version that the first response has the injected error, and the second does not.
-fn check_error<Q: PeerRequest>(broker: &Broker, request: impl Fn(i16) -> Q, code: impl Fn(Q::Answer) -> i16) {
+fn check_error<Q: PeerRequest>(
+    broker: &Broker,
+    request: impl Fn(i16) -> Q,
+    code: impl Fn(Q::Response) -> i16,
+) {
     let row = ottla_api::table::row(Q::KEY).unwrap();
     let mut client = Client::of(broker);
     for version in row.versions.clone() {

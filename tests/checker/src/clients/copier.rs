@@ -64,7 +64,7 @@ impl Copier {
         }
         // Ends the open transaction and reads the final committed offset.
         while self.begin().await.is_none() {
-            if Instant::now() >= self.shared.last_answer_by() {
+            if Instant::now() >= self.shared.last_response_by() {
                 bail!("no coordinator serves the copier of {} any more", self.input);
             }
             sleep(PAUSE).await;

@@ -16,7 +16,7 @@ use super::shared::Shared;
 /// Maximum time for the retries of a request. It is longer than the restart of a killed broker, including loading its
 /// coordinators.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(45);
-const ANSWER_WAIT: Duration = Duration::from_secs(15);
+const RESPONSE_WAIT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(50);
 
 const LOST_ONE_IN: u64 = 40;
@@ -52,7 +52,7 @@ pub struct Link {
 pub struct CallResult<A> {
     pub outcome: Outcome,
     /// The last response, even if it contains an error.
-    pub answer: Option<A>,
+    pub response: Option<A>,
     /// Error code of the last response.
     pub error: i16,
     /// Epoch of the leader that responded; -1 if the request was not sent to a partition leader.
@@ -98,32 +98,32 @@ impl Link {
         error_of: fn(&Q::Response) -> i16,
     ) -> CallResult<Q::Response> {
         let now = Instant::now();
-        let last = self.shared.last_answer_by().max(now + ANSWER_WAIT);
+        let last = self.shared.last_response_by().max(now + RESPONSE_WAIT);
         let deadline = last.min(now + RETRY_TIME_MAX);
         let mut may_have_happened = false;
         loop {
             let route = self.route(to).await;
             let leader_epoch = route.as_ref().map_or(-1, |it| it.leader_epoch);
-            let reply = match route {
+            let result = match route {
                 Some(route) => self.once(&route.address, version, &request(leader_epoch)).await,
                 None => Err(false),
             };
-            let error = match &reply {
-                Ok(answer) => error_of(answer),
+            let error = match &result {
+                Ok(response) => error_of(response),
                 Err(sent) => {
                     may_have_happened |= *sent;
                     -1
                 }
             };
-            if reply.is_err() || MOVED.contains(&error) {
+            if result.is_err() || MOVED.contains(&error) {
                 self.forget(to);
             }
-            if reply.is_ok() {
+            if result.is_ok() {
                 self.shared.count_error(Q::KEY, error);
             }
             let is_over = Instant::now() >= deadline || (may_have_happened && !again);
-            let is_retriable = reply.is_err() || RETRIABLE.contains(&error);
-            if reply.is_ok() && self.is_indefinite(error) {
+            let is_retriable = result.is_err() || RETRIABLE.contains(&error);
+            if result.is_ok() && self.is_indefinite(error) {
                 may_have_happened = true;
             } else if !is_retriable {
                 let outcome = match error {
@@ -132,7 +132,7 @@ impl Link {
                 };
                 return CallResult {
                     outcome,
-                    answer: reply.ok(),
+                    response: result.ok(),
                     error,
                     leader_epoch,
                 };
@@ -140,7 +140,7 @@ impl Link {
             if is_over {
                 return CallResult {
                     outcome: refused(may_have_happened),
-                    answer: reply.ok(),
+                    response: result.ok(),
                     error,
                     leader_epoch,
                 };
@@ -171,16 +171,16 @@ impl Link {
         let found = match to {
             To::Leader(partition) => {
                 let request = routes::metadata_request(&self.shared, *partition);
-                let answer = self.once(&any_broker.address, 9, &request).await.ok()?;
-                let found = routes::leader(&self.shared, *partition, &answer)?;
+                let response = self.once(&any_broker.address, 9, &request).await.ok()?;
+                let found = routes::leader(&self.shared, *partition, &response)?;
                 self.shared
                     .is_new_enough(*partition, found.leader_epoch)
                     .then_some(found)
             }
             _ => {
                 let request = routes::find_coordinator_request(&self.shared, to)?;
-                let answer = self.once(&any_broker.address, 4, &request).await.ok()?;
-                routes::coordinator(&answer)
+                let response = self.once(&any_broker.address, 4, &request).await.ok()?;
+                routes::coordinator(&response)
             }
         }?;
         self.routes.insert(to.clone(), found.clone());
@@ -194,23 +194,23 @@ impl Link {
         version: i16,
         request: &Q,
     ) -> Result<Q::Response, bool> {
-        let answer_wait = self.answer_wait();
+        let response_wait = self.response_wait();
         let mut connection = match self.connections.remove(address) {
             Some(connection) => connection,
             None => {
                 let client_id = StrBytes::from_static_str("checker");
                 let opening = Connection::open(address, &client_id);
-                match timeout(answer_wait, opening).await {
+                match timeout(response_wait, opening).await {
                     Ok(Ok(connection)) => connection,
                     _ => return Err(false),
                 }
             }
         };
-        match timeout(answer_wait, connection.call(version, request)).await {
+        match timeout(response_wait, connection.call(version, request)).await {
             Ok(Ok(_)) if !READS.contains(&Q::KEY) && self.drops_response().await => Err(true),
-            Ok(Ok(answer)) => {
+            Ok(Ok(response)) => {
                 self.connections.insert(address.to_owned(), connection);
-                Ok(answer)
+                Ok(response)
             }
             _ => Err(true),
         }
@@ -218,11 +218,11 @@ impl Link {
 
     /// Returns how long to wait for a response. In a cluster, the time is random, so that some clients switch to
     /// another node before a frozen node is fenced, and others do not.
-    fn answer_wait(&self) -> Duration {
+    fn response_wait(&self) -> Duration {
         if self.shared.is_cluster() {
             Duration::from_millis(1000 + self.shared.below(7000))
         } else {
-            ANSWER_WAIT
+            RESPONSE_WAIT
         }
     }
 

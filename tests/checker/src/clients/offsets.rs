@@ -53,7 +53,7 @@ impl Offsets {
     /// Waits until no open transaction can change the group's offset, and returns it: -1 if there is none, `None` if
     /// there is no response in time.
     pub async fn committed(&mut self, partition: Partition) -> Option<i64> {
-        let deadline = self.shared.last_answer_by().min(Instant::now() + STABLE_WAIT);
+        let deadline = self.shared.last_response_by().min(Instant::now() + STABLE_WAIT);
         while Instant::now() < deadline {
             if let Stable::At(offset) = self.stable(partition).await?
                 && self.confirm().await
@@ -78,8 +78,8 @@ impl Offsets {
             .with_groups(vec![group])
             .with_require_stable(true);
         let called = self.shared.tick();
-        let reply = self.link.ask(&To::Group, 9, &request, true, |answer| {
-            let group = answer.groups.first();
+        let result = self.link.ask(&To::Group, 9, &request, true, |response| {
+            let group = response.groups.first();
             let partition = group.and_then(|it| it.topics.first()?.partitions.first());
             match (group, partition) {
                 (Some(group), _) if group.error_code != 0 => group.error_code,
@@ -90,13 +90,13 @@ impl Offsets {
                 _ => -1,
             }
         });
-        let reply = reply.await;
-        let answer = reply.answer.filter(|_| reply.outcome == Outcome::Ok)?;
-        let answer = answer.groups.first()?.topics.first()?.partitions.first()?;
-        if answer.error_code == UNSTABLE_OFFSET_COMMIT {
+        let result = result.await;
+        let response = result.response.filter(|_| result.outcome == Outcome::Ok)?;
+        let response = response.groups.first()?.topics.first()?.partitions.first()?;
+        if response.error_code == UNSTABLE_OFFSET_COMMIT {
             return Some(Stable::NotYet);
         }
-        let offset = answer.committed_offset;
+        let offset = response.committed_offset;
         let action = Action::Committed { partition, offset };
         let read = self.shared.ended(called, action, Outcome::Ok);
         if self.shared.is_cluster() {
@@ -148,11 +148,11 @@ impl Offsets {
             .with_group_id(self.shared.group())
             .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
-        let reply = self.link.ask(&To::Group, 8, &request, again, |answer| {
-            let partitions = answer.topics.iter().flat_map(|it| &it.partitions);
+        let result = self.link.ask(&To::Group, 8, &request, again, |response| {
+            let partitions = response.topics.iter().flat_map(|it| &it.partitions);
             partitions.map(|it| it.error_code).next().unwrap_or(-1)
         });
-        reply.await.outcome
+        result.await.outcome
     }
 
     fn discard_reads_if_rerouted(&mut self) {

@@ -101,19 +101,19 @@ impl Producer {
             .with_producer_epoch(-1);
         let version = self.version(4, 5);
         let called = self.shared.tick();
-        let reply = self
+        let result = self
             .link
             .ask(&self.coordinator(), version, &request, true, |it| it.error_code)
             .await;
-        if let Some(answer) = reply.answer.filter(|_| reply.outcome == Outcome::Ok) {
-            (self.producer_id, self.epoch) = (answer.producer_id.0, answer.producer_epoch);
+        if let Some(response) = result.response.filter(|_| result.outcome == Outcome::Ok) {
+            (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
             self.sequences.clear();
             self.forget_partitions();
         }
         let producer = self.name;
         self.shared
-            .record(called, Action::Init { producer }, reply.outcome);
-        reply.outcome
+            .record(called, Action::Init { producer }, result.outcome);
+        result.outcome
     }
 
     pub async fn send(
@@ -174,26 +174,26 @@ impl Producer {
                     .with_partition_data(vec![data]),
             ]);
         let again = self.chooses_to_retry();
-        let reply = self
+        let result = self
             .link
             .ask(
                 &To::Leader(partition),
                 self.version(11, 12),
                 &request,
                 again,
-                |answer| {
-                    let partitions = answer.responses.iter().flat_map(|it| &it.partition_responses);
+                |response| {
+                    let partitions = response.responses.iter().flat_map(|it| &it.partition_responses);
                     partitions.map(|it| it.error_code).next().unwrap_or(-1)
                 },
             )
             .await;
-        let answers = reply.answer.iter().flat_map(|it| &it.responses);
-        let offset = answers
+        let responses = result.response.iter().flat_map(|it| &it.responses);
+        let offset = responses
             .flat_map(|it| &it.partition_responses)
             .map(|it| it.base_offset)
             .next();
-        let has_offset = reply.outcome == Outcome::Ok && offset >= Some(0);
-        Ok((reply.outcome, offset.filter(|_| has_offset)))
+        let has_offset = result.outcome == Outcome::Ok && offset >= Some(0);
+        Ok((result.outcome, offset.filter(|_| has_offset)))
     }
 
     async fn add_partition(&mut self, partition: Partition) -> bool {
@@ -209,18 +209,18 @@ impl Producer {
             .with_v3_and_below_producer_id(ProducerId(self.producer_id))
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![topic]);
-        let reply = self
+        let result = self
             .link
-            .ask(&self.coordinator(), 3, &request, self.may_repeat(), |answer| {
-                let topics = answer.results_by_topic_v3_and_below.iter();
+            .ask(&self.coordinator(), 3, &request, self.may_repeat(), |response| {
+                let topics = response.results_by_topic_v3_and_below.iter();
                 let errors = topics.flat_map(|it| &it.results_by_partition);
                 errors.map(|it| it.partition_error_code).next().unwrap_or(-1)
             })
             .await;
-        if reply.outcome == Outcome::Ok {
+        if result.outcome == Outcome::Ok {
             self.added.insert(partition);
         }
-        reply.outcome == Outcome::Ok
+        result.outcome == Outcome::Ok
     }
 
     pub async fn commit_offset(&mut self, txn: TxnId, partition: Partition, offset: i64) -> Outcome {
@@ -249,13 +249,13 @@ impl Producer {
             .with_producer_id(ProducerId(self.producer_id))
             .with_producer_epoch(self.epoch)
             .with_group_id(self.shared.group());
-        let reply = self
+        let result = self
             .link
             .ask(&self.coordinator(), 3, &request, self.may_repeat(), |it| {
                 it.error_code
             })
             .await;
-        self.offsets_are_added = reply.outcome == Outcome::Ok;
+        self.offsets_are_added = result.outcome == Outcome::Ok;
         self.offsets_are_added
     }
 
@@ -275,11 +275,11 @@ impl Producer {
             .with_generation_id(-1)
             .with_topics(vec![topic]);
         let (version, again) = (self.version(3, 5), self.may_repeat());
-        let reply = self.link.ask(&To::Group, version, &request, again, |answer| {
-            let partitions = answer.topics.iter().flat_map(|it| &it.partitions);
+        let result = self.link.ask(&To::Group, version, &request, again, |response| {
+            let partitions = response.topics.iter().flat_map(|it| &it.partitions);
             partitions.map(|it| it.error_code).next().unwrap_or(-1)
         });
-        reply.await.outcome
+        result.await.outcome
     }
 
     pub async fn end(&mut self, txn: TxnId, commit: bool) -> Outcome {
@@ -290,13 +290,13 @@ impl Producer {
             .with_committed(commit);
         let (version, again) = (self.version(4, 5), self.chooses_to_retry() && self.may_repeat());
         let called = self.shared.tick();
-        let reply = self
+        let result = self
             .link
             .ask(&self.coordinator(), version, &request, again, |it| it.error_code)
             .await;
-        if let Some(answer) = reply.answer.filter(|_| reply.outcome == Outcome::Ok) {
+        if let Some(response) = result.response.filter(|_| result.outcome == Outcome::Ok) {
             if self.protocol == TxnProtocol::Since890 {
-                (self.producer_id, self.epoch) = (answer.producer_id.0, answer.producer_epoch);
+                (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
                 // Sequence numbers start at 0 in a new epoch.
                 self.sequences.clear();
             }
@@ -307,8 +307,8 @@ impl Producer {
             txn,
             commit,
         };
-        self.shared.record(called, action, reply.outcome);
-        reply.outcome
+        self.shared.record(called, action, result.outcome);
+        result.outcome
     }
 
     fn forget_partitions(&mut self) {

@@ -111,7 +111,7 @@ impl Reader {
             records.extend(page.records);
             let is_whole =
                 next >= page.high_watermark.max(end) && page.last_stable_offset >= page.high_watermark;
-            if is_whole || (is_stuck && Instant::now() >= self.shared.last_answer_by()) {
+            if is_whole || (is_stuck && Instant::now() >= self.shared.last_response_by()) {
                 let poll = Poll {
                     isolation,
                     partition,
@@ -145,18 +145,18 @@ impl Reader {
                 .with_replica_id(BrokerId(-1))
                 .with_topics(vec![topic])
         };
-        let reply = self
+        let result = self
             .link
-            .ask_in_epoch(&To::Leader(partition), 7, request, true, |answer| {
-                let partitions = answer.topics.iter().flat_map(|it| &it.partitions);
+            .ask_in_epoch(&To::Leader(partition), 7, request, true, |response| {
+                let partitions = response.topics.iter().flat_map(|it| &it.partitions);
                 partitions.map(|it| it.error_code).next().unwrap_or(-1)
             })
             .await;
-        let answer = reply.answer.filter(|_| reply.outcome == Outcome::Ok)?;
-        let offset = answer.topics.first()?.partitions.first()?.offset;
+        let response = result.response.filter(|_| result.outcome == Outcome::Ok)?;
+        let offset = response.topics.first()?.partitions.first()?.offset;
         let latest = Action::Latest {
             partition,
-            leader_epoch: reply.leader_epoch,
+            leader_epoch: result.leader_epoch,
             offset,
         };
         self.shared.record(called, latest, Outcome::Ok);
@@ -184,24 +184,24 @@ impl Reader {
                         .with_partitions(vec![wanted]),
                 ])
         };
-        let reply = self
+        let result = self
             .link
-            .ask_in_epoch(&To::Leader(partition), 12, request, true, |answer| {
-                only_partition(answer).map_or(-1, |it| it.error_code)
+            .ask_in_epoch(&To::Leader(partition), 12, request, true, |response| {
+                only_partition(response).map_or(-1, |it| it.error_code)
             })
             .await;
-        let Some(answer) = reply.answer.filter(|_| reply.outcome == Outcome::Ok) else {
-            if reply.error == CORRUPT_MESSAGE && self.shared.expects_damage() {
+        let Some(response) = result.response.filter(|_| result.outcome == Outcome::Ok) else {
+            if result.error == CORRUPT_MESSAGE && self.shared.expects_damage() {
                 sleep(PAUSE).await;
-            } else if reply.error > 0 && reply.error != OFFSET_OUT_OF_RANGE {
+            } else if result.error > 0 && result.error != OFFSET_OUT_OF_RANGE {
                 bail!(
                     "Fetch of partition {partition} from {from}: error {}",
-                    reply.error
+                    result.error
                 );
             }
             return Ok(None);
         };
-        let Some(data) = only_partition(&answer) else {
+        let Some(data) = only_partition(&response) else {
             return Ok(None);
         };
         let (records, next) = match records::unpack(data, isolation, from) {
@@ -216,11 +216,11 @@ impl Reader {
             last_stable_offset: data.last_stable_offset,
             records,
             next,
-            leader_epoch: Some(reply.leader_epoch).filter(|epoch| *epoch >= 0),
+            leader_epoch: Some(result.leader_epoch).filter(|epoch| *epoch >= 0),
         }))
     }
 }
 
-fn only_partition(answer: &FetchResponse) -> Option<&PartitionData> {
-    answer.responses.first()?.partitions.first()
+fn only_partition(response: &FetchResponse) -> Option<&PartitionData> {
+    response.responses.first()?.partitions.first()
 }

@@ -39,9 +39,9 @@ pub async fn reassign(shared: Shared) -> Result<()> {
 /// factor varies by one.
 async fn choose(shared: &Shared, link: &mut Link) -> Option<(TopicName, i32, Vec<BrokerId>)> {
     let everything = MetadataRequest::default().with_topics(None);
-    let reply = link.ask(&To::AnyBroker, 9, &everything, true, |_| 0).await;
-    let answer = reply.answer?;
-    let mut brokers: Vec<BrokerId> = answer.brokers.iter().map(|it| it.node_id).collect();
+    let result = link.ask(&To::AnyBroker, 9, &everything, true, |_| 0).await;
+    let response = result.response?;
+    let mut brokers: Vec<BrokerId> = response.brokers.iter().map(|it| it.node_id).collect();
     let least = usize::try_from(shared.replicas()).ok()?;
     if brokers.len() < least {
         return None;
@@ -49,9 +49,9 @@ async fn choose(shared: &Shared, link: &mut Link) -> Option<(TopicName, i32, Vec
     let count = brokers.len().min(least + shared.below(2) as usize);
     let replicas = (0..count).map(|_| brokers.swap_remove(shared.below(brokers.len() as u64) as usize));
     let replicas = replicas.collect();
-    let topic = answer
+    let topic = response
         .topics
-        .get(shared.below(answer.topics.len() as u64) as usize)?;
+        .get(shared.below(response.topics.len() as u64) as usize)?;
     let partition = topic
         .partitions
         .get(shared.below(topic.partitions.len() as u64) as usize)?;
@@ -73,7 +73,7 @@ async fn move_replicas(link: &mut Link, topic: &TopicName, partition: i32, repli
     let request = AlterPartitionReassignmentsRequest::default()
         .with_timeout_ms(TIMEOUT_MS)
         .with_topics(vec![topic]);
-    link.ask(&To::AnyBroker, 0, &request, false, |answer| answer.error_code)
+    link.ask(&To::AnyBroker, 0, &request, false, |response| response.error_code)
         .await;
 }
 
@@ -84,6 +84,6 @@ async fn lead_by_the_first(link: &mut Link, topic: TopicName, partition: i32) {
     let request = ElectLeadersRequest::default()
         .with_timeout_ms(TIMEOUT_MS)
         .with_topic_partitions(Some(vec![partitions]));
-    link.ask(&To::AnyBroker, 2, &request, false, |answer| answer.error_code)
+    link.ask(&To::AnyBroker, 2, &request, false, |response| response.error_code)
         .await;
 }

@@ -43,11 +43,11 @@ pub fn metadata_request(shared: &Shared, partition: Partition) -> MetadataReques
     MetadataRequest::default().with_topics(Some(vec![topic]))
 }
 
-pub fn leader(shared: &Shared, partition: Partition, answer: &MetadataResponse) -> Option<Route> {
+pub fn leader(shared: &Shared, partition: Partition, response: &MetadataResponse) -> Option<Route> {
     let number = shared.topic_partition(partition).1;
-    let partitions = &answer.topics.first()?.partitions;
+    let partitions = &response.topics.first()?.partitions;
     let found = partitions.iter().find(|it| it.partition_index == number)?;
-    let broker = answer.brokers.iter().find(|it| it.node_id == found.leader_id)?;
+    let broker = response.brokers.iter().find(|it| it.node_id == found.leader_id)?;
     Some(Route {
         address: address(broker),
         leader_epoch: found.leader_epoch,
@@ -69,8 +69,8 @@ pub fn find_coordinator_request(shared: &Shared, to: &To) -> Option<FindCoordina
     Some(request.with_coordinator_keys(vec![key]))
 }
 
-pub fn coordinator(answer: &FindCoordinatorResponse) -> Option<Route> {
-    let found = answer.coordinators.first().filter(|it| it.error_code == 0)?;
+pub fn coordinator(response: &FindCoordinatorResponse) -> Option<Route> {
+    let found = response.coordinators.first().filter(|it| it.error_code == 0)?;
     Some(Route::without_epoch(&format!(
         "{}:{}",
         found.host.as_str(),

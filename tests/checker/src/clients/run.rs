@@ -113,8 +113,8 @@ async fn prepare(shared: &Shared) -> Result<()> {
     let create = CreateTopicsRequest::default()
         .with_timeout_ms(CREATE_TIMEOUT_MS)
         .with_topics(topics);
-    must(shared, 7, &create, |answer| {
-        let mut errors = answer.topics.iter().map(|it| it.error_code);
+    must(shared, 7, &create, |response| {
+        let mut errors = response.topics.iter().map(|it| it.error_code);
         // The topics may already exist, because the broker was killed after creating them and before responding.
         errors
             .find(|error| ![0, TOPIC_ALREADY_EXISTS].contains(error))
@@ -126,8 +126,8 @@ async fn prepare(shared: &Shared) -> Result<()> {
         let find = FindCoordinatorRequest::default()
             .with_key_type(kind)
             .with_coordinator_keys(vec![key]);
-        must(shared, 4, &find, |answer| {
-            answer.coordinators.first().map_or(-1, |it| it.error_code)
+        must(shared, 4, &find, |response| {
+            response.coordinators.first().map_or(-1, |it| it.error_code)
         })
         .await
         .context("FindCoordinator")?;
@@ -141,11 +141,11 @@ async fn must<Q: Request + Clone>(
     request: &Q,
     error_of: fn(&Q::Response) -> i16,
 ) -> Result<()> {
-    let reply = Link::new(shared.clone())
+    let result = Link::new(shared.clone())
         .ask(&To::AnyBroker, version, request, true, error_of)
         .await;
-    if reply.outcome != Outcome::Ok {
-        bail!("error {}", reply.error);
+    if result.outcome != Outcome::Ok {
+        bail!("error {}", result.error);
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ struct Inner {
     /// Name of the run, which distinguishes its topics from those of other runs.
     name: String,
     until: Instant,
-    last_answer_by: Instant,
+    last_response_by: Instant,
     ticks: Cell<u64>,
     numbers: Cell<u64>,
     random: Cell<u64>,
@@ -48,7 +48,7 @@ impl Shared {
             temporary_damage: options.temporary_damage,
             name: options.name.clone(),
             until,
-            last_answer_by: until + Duration::from_secs(options.patience),
+            last_response_by: until + Duration::from_secs(options.patience),
             ticks: Cell::new(0),
             numbers: Cell::new(0),
             random: Cell::new(options.seed),
@@ -101,8 +101,8 @@ impl Shared {
     }
 
     /// Time by which the broker, which is no longer killed, must have completed and answered everything.
-    pub fn last_answer_by(&self) -> Instant {
-        self.0.last_answer_by
+    pub fn last_response_by(&self) -> Instant {
+        self.0.last_response_by
     }
 
     pub fn tick(&self) -> u64 {

@@ -107,14 +107,14 @@ impl Life {
                 let producer =
                     Producer::new(self.node.client(), who.id(), self.txn_protocol(who), TIMEOUT_MS);
                 self.producers.insert(who, producer);
-                self.told(step, who, Producer::ask_to_begin)
+                self.run_step(step, who, Producer::ask_to_begin)
             }
             Send(who, partition, value) => {
-                self.told(step, who, |producer| producer.ask_to_send(partition, &[value]))
+                self.run_step(step, who, |producer| producer.ask_to_send(partition, &[value]))
             }
-            Move(who, offset) => self.told(step, who, |producer| producer.ask_to_move(who.id(), offset)),
+            Move(who, offset) => self.run_step(step, who, |producer| producer.ask_to_move(who.id(), offset)),
             End(who, committed) => {
-                self.told(step, who, |producer| producer.ask_to_end(committed))?;
+                self.run_step(step, who, |producer| producer.ask_to_end(committed))?;
                 // The commit or abort was acknowledged and is therefore final, even if the broker crashes before it has
                 // written the markers.
                 match self.until(|life| life.state(who.id()).starts_with("Complete")) {
@@ -132,8 +132,8 @@ impl Life {
                     |producer: &mut Producer| producer.ask_to_send(0, &["never"]),
                     |producer: &mut Producer| producer.ask_to_end(COMMIT),
                 ] {
-                    let answer = self.answer(step, who, ask)?;
-                    assert!(answer.is_err(), "{}: {step:?} is taken", self.name);
+                    let response = self.try_step(step, who, ask)?;
+                    assert!(response.is_err(), "{}: {step:?} is taken", self.name);
                 }
                 Ok(())
             }
@@ -148,19 +148,19 @@ impl Life {
         }
     }
 
-    fn told(
+    fn run_step(
         &mut self,
         step: Step,
         who: Who,
         ask: impl FnMut(&mut Producer) -> Result<(), ErrorCode>,
     ) -> Result<(), Lost> {
-        let answer = self.answer(step, who, ask)?;
-        answer.unwrap_or_else(|error| panic!("{}: {step:?}: {}", self.name, error.name()));
+        let response = self.try_step(step, who, ask)?;
+        response.unwrap_or_else(|error| panic!("{}: {step:?}: {}", self.name, error.name()));
         Ok(())
     }
 
     /// Repeats a request while it fails with a retriable error or because of the crash, and returns the final result.
-    fn answer(
+    fn try_step(
         &mut self,
         step: Step,
         who: Who,
@@ -169,12 +169,12 @@ impl Life {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let producer = self.producers.get_mut(&who).expect("it has begun");
-            let answer = ask(producer);
-            if answer.is_err() && self.is_dying() {
+            let response = ask(producer);
+            if response.is_err() && self.is_dying() {
                 self.die()?;
                 continue;
             }
-            match answer {
+            match response {
                 Err(error) if passes(error) => {
                     assert!(
                         Instant::now() < deadline,
@@ -184,7 +184,7 @@ impl Life {
                     );
                     sleep(Duration::from_millis(1));
                 }
-                answer => return Ok(answer),
+                response => return Ok(response),
             }
         }
     }
@@ -248,9 +248,14 @@ impl Life {
             self.name
         );
         if let Some(who) = self.in_doubt {
-            let told = self.answer(End(who, COMMIT), who, |producer| producer.ask_to_end(COMMIT));
-            let is_told = told.is_ok_and(|told| told.is_ok());
-            assert_eq!(is_told, seen == possible[1], "{}: asked once more", self.name);
+            let result = self.try_step(End(who, COMMIT), who, |producer| producer.ask_to_end(COMMIT));
+            let is_confirmed = result.is_ok_and(|result| result.is_ok());
+            assert_eq!(
+                is_confirmed,
+                seen == possible[1],
+                "{}: asked once more",
+                self.name
+            );
         }
     }
 

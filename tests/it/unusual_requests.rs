@@ -95,8 +95,8 @@ fn topics_that_are_to_be_deleted_twice_stay() {
     let request = DeleteTopicsRequest::default()
         .with_topics(asked)
         .with_timeout_ms(10_000);
-    let answers = client.call(6, &request).responses;
-    let codes: Vec<i16> = answers.iter().map(|answer| answer.error_code).collect();
+    let results = client.call(6, &request).responses;
+    let codes: Vec<i16> = results.iter().map(|result| result.error_code).collect();
     let invalid = ErrorCode::InvalidRequest.code();
     assert_eq!(codes, [invalid, invalid, invalid, 0]);
     let all = client

@@ -1,14 +1,14 @@
-//! Result of a request on its way from the handler to the connection: [`Reply`] says when it is ready, [`Response`] what
-//! the connection does with it.
+//! Result of a request on its way from the handler to the connection: [`MaybeReady`] says when it is ready,
+//! [`Response`] what the connection does with it.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::{Body, ResponseBody};
 
-/// A result that is ready, or a future that returns it. Handlers return a reply with a message or a [`Response`], the
-/// connection gets a `Reply<Response>`.
-pub enum Reply<T> {
+/// A result that is ready, or a future that returns it. Handlers return it with a message or a [`Response`], the
+/// connection gets a `MaybeReady<Response>`.
+pub enum MaybeReady<T> {
     Now(T),
     Later {
         future: BoxFuture<'static, T>,
@@ -17,7 +17,7 @@ pub enum Reply<T> {
     },
 }
 
-impl<T: Send + 'static> Reply<T> {
+impl<T: Send + 'static> MaybeReady<T> {
     /// Produce and Fetch run concurrently with later requests of the connection. After any other API, later requests
     /// start when the response is ready.
     pub fn later(future: impl Future<Output = T> + Send + 'static) -> Self {
@@ -36,10 +36,10 @@ impl<T: Send + 'static> Reply<T> {
         }
     }
 
-    pub fn map<S>(self, f: impl FnOnce(T) -> S + Send + 'static) -> Reply<S> {
+    pub fn map<S>(self, f: impl FnOnce(T) -> S + Send + 'static) -> MaybeReady<S> {
         match self {
-            Self::Now(result) => Reply::Now(f(result)),
-            Self::Later { future, is_exclusive } => Reply::Later {
+            Self::Now(result) => MaybeReady::Now(f(result)),
+            Self::Later { future, is_exclusive } => MaybeReady::Later {
                 future: future.map(f).boxed(),
                 is_exclusive,
             },

@@ -21,7 +21,7 @@ use crate::process::{Cpu, Work};
 
 /// Approximate size of an OffsetCommit, JoinGroup or Heartbeat request of the benchmark's members.
 const REQUEST_BYTES: usize = 120;
-const ANSWER_BYTES: usize = 60;
+const RESPONSE_BYTES: usize = 60;
 /// Maximum number of connections returned by one poll.
 const EVENTS: usize = 1024;
 
@@ -43,22 +43,22 @@ pub async fn run(options: Options) -> Result<()> {
     let address = listener.local_addr()?;
     let connections = options.connections;
     let server = thread::spawn(move || serve(&listener, connections));
-    let (answered, mut answers) = mpsc::unbounded_channel();
+    let (latency_sender, mut latency_receiver) = mpsc::unbounded_channel();
     let mut clients = Vec::with_capacity(connections);
     for _ in 0..connections {
         let stream = tokio::net::TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let (due, dues) = mpsc::unbounded_channel();
-        tokio::task::spawn_local(ask(stream, dues, answered.clone()));
+        tokio::task::spawn_local(ask(stream, dues, latency_sender.clone()));
         clients.push(due);
     }
-    drop(answered);
-    let begun = Instant::now();
+    drop(latency_sender);
+    let started_at = Instant::now();
     let mut latencies = Histogram::default();
     let mut sent = 0;
     while sent < options.requests {
         let due = match options.rate {
-            Some(rate) => (begun.elapsed().as_secs_f64() * rate) as usize,
+            Some(rate) => (started_at.elapsed().as_secs_f64() * rate) as usize,
             None => sent + connections,
         };
         for number in sent..due.min(options.requests) {
@@ -67,26 +67,26 @@ pub async fn run(options: Options) -> Result<()> {
         }
         match options.rate {
             Some(_) => tokio::time::sleep(Duration::from_millis(1)).await,
-            None => gather(&mut answers, &mut latencies, due.min(options.requests)).await?,
+            None => gather(&mut latency_receiver, &mut latencies, due.min(options.requests)).await?,
         }
         sent = due.min(options.requests);
     }
-    gather(&mut answers, &mut latencies, options.requests).await?;
-    let elapsed = begun.elapsed();
+    gather(&mut latency_receiver, &mut latencies, options.requests).await?;
+    let elapsed = started_at.elapsed();
     drop(clients);
-    while answers.recv().await.is_some() {}
+    while latency_receiver.recv().await.is_some() {}
     let cpu = server.join().map_err(|_| anyhow!("the server panicked"))??;
-    Work::timed(latencies).print("floor-answers", elapsed, cpu, None)
+    Work::timed(latencies).print("floor-responses", elapsed, cpu, None)
 }
 
 /// Waits for `count` responses.
 async fn gather(
-    answers: &mut mpsc::UnboundedReceiver<Result<Duration>>,
+    latency_receiver: &mut mpsc::UnboundedReceiver<Result<Duration>>,
     latencies: &mut Histogram,
     count: usize,
 ) -> Result<()> {
     while (latencies.count() as usize) < count {
-        latencies.record(answers.recv().await.context("all clients are gone")??);
+        latencies.record(latency_receiver.recv().await.context("all clients are gone")??);
     }
     Ok(())
 }
@@ -95,16 +95,16 @@ async fn gather(
 async fn ask(
     mut stream: tokio::net::TcpStream,
     mut dues: mpsc::UnboundedReceiver<Instant>,
-    answered: mpsc::UnboundedSender<Result<Duration>>,
+    latency_sender: mpsc::UnboundedSender<Result<Duration>>,
 ) {
-    let (request, mut answer) = ([1; REQUEST_BYTES], [0; ANSWER_BYTES]);
+    let (request, mut response) = ([1; REQUEST_BYTES], [0; RESPONSE_BYTES]);
     while let Some(due) = dues.recv().await {
         let exchange = async {
             stream.write_all(&request).await?;
-            stream.read_exact(&mut answer).await?;
+            stream.read_exact(&mut response).await?;
             Ok(due.elapsed())
         };
-        let _ = answered.send(exchange.await);
+        let _ = latency_sender.send(exchange.await);
     }
 }
 
@@ -127,7 +127,7 @@ fn serve(listener: &TcpListener, connections: usize) -> Result<Cpu> {
         for event in events.iter().take(count) {
             let number = usize::try_from(event.data())?;
             let stream = streams.get_mut(number).context("no such connection")?;
-            if !answer(stream)? {
+            if !respond(stream)? {
                 epoll.delete(&*stream)?;
                 open -= 1;
             }
@@ -137,13 +137,13 @@ fn serve(listener: &TcpListener, connections: usize) -> Result<Cpu> {
 }
 
 /// Answers one request. Returns `false` if the connection is closed.
-fn answer(stream: &mut TcpStream) -> Result<bool> {
+fn respond(stream: &mut TcpStream) -> Result<bool> {
     let mut request = [0; 2 * REQUEST_BYTES];
     match stream.read(&mut request) {
         Ok(0) => Ok(false),
         // Requests are so small that a single read returns the whole request.
         Ok(REQUEST_BYTES) => {
-            stream.write_all(&[2; ANSWER_BYTES])?;
+            stream.write_all(&[2; RESPONSE_BYTES])?;
             Ok(true)
         }
         Ok(count) => bail!("a request of {count} bytes"),
