@@ -17,13 +17,13 @@ use ottla_replica::dir_moves::{Move, MoveError};
 use ottla_supervisor::critical_blocking;
 
 use crate::authorizer::Operation;
-use crate::{Ctx, Node, Reply};
+use crate::{Ctx, MaybeReady, Node};
 
-pub fn handle(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> Reply<AlterReplicaLogDirsResponse> {
+pub fn handle(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> MaybeReady<AlterReplicaLogDirsResponse> {
     let ctx = ctx.clone();
-    Reply::later(async move {
-        let begun = tokio::task::spawn_blocking(move || start_moves(&ctx, request)).await;
-        begun.unwrap_or_default()
+    MaybeReady::later(async move {
+        let response = tokio::task::spawn_blocking(move || start_moves(&ctx, request)).await;
+        response.unwrap_or_default()
     })
 }
 
@@ -39,7 +39,7 @@ fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLo
         };
         for topic in wanted.topics {
             let name: Arc<str> = topic.name.as_str().into();
-            let answers = topic.partitions.iter().map(|index| {
+            let responses = topic.partitions.iter().map(|index| {
                 let name = TopicPartition::new(name.clone(), *index);
                 let error = dir
                     .as_ref()
@@ -49,13 +49,13 @@ fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLo
                     .with_partition_index(*index)
                     .with_error_code(error.err().unwrap_or(ErrorCode::None).code())
             });
-            let answers: Vec<_> = answers.collect();
+            let responses: Vec<_> = responses.collect();
             let topic_index = *index_by_topic.entry(topic.name.clone()).or_insert(results.len());
             match results.get_mut(topic_index) {
-                Some(result) => result.partitions.extend(answers),
+                Some(result) => result.partitions.extend(responses),
                 None => results.push(
                     AlterReplicaLogDirTopicResult::default()
-                        .with_partitions(answers)
+                        .with_partitions(responses)
                         .with_topic_name(topic.name),
                 ),
             }
@@ -85,8 +85,8 @@ fn directory(ctx: &Ctx, wanted: &AlterReplicaLogDir) -> Result<Uuid, ErrorCode> 
 fn start_move(ctx: &Ctx, name: &TopicPartition, dir: Uuid) -> Result<(), ErrorCode> {
     match ctx.node.replicas.start_move(name, dir) {
         Ok(None) => Ok(()),
-        Ok(Some(begun)) => {
-            tokio::spawn(run_move(ctx.node.clone(), begun));
+        Ok(Some(replica_move)) => {
+            tokio::spawn(run_move(ctx.node.clone(), replica_move));
             Ok(())
         }
         Err(error) => {
@@ -99,17 +99,17 @@ fn start_move(ctx: &Ctx, name: &TopicPartition, dir: Uuid) -> Result<(), ErrorCo
 /// Resumes moves that a restart interrupted.
 pub async fn resume_moves(node: Arc<Node>) {
     let replicas = node.replicas.clone();
-    let begun =
+    let resumed =
         tokio::task::spawn_blocking(critical_blocking("replica move", move || replicas.resume_moves())).await;
-    for begun in begun.unwrap_or_default() {
-        tokio::spawn(run_move(node.clone(), begun));
+    for replica_move in resumed.unwrap_or_default() {
+        tokio::spawn(run_move(node.clone(), replica_move));
     }
 }
 
-async fn run_move(node: Arc<Node>, begun: Move) {
-    let id = begun.partition().id();
-    let (name, dir) = (begun.partition().name().clone(), begun.dir_id());
-    if !copy_and_replace(begun).await {
+async fn run_move(node: Arc<Node>, replica_move: Move) {
+    let id = replica_move.partition().id();
+    let (name, dir) = (replica_move.partition().name().clone(), replica_move.dir_id());
+    if !copy_and_replace(replica_move).await {
         return;
     }
     let broker_id = node.replicas.node_id();
@@ -123,9 +123,9 @@ async fn run_move(node: Arc<Node>, begun: Move) {
 
 /// Returns whether the copy has replaced the replica. A panic stops the node, because it may leave the partition with a closed
 /// log. The next start finishes or repeats the move.
-async fn copy_and_replace(begun: Move) -> bool {
-    let name = begun.partition().name().clone();
-    match tokio::task::spawn_blocking(critical_blocking("replica move", move || begun.run())).await {
+async fn copy_and_replace(replica_move: Move) -> bool {
+    let name = replica_move.partition().name().clone();
+    match tokio::task::spawn_blocking(critical_blocking("replica move", move || replica_move.run())).await {
         Ok(Ok(is_moved)) => return is_moved,
         Ok(Err(error)) => tracing::error!(partition = %name, %error, "replica move failed"),
         Err(error) => tracing::error!(partition = %name, %error, "replica move failed"),
@@ -157,10 +157,10 @@ mod tests {
         let mut led = partition(&[NODE_ID], &[NODE_ID]);
         led.directories = vec![node.dirs[0]];
         node.create_topic("t", TOPIC_ID, vec![led]);
-        let begun = node.manager.start_move(node.partition(0).name(), node.dirs[1]);
+        let replica_move = node.manager.start_move(node.partition(0).name(), node.dirs[1]);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
-            assert!(!copy_and_replace(begun.unwrap().unwrap()).await);
+            assert!(!copy_and_replace(replica_move.unwrap().unwrap()).await);
             assert!(ottla_supervisor::failed().now_or_never().is_some());
         });
     }
