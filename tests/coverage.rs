@@ -65,7 +65,7 @@ fn every_trap_has_the_tests_that_the_table_names() {
             let forms = [
                 format!("fn {test}()"),
                 format!("== {test}\n"),
-                format!("@check(\"{test}\""),
+                format!("def {}(", test.rsplit("::").next().unwrap_or_default()),
             ];
             let is_there = forms.iter().any(|form| sources.contains(form));
             assert!(is_there, "docs/traps.md names a test that is not there: {test}");

@@ -1,5 +1,5 @@
 //! Tests for the rules of the source tree: maximum length of functions and files, documentation at the start of every
-//! file, crates without clock and I/O, and the texts that `compat/protocol/check_deliberate_bugs.py` replaces.
+//! file, crates without clock and I/O, and the texts that `compat/protocol/test_deliberate_bugs.py` replaces.
 //!
 //! A violation prints the rule, the file and the line. The `Cargo.toml` of each crate lists the crates that it may use.
 

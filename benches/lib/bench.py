@@ -12,11 +12,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass, fields
 from pathlib import Path
 
-from side_by_side import ROOT, TARGET, BenchBroker, Figures, build, in_turn
-from jvm import ToolJvm
 import plot
 import report
 import rows as table_rows
+from jvm import ToolJvm
+from side_by_side import ROOT, TARGET, BenchBroker, Figures, build, in_turn
 
 KINDS = ("floor", "kafka", "ottla")
 

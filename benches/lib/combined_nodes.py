@@ -7,9 +7,9 @@ import sys
 import time
 from pathlib import Path
 
-from side_by_side import BenchBroker
-from ports import free_ports
 import toolchains
+from ports import free_ports
+from side_by_side import BenchBroker
 
 SETTLE_S = 120
 REPLICATED = {"min.insync.replicas": 2, "offsets.topic.replication.factor": 3, "transaction.state.log.replication.factor": 3, "transaction.state.log.min.isr": 2}

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 
 from side_by_side import BenchBroker, cpu, create_topic, drive, in_turn
 
-
 # Classic: Heartbeat, JoinGroup and SyncGroup. Consumer: one heartbeat that returns the new epoch and one that
 # acknowledges it.
 REQUESTS_OF_A_REBALANCE = {"classic": 3, "consumer": 2}

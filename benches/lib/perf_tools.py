@@ -57,7 +57,7 @@ def add(bench, row, kind, broker, run, size_bytes):
     begun = time.monotonic()
     done_bytes = run(broker, row.key, size_bytes)
     elapsed_s = time.monotonic() - begun
-    user, system = (after - before for after, before in zip(broker.cpu(), (user_before, system_before)))
+    user, system = (after - before for after, before in zip(broker.cpu(), (user_before, system_before), strict=False))
     gigabytes = done_bytes / 1e9
     bench.add("perf_tools", row.key, kind, cpu=(user + system) / gigabytes, user=user / gigabytes, system=system / gigabytes,
               mb_per_s=done_bytes / 1e6 / elapsed_s, rss_mb=broker.rss_mb())

@@ -3,6 +3,7 @@
 Each has the workloads `records`, `transactions` and `commits`. Transactions and offset commits count for partition 0.
 """
 
+import itertools
 import subprocess
 import threading
 import time
@@ -38,7 +39,7 @@ class Client(threading.Thread):
 
     def longest_gap_ms(self, partition, since):
         times = [at for at in self.times[partition] if at > since]
-        return 1000 * max(later - earlier for earlier, later in zip(times, times[1:]))
+        return 1000 * max(later - earlier for earlier, later in itertools.pairwise(times))
 
 
 class Librdkafka(Client):

@@ -6,9 +6,9 @@ ends when it is in all ISRs again."""
 import time
 from contextlib import closing
 
+import rows
 from combined_nodes import SETTLE_S, Cluster, wait_until
 from side_by_side import cpu, drive
-import rows
 
 TOPICS, PER_TOPIC = [f"many-{number}" for number in range(40)], 100
 RATE = 500

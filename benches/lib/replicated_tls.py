@@ -7,9 +7,9 @@ import subprocess
 import time
 from contextlib import closing
 
+import rows
 from combined_nodes import Cluster
 from hot import touch_memory
-import rows
 
 RECORD_BYTES = 1024
 PRODUCE = rows.Row("tls", "produce", "TLS: produce 1 KiB, requests of 256 KB", (rows.Figure("cpu", rows.CPU, smoke=rows.STEADY),),

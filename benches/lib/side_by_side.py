@@ -13,8 +13,8 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 sys.path.insert(0, str(ROOT / "compat" / "lib"))
 sys.dont_write_bytecode = True
 
-from broker import Broker  # noqa: E402
-from jvm import KAFKA_HOME, TARGET  # noqa: E402
+from broker import Broker
+from jvm import KAFKA_HOME, TARGET
 
 KINDS = ("kafka", "ottla")
 DRIVER_TIMEOUT_S = 900
@@ -78,8 +78,8 @@ def build(*packages, with_kafka=True):
         subprocess.run([ROOT / "compat" / "lib" / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
     if "OTTLA_BIN" not in os.environ:
         packages = [option for package in ("ottla", *packages) for option in ("-p", package)]
-        subprocess.run(["cargo", "build", "--profile", "dist", "--bins", *packages], check=True, cwd=ROOT)
-        os.environ["OTTLA_BIN"] = str(Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "dist" / "ottla")
+        subprocess.run(["cargo", "build", "--release", "--bins", *packages], check=True, cwd=ROOT)
+        os.environ["OTTLA_BIN"] = str(Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "release" / "ottla")
     TARGET.mkdir(exist_ok=True)
 
 
@@ -143,7 +143,7 @@ class Figures:
 
     def ratios(self, row, name, over="kafka", under="ottla"):
         """Factor between two brokers, by round."""
-        pairs = zip(self.values(row, over, name), self.values(row, under, name))
+        pairs = zip(self.values(row, over, name), self.values(row, under, name), strict=False)
         return [over / under for over, under in pairs if under]
 
     def ratio(self, row, name, over="kafka", under="ottla"):

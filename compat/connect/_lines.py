@@ -16,7 +16,7 @@ def of_source(name, lines):
 
 def expect_resumed(numbers, count, stops_max, where):
     """Fails unless the numbers are 0 to count-1 in order, restarted from an earlier one at most `stops_max` times."""
-    back = [(a, b) for a, b in zip([-1, *numbers], numbers) if b != a + 1]
+    back = [(a, b) for a, b in zip([-1, *numbers], numbers, strict=False) if b != a + 1]
     gaps = [pair for pair in back if pair[1] > pair[0]]
     expect(not gaps, f"{where} has gaps: {gaps[:5]}")
     expect_eq(sorted(set(numbers)), list(range(count)), f"all lines in {where}")

@@ -46,7 +46,7 @@ class MirrorMaker:
 
     def complaints(self):
         """Returns the logged errors, without stack traces."""
-        return re.findall(r"^\[[^]]*\] ERROR .*$", self.process.err, re.M)
+        return re.findall(r"^\[[^]]*\] ERROR .*$", self.process.err, re.MULTILINE)
 
 
 def send(ctx, broker, topic, numbers, *args):
@@ -58,7 +58,7 @@ def send(ctx, broker, topic, numbers, *args):
 def end_offsets(ctx, broker, topic):
     """Returns the end offset of each partition; empty if the topic does not exist."""
     result = ctx.tool("kafka-get-offsets", "--topic", topic, broker=broker, rc=None)
-    return {int(partition): int(offset) for partition, offset in re.findall(r":(\d+):(\d+)$", result.out, re.M)}
+    return {int(partition): int(offset) for partition, offset in re.findall(r":(\d+):(\d+)$", result.out, re.MULTILINE)}
 
 
 def printed(*parts):
@@ -92,10 +92,10 @@ def expect_mirrored(ctx, source, topic, target, mirrored_as, timeout_s=40):
 def topic_configs(ctx, broker, topic):
     """Returns the explicitly set configs as name=value."""
     out = ctx.tool("kafka-configs", "--describe", "--entity-type", "topics", "--entity-name", topic, broker=broker).out
-    return sorted(re.findall(r"^  (\S+=\S*) sensitive=", out, re.M))
+    return sorted(re.findall(r"^  (\S+=\S*) sensitive=", out, re.MULTILINE))
 
 
 def group_offsets(ctx, broker, group):
     """Committed offsets by (topic, partition)."""
     out = ctx.tool("kafka-consumer-groups", "--describe", "--group", group, broker=broker, rc=None).out
-    return {(topic, int(partition)): int(offset) for topic, partition, offset in re.findall(rf"^{re.escape(group)} +(\S+) +(\d+) +(\d+) ", out, re.M)}
+    return {(topic, int(partition)): int(offset) for topic, partition, offset in re.findall(rf"^{re.escape(group)} +(\S+) +(\d+) +(\d+) ", out, re.MULTILINE)}

@@ -3,7 +3,6 @@
 import os
 import shutil
 import subprocess
-from contextlib import contextmanager
 from pathlib import Path
 
 from build import need
@@ -98,19 +97,13 @@ def prepare(ctx):
     ctx.sh("docker", "tag", TOOLS, TOOLS_VERSIONED)
 
 
-@contextmanager
-def images(ctx):
-    """Provides the daemon and the images. Afterwards, saves the logs of the remaining containers of these images in the check's
-    directory, and removes the containers and the volumes of volume()."""
-    ctx.fixture("images", prepare)
-    try:
-        yield
-    finally:
-        for name in ctx.sh("docker", "ps", "-aq", "--filter", f"ancestor={SCRATCH}", "--filter", f"ancestor={TOOLS}").lines:
-            (ctx.work_dir / f"{name}.log").write_text(logs(ctx, name))
-            ctx.sh("docker", "rm", "--force", "--volumes", name, rc=None)
-        for name in ctx.sh("docker", "volume", "ls", "-q", "--filter", "name=ottla-compat-").lines:
-            ctx.sh("docker", "volume", "rm", name)
+def remove_containers(ctx):
+    """Saves the logs of the remaining containers of the images in the check's directory, and removes them and the volumes of volume()."""
+    for name in ctx.sh("docker", "ps", "-aq", "--filter", f"ancestor={SCRATCH}", "--filter", f"ancestor={TOOLS}").lines:
+        (ctx.work_dir / f"{name}.log").write_text(logs(ctx, name))
+        ctx.sh("docker", "rm", "--force", "--volumes", name, rc=None)
+    for name in ctx.sh("docker", "volume", "ls", "-q", "--filter", "name=ottla-compat-").lines:
+        ctx.sh("docker", "volume", "rm", name)
 
 
 def volume(ctx):

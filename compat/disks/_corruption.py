@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from _raw_client import CORRUPT_MESSAGE, EARLIEST, LATEST, Rejected, now_ms, split
+
 from batches import batch, keyed_batch
 from disks import MUTATORS, damage
 from harness import expect

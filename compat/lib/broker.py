@@ -1,5 +1,6 @@
 """Starts, stops and kills the broker under test, Ottla or Apache Kafka, with the same server.properties."""
 
+import base64
 import os
 import shutil
 import signal
@@ -8,18 +9,14 @@ import struct
 import subprocess
 import time
 import uuid
-import base64
 from pathlib import Path
 
 from beside import PATIENCE
 from jvm import KAFKA_HOME, java_command
-from jvm_pool import PooledProcess
 from ports import free_ports
 
 START_TIMEOUT_S = 60 * PATIENCE
 STOP_TIMEOUT_S = 60 * PATIENCE
-# All nodes in pooled JVMs have the same heap size.
-NODE_RUNNER = java_command("-Xmx512m", "-Dkafka.loglevel=INFO", "-cp", f"{KAFKA_HOME}/libs/*:{KAFKA_HOME}/classes", "NodeRunner")
 
 BASE_PROPERTIES = {
     "process.roles": "broker,controller",
@@ -64,7 +61,6 @@ class Broker:
         self.env = {}  # additional environment variables of the process
         self.program = None  # path of another Ottla binary than $OTTLA_BIN
         self.jars = KAFKA_HOME / "libs"  # another directory is that of an older Apache Kafka
-        self.jvm_pool = None  # None starts a new JVM for each start of Apache Kafka
         self.format_options = ["--standalone"]
         self.process = None
         self.starts = 0
@@ -125,11 +121,8 @@ class Broker:
         """Starts the process with the files that start() has written, without waiting."""
         self.starts += 1
         with open(self.log_path, "wb") as log:
-            if self._can_use_jvm_pool():
-                self.process = PooledProcess(self.jvm_pool, NODE_RUNNER, [self.properties_path], self.log_path)
-            else:
-                self.process = subprocess.Popen(self._command(), stdout=log, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL,
-                                                cwd=self.work_dir, env={**os.environ, **self.env})
+            self.process = subprocess.Popen(self._command(), stdout=log, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL,
+                                            cwd=self.work_dir, env={**os.environ, **self.env})
         return self
 
     def write_properties(self, path=None):
@@ -137,24 +130,17 @@ class Broker:
         (path or self.properties_path).write_text("".join(lines))
 
     def stop(self):
-        """Stops the broker with SIGTERM. Returns the exit code: 0, or 143 for Apache Kafka in its own JVM."""
+        """Stops the broker with SIGTERM. Returns the exit code: 0, or 143 for Apache Kafka."""
         return self._signal(signal.SIGTERM)
 
     def kill9(self):
         return self._signal(signal.SIGKILL)
 
-    def discard(self):
-        """Stops the broker as fast as possible. A pooled JVM is kept for the next node."""
-        if isinstance(self.process, PooledProcess):
-            self.process.discard()
-        else:
-            self.kill9()
-
     def copy(self, kind, work_dir):
         """Copies a stopped broker's directories for a broker of any kind with the same ports and settings. Does not start it."""
         twin = type(self)(kind, work_dir, self.tools, self.overrides, len(self.log_dirs), self.heap)
         twin.port, twin.controller_port, twin.cluster_id = self.port, self.controller_port, self.cluster_id
-        for mine, its in zip(self.log_dirs, twin.log_dirs):
+        for mine, its in zip(self.log_dirs, twin.log_dirs, strict=False):
             shutil.copytree(mine, its)
         return twin
 
@@ -186,9 +172,6 @@ class Broker:
                 break
             time.sleep(0.05)
         raise BrokerError(f"no directory {topic}-{partition} in {[str(d) for d in self.log_dirs]}")
-
-    def _can_use_jvm_pool(self):
-        return self.kind == "kafka" and self.jvm_pool is not None and not self.env and self.jars == KAFKA_HOME / "libs"
 
     def _command(self):
         if self.kind == "kafka":

@@ -61,8 +61,7 @@ def rust_program(name, package, package_dir, source_dir, env=None, not_resumable
     `not_resumable` lists the dependencies that cannot continue an interrupted build."""
     need("cargo")
     program, target = TARGET / name, CARGO_CACHE / name
-    # The empty wrapper disables clippy, which .ci/run enables for all builds.
-    env = {"CARGO_TARGET_DIR": str(target), "RUSTC_WORKSPACE_WRAPPER": "", **(env or {})}
+    env = {"CARGO_TARGET_DIR": str(target), **(env or {})}
 
     def build():
         program.unlink(missing_ok=True)

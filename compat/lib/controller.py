@@ -7,8 +7,8 @@ import threading
 import uuid
 
 from batches import batch
-from kafka_codec import Layout, Schemas, uvarint
 from jvm import KAFKA_HOME
+from kafka_codec import Layout, Schemas, uvarint
 
 NODE_ID, EPOCH = 101, 3
 NOT_LEADER, NOT_CONTROLLER, FENCED_LEADER_EPOCH = 6, 41, 74

@@ -198,7 +198,7 @@ class Dialogue:
     def wait_for(self, group, state, members):
         def there():
             result = self.ctx.tool("kafka-consumer-groups", "--describe", "--group", group, "--state", broker=self.broker, rc=None)
-            return re.search(rf"^{re.escape(group)} .* {state} +{members}$", result.out, re.M)
+            return re.search(rf"^{re.escape(group)} .* {state} +{members}$", result.out, re.MULTILINE)
         eventually(there, f"{group} is {state} with {members} members", timeout_s=40)
 
     def do_begin(self, transactional_id, topic):

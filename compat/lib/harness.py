@@ -1,8 +1,4 @@
-"""Imports for check modules: the @check decorator, the context of a check, and assertions with readable failures.
-
-A check module is a Python file that driver.py finds (see ../README.md). Its checks run one after another. By default they share one running
-broker and use unique names. A check that stops or kills its broker, or needs other settings, creates its own with ctx.new_broker().
-"""
+"""The context of a check, and assertions that `eventually` can repeat or that print the output of a tool. ../conftest.py has the fixtures."""
 
 import difflib
 import itertools
@@ -14,10 +10,9 @@ import uuid
 from pathlib import Path
 
 from beside import PATIENCE
-from broker import Broker, BrokerError  # noqa: F401 (for check modules)
-from jvm import COMPAT, KAFKA_HOME, TARGET, Result, ToolProcess, ToolTimeout, clip, table  # noqa: F401
+from broker import Broker, BrokerError
+from jvm import COMPAT, KAFKA_HOME, TARGET, Result, ToolJvm, ToolProcess, ToolTimeout, clip, table  # noqa: F401
 
-REGISTRY = []
 # Tools that read files, or that use another option for the server.
 _NO_BOOTSTRAP = {"keytool", "kafka-metadata-shell", "kafka-dump-log", "kafka-storage", "connect-distributed", "connect-standalone", "connect-mirror-maker", "kafka-replica-verification"}
 # Tools that cannot run in the warm JVM: the producer sends its last records and prints its summary only when the JVM
@@ -29,18 +24,38 @@ PATIENT_PRODUCER = ("--request-timeout-ms", "60000")
 
 
 class CheckFailed(AssertionError):
-    """An assertion of a check failed."""
+    """A failure that `eventually` retries, unlike that of a plain `assert`."""
 
 
-def check(name, tags=(), own_broker=False, timeout_s=180):
-    """Registers a function with one parameter (Ctx). Tags: --quick skips "slow", --peer skips "ottla" (features that Apache Kafka lacks),
-    "full" (too long for CI) requires --full, "outside" (programs that are in no package registry) requires --outside, and "containers"
-    (Docker) requires --containers. Checks with the tag "alone" run one by one after all others.
-    With `own_broker`, the shared broker is not started. The check fails after `timeout_s`."""
-    def register(function):
-        REGISTRY.append({"name": name, "run": function, "tags": set(tags), "own_broker": own_broker, "timeout_s": timeout_s})
-        return function
-    return register
+class Suite:
+    """State that the checks of one process share: a broker, the JVM of the tools, and the directory for all files."""
+
+    def __init__(self, kind, run_dir, record=False):
+        self.kind = kind
+        self.run_dir = run_dir
+        self.record = record
+        self.tools = ToolJvm(run_dir)
+        self._shared = None
+        self._starts = itertools.count()
+
+    def shared_broker(self):
+        if self._shared is None:
+            self._shared = Broker(self.kind, self.run_dir / f"shared-{next(self._starts)}", self.tools)
+            self._shared.start()
+        return self._shared
+
+    def verify_shared_broker(self):
+        """Fails if the shared broker has died. The next check then gets a new one."""
+        if self._shared is not None and not self._shared.running():
+            dead, self._shared = self._shared, None
+            raise BrokerError(f"the shared broker died; see {dead.log_path}")
+
+    def close(self):
+        try:
+            if self._shared is not None:
+                self._shared.stop()
+        finally:
+            self.tools.close()
 
 
 class Ctx:
@@ -50,7 +65,6 @@ class Ctx:
 
     def __init__(self, suite, name):
         self.suite = suite
-        self.name = name
         self.tools = suite.tools
         self.peer = suite.kind == "kafka"
         self.work_dir = suite.run_dir / re.sub(r"[^a-z0-9]+", "-", name.lower())
@@ -60,7 +74,7 @@ class Ctx:
 
     @property
     def broker(self):
-        """The broker that all checks share. It is started on first use, and again after a check has stopped it."""
+        """The broker that all checks share. It is started on first use."""
         return self.suite.shared_broker()
 
     def new_broker(self, overrides=None, log_dirs=1, start=True, kind=None, name=None):
@@ -75,9 +89,6 @@ class Ctx:
 
     def register_broker(self, broker):
         """Adds a broker to those that are stopped when the check ends, and returns it."""
-        # With --peer, Apache Kafka is the broker under test, and checks examine its process.
-        if not self.peer:
-            broker.jvm_pool = self.suite.jvm_pool
         self._brokers.append(broker)
         return broker
 
@@ -92,11 +103,6 @@ class Ctx:
         result = self.tool("kafka-topics", "--create", "--topic", name, "--partitions", partitions, *args, broker=broker)
         expect_in(f"Created topic {name}.", result.out, result)
         return name
-
-    def fixture(self, key, build):
-        """Returns a value that several checks share, such as the files of a stopped broker. The first caller builds it with build(ctx). Its
-        context exists until the end of the run, or of the module if it runs processes."""
-        return self.suite.fixture(key, build)
 
     def tool(self, name, *args, input=None, timeout=60, rc=0, broker=None, original=False):
         """Runs one of Kafka's console tools and returns its Result.
@@ -166,16 +172,11 @@ class Ctx:
         expect(result.rc == 0, f"reading {topic} failed", result)
         return [tuple(line.split("\t", 1)) for line in result.lines]
 
-    def runs_something(self):
-        return any(process.process.poll() is None for process in self.processes) or any(broker.running() for broker in self._brokers)
-
     def close(self):
         for process in self.processes:
             process.stop()
-        # Stop the controllers last, because a broker shuts down faster while a controller is available.
-        for broker in reversed(self._brokers):
-            if broker.running():
-                broker.discard()
+        for broker in self._brokers:
+            broker.kill9()
 
     def _tool_process(self, name, args, stdin=False, heap="-Xmx128m", log_level="WARN", class_path=None):
         work_dir = self.work_dir / f"process-{len(self.processes)}"

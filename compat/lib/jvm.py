@@ -222,5 +222,5 @@ def table(text, first_column):
         if cells and cells[0] == first_column:
             heading = cells
         elif heading and cells:
-            rows.append(dict(zip(heading, cells)))
+            rows.append(dict(zip(heading, cells, strict=False)))
     return rows

@@ -136,8 +136,8 @@ def _read_schemas(jar_path, files):
 
 def parse_schema(text):
     """Parses a schema file, which is JSON with comments."""
-    text = re.sub(r"^\s*//.*$", "", text, flags=re.M)
-    return json.loads(re.sub(r'(?<=[,\[\{\]\}"0-9a-z])\s+//.*$', "", text, flags=re.M))
+    text = re.sub(r"^\s*//.*$", "", text, flags=re.MULTILINE)
+    return json.loads(re.sub(r'(?<=[,\[\{\]\}"0-9a-z])\s+//.*$', "", text, flags=re.MULTILINE))
 
 
 def _range(versions):

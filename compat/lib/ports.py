@@ -1,5 +1,6 @@
 """Assigns ports to processes started by checks."""
 
+import os
 import random
 import socket
 from pathlib import Path
@@ -15,14 +16,11 @@ def first_of_clients():
         return 32768
 
 
-_mine = range(FIRST_PORT, max(first_of_clients(), 2 * FIRST_PORT))
+# Each worker of pytest-xdist ("gw0", "gw1", ...) has its own share of the ports.
+_worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+_workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+_mine = range(FIRST_PORT + _worker, max(first_of_clients(), 2 * FIRST_PORT), _workers)
 _given = set()
-
-
-def take_ports(index, of):
-    """Assigns this process its share of the ports; the other processes use the others."""
-    global _mine
-    _mine = _mine[index::of]
 
 
 def free_ports(count):

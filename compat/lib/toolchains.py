@@ -1,7 +1,6 @@
 """Installs the pinned client libraries below compat/target/ and builds the client programs, each once per change of its files.
 
 Every function returns the command that runs its client, and raises an AssertionError that names what the machine lacks.
-The check `clients: install` calls them all, so that a later check's time is its own.
 """
 
 import os
@@ -86,7 +85,7 @@ def python(program):
 @cache
 def python_interpreter():
     """Returns the interpreter of a virtual environment with the pinned requirements."""
-    venv = TARGET / "venv"
+    venv = TARGET / "python-clients"
     requirements = CLIENTS / "python" / "requirements.txt"
 
     def install():
@@ -94,7 +93,7 @@ def python_interpreter():
         run([sys.executable, "-m", "venv", venv])
         run([venv / "bin" / "pip", "install", "--quiet", "--no-compile", "--only-binary", ":all:", "-r", requirements])
 
-    once("venv", [requirements], install)
+    once(venv.name, [requirements], install)
     return str(venv / "bin" / "python")
 
 

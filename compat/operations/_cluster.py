@@ -7,10 +7,11 @@ import time
 from collections import namedtuple
 
 import _records
-import inter_node
 from _nodes import BROKER, COMBINED, CONTROLLER, Node, new_id
 from _proxy import Link
-from harness import check, eventually, expect, expect_eq
+
+import inter_node
+from harness import eventually, expect, expect_eq
 
 FIRST_CONTROLLER = 101
 SESSION_TIMEOUT_S = 6
@@ -31,11 +32,6 @@ SETTINGS = {
 }
 
 State = namedtuple("State", "leader epoch replicas isr elr offline")
-
-
-def scenario(name, tags=("full",)):
-    """Registers a check. Without the tag "full", CI runs it."""
-    return check(f"operations: {name}", tags, own_broker=True)
 
 
 class Cluster:

@@ -9,6 +9,7 @@ import uuid
 from contextlib import closing
 
 import _records
+
 import inter_node
 from broker import Broker
 from harness import KAFKA_HOME, CheckFailed, eventually, expect
@@ -188,9 +189,6 @@ class Node(Broker):
             raise CheckFailed(f"{api} request to node {self.id} failed: {error}") from None
         expect(response, f"node {self.id} closed the connection after a {api} request")
         return response
-
-    def _can_use_jvm_pool(self):
-        return False
 
     def _command(self):
         # As with a pod, other nodes cannot resolve the name of the machine.

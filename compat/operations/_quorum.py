@@ -3,6 +3,7 @@
 import base64
 
 from _cluster import succeeded
+
 from harness import eventually
 
 METADATA = "__cluster_metadata"

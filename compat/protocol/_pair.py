@@ -98,5 +98,5 @@ def _differences(path, kafka, ours):
     if isinstance(kafka, dict) and isinstance(ours, dict):
         return [found for key in kafka for found in _differences(f"{path}.{key}", kafka[key], ours[key])]
     if isinstance(kafka, list) and isinstance(ours, list) and len(kafka) == len(ours):
-        return [found for i, both in enumerate(zip(kafka, ours)) for found in _differences(f"{path}[{i}]", *both)]
+        return [found for i, both in enumerate(zip(kafka, ours, strict=False)) for found in _differences(f"{path}[{i}]", *both)]
     return [] if kafka == ours else [f"{path} is {str(ours)[:200]}, with Apache Kafka {str(kafka)[:200]}"]

@@ -1,4 +1,4 @@
-//! Selects the deliberate bug that occurs. `check_deliberate_bugs.py` adds this file to the crates with bugs in its copy
+//! Selects the deliberate bug that occurs. `test_deliberate_bugs.py` adds this file to the crates with bugs in its copy
 //! of the source.
 
 use std::env;

@@ -31,7 +31,7 @@ RESOURCES = {
 def record(libs, properties):
     """Starts a broker with these jars and this file, and returns one row for each key of each resource."""
     settings = properties.read_text()
-    address, data = re.search(r"^listeners=PLAINTEXT://([^,]+)", settings, re.M)[1], Path(re.search(r"^log.dirs=(.+)", settings, re.M)[1])
+    address, data = re.search(r"^listeners=PLAINTEXT://([^,]+)", settings, re.MULTILINE)[1], Path(re.search(r"^log.dirs=(.+)", settings, re.MULTILINE)[1])
     if data.exists():
         sys.exit(f"{data} exists, but {properties.name} needs it as a new log directory")
     with tempfile.TemporaryFile("w+") as log:

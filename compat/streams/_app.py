@@ -1,14 +1,14 @@
 """The process of the Streams application, and its input and output topics."""
 
 import re
+import subprocess
 import time
 from collections import Counter, defaultdict
 
 from beside import PATIENCE, Beside
 from build import java_classes, maven_jars
 from harness import COMPAT, CheckFailed, eventually, expect, expect_eq
-from jvm import LIB, clip, java_command
-from jvm_pool import PooledProcess
+from jvm import clip, java_command
 
 PARTITIONS = 4
 STEP_MS = 10
@@ -22,17 +22,16 @@ CONFIG = {
 
 
 STREAMS = COMPAT / "streams"
-SHARED_SOURCES = [LIB / "ReusedJvm.java"]
 
 
 def current():
     """Returns the class path of the application with the Streams version of the tools."""
-    return java_classes("streams-app", STREAMS / "java", shared=SHARED_SOURCES)
+    return java_classes("streams-app", STREAMS / "java")
 
 
 def older():
     """Returns the same application with an older Streams version, because applications are often older than their broker."""
-    return java_classes("streams-app-3.5", STREAMS / "java", maven_jars("kafka-3.5", STREAMS / "kafka-3.5.pom.xml"), SHARED_SOURCES)
+    return java_classes("streams-app-3.5", STREAMS / "java", maven_jars("kafka-3.5", STREAMS / "kafka-3.5.pom.xml"))
 
 
 class App(Beside):
@@ -46,14 +45,14 @@ class App(Beside):
         settings = [f"{key}={value}" for key, value in {**CONFIG, **config}.items()]
         # RocksDB unpacks its native library into java.io.tmpdir, and a killed JVM does not delete it.
         command = java_command("-Xmx256m", f"-Djava.io.tmpdir={ctx.tools.temporary}", "-cp", class_path(), "StreamsApp")
-        # Checks may read the log before the JVM has created it.
-        self.log.touch()
-        self.process = PooledProcess(ctx.suite.jvm_pool, command, [broker.bootstrap, prefix, prefix, self.state_dir, *settings], self.log)
+        with open(self.log, "wb") as log:
+            self.process = subprocess.Popen([*command, broker.bootstrap, prefix, prefix, self.state_dir, *settings],
+                                            stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT)
         ctx.processes.append(self)
 
     def told(self, word):
         """Returns the rest of each output line that starts with `word`."""
-        return re.findall(rf"^{word} (.+)$", self.log.read_text(errors="replace"), re.M)
+        return re.findall(rf"^{word} (.+)$", self.log.read_text(errors="replace"), re.MULTILINE)
 
     def records(self):
         return int((self.told("records") or [0])[-1])
@@ -133,7 +132,7 @@ class Topics:
         """Partitions, cleanup policy and other configs of each internal topic of the application."""
         seen = {}
         text = self.ctx.tool("kafka-topics", "--describe", broker=self.broker).out
-        for name, count, configs in re.findall(rf"^Topic: {self.prefix}-(\S+)\s.*PartitionCount: (\d+)\s.*Configs: (\S*)$", text, re.M):
+        for name, count, configs in re.findall(rf"^Topic: {self.prefix}-(\S+)\s.*PartitionCount: (\d+)\s.*Configs: (\S*)$", text, re.MULTILINE):
             if name.endswith(("-repartition", "-changelog", "-topic")):
                 settings = dict(re.findall(r"([a-z.]+)=(\S+?)(?=,[a-z.]+=|$)", configs))
                 expect_eq(settings.pop("message.timestamp.type"), "CreateTime", f"timestamps of {name}")

@@ -1,4 +1,4 @@
-"""A broker that has written all kinds of data and was stopped, for files.py and storage.py."""
+"""A broker that has written all kinds of data and was stopped, for test_files.py and test_storage.py."""
 
 import json
 import re
@@ -31,7 +31,7 @@ class Stopped:
         plan.write_text(json.dumps({"partitions": [{"topic": self.deleted_head, "partition": 0, "offset": 6}], "version": 1}))
         ctx.tool("kafka-delete-records", "--offset-json-file", plan, broker=broker)
         describe = ctx.tool("kafka-topics", "--describe", broker=broker).out
-        self.topic_ids = dict(re.findall(r"^Topic: (\S+)\tTopicId: (\S+)\t", describe, re.M))
+        self.topic_ids = dict(re.findall(r"^Topic: (\S+)\tTopicId: (\S+)\t", describe, re.MULTILINE))
         self.group_partition = next(p for p in range(4) if self.holds_group(ctx, p))
         self.stop_code = broker.stop()
         self.metadata = broker.data_dir / "__cluster_metadata-0"
@@ -45,7 +45,3 @@ class Stopped:
 
     def logs(self, topic):
         return sorted(self.partition(topic).glob("*.log"))
-
-
-def stopped(ctx):
-    return ctx.fixture("stopped broker", Stopped)

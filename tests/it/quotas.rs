@@ -1,5 +1,5 @@
 //! Tests for quotas over real sockets: one client sets them, another is throttled, and they are kept across restarts.
-//! `compat/protocol/check_quotas.py` compares the responses with Apache Kafka.
+//! `compat/protocol/test_quotas.py` compares the responses with Apache Kafka.
 
 use std::time::{Duration, Instant};
 

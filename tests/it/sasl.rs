@@ -141,7 +141,7 @@ fn failed_logins_are_delayed_and_closed() {
     assert!(client.is_closed());
 }
 
-/// Logins with valid tickets are tested by `compat/clients/check_gssapi.py`.
+/// Logins with valid tickets are tested by `compat/clients/test_gssapi.py`.
 #[test]
 fn gssapi_requires_a_ticket() {
     let dir = tempfile::tempdir().unwrap();

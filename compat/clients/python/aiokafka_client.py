@@ -7,8 +7,7 @@ import threading
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
-
-from scenario import Record, Stored, WAIT_S, run
+from scenario import WAIT_S, Record, Stored, run
 
 LOOP = asyncio.new_event_loop()
 

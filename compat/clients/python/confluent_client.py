@@ -2,10 +2,9 @@
 
 import sys
 
-from confluent_kafka import Consumer, ConsumerGroupState, Producer, TopicPartition, OFFSET_END
+from confluent_kafka import OFFSET_END, Consumer, ConsumerGroupState, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, OffsetSpec
-
-from scenario import Record, Stored, WAIT_S, run
+from scenario import WAIT_S, Record, Stored, run
 
 
 class Confluent:

@@ -5,8 +5,7 @@ import time
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType
-
-from scenario import Record, Stored, WAIT_S, run
+from scenario import WAIT_S, Record, Stored, run
 
 
 class KafkaPython:

@@ -42,7 +42,7 @@ final class Copier {
                     throw ended;
                 }
                 // Apache Kafka's coordinator may return this error if it does not know its successor yet
-                // (check_successor.py). The producer cannot continue, so the application has to create a new one, which
+                // (test_successor.py). The producer cannot continue, so the application has to create a new one, which
                 // aborts the open transaction.
                 System.out.println("recreated producer because of " + Load.withCauses(ended));
             }

@@ -4,10 +4,10 @@ import os
 import re
 import signal
 import time
+from collections.abc import Callable
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from enum import Enum
-from typing import Callable
 
 import disks
 from batches import HEADER

@@ -1,5 +1,5 @@
 //! `broker-with-bugs serve server.properties`: `ottla serve` without the other commands, which would take a third of the
-//! build's time. `check_deliberate_bugs.py` adds this crate to its copy of the source.
+//! build's time. `test_deliberate_bugs.py` adds this crate to its copy of the source.
 
 use std::env;
 use std::error::Error;

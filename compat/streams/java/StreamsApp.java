@@ -1,9 +1,6 @@
 import java.time.Duration;
 import java.util.List;
 import java.util.Properties;
-import java.util.concurrent.Callable;
-import java.util.concurrent.Future;
-import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicLong;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.Serdes;
@@ -15,7 +12,7 @@ import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThr
 import org.apache.kafka.streams.processor.StateRestoreListener;
 
 /**
- * A Kafka Streams application that prints its progress. It runs in a ReusedJvm until it is stopped. The JVM exits if the application fails.
+ * A Kafka Streams application that prints its progress. It runs until SIGTERM. The JVM exits if the application fails.
  * Arguments: SERVER APPLICATION-ID PREFIX STATE-DIR [slow=MICROSECONDS] [wide=yes] [CONFIG=VALUE]...
  * `slow` delays every source record, so that a check can kill the application before it has finished. `wide` selects WideTopology.
  *
@@ -31,22 +28,16 @@ public final class StreamsApp {
     private final KafkaStreams streams;
 
     public static void main(String[] args) {
-        ReusedJvm.serve(StreamsApp::run);
-    }
-
-    private static void run(String[] args, Callable<String> stopCommand) throws Exception {
-        StreamsApp app = new StreamsApp(args);
-        app.streams.start();
-        FutureTask<Boolean> closed = new FutureTask<>(() -> {
-            stopCommand.call();
-            return app.close();
-        });
-        new Thread(closed).start();
-        app.reportUntil(closed);
-        if (!closed.get()) {
-            throw new IllegalStateException("failed to close within " + CLOSE);
+        try {
+            StreamsApp app = new StreamsApp(args);
+            Runtime.getRuntime().addShutdownHook(new Thread(() -> say(app.close() ? "closed" : "failed to close within " + CLOSE)));
+            app.streams.start();
+            app.report();
+        } catch (Throwable failure) {
+            failure.printStackTrace();
+            // Skips the shutdown hook, which would report a clean end.
+            Runtime.getRuntime().halt(1);
         }
-        say("closed");
     }
 
     private StreamsApp(String[] args) {
@@ -82,10 +73,10 @@ public final class StreamsApp {
         }
     }
 
-    private void reportUntil(Future<?> closed) throws InterruptedException {
+    private void report() throws InterruptedException {
         long reported = 0;
         String tasks = "";
-        while (!closed.isDone()) {
+        while (true) {
             if (streams.state() == KafkaStreams.State.ERROR) {
                 throw new IllegalStateException("the application failed");
             }

@@ -1,5 +1,5 @@
 //! Tests with a `__transaction_state` partition that Apache Kafka 4.3.1 wrote, created by
-//! `compat/protocol/check_transaction_coordinator.py`: every record is decoded, and encoding it again must give
+//! `compat/protocol/test_transaction_coordinator.py`: every record is decoded, and encoding it again must give
 //! identical bytes.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,13 @@
+"""The alert rules in docs/prometheus."""
+
+import pytest
+
+import toolchains
+from harness import COMPAT
+
+
+@pytest.mark.ottla
+@pytest.mark.slow
+def test_alert_rules(ctx):
+    """The alert rules pass their tests."""
+    ctx.sh(*toolchains.promtool(), "test", "rules", "alerts_test.yml", cwd=COMPAT.parent / "docs" / "prometheus")

@@ -1,0 +1,89 @@
+"""The commands in the README and the guides, run in the order of each page.
+
+Each page has its own directory and network namespace, so that the commands can use their default ports. Invisible comments in the Markdown
+source control the run:
+
+    <!-- test: file NAME -->         the next block is the content of this file; `append NAME` appends it
+    <!-- test: run COMMANDS -->      commands that the page leaves to the reader; `start` and `stop` control the broker
+    <!-- test: skip REASON -->       the next block is not run
+"""
+
+import os
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+
+import toolchains
+from harness import KAFKA_HOME, expect, expect_in
+
+ROOT = Path(__file__).resolve().parents[2]
+PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").glob("*.md"))]
+
+# Sets the loopback interface of the new namespace to IFF_UP, without a program that may not be installed.
+LOOPBACK_UP = """
+import fcntl, os, socket, struct, sys
+fcntl.ioctl(socket.socket(), 0x8914, struct.pack("16sh14x", b"lo", 1))
+os.execvp("bash", ["bash", *sys.argv[1:]])
+"""
+PREAMBLE = """
+set -eu
+stop() { kill "$broker"; wait "$broker" || true; }
+start() {
+  ottla "$@" 2>>broker.log & broker=$!
+  until ottla ready ${1:+--config "$1"} 2>/dev/null; do kill -0 "$broker" || { cat broker.log; exit 1; }; sleep 0.1; done
+}
+# Interactive tools: the producer reads one line, and the consumer ends after one record.
+kafka-console-producer.sh() { command kafka-console-producer.sh "$@" <<<hello; }
+kafka-console-consumer.sh() { command kafka-console-consumer.sh "$@" --max-messages 1; }
+trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT
+"""
+
+
+def steps(page):
+    """Yields the parts of the page's script. Every shell block is run, unless a directive skips it."""
+    text = page.read_text()
+    directive = None
+    for comment, language, block in re.findall(r"^<!-- test: (.+?) -->$|^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL):
+        if comment:
+            verb, _, rest = comment.partition(" ")
+            if verb == "run":
+                yield rest
+            else:
+                expect(verb in ("file", "append", "skip") and rest, f"{page.name}: unknown directive: {comment}")
+                directive = (verb, rest)
+            continue
+        verb, rest = directive or (None, None)
+        directive = None
+        if verb in ("file", "append"):
+            yield f"printf %s {shlex.quote(block)} {'>' if verb == 'file' else '>>'}{rest}"
+        elif language == "sh" and verb != "skip":
+            yield block
+
+
+def run_page(ctx, page):
+    script = "\n".join(steps(page))
+    if not script:
+        return None
+    directory = ctx.work_dir / page.stem
+    (directory / "bin").mkdir(parents=True)
+    (directory / "bin" / "ottla").symlink_to(os.environ["OTTLA_BIN"])
+    # Use the page's directory in place of /etc/kafka.
+    (directory / "page.sh").write_text(PREAMBLE + script.replace("/etc/kafka/", f"{directory}/"))
+    path = f"{directory / 'bin'}:{KAFKA_HOME / 'bin'}:{os.environ['PATH']}"
+    # Only root may create a network namespace directly. In a chroot, user namespaces are not permitted.
+    namespace = ["--net"] if os.geteuid() == 0 else ["--map-root-user", "--net"]
+    return ctx.sh("unshare", *namespace, "python3", "-c", LOOPBACK_UP, "-x", "page.sh",
+                  cwd=directory, env={"PATH": path, "KAFKA_HEAP_OPTS": "-Xmx128m"}, timeout=240)
+
+
+@pytest.mark.ci
+@pytest.mark.ottla
+@pytest.mark.timeout(2700)
+def test_commands(ctx):
+    """The commands of the README and the guides work as printed."""
+    toolchains.kcat()
+    done = {page.name: run_page(ctx, page) for page in PAGES}
+    for page in ("README.md", "quick-start.md", "secured-cluster.md"):
+        expect_in("hello", done[page].out, done[page])
