@@ -78,7 +78,7 @@ class Cluster:
     def tool(self, *arguments):
         """Runs one of Apache Kafka's tools from the Ottla binary, which works with both brokers."""
         command = [os.environ["OTTLA_BIN"], arguments[0], "--bootstrap-server", self.bootstrap, *arguments[1:]]
-        return subprocess.run(command, capture_output=True, text=True, timeout=60).stdout
+        return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
 
     def partitions(self, topic):
         return self.admin.list_topics(topic, timeout=60).topics[topic].partitions

@@ -32,7 +32,7 @@ class CountedBroker(Broker):
         raise SystemExit(f"{path} has no total")
 
     def _tell(self, command):
-        done = subprocess.run(["vgdb", f"--pid={self.pid}", command], capture_output=True, text=True, timeout=VGDB_TIMEOUT_S)
+        done = subprocess.run(["vgdb", f"--pid={self.pid}", command], capture_output=True, text=True, timeout=VGDB_TIMEOUT_S, check=False)
         if done.returncode != 0:
             raise SystemExit(f"vgdb {command} failed\n{done.stdout}{done.stderr}")
 

@@ -9,13 +9,10 @@ import sys
 import time
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent.parent
-sys.path.insert(0, str(ROOT / "compat" / "lib"))
-sys.dont_write_bytecode = True
-
 from broker import Broker
 from jvm import KAFKA_HOME, TARGET
 
+ROOT = Path(__file__).resolve().parent.parent.parent
 KINDS = ("kafka", "ottla")
 DRIVER_TIMEOUT_S = 900
 # The checks in compat/ lower these settings to save time. Benchmarks use the default values.
@@ -96,7 +93,7 @@ def drive(command, broker=None, **options):
         options = {"pid": broker.pid, "bootstrap": broker.bootstrap, **options}
     for name, value in options.items():
         words += [f"--{name.replace('_', '-')}", *([] if value is True else [str(value)])]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=DRIVER_TIMEOUT_S)
+    done = subprocess.run(words, capture_output=True, text=True, timeout=DRIVER_TIMEOUT_S, check=False)
     if done.returncode != 0:
         raise SystemExit(f"{' '.join(words)} failed\n{done.stdout}{done.stderr}")
     phases = [json.loads(line) for line in done.stdout.splitlines()]

@@ -40,7 +40,7 @@ class Registry(Beside):
         }))
 
     def start(self):
-        self.process = subprocess.Popen([*toolchains.karapace(), str(self.config_path)], stdin=subprocess.DEVNULL, stdout=open(self.log_path, "ab"),
+        self.process = subprocess.Popen([*toolchains.karapace(), str(self.config_path)], stdin=subprocess.DEVNULL, stdout=open(self.log_path, "ab"),  # noqa: SIM115
                                         stderr=subprocess.STDOUT, cwd=self.ctx.work_dir)
         self.ctx.processes.append(self)
         return self

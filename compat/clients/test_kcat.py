@@ -110,7 +110,7 @@ class Member(Beside):
         self.topic = topic
         self.log = ctx.work_dir / f"member-{name}.log"
         command = [*toolchains.kcat(), "-b", ctx.broker.bootstrap, "-G", group, "-X", "heartbeat.interval.ms=300", "-X", "session.timeout.ms=10000", topic]
-        self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=open(self.log, "wb"))
+        self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=open(self.log, "wb"))  # noqa: SIM115
 
     def assigned(self):
         rebalances = re.findall(r"rebalanced \(memberid [^)]*\): (\w+): ?(.*)", self.log.read_text(errors="replace"))

@@ -1,5 +1,7 @@
 """SASL with PLAIN and SCRAM: Java's tools and librdkafka, users created by kafka-configs and by formatting, rejected and expiring
 logins."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import pytest
 from _logins import MECHANISMS, PLAIN_MODULE, REFUSED, SCRAM_MODULE, Safe

@@ -1,4 +1,6 @@
 """Delegation tokens, created, used, renewed and expired with Java's tools."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import pytest
 from _logins import PLAIN_MODULE, REFUSED, Safe

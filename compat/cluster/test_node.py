@@ -1,4 +1,6 @@
 """An Ottla broker in a cluster with controllers and another broker of Apache Kafka."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import re
 

@@ -1,4 +1,6 @@
 """An Ottla broker with a scripted controller (../lib/controller.py). Needs no JVM and takes a second or two."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import time
 from pathlib import Path

@@ -1,4 +1,6 @@
 """Partitions with three replicas on two brokers of Apache Kafka and one of Ottla. Each broker leads, follows, is killed and restarted."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import pytest
 

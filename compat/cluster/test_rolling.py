@@ -44,7 +44,7 @@ class Load(Beside):
     def __init__(self, ctx, nodes, topics):
         self.out_path = ctx.work_dir / "load.out"
         command = java_command("-Xmx256m", "-cp", java_classes("rolling", COMPAT / "cluster" / "java"), "Load", ",".join(node.bootstrap for node in nodes), *topics)
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=open(self.out_path, "wb"), stderr=open(ctx.work_dir / "load.err", "wb"))
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=open(self.out_path, "wb"), stderr=open(ctx.work_dir / "load.err", "wb"))  # noqa: SIM115
         ctx.processes.append(self)
         self.steps = 0
         self.recreated = 0

@@ -1,5 +1,7 @@
 """Share groups in a cluster of Apache Kafka and Ottla. Partition leader, group coordinator and share coordinator can each be either of
 them."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import pytest
 

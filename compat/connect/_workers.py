@@ -1,4 +1,6 @@
 """Kafka Connect workers in distributed mode, each in its own process and controlled through the REST API."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import json
 import urllib.error

@@ -2,6 +2,8 @@
 
 No line may be lost. Lines are repeated only after a kill, and only if they were not committed.
 """
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import re
 from collections import Counter

@@ -3,6 +3,8 @@ names.
 
 Records, partitions, topic configs and group offsets must be the same on both sides.
 """
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import re
 

@@ -1,4 +1,6 @@
 """Kafka Connect in standalone mode: a process stores its offsets in a file, and the next one continues from there."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 from _lines import line, of_source
 from _workers import WORKER, Worker

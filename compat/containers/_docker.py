@@ -19,7 +19,7 @@ TOOLS_VERSIONED = "ottla-compat:8.0.0"
 
 
 def responds():
-    return subprocess.run(["docker", "version"], capture_output=True, timeout=60).returncode == 0
+    return subprocess.run(["docker", "version"], capture_output=True, timeout=60, check=False).returncode == 0
 
 
 class Daemon:
@@ -76,14 +76,14 @@ def buildkit_client():
     """Returns a docker program that supports BuildKit. Since version 23, this requires the buildx plugin."""
     for client in (Path(directory) / "docker" for directory in os.get_exec_path()):
         if client.is_file():
-            usage = subprocess.run([client, "build", "--help"], capture_output=True, text=True, env={**os.environ, "DOCKER_BUILDKIT": "1"})
+            usage = subprocess.run([client, "build", "--help"], capture_output=True, text=True, env={**os.environ, "DOCKER_BUILDKIT": "1"}, check=False)
             if "--secret" in usage.stdout:
                 return client
     raise CheckFailed("no docker program in PATH supports BuildKit; install the buildx plugin")
 
 
 def compose_program():
-    if subprocess.run(["docker", "compose", "version"], capture_output=True).returncode == 0:
+    if subprocess.run(["docker", "compose", "version"], capture_output=True, check=False).returncode == 0:
         return ["docker", "compose"]
     install_if_missing("docker-compose", lambda: shutil.which("docker-compose"))
     need("docker-compose")

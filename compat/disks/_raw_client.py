@@ -29,7 +29,7 @@ def schemas():
 
 def new_seed():
     """Returns $DISK_SEED. The default is fixed, so that a short run does not find a rare case that is unrelated to the change under test."""
-    return int(os.environ.get("DISK_SEED", 2))
+    return int(os.environ.get("DISK_SEED", "2"))
 
 
 def now_ms():

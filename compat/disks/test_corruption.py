@@ -3,6 +3,8 @@
 $CORRUPTIONS sets the number of corruptions of a single node, $REPLICA_CORRUPTIONS that of one node in a cluster of three. $DISK_SEED
 selects other random choices. See docs/disk-failures.md.
 """
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import os
 import random

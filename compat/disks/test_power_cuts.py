@@ -10,6 +10,7 @@ import shutil
 import threading
 import time
 from collections import Counter
+from typing import ClassVar
 
 import pytest
 from _raw_client import CHECKED_FROM, LATEST, WAIT_S, Client, Disconnected, launch, new_seed, now_ms
@@ -54,7 +55,7 @@ def expect_batches(client, partition, acknowledged):
 class Workload:
     """A client with its record of acknowledgements. write() runs in a loop until the cut, and verify() after the restart."""
 
-    topics = {}
+    topics: ClassVar = {}
 
     def __init__(self, chance):
         self.chance = random.Random(chance.random())
@@ -71,7 +72,7 @@ class Workload:
 
 
 class PlainWrites(Workload):
-    topics = {"plain": {}}
+    topics: ClassVar = {"plain": {}}
 
     def write(self, client):
         self.produce(client, ("plain", 0), batch(self.values(), timestamp=now_ms()), self.acknowledged, acks=self.chance.choice([1, -1]))
@@ -94,7 +95,7 @@ class Reads(Workload):
 class IdempotentWrites(Workload):
     """Keeps its producer id across cuts and retries its last batch, which must be stored exactly once."""
 
-    topics = {"idempotent": {}}
+    topics: ClassVar = {"idempotent": {}}
     producer, sequence, last = None, 0, None
 
     def write(self, client):
@@ -114,7 +115,7 @@ class IdempotentWrites(Workload):
 class Transactions(Workload):
     """Each transaction writes to two topics. It is visible in both or in none."""
 
-    topics = {"left": {}, "right": {}}
+    topics: ClassVar = {"left": {}, "right": {}}
     producer = None
 
     def __init__(self, chance):
@@ -170,7 +171,7 @@ class OffsetCommits(Workload):
 class CompactedWrites(Workload):
     """The last acknowledged record of a key must exist, unless a later record has replaced it."""
 
-    topics = {"compacted": {"cleanup.policy": "compact"}}
+    topics: ClassVar = {"compacted": {"cleanup.policy": "compact"}}
 
     def __init__(self, chance):
         super().__init__(chance)
@@ -257,7 +258,7 @@ class Node:
                     while True:
                         workload.write(client)
                         writes[type(workload).__name__] += 1
-            except Exception as failure:
+            except Exception as failure:  # noqa: BLE001
                 if not (isinstance(failure, Disconnected) and is_cut.is_set()):
                     failures.append(failure)
 

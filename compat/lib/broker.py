@@ -185,7 +185,7 @@ class Broker:
         self.write_properties(path)
         arguments = ["format", "-t", self.cluster_id, *self.format_options, "-c", str(path)]
         if self.kind == "ottla":
-            done = subprocess.run([os.environ["OTTLA_BIN"], *arguments], capture_output=True, text=True, timeout=60, env={**os.environ, **self.env})
+            done = subprocess.run([os.environ["OTTLA_BIN"], *arguments], capture_output=True, text=True, timeout=60, env={**os.environ, **self.env}, check=False)
             if done.returncode != 0:
                 raise BrokerError(f"ottla format failed\n{done.stdout}{done.stderr}")
             return

@@ -101,5 +101,5 @@ def copy_dependencies(pom, directory, *options):
 
 def run(command, cwd=None, env=None, pass_fds=()):
     done = subprocess.run([str(part) for part in command], cwd=cwd, env={**os.environ, **(env or {})}, capture_output=True, text=True,
-                          stdin=subprocess.DEVNULL, pass_fds=pass_fds)
+                          stdin=subprocess.DEVNULL, pass_fds=pass_fds, check=False)
     assert done.returncode == 0, f"{' '.join(map(str, command))} ended with {done.returncode}\n{clip(done.stdout)}\n{clip(done.stderr)}"

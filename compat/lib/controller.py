@@ -155,7 +155,8 @@ class Controller:
         is_caught_up = request["CurrentMetadataOffset"] >= epoch
         if is_fenced and is_caught_up and not request["WantFence"] and not request["WantShutDown"]:
             self.append(("BrokerRegistrationChangeRecord", 3, {"BrokerId": broker, "BrokerEpoch": epoch, "Fenced": -1}))
-            self.epochs[broker] = epoch, is_fenced = epoch, False
+            is_fenced = False
+            self.epochs[broker] = epoch, is_fenced
         return {"IsCaughtUp": is_caught_up, "IsFenced": is_fenced, "ShouldShutDown": request["WantShutDown"]}
 
     def _CreateTopics(self, request):

@@ -156,7 +156,7 @@ class Disk:
 def _run(*command):
     command = [str(part) for part in command]
     try:
-        done = subprocess.run(command, capture_output=True, text=True, env={**os.environ, "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"})
+        done = subprocess.run(command, capture_output=True, text=True, env={**os.environ, "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"}, check=False)
     except FileNotFoundError:
         raise DiskError(f"disk faults require the program {command[0]}") from None
     if done.returncode != 0:

@@ -136,7 +136,7 @@ class Ctx:
         """Runs another program, with the same rules as tool()."""
         command = [str(part) for part in command]
         try:
-            done = subprocess.run(command, input=as_bytes(input), capture_output=True, timeout=PATIENCE * timeout, cwd=cwd or self.work_dir, env={**os.environ, **(env or {})})
+            done = subprocess.run(command, input=as_bytes(input), capture_output=True, timeout=PATIENCE * timeout, cwd=cwd or self.work_dir, env={**os.environ, **(env or {})}, check=False)
         except subprocess.TimeoutExpired as late:
             raise ToolTimeout(f"no end after {PATIENCE * timeout} s: {' '.join(command)}\n{clip((late.stdout or b'').decode(errors='replace'))}\n{clip((late.stderr or b'').decode(errors='replace'))}") from None
         result = Result(" ".join(command), done.stdout.decode(errors="replace"), done.stderr.decode(errors="replace"), done.returncode, done.stdout)

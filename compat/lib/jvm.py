@@ -127,7 +127,7 @@ class ToolJvm:
     def _call_own(self, name, args, input_bytes, timeout_s):
         command = shlex.join([name, *args])
         try:
-            done = subprocess.run(own_command(name, args), input=input_bytes, capture_output=True, timeout=PATIENCE * timeout_s, cwd=self.temporary)
+            done = subprocess.run(own_command(name, args), input=input_bytes, capture_output=True, timeout=PATIENCE * timeout_s, cwd=self.temporary, check=False)
         except subprocess.TimeoutExpired:
             raise ToolTimeout(f"no end after {PATIENCE * timeout_s} s: {command}") from None
         result = Result(command, done.stdout.decode(errors="replace"), done.stderr.decode(errors="replace"), done.returncode, done.stdout)
@@ -154,7 +154,7 @@ class ToolJvm:
 
     def _start(self):
         class_path = f"{KAFKA_HOME}/libs/*:{KAFKA_HOME}/classes"
-        log = open(TARGET / "tool-jvm.log", "ab")
+        log = open(TARGET / "tool-jvm.log", "ab")  # noqa: SIM115
         options = [f"-Djava.io.tmpdir={self.temporary}", f"--add-exports=java.base/{KEYTOOL_PACKAGE}=ALL-UNNAMED"]
         return subprocess.Popen(java_command(TOOL_HEAP, *options, "-cp", class_path, "ToolRunner"), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log)
 
@@ -192,7 +192,7 @@ class ToolProcess(Beside):
             command = java_command(heap, f"-Dkafka.loglevel={log_level}", "-cp", class_path or f"{KAFKA_HOME}/libs/*", tool_classes()[name], *map(str, args))
         self.process = subprocess.Popen(
             command, stdin=subprocess.PIPE if stdin else subprocess.DEVNULL,
-            stdout=open(self.out_path, "wb"), stderr=open(self.err_path, "wb"))
+            stdout=open(self.out_path, "wb"), stderr=open(self.err_path, "wb"))  # noqa: SIM115
 
     @property
     def out(self):

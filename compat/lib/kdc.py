@@ -59,7 +59,7 @@ kdc = FILE:{self.dir}/kdc.log
 """)
         self.env = {"KRB5_CONFIG": str(self.config), "KRB5_KDC_PROFILE": str(profile)}
         ctx.sh("kdb5_util", "create", "-s", "-r", REALM, "-P", "master", env=self.env)
-        log = open(self.dir / "out.log", "wb")
+        log = open(self.dir / "out.log", "wb")  # noqa: SIM115
         self.process = subprocess.Popen(["krb5kdc", "-n"], env={**os.environ, **self.env}, stdout=log, stderr=subprocess.STDOUT)
         ctx.processes.append(self)
         log_file = self.dir / "kdc.log"

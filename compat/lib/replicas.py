@@ -1,4 +1,6 @@
 """A topic with three replicas, and helpers for checking its state."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import os
 import random

@@ -1,4 +1,6 @@
 """Features, eligible leader replicas, and the requests that brokers send to dedicated controllers."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,4 +1,6 @@
 """Groups and transactions while their coordinators and the leaders of their partitions move."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 from contextlib import closing
 

@@ -1,4 +1,6 @@
 """Downgrades of the features for groups while these have members."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 from contextlib import closing
 

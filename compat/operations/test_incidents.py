@@ -20,7 +20,7 @@ METADATA = "__cluster_metadata"
 
 def ottla(*arguments):
     """Returns the exit code and the output of a command."""
-    result = subprocess.run([os.environ["OTTLA_BIN"], *map(str, arguments)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=90)
+    result = subprocess.run([os.environ["OTTLA_BIN"], *map(str, arguments)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=90, check=False)
     return result.returncode, result.stdout
 
 

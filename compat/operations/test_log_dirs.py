@@ -1,4 +1,6 @@
 """Brokers whose disks fail, are replaced, are restored, or are rearranged by hand."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import shutil
 

@@ -1,4 +1,6 @@
 """Changes and outages of the controllers, and nodes that have missed metadata."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import time
 

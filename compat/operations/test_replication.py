@@ -1,4 +1,6 @@
 """Replicas at the ends of their logs: truncations, new log start offsets, moves between disks, and requests that wait meanwhile."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,6 @@
 """Volumes that were cloned, replaced or cleaned up, and missing files on one node."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import re
 import shutil

@@ -34,7 +34,7 @@ def root_directory(ctx, with_systemd):
 
 def child_running(program, parent):
     """Returns the pid of the child of `parent` that runs `program`, or None."""
-    children = subprocess.run(["pgrep", "--parent", str(parent.pid), "--exact", program], capture_output=True, text=True).stdout
+    children = subprocess.run(["pgrep", "--parent", str(parent.pid), "--exact", program], capture_output=True, text=True, check=False).stdout
     return int(children) if children else None
 
 

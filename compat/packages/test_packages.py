@@ -48,15 +48,14 @@ def expect_record(debian, ottla="ottla", user="root"):
 
 def test_reproducible(ctx, packages):
     """A second run gives the same checksums."""
-    first = packages
     # The second run differs in time, paths, umask, time zone and locale.
     shutil.copyfile(os.environ["OTTLA_BIN"], ctx.work_dir / "renamed")
     (ctx.work_dir / "renamed").chmod(0o700)
     ctx.sh("sh", "-c", 'umask 077; "$0" --binary renamed --out second', RELEASE, timeout=200,
            env={"TZ": "XYZ-9", "LC_ALL": "C.UTF-8", "TMPDIR": str(ctx.work_dir)})
-    assert (ctx.work_dir / "second/SHA256SUMS").read_text() == (first / "SHA256SUMS").read_text(), "SHA256SUMS"
-    verified = ctx.sh("sha256sum", "--check", "SHA256SUMS", cwd=first, env={"LC_ALL": "C"}).out.splitlines()
-    assert verified == sorted(f"{path.name}: OK" for path in first.iterdir() if path.name != "SHA256SUMS"), "verified files"
+    assert (ctx.work_dir / "second/SHA256SUMS").read_text() == (packages / "SHA256SUMS").read_text(), "SHA256SUMS"
+    verified = ctx.sh("sha256sum", "--check", "SHA256SUMS", cwd=packages, env={"LC_ALL": "C"}).out.splitlines()
+    assert verified == sorted(f"{path.name}: OK" for path in packages.iterdir() if path.name != "SHA256SUMS"), "verified files"
 
     for binary, message in (("missing", "cannot run"), (shutil.which("true"), "but this source is 'ottla ")):
         assert message in ctx.sh(RELEASE, "--binary", binary, "--out", "refused", rc=1).err

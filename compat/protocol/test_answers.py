@@ -3,6 +3,8 @@
 Both brokers are new and get the same requests. Values that must differ (ids, ports, times, paths) are replaced by their kind. Of error
 messages, only the presence is compared.
 """
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import gzip
 import struct

@@ -77,7 +77,7 @@ def hunt(ctx, program, bug, seed):
         broker.env = {} if bug == NOTHING else {"OTTLA_DELIBERATE_BUG": bug}
         try:
             run = history.run(broker.start(), ctx.work_dir / f"{bug}-{number}", SECONDS, seed + number, LIFE_S, patience_s)
-        except Exception as failure:
+        except Exception as failure:  # noqa: BLE001
             return told(False, f"run {number + 1}, {failure}")
         broker.kill9()
         operations += sum(run.counts.values())

@@ -1,5 +1,7 @@
 """Quotas on Ottla and Apache Kafka: responses are compared field by field, and so are throttle times and the rates of Java's tools. Each
 broker must also apply the quotas that the other has written to the metadata log."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import json
 import select

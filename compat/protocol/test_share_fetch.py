@@ -1,5 +1,7 @@
 """Fetching and acknowledging records of share groups (KIP-932) with scripted members. Responses and deliveries are the same as with Apache
 Kafka."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import pytest
 from _pair import Pair

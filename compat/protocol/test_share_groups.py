@@ -1,5 +1,7 @@
 """Share groups (KIP-932) with scripted members and partition leaders. Responses, records and the output of the console tools equal
 those of Apache Kafka."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import re
 from base64 import urlsafe_b64encode

@@ -1,5 +1,7 @@
 """Streams groups (KIP-1071) with scripted members. Responses, records and the output of the console tools are the same as with Apache
 Kafka."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import re
 

@@ -3,6 +3,8 @@ transaction protocols (KIP-890), and the records in __transaction_state.
 
 The same requests go to Apache Kafka and to the broker under test. Then each of them continues the transactions of the other.
 """
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import json
 import re

@@ -5,6 +5,8 @@ Most checks bypass the coordinator: they send the requests of producers and of a
 under test. Then each of them serves the files of the other. The last check covers the verification requests of partitions to their
 coordinator.
 """
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import time
 from concurrent.futures import ThreadPoolExecutor

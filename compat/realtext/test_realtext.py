@@ -3,8 +3,11 @@
 kcat and the console producer each write the whole text, a fifth with each codec, and another client reads it. The checks with kill -9 use
 the program in ../clients/rust, which records every acknowledgement.
 """
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import hashlib
+import io
 import subprocess
 import time
 
@@ -59,7 +62,7 @@ def test_clean_restart(ctx):
     assert read_with_kcat(broker, topic, share["lines"]) == share["sha256"], "sha256 after the restart"
     send_with_kcat(broker, topic, share, "zstd")
     both = hashlib.sha256(share["path"].read_bytes())
-    both.update(b"".join(line for line in open(share["path"], "rb") if line != b"\n"))
+    both.update(b"".join(line for line in io.BytesIO(share["path"].read_bytes()) if line != b"\n"))
     assert read_with_go(broker, topic, share["lines"] + share["filled_lines"]) == both.hexdigest(), "sha256 of both"
 
 
@@ -88,7 +91,7 @@ def test_kill_plain(ctx):
 def nothing_missing(broker, topic, share, acks, after):
     sent = share["path"].read_bytes().split(b"\n")
     # A retry may have stored a line twice, so the end offset can be higher than the number of lines.
-    stored = subprocess.run([*toolchains.go(), broker.bootstrap, topic, "read", str(end_offset(broker, topic))], capture_output=True)
+    stored = subprocess.run([*toolchains.go(), broker.bootstrap, topic, "read", str(end_offset(broker, topic))], capture_output=True, check=False)
     expect_eq(stored.returncode, 0, f"reading after {after}: {stored.stderr.decode()}")
     stored = stored.stdout.split(b"\n")
     wrong = [(line, offset) for line, offset in acks if offset >= len(stored) - 1 or stored[offset] != sent[line]]
@@ -118,7 +121,7 @@ def send_through_kills(ctx, share, idempotent):
                 sender.kill()
                 sender.wait()
     expect_eq(out_path.read_text().splitlines()[-1], f"done acked={share['lines']} failed=0", f"the sender's last word (see {ctx.work_dir}/sender.err)")
-    acks = [tuple(map(int, line.split())) for line in open(acks_path)]
+    acks = [tuple(map(int, line.split())) for line in acks_path.read_text().splitlines()]
     return broker, topic, acks
 
 
@@ -138,7 +141,7 @@ def send_with_console(broker, topic, share, codec):
 
 def feed(share, command):
     with open(share["path"], "rb") as text:
-        done = subprocess.run([str(part) for part in command], stdin=text, capture_output=True, timeout=200)
+        done = subprocess.run([str(part) for part in command], stdin=text, capture_output=True, timeout=200, check=False)
     expect_eq((done.returncode, done.stderr.decode().strip()), (0, ""), f"exit code and stderr of {command[0]}")
 
 
@@ -153,7 +156,7 @@ def read_with_kcat(broker, topic, count):
 
 
 def end_offset(broker, topic):
-    asked = subprocess.run([*toolchains.kcat(), "-Q", "-b", broker.bootstrap, "-t", f"{topic}:0:-1"], capture_output=True, text=True, timeout=60)
+    asked = subprocess.run([*toolchains.kcat(), "-Q", "-b", broker.bootstrap, "-t", f"{topic}:0:-1"], capture_output=True, text=True, timeout=60, check=False)
     expect_eq(asked.returncode, 0, f"asking for the end offset: {asked.stderr}")
     return int(asked.stdout.split()[-1])
 

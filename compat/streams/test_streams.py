@@ -1,4 +1,6 @@
 """An unmodified Kafka Streams application (java/): exact results, and no lost records if the application or the broker is killed."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import re
 import shutil

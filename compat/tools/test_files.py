@@ -1,4 +1,6 @@
 """The broker's files after a clean stop, read with kafka-dump-log, kafka-metadata-shell, kafka-storage and Apache Kafka itself."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import itertools
 import json

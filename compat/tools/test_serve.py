@@ -74,7 +74,7 @@ def test_zero_config(ctx):
     log_path = ctx.work_dir / "ottla.log"
     started = time.monotonic()
     process = subprocess.Popen([os.environ["OTTLA_BIN"], "--override", f"listeners=PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller_port}"],
-                               cwd=ctx.work_dir, stdout=open(log_path, "wb"), stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL)
+                               cwd=ctx.work_dir, stdout=open(log_path, "wb"), stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL)  # noqa: SIM115
     try:
         eventually(lambda: serves(port), f"it serves; see {log_path}", timeout_s=10, interval_s=0.02)
         seconds = time.monotonic() - started

@@ -10,7 +10,7 @@ def run(steps):
         try:
             step()
             print(f"ok {name}", flush=True)
-        except Exception as error:  # Run the remaining steps after a failure.
+        except Exception as error:  # noqa: BLE001  # Run the remaining steps after a failure.
             failed = 1
             traceback.print_exc()
             print(f"FAIL {name} {type(error).__name__}: {error}", flush=True)

@@ -313,7 +313,7 @@ def _partition_directories(node):
 def _flipped_bit(segment):
     """Flips a bit in the first record of a segment. Yields whether it has one. The broker may delete or truncate the file at any time."""
     try:
-        file = open(segment, "r+b", buffering=0)
+        file = open(segment, "r+b", buffering=0)  # noqa: SIM115
     except FileNotFoundError:
         yield False
         return

@@ -71,7 +71,7 @@ class Host:
             self._nft(f"delete table ip {table}")
 
     def _nft(self, script):
-        done = subprocess.run([*self.enter.split(), "nft", "-f", "-"], input=f"{script}\n", capture_output=True, text=True)
+        done = subprocess.run([*self.enter.split(), "nft", "-f", "-"], input=f"{script}\n", capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"nft failed: {done.stderr}"
         return done.stdout
 

@@ -27,7 +27,7 @@ def main(directory):
         check(cluster, report)
     except AssertionError as failure:
         report.findings.append(str(failure))
-    except Exception as failure:  # For example, the clients do not end. A finding keeps the data of the nodes.
+    except Exception as failure:  # noqa: BLE001  # For example, the clients do not end. A finding keeps the data of the nodes.
         report.findings.append(f"{failure!r}\n{traceback.format_exc()}")
     finally:
         report.findings += cluster.panics()
