@@ -10,7 +10,6 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
-import side_by_side  # noqa: F401  Adds compat/lib to the module path.
 from build import java_classes
 from jvm import java_command
 
