@@ -7,9 +7,9 @@ import sys
 import time
 from pathlib import Path
 
-from side_by_side import BenchBroker
-from ports import free_ports
 import toolchains
+from ports import free_ports
+from side_by_side import BenchBroker
 
 SETTLE_S = 120
 REPLICATED = {"min.insync.replicas": 2, "offsets.topic.replication.factor": 3, "transaction.state.log.replication.factor": 3, "transaction.state.log.min.isr": 2}
@@ -78,7 +78,7 @@ class Cluster:
     def tool(self, *arguments):
         """Runs one of Apache Kafka's tools from the Ottla binary, which works with both brokers."""
         command = [os.environ["OTTLA_BIN"], arguments[0], "--bootstrap-server", self.bootstrap, *arguments[1:]]
-        return subprocess.run(command, capture_output=True, text=True, timeout=60).stdout
+        return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
 
     def partitions(self, topic):
         return self.admin.list_topics(topic, timeout=60).topics[topic].partitions

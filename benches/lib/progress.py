@@ -3,13 +3,13 @@
 Each has the workloads `records`, `transactions` and `commits`. Transactions and offset commits count for partition 0.
 """
 
+import itertools
 import subprocess
 import threading
 import time
 from collections import defaultdict
 from pathlib import Path
 
-import side_by_side  # noqa: F401  Adds compat/lib to the module path.
 from build import java_classes
 from jvm import java_command
 
@@ -38,7 +38,7 @@ class Client(threading.Thread):
 
     def longest_gap_ms(self, partition, since):
         times = [at for at in self.times[partition] if at > since]
-        return 1000 * max(later - earlier for earlier, later in zip(times, times[1:]))
+        return 1000 * max(later - earlier for earlier, later in itertools.pairwise(times))
 
 
 class Librdkafka(Client):

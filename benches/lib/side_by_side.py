@@ -9,13 +9,10 @@ import sys
 import time
 from pathlib import Path
 
+from broker import Broker
+from jvm import KAFKA_HOME, TARGET
+
 ROOT = Path(__file__).resolve().parent.parent.parent
-sys.path.insert(0, str(ROOT / "compat" / "lib"))
-sys.dont_write_bytecode = True
-
-from broker import Broker  # noqa: E402
-from jvm import KAFKA_HOME, TARGET  # noqa: E402
-
 KINDS = ("kafka", "ottla")
 DRIVER_TIMEOUT_S = 900
 # The checks in compat/ lower these settings to save time. Benchmarks use the default values.
@@ -78,8 +75,8 @@ def build(*packages, with_kafka=True):
         subprocess.run([ROOT / "compat" / "lib" / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
     if "OTTLA_BIN" not in os.environ:
         packages = [option for package in ("ottla", *packages) for option in ("-p", package)]
-        subprocess.run(["cargo", "build", "--profile", "dist", "--bins", *packages], check=True, cwd=ROOT)
-        os.environ["OTTLA_BIN"] = str(Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "dist" / "ottla")
+        subprocess.run(["cargo", "build", "--release", "--bins", *packages], check=True, cwd=ROOT)
+        os.environ["OTTLA_BIN"] = str(Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "release" / "ottla")
     TARGET.mkdir(exist_ok=True)
 
 
@@ -96,7 +93,7 @@ def drive(command, broker=None, **options):
         options = {"pid": broker.pid, "bootstrap": broker.bootstrap, **options}
     for name, value in options.items():
         words += [f"--{name.replace('_', '-')}", *([] if value is True else [str(value)])]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=DRIVER_TIMEOUT_S)
+    done = subprocess.run(words, capture_output=True, text=True, timeout=DRIVER_TIMEOUT_S, check=False)
     if done.returncode != 0:
         raise SystemExit(f"{' '.join(words)} failed\n{done.stdout}{done.stderr}")
     phases = [json.loads(line) for line in done.stdout.splitlines()]
@@ -143,7 +140,7 @@ class Figures:
 
     def ratios(self, row, name, over="kafka", under="ottla"):
         """Factor between two brokers, by round."""
-        pairs = zip(self.values(row, over, name), self.values(row, under, name))
+        pairs = zip(self.values(row, over, name), self.values(row, under, name), strict=False)
         return [over / under for over, under in pairs if under]
 
     def ratio(self, row, name, over="kafka", under="ottla"):

@@ -3,7 +3,6 @@
 import os
 import shutil
 import subprocess
-from contextlib import contextmanager
 from pathlib import Path
 
 from build import need
@@ -20,7 +19,7 @@ TOOLS_VERSIONED = "ottla-compat:8.0.0"
 
 
 def responds():
-    return subprocess.run(["docker", "version"], capture_output=True, timeout=60).returncode == 0
+    return subprocess.run(["docker", "version"], capture_output=True, timeout=60, check=False).returncode == 0
 
 
 class Daemon:
@@ -77,14 +76,14 @@ def buildkit_client():
     """Returns a docker program that supports BuildKit. Since version 23, this requires the buildx plugin."""
     for client in (Path(directory) / "docker" for directory in os.get_exec_path()):
         if client.is_file():
-            usage = subprocess.run([client, "build", "--help"], capture_output=True, text=True, env={**os.environ, "DOCKER_BUILDKIT": "1"})
+            usage = subprocess.run([client, "build", "--help"], capture_output=True, text=True, env={**os.environ, "DOCKER_BUILDKIT": "1"}, check=False)
             if "--secret" in usage.stdout:
                 return client
     raise CheckFailed("no docker program in PATH supports BuildKit; install the buildx plugin")
 
 
 def compose_program():
-    if subprocess.run(["docker", "compose", "version"], capture_output=True).returncode == 0:
+    if subprocess.run(["docker", "compose", "version"], capture_output=True, check=False).returncode == 0:
         return ["docker", "compose"]
     install_if_missing("docker-compose", lambda: shutil.which("docker-compose"))
     need("docker-compose")
@@ -98,19 +97,13 @@ def prepare(ctx):
     ctx.sh("docker", "tag", TOOLS, TOOLS_VERSIONED)
 
 
-@contextmanager
-def images(ctx):
-    """Provides the daemon and the images. Afterwards, saves the logs of the remaining containers of these images in the check's
-    directory, and removes the containers and the volumes of volume()."""
-    ctx.fixture("images", prepare)
-    try:
-        yield
-    finally:
-        for name in ctx.sh("docker", "ps", "-aq", "--filter", f"ancestor={SCRATCH}", "--filter", f"ancestor={TOOLS}").lines:
-            (ctx.work_dir / f"{name}.log").write_text(logs(ctx, name))
-            ctx.sh("docker", "rm", "--force", "--volumes", name, rc=None)
-        for name in ctx.sh("docker", "volume", "ls", "-q", "--filter", "name=ottla-compat-").lines:
-            ctx.sh("docker", "volume", "rm", name)
+def remove_containers(ctx):
+    """Saves the logs of the remaining containers of the images in the check's directory, and removes them and the volumes of volume()."""
+    for name in ctx.sh("docker", "ps", "-aq", "--filter", f"ancestor={SCRATCH}", "--filter", f"ancestor={TOOLS}").lines:
+        (ctx.work_dir / f"{name}.log").write_text(logs(ctx, name))
+        ctx.sh("docker", "rm", "--force", "--volumes", name, rc=None)
+    for name in ctx.sh("docker", "volume", "ls", "-q", "--filter", "name=ottla-compat-").lines:
+        ctx.sh("docker", "volume", "rm", name)
 
 
 def volume(ctx):

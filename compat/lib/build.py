@@ -61,8 +61,7 @@ def rust_program(name, package, package_dir, source_dir, env=None, not_resumable
     `not_resumable` lists the dependencies that cannot continue an interrupted build."""
     need("cargo")
     program, target = TARGET / name, CARGO_CACHE / name
-    # The empty wrapper disables clippy, which .ci/run enables for all builds.
-    env = {"CARGO_TARGET_DIR": str(target), "RUSTC_WORKSPACE_WRAPPER": "", **(env or {})}
+    env = {"CARGO_TARGET_DIR": str(target), **(env or {})}
 
     def build():
         program.unlink(missing_ok=True)
@@ -102,5 +101,5 @@ def copy_dependencies(pom, directory, *options):
 
 def run(command, cwd=None, env=None, pass_fds=()):
     done = subprocess.run([str(part) for part in command], cwd=cwd, env={**os.environ, **(env or {})}, capture_output=True, text=True,
-                          stdin=subprocess.DEVNULL, pass_fds=pass_fds)
+                          stdin=subprocess.DEVNULL, pass_fds=pass_fds, check=False)
     assert done.returncode == 0, f"{' '.join(map(str, command))} ended with {done.returncode}\n{clip(done.stdout)}\n{clip(done.stderr)}"

@@ -1,4 +1,6 @@
 """Records the DescribeConfigs responses of Apache Kafka that src/config/describe_kafka.rs expects from Ottla."""
+# The functions that loops define are called in the same iteration.
+# ruff: noqa: B023
 
 import re
 import shutil
@@ -31,7 +33,7 @@ RESOURCES = {
 def record(libs, properties):
     """Starts a broker with these jars and this file, and returns one row for each key of each resource."""
     settings = properties.read_text()
-    address, data = re.search(r"^listeners=PLAINTEXT://([^,]+)", settings, re.M)[1], Path(re.search(r"^log.dirs=(.+)", settings, re.M)[1])
+    address, data = re.search(r"^listeners=PLAINTEXT://([^,]+)", settings, re.MULTILINE)[1], Path(re.search(r"^log.dirs=(.+)", settings, re.MULTILINE)[1])
     if data.exists():
         sys.exit(f"{data} exists, but {properties.name} needs it as a new log directory")
     with tempfile.TemporaryFile("w+") as log:

@@ -4,10 +4,10 @@ import os
 import re
 import signal
 import time
+from collections.abc import Callable
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from enum import Enum
-from typing import Callable
 
 import disks
 from batches import HEADER
@@ -313,7 +313,7 @@ def _partition_directories(node):
 def _flipped_bit(segment):
     """Flips a bit in the first record of a segment. Yields whether it has one. The broker may delete or truncate the file at any time."""
     try:
-        file = open(segment, "r+b", buffering=0)
+        file = open(segment, "r+b", buffering=0)  # noqa: SIM115
     except FileNotFoundError:
         yield False
         return
