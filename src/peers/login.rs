@@ -35,7 +35,7 @@ const HANDSHAKE_VERSION: i16 = 1;
 /// Credentials of this node.
 pub(super) struct PeerCredentials {
     mechanism: SaslMechanism,
-    proof: PeerSecret,
+    secret: PeerSecret,
 }
 
 enum PeerSecret {
@@ -56,7 +56,7 @@ impl PeerCredentials {
     /// Loads the credentials. Blocks on file I/O.
     pub fn open(settings: LoginSettings) -> Result<Self, SettingError> {
         let mechanism = settings.mechanism;
-        let proof = match settings.proof {
+        let secret = match settings.credentials {
             Credentials::Token(tokens) => PeerSecret::Token(OauthToken::open(tokens)?),
             Credentials::Ticket(tickets) => PeerSecret::Ticket(KerberosTickets::open(tickets)?),
             Credentials::DelegationToken {
@@ -81,7 +81,7 @@ impl PeerCredentials {
                 }
             }
         };
-        Ok(Self { mechanism, proof })
+        Ok(Self { mechanism, secret })
     }
 }
 
@@ -131,7 +131,7 @@ pub(super) async fn log_in(
 impl Login<'_> {
     async fn run(&self) -> Result<Option<Instant>, LoginError> {
         self.handshake().await?;
-        let done = match &self.own.proof {
+        let done = match &self.own.secret {
             PeerSecret::Plain(user) => self.send(client::plain(&user.name, &user.password)).await?,
             PeerSecret::Scram(mechanism, user) => self.scram(*mechanism, user, Scram::start).await?,
             PeerSecret::DelegationToken(mechanism, token) => {
