@@ -28,9 +28,9 @@ use protobuf::ProtobufSchema;
 pub use registry::{OpenError, Registry, RegistryUnavailable};
 use registry::{RegistryError, SchemaId, SchemaText};
 
-/// The cache is cleared if it has more schemas, or more bytes of text.
+/// The cache is cleared if it has more schemas, or if they occupy more memory.
 const CACHED_SCHEMAS_MAX: usize = 1000;
-const CACHED_BYTES_MAX: usize = 32 << 20;
+const CACHED_BYTES_MAX: usize = 256 << 20;
 /// Maximum number of message indexes, which is the depth of a Protobuf message inside others.
 const INDEXES_MAX: i64 = 100;
 
@@ -117,6 +117,15 @@ impl Schema {
             kind => Err(format!("unknown type {kind}").into()),
         }
     }
+
+    /// Estimated size in memory. It can be a thousand times that of the text.
+    fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Avro(schema) => schema.memory_bytes,
+            Self::Protobuf(schema) => schema.memory_bytes,
+            Self::Json => 0,
+        }
+    }
 }
 
 /// Data of a serializer.
@@ -179,7 +188,7 @@ pub struct SchemaDecoder {
     registry: Option<Registry>,
     parts: Parts,
     schemas: HashMap<SchemaId, Lookup>,
-    /// Size of the text of the cached schemas.
+    /// Estimated memory of the cached schemas.
     cached_bytes: usize,
 }
 
@@ -265,10 +274,11 @@ impl SchemaDecoder {
         let Some(registry) = &self.registry else {
             return Ok(Err("there is no schema registry".into()));
         };
+        let mut text_bytes = 0;
         let schema = match registry.schema(id).await {
             Ok(None) => Ok(None),
             Ok(Some(text)) => {
-                self.cached_bytes += text.text.len() + text.references.iter().map(String::len).sum::<usize>();
+                text_bytes = text.text.len() + text.references.iter().map(String::len).sum::<usize>();
                 let schema = Schema::parse(&text);
                 schema
                     .map(|schema| Some(Arc::new(schema)))
@@ -277,12 +287,22 @@ impl SchemaDecoder {
             Err(RegistryError::Schema(reason)) => Err(reason),
             Err(RegistryError::Unavailable(error)) => return Err(error),
         };
-        if self.schemas.len() >= CACHED_SCHEMAS_MAX || self.cached_bytes > CACHED_BYTES_MAX {
+        self.cache(id.clone(), schema.clone(), text_bytes);
+        Ok(schema)
+    }
+
+    /// Adds a schema to the cache. `text_bytes` accounts for long names, which the estimates leave out.
+    fn cache(&mut self, id: SchemaId, schema: Lookup, text_bytes: usize) {
+        let bytes = match &schema {
+            Ok(Some(schema)) => text_bytes + schema.memory_bytes(),
+            _ => text_bytes,
+        };
+        if self.schemas.len() >= CACHED_SCHEMAS_MAX || self.cached_bytes + bytes > CACHED_BYTES_MAX {
             self.schemas.clear();
             self.cached_bytes = 0;
         }
-        self.schemas.insert(id.clone(), schema.clone());
-        Ok(schema)
+        self.cached_bytes += bytes;
+        self.schemas.insert(id, schema);
     }
 }
 
@@ -339,6 +359,23 @@ mod tests {
     fn decoding_can_run_on_any_thread() {
         fn assert_send<F: Future + Send>(_: impl FnOnce(SchemaDecoder, ConsumedRecord) -> F) {}
         assert_send(|mut decoder, record| async move { decoder.decode(record).await });
+    }
+
+    #[test]
+    fn the_cache_counts_the_memory_of_parsed_schemas() {
+        let symbols: Vec<String> = (0..9000).map(|number| format!("S{number}")).collect();
+        let mut json = serde_json::json!({"type": "enum", "name": "E", "symbols": symbols});
+        for level in 0..30 {
+            let fields = serde_json::json!([{"name": "f", "type": json}]);
+            json = serde_json::json!({"type": "record", "name": format!("R{level}"), "fields": fields});
+        }
+        let text = json.to_string();
+        let schema = Arc::new(Schema::Avro(AvroSchema::parse(&text, &[]).expect("valid")));
+        let mut decoder = SchemaDecoder::default();
+        for id in 0..100 {
+            decoder.cache(SchemaId::Number(id), Ok(Some(schema.clone())), text.len());
+            assert!(decoder.schemas.len() < 10);
+        }
     }
 
     #[test]

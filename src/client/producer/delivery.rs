@@ -171,7 +171,8 @@ impl<T: Send + 'static> Delivery<T> {
     }
 
     /// Repeats a failed batch and the later ones in flight with their sequences. The leader acknowledges those that it has
-    /// already written.
+    /// already written. After a restart, it only recognizes the last of them, because a producer snapshot has one batch per
+    /// producer. It reports the earlier ones as out of order, so the result of a later batch decides whether they are written.
     async fn recover(&self, failed: Built<T>, in_flight: InFlight<T>, progress: &mut Progress) {
         self.partition.set_leader(None);
         let mut batches = vec![(failed, None)];
@@ -179,22 +180,49 @@ impl<T: Send + 'static> Delivery<T> {
             let offset = response.offset().await.ok();
             batches.push((batch, offset));
         }
-        let mut repeated = Vec::new();
+        let (mut repeated, mut out_of_order) = (Vec::new(), Vec::new());
         for (batch, offset) in batches {
             let result = match (offset, self.check_sendable(batch.created)) {
                 (Some(offset), _) => Ok(offset),
                 (None, Ok(())) => self.write(&batch.records, batch.created, progress).await,
                 (None, Err(error)) => Err(error),
             };
-            match result {
-                Ok(offset) => {
-                    progress.advance(batch.contexts.len());
-                    self.complete(batch.contexts, batch.memory_bytes, Ok(offset));
+            if result.as_ref().err().and_then(ClientError::code) == Some(ErrorCode::OutOfOrderSequenceNumber)
+            {
+                out_of_order.push((batch, result));
+                continue;
+            }
+            // A first attempt proves nothing: a leader without state for the producer may have accepted the gap.
+            if offset.is_none() && result.is_ok() {
+                for (_, earlier) in &mut out_of_order {
+                    *earlier = Ok(-1);
                 }
-                Err(error) => self.reject(batch, error, progress, &mut repeated),
+            }
+            for (batch, result) in out_of_order.drain(..).chain([(batch, result)]) {
+                self.resolve(batch, result, progress, &mut repeated);
             }
         }
+        for (batch, result) in out_of_order {
+            self.resolve(batch, result, progress, &mut repeated);
+        }
         self.partition.push_front(repeated);
+    }
+
+    /// Completes or rejects a batch after its last attempt.
+    fn resolve(
+        &self,
+        batch: Built<T>,
+        result: Result<i64, ClientError>,
+        progress: &mut Progress,
+        repeated: &mut Vec<Batch<T>>,
+    ) {
+        match result {
+            Ok(offset) => {
+                progress.advance(batch.contexts.len());
+                self.complete(batch.contexts, batch.memory_bytes, Ok(offset));
+            }
+            Err(error) => self.reject(batch, error, progress, repeated),
+        }
     }
 
     /// Fails a batch, or adds its records to `repeated` if new batches can succeed.
@@ -385,6 +413,8 @@ impl<T: Send + 'static> Delivery<T> {
     ) -> Vec<Batch<T>> {
         let mut contexts = contexts.into_iter();
         let chunks = records.chunks(records.len().div_ceil(parts).max(1));
+        // Each part has a share of the memory, so that a flush waits for it even if a later part fails first.
+        let record_bytes = memory_bytes / records.len().max(1);
         let mut batches: Vec<Batch<T>> = chunks
             .map(|chunk| {
                 let mut batch = Batch::new(self.core.batch_options(), created);
@@ -398,11 +428,12 @@ impl<T: Send + 'static> Delivery<T> {
                     batch.builder.append(record.timestamp, key, value, &headers);
                 }
                 batch.contexts = contexts.by_ref().take(chunk.len()).collect();
+                batch.memory_bytes = record_bytes * chunk.len();
                 batch
             })
             .collect();
         if let Some(last) = batches.last_mut() {
-            last.memory_bytes = memory_bytes;
+            last.memory_bytes += memory_bytes - record_bytes * records.len();
         }
         batches
     }
@@ -427,7 +458,83 @@ fn decode(records: &Bytes) -> Option<Vec<batch::Record>> {
 
 #[cfg(test)]
 mod tests {
+    use ottla_config::ClientConfig;
+    use ottla_testing::{Cluster, Fault};
+    use parking_lot::Mutex;
+
     use super::*;
+    use crate::{Client, ClientSettings, NewTopic, Producer, ProducerSettings};
+
+    type Offsets = Arc<Mutex<Vec<Option<i64>>>>;
+
+    /// Returns the task for a new partition without starting it, and the offsets of its completed batches.
+    async fn delivery(cluster: &Cluster) -> (Delivery<()>, Offsets) {
+        let config = ClientConfig::default();
+        let settings = ClientSettings::new(&cluster.bootstrap_servers(), &config).expect("settings");
+        let client = Arc::new(Client::connect(settings).await.expect("connected"));
+        let topic = NewTopic {
+            name: "t".to_owned(),
+            ..NewTopic::default()
+        };
+        client.create_topic(&topic, false).await.expect("created");
+        let offsets = Offsets::default();
+        let completed = offsets.clone();
+        let on_completed = move |batch: Completed<'_, ()>| completed.lock().push(batch.result.ok());
+        let settings = ProducerSettings::new(&config).expect("settings");
+        let producer = Producer::open(client, settings, on_completed)
+            .await
+            .expect("opened");
+        let writer = producer.topic("t").await.expect("found");
+        let delivery = Delivery {
+            partition: writer.topic.partition(0).expect("a partition"),
+            core: writer.core,
+            topic: writer.topic,
+        };
+        (delivery, offsets)
+    }
+
+    async fn build(delivery: &Delivery<()>, records: usize, progress: Progress) -> Built<()> {
+        let mut batch = Batch::new(delivery.core.batch_options(), Instant::now());
+        for _ in 0..records {
+            batch.builder.append(crate::time::now_ms(), None, None, &[]);
+            batch.contexts.push(());
+        }
+        delivery.build(batch, progress).await
+    }
+
+    #[tokio::test]
+    async fn batches_before_an_acknowledged_duplicate_are_not_written_again() {
+        let cluster = Cluster::start(1).expect("started");
+        let (delivery, offsets) = delivery(&cluster).await;
+        let mut progress = Progress::new(delivery.core.transactions.identity());
+        let (mut next, mut in_flight) = (progress, InFlight::new());
+        for _ in 0..2 {
+            let batch = build(&delivery, 1, next).await;
+            let written = delivery.write(&batch.records, batch.created, &mut next).await;
+            written.expect("written");
+            next.advance(1);
+            in_flight.push_back((batch, Response::Failed(ClientError::NoBroker(1))));
+        }
+        let forgotten = Fault::error("Produce", ErrorCode::OutOfOrderSequenceNumber);
+        cluster.inject(forgotten).expect("injected");
+        let (first, _) = in_flight.pop_front().expect("a batch");
+        delivery.recover(first, in_flight, &mut progress).await;
+        assert_eq!(*offsets.lock(), [Some(-1), Some(1)]);
+        assert!(delivery.partition.pop().is_none());
+        assert_eq!((progress.producer, progress.next_sequence), (next.producer, 2));
+    }
+
+    /// A flush returns when no memory is occupied.
+    #[tokio::test]
+    async fn each_part_of_a_divided_batch_occupies_memory() {
+        let cluster = Cluster::start(1).expect("started");
+        let (delivery, _) = delivery(&cluster).await;
+        let batch = build(&delivery, 3, Progress::new(ProducerIdentity::NONE)).await;
+        let records = decode(&batch.records).expect("valid");
+        let parts = delivery.rebuild(&records, batch.contexts, 2, (batch.created, 100));
+        let memory: Vec<_> = parts.iter().map(|part| part.memory_bytes).collect();
+        assert_eq!(memory, [66, 34]);
+    }
 
     /// The leader rejects a batch that begins with another sequence, or takes it for a duplicate of an earlier one.
     #[test]

@@ -10,6 +10,7 @@ use ottla_client::{
 };
 use ottla_client_operations::records::{Bound, METADATA_INTERVAL};
 use ottla_config::ClientConfig;
+use tokio::task::block_in_place;
 
 use super::{Consume, check_stop, usage, warn_of_outages};
 use crate::CommandError;
@@ -47,7 +48,8 @@ impl Consume {
         let (outage, watched) = (consumer.outage(), client.clone());
         tokio::spawn(async move {
             if let Ok(topic) = warn_of_outages(&watched, outage).await {
-                eprintln!("warning: topic {topic} was deleted");
+                // A full pipe must not block the worker thread, which sends the heartbeats.
+                block_in_place(|| eprintln!("warning: topic {topic} was deleted"));
             }
         });
         let result = self.follow_group(&client, &mut consumer, printer, &stop).await;

@@ -22,6 +22,8 @@ pub struct AvroSchema {
     pub(super) root: Schema,
     /// Records, enums and fixed types.
     pub(super) names: HashMap<Name, Schema>,
+    /// Estimated size in memory.
+    pub memory_bytes: usize,
 }
 
 impl AvroSchema {
@@ -50,7 +52,11 @@ impl AvroSchema {
             .next_back()
             .ok_or("the Avro schema is invalid")?
             .schema;
-        Ok(Self { root, names })
+        Ok(Self {
+            root,
+            names,
+            memory_bytes: reducer.memory,
+        })
     }
 }
 

@@ -21,6 +21,8 @@ use crate::input::{Invalid, full_name};
 const FILE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of messages, fields and enum values in all files.
 const DEFINITIONS_MAX: usize = 100_000;
+/// Estimated memory of a definition.
+const DEFINITION_BYTES: usize = 1 << 10;
 /// Replaces the types that no file defines. They are an error only when a value has them.
 pub const UNDEFINED: &str = "ottla.Undefined";
 /// Name of the file that imports all others publicly.
@@ -61,6 +63,8 @@ const WELL_KNOWN: &[&str] = &[
 
 pub struct ProtobufSchema {
     file: FileDescriptor,
+    /// Estimated size in memory.
+    pub memory_bytes: usize,
 }
 
 impl ProtobufSchema {
@@ -76,7 +80,8 @@ impl ProtobufSchema {
             files.push(reducer.file(index.to_string(), parse_file(text)?)?);
         }
         for file in &mut files {
-            reducer.replace_undefined_types(&mut file.message_type);
+            let package = file.package().to_owned();
+            reducer.resolve_types(&package, &mut file.message_type)?;
         }
         let all = FileDescriptorProto {
             name: Some(ALL_FILES.to_owned()),
@@ -88,7 +93,10 @@ impl ProtobufSchema {
         let mut pool = DescriptorPool::new();
         pool.add_file_descriptor_protos(files).map_err(invalid)?;
         let file = pool.files().next().ok_or("the Protobuf schema is invalid")?;
-        Ok(Self { file })
+        Ok(Self {
+            file,
+            memory_bytes: reducer.definitions * DEFINITION_BYTES,
+        })
     }
 
     /// Finds a message by its indexes: that of the outermost message in the file, and then of the one inside it.
@@ -165,7 +173,7 @@ fn move_map_entries_last(messages: &mut [DescriptorProto]) {
 struct Reducer {
     /// Full names of the types at the top level of the previous files.
     outer_types: HashSet<String>,
-    /// Names of all types, without their package or enclosing message.
+    /// Full names of all types.
     type_names: HashSet<String>,
     definitions: usize,
 }
@@ -202,7 +210,7 @@ impl Reducer {
     ) -> Result<(), Invalid> {
         for message in messages {
             let scope = self.define(scope, message.name())?;
-            self.type_names.insert(message.name().to_owned());
+            self.type_names.insert(scope.clone());
             // Without its options, a map is a list of entries. It keeps its order, and prost-reflect cannot panic on
             // an entry with invalid fields.
             *message = DescriptorProto {
@@ -214,7 +222,10 @@ impl Reducer {
             };
             for field in &mut message.field {
                 self.define(&scope, field.name())?;
+                let json_name = field.json_name.take().unwrap_or_else(|| camel_case(field.name()));
                 *field = FieldDescriptorProto {
+                    // Unlike proto2, prost-reflect refuses two fields with the same JSON name.
+                    json_name: Some(format!("{} {json_name}", field.number())),
                     extendee: None,
                     default_value: None,
                     oneof_index: None,
@@ -245,7 +256,7 @@ impl Reducer {
             value.name = Some(format!("{name}.{}", value.name()));
             value.options = None;
         }
-        self.type_names.insert(name);
+        self.type_names.insert(scope);
         Ok(())
     }
 
@@ -261,15 +272,43 @@ impl Reducer {
         full_name(scope, name)
     }
 
-    fn replace_undefined_types(&self, messages: &mut [DescriptorProto]) {
+    /// Replaces the type names of fields by full names, or by [`UNDEFINED`].
+    fn resolve_types(&self, scope: &str, messages: &mut [DescriptorProto]) -> Result<(), Invalid> {
         for message in messages {
+            let scope = full_name(scope, message.name())?;
             for field in &mut message.field {
-                let name = field.type_name().rsplit('.').next().unwrap_or_default();
-                if !name.is_empty() && !self.type_names.contains(name) {
-                    field.type_name = Some(format!(".{UNDEFINED}"));
+                if !field.type_name().is_empty() {
+                    let found = self.find_type(&scope, field.type_name());
+                    field.type_name = Some(format!(".{}", found.map_or(UNDEFINED, String::as_str)));
                 }
             }
-            self.replace_undefined_types(&mut message.nested_type);
+            self.resolve_types(&scope, &mut message.nested_type)?;
         }
+        Ok(())
     }
+
+    /// Finds a type in the message `scope`, or in a message or package that contains it.
+    fn find_type(&self, mut scope: &str, name: &str) -> Option<&String> {
+        if let Some(name) = name.strip_prefix('.') {
+            return self.type_names.get(name);
+        }
+        while !scope.is_empty() {
+            if let Some(found) = self.type_names.get(&format!("{scope}.{name}")) {
+                return Some(found);
+            }
+            scope = scope.rsplit_once('.').map_or("", |(outer, _)| outer);
+        }
+        self.type_names.get(name)
+    }
+}
+
+/// Converts `unit_price` to `unitPrice`.
+pub fn camel_case(path: &str) -> String {
+    let mut words = path.split('_').map(str::chars);
+    let mut converted: String = words.next().into_iter().flatten().collect();
+    for mut word in words {
+        converted.extend(word.next().map(|first| first.to_ascii_uppercase()));
+        converted.extend(word);
+    }
+    converted
 }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage as _, Value};
 
-use super::schema::{ProtobufSchema, UNDEFINED};
+use super::schema::{ProtobufSchema, UNDEFINED, camel_case};
 use crate::input::{Invalid, text};
 use crate::json::{JsonWriter, date_time, decimal};
 
@@ -47,7 +47,8 @@ fn write_fields(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), In
     let mut fields: Vec<_> = message.fields().collect();
     fields.sort_by_key(|(field, _)| field.path().last().copied());
     for (field, value) in fields {
-        out.name(field.json_name())?;
+        // The name begins with the number of the field.
+        out.name(field.json_name().split_once(' ').unwrap_or_default().1)?;
         write_value(&field, value, out)?;
     }
     Ok(())
@@ -198,17 +199,6 @@ fn bytes_field(message: &DynamicMessage, number: u32) -> Bytes {
         .and_then(Value::as_bytes)
         .cloned()
         .unwrap_or_default()
-}
-
-/// Converts `unit_price` to `unitPrice`.
-fn camel_case(path: &str) -> String {
-    let mut words = path.split('_').map(str::chars);
-    let mut converted: String = words.next().into_iter().flatten().collect();
-    for mut word in words {
-        converted.extend(word.next().map(|first| first.to_ascii_uppercase()));
-        converted.extend(word);
-    }
-    converted
 }
 
 /// Returns whether the JSON of a message is not an object with its fields.
@@ -368,6 +358,32 @@ mod tests {
         let json = schema.to_json(&[0], &[0x0a, 5, 0x0a, 1, 15, 0x18, 1, 0x10, 0]);
         assert_eq!(json, Ok(br#"{"b":"NONE","price":1.5}"#.to_vec()));
         assert_eq!(schema.to_json(&[0, 0], &[0x08, 1]), Ok(br#"{"b":true}"#.to_vec()));
+    }
+
+    #[test]
+    fn fields_can_have_the_same_json_name() {
+        let schema = "message M { optional int32 user_id = 1; optional int32 userId = 2; }";
+        assert_eq!(decode(schema, &[0], &[0x10, 7]).as_deref(), Ok(r#"{"userId":7}"#));
+    }
+
+    #[test]
+    fn an_undefined_type_can_have_the_name_of_another_type() {
+        let schema = "message Color { int32 id = 1; google.type.Color rgb = 2; }";
+        assert_eq!(decode(schema, &[0], &[0x08, 7]).as_deref(), Ok(r#"{"id":7}"#));
+        assert!(decode(schema, &[0], &[0x12, 0]).is_err());
+    }
+
+    #[test]
+    fn groups_do_not_bypass_the_depth_limit() {
+        assert!(decode("message M {}", &[0], &vec![0x0b; 100_000]).is_err());
+        for level in [
+            "optional group G = 1 {",
+            "oneof o { group G = 1 {",
+            "extend M { optional group G = 1 {",
+        ] {
+            let schema = format!("message M {{ {}", level.repeat(20_000));
+            assert!(ProtobufSchema::parse(&schema, &[]).is_err());
+        }
     }
 
     #[test]

@@ -24,8 +24,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::groups::{FetchOffsets, commit_request, fetched_offsets};
 use crate::{
-    ApiError, Client, ClientError, CommittedOffsets, CoordinatorKind, GroupState, Subscription, Topic, check,
-    text,
+    ApiError, Client, ClientError, CommittedOffsets, CoordinatorKind, GroupState, Node, Subscription, Topic,
+    check, text,
 };
 use assignor::Assignor;
 
@@ -133,7 +133,8 @@ struct Member {
     subscription: Subscription,
     /// Own connections, because JoinGroup waits for the other members.
     peers: BrokerPeers,
-    coordinator: Mutex<Option<i32>>,
+    /// Includes the address, so that heartbeats do not wait for metadata from a broker that does not respond.
+    coordinator: Mutex<Option<Node>>,
     identity: Mutex<Identity>,
 }
 
@@ -264,9 +265,8 @@ impl Member {
 
     async fn leave(&self) {
         // A JoinGroup request in flight would delay the next request on the same connection.
-        let coordinator = *self.coordinator.lock();
-        let node = coordinator.and_then(|id| self.client.cluster().nodes.get(&id).cloned());
-        if let Some(node) = node {
+        let coordinator = self.coordinator.lock().clone();
+        if let Some(node) = coordinator {
             self.peers.at(node.id, node.address).disconnect();
         }
         let result = match self.settings.protocol {
@@ -298,19 +298,21 @@ impl Member {
     /// Sends a request to the coordinator of the group. `wait` is the time that the coordinator may wait for other
     /// members.
     async fn call<R: PeerRequest>(&self, request: &R, wait: Duration) -> Result<R::Response, ClientError> {
-        let known = *self.coordinator.lock();
-        let id = match known {
-            Some(id) => id,
+        let known = self.coordinator.lock().clone();
+        let node = match known {
+            Some(node) => node,
             None => {
-                self.client
+                let id = self
+                    .client
                     .coordinator(CoordinatorKind::Group, &self.settings.id)
-                    .await?
+                    .await?;
+                let node = self.client.node(id).await?;
+                *self.coordinator.lock() = Some(node.clone());
+                node
             }
         };
-        let node = self.client.node(id).await?;
-        *self.coordinator.lock() = Some(id);
         let limit = self.client.settings().request_timeout + wait;
-        let response = self.peers.at(id, node.address).call(request, limit).await;
+        let response = self.peers.at(node.id, node.address).call(request, limit).await;
         if response.is_err() {
             *self.coordinator.lock() = None;
         }
@@ -319,8 +321,8 @@ impl Member {
 
     /// Checks an error code of the coordinator. The next request searches for the coordinator again if it has moved.
     fn check(&self, code: i16) -> Result<(), ClientError> {
-        let coordinator = *self.coordinator.lock();
-        if let Some(node) = coordinator.and_then(|id| self.client.cluster().nodes.get(&id).cloned()) {
+        let coordinator = self.coordinator.lock().clone();
+        if let Some(node) = coordinator {
             let peer = self.peers.at(node.id, node.address);
             peer.reconnect_if_misrouted(ErrorCode::from_code(code));
         }
