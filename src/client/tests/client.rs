@@ -7,7 +7,10 @@ use std::sync::Arc;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::consumer::share::ShareConsumer;
 use ottla_client::producer::{Completed, Record};
-use ottla_client::{Client, ClientSettings, GroupConsumer, NewTopic, Producer, ProducerSettings};
+use ottla_client::{
+    Client, ClientSettings, ConsumerEvent, ConsumerSettings, GroupConsumer, NewTopic, OffsetAndEpoch,
+    Producer, ProducerSettings, Subscription,
+};
 use ottla_config::ClientConfig;
 use ottla_testing::{Cluster, Fault};
 use parking_lot::Mutex;
@@ -140,4 +143,30 @@ async fn an_unreachable_broker_expires_the_known_nodes() {
     assert!(client.current_cluster().await.nodes.contains_key(&2));
     assert!(client.api_versions(Some(2)).await.is_err());
     assert!(!client.current_cluster().await.nodes.contains_key(&2));
+}
+
+/// The broker that gets a Metadata request may not respond within the session timeout.
+#[tokio::test]
+async fn requests_to_a_known_coordinator_do_not_wait_for_metadata() {
+    let cluster = Cluster::start(1).unwrap();
+    let config = ClientConfig::default();
+    let mut settings = ClientSettings::new(&cluster.bootstrap_servers(), &config).unwrap();
+    settings.metadata_age = std::time::Duration::ZERO;
+    let client = Arc::new(Client::connect(settings).await.unwrap());
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        ..NewTopic::default()
+    };
+    client.create_topic(&topic, false).await.unwrap();
+    let subscription = Subscription::Topics {
+        names: vec![topic.name],
+        create: false,
+    };
+    let settings = ConsumerSettings::new(&config).unwrap();
+    let mut consumer = GroupConsumer::new(client, settings, &config, Some("g"), subscription).unwrap();
+    assert!(matches!(consumer.next().await, Ok(ConsumerEvent::Assigned(_))));
+    cluster.inject(Fault::drop_request("Metadata")).unwrap();
+    let offsets = BTreeMap::from([(TopicPartition::new("t", 0), OffsetAndEpoch::new(0, -1))]);
+    consumer.commit(offsets).await.unwrap();
+    assert_eq!(cluster.pending_faults(), 1);
 }

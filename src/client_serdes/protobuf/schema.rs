@@ -152,7 +152,7 @@ fn without_range_lists(text: &str) -> Result<String, Invalid> {
     });
     let [string_or_comment, range_list] = PATTERNS.as_ref().map_err(invalid)?;
     let text = string_or_comment.replace_all(text, "${1} ");
-    Ok(range_list.replace_all(&text, "extensions 1 [").into_owned())
+    Ok(range_list.replace_all(&text, "extensions 1 to 1 [").into_owned())
 }
 
 /// The message indexes of a schema in text form do not count the messages that the parser generates for maps.
