@@ -555,7 +555,7 @@ async fn requests_are_completed_after_a_disconnect() {
 }
 
 #[tokio::test]
-async fn a_throttled_connection_gets_its_response_first_and_read_later() {
+async fn a_throttled_connection_gets_its_response_first_and_is_read_later() {
     let node = node(NetLimits::default()).await;
     let mut stream = node.connect().await;
     send(&mut stream, &[b"throttle"]).await;

@@ -86,7 +86,7 @@ impl KerberosTickets {
                 Ok(response) => match request.read(&response, &keytab) {
                     Ok(ticket) => return Ok(ticket),
                     Err(error) => {
-                        // Other centers of the realm have the same data and would give the same response.
+                        // Other KDCs of the realm have the same data and would give the same response.
                         failures.push((kdc.clone(), io::Error::other(error)));
                         break;
                     }

@@ -106,13 +106,13 @@ impl ReplicaManager {
     /// loaded.
     pub fn resume_moves(self: &Arc<Self>) -> Vec<Move> {
         let interrupted = self.dirs.take_interrupted_moves().into_iter();
-        let started_move = interrupted.filter_map(|(name, dir)| {
+        let moves = interrupted.filter_map(|(name, dir)| {
             self.start_move(&name, dir).unwrap_or_else(|error| {
                 tracing::warn!(partition = %name, %error, "failed to resume replica move");
                 None
             })
         });
-        started_move.collect()
+        moves.collect()
     }
 
     /// Cancels the move of a deleted partition.
@@ -346,13 +346,13 @@ mod tests {
                 .unwrap();
         }
         node.set_broker_config(limit, "1000");
-        let started_move = node
+        let replica_move = node
             .manager
             .start_move(led.name(), node.dirs[1])
             .unwrap()
             .unwrap();
         std::thread::scope(|scope| {
-            let moving = scope.spawn(|| started_move.run().unwrap());
+            let moving = scope.spawn(|| replica_move.run().unwrap());
             std::thread::sleep(2 * super::PAUSE_MAX);
             assert!(!moving.is_finished());
             assert_eq!(led.log().dir_id(), node.dirs[0]);
@@ -370,9 +370,9 @@ mod tests {
         let mut node = TestNode::new(2);
         lead_in_first_dir(&mut node);
         let led = node.partition(0);
-        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
         node.set_config("t", "retention.ms", "-1");
-        assert!(started_move.unwrap().unwrap().run().unwrap());
+        assert!(replica_move.unwrap().unwrap().run().unwrap());
         assert_eq!(led.log().config().retention_ms, -1);
     }
 
@@ -386,16 +386,16 @@ mod tests {
             led.append_blocking(batch(1000), AppendOrigin::Client, Acks::All, 0)
                 .unwrap();
         }
-        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
-        let (started_move, log) = (started_move.unwrap().unwrap(), led.log());
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        let (replica_move, log) = (replica_move.unwrap().unwrap(), led.log());
         let start = log.segments()[4].base_offset();
-        while started_move.future.log_end_offset() < start {
-            started_move.copy_chunk(&log).unwrap();
+        while replica_move.future.log_end_offset() < start {
+            replica_move.copy_chunk(&log).unwrap();
         }
         log.delete_records_before(start).unwrap();
         assert_eq!(log.apply_retention(0).unwrap(), 4);
-        assert!(!started_move.is_almost_copied(&log).unwrap());
-        assert!(started_move.run().unwrap());
+        assert!(!replica_move.is_almost_copied(&log).unwrap());
+        assert!(replica_move.run().unwrap());
     }
 
     #[test]
@@ -405,8 +405,8 @@ mod tests {
         let led = node.partition(0);
         led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
             .unwrap();
-        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
-        started_move.unwrap().unwrap().copy_chunk(&led.log()).unwrap();
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        replica_move.unwrap().unwrap().copy_chunk(&led.log()).unwrap();
         node.restart(node.image.clone());
         let resumed = node.manager.resume_moves();
         assert_eq!(resumed.len(), 1);
@@ -426,8 +426,8 @@ mod tests {
         led.append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0)
             .unwrap();
         led.delete_records_before(5).unwrap();
-        let begun = node.manager.start_move(led.name(), node.dirs[1]);
-        assert!(begun.unwrap().unwrap().run().unwrap());
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        assert!(replica_move.unwrap().unwrap().run().unwrap());
         // A follower does not raise its high watermark at startup.
         node.lead_by(2);
         node.restart(node.image.clone());
@@ -449,8 +449,8 @@ mod tests {
         }
         assert!(node.damage_log(1, 250));
         let led = node.partition(0);
-        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
-        let error = started_move.unwrap().unwrap().run().unwrap_err();
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        let error = replica_move.unwrap().unwrap().run().unwrap_err();
         assert_eq!(error.code(), ottla_base::ErrorCode::CorruptMessage);
         assert_eq!(
             (led.log().dir_id(), led.log().log_end_offset()),
@@ -508,8 +508,8 @@ mod tests {
             raises_epoch: true,
         };
         let guard = led.log().start_verification(&start, 0).unwrap().unwrap();
-        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
-        assert!(started_move.unwrap().unwrap().run().unwrap());
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        assert!(replica_move.unwrap().unwrap().run().unwrap());
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id: 7,
             producer_epoch: 0,
@@ -535,9 +535,9 @@ mod tests {
                 .unwrap();
         }
         led.log().delete_records_before(5).unwrap();
-        let started_move = node.manager.start_move(led.name(), node.dirs[1]);
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
         led.log().truncate_to(10).unwrap();
-        assert!(started_move.unwrap().unwrap().run().unwrap());
+        assert!(replica_move.unwrap().unwrap().run().unwrap());
         assert_eq!(
             (led.log().log_start_offset(), led.log().log_end_offset()),
             (5, 10)
@@ -559,13 +559,13 @@ mod tests {
         append(10);
         append(20);
         node.lead_by(2);
-        let started_move = node
+        let replica_move = node
             .manager
             .start_move(partition.name(), node.dirs[1])
             .unwrap()
             .unwrap();
-        while started_move.copy_chunk(&partition.log()).unwrap() {}
-        assert_eq!(started_move.future.log_end_offset(), 30);
+        while replica_move.copy_chunk(&partition.log()).unwrap() {}
+        assert_eq!(replica_move.future.log_end_offset(), 30);
         let position = partition.fetch_position(2).unwrap();
         partition.truncate_diverging(&position, (5, 10)).unwrap();
         let position = partition.fetch_position(2).unwrap();
@@ -575,7 +575,7 @@ mod tests {
             records: Bytes::new(),
         };
         partition.append_fetched(&position, &data, 0).unwrap();
-        assert!(started_move.run().unwrap());
+        assert!(replica_move.run().unwrap());
         assert_eq!(
             (partition.log().dir_id(), partition.log().log_end_offset()),
             (node.dirs[1], 10)

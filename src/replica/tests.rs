@@ -407,7 +407,7 @@ fn a_replica_moves_to_another_directory_while_it_is_in_use() {
     }
     led.delete_records_before(1500).unwrap();
     let old = led.log();
-    let started_move = node
+    let replica_move = node
         .manager
         .start_move(led.name(), node.dirs[1])
         .unwrap()
@@ -423,7 +423,7 @@ fn a_replica_moves_to_another_directory_while_it_is_in_use() {
         let led = led.clone();
         std::thread::spawn(move || (0..30).all(|_| append(&led, 100).is_ok()))
     };
-    assert!(started_move.run().unwrap());
+    assert!(replica_move.run().unwrap());
     assert!(writer.join().unwrap());
 
     let new = led.log();

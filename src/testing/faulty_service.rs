@@ -34,7 +34,7 @@ impl FaultyService {
         })
     }
 
-    /// Returns the reply if a fault applies to the request. The inner service handles invalid headers and unsupported
+    /// Returns the response if a fault applies to the request. The inner service handles invalid headers and unsupported
     /// versions.
     fn apply_fault(&self, connection: &Arc<ConnectionInfo>, frame: &Bytes) -> Option<MaybeReady<Response>> {
         let mut body = frame.clone();

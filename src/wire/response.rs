@@ -1,18 +1,18 @@
-//! Result of a request on its way from the handler to the connection: [`MaybeReady`] says when it is ready,
-//! [`Response`] what the connection does with it.
+//! Results of request handlers. [`MaybeReady`] is an immediate or a deferred result. [`Response`] contains the message
+//! and the next action of the connection.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::{Body, ResponseBody};
 
-/// A result that is ready, or a future that returns it. Handlers return it with a message or a [`Response`], the
-/// connection gets a `MaybeReady<Response>`.
+/// A result that is ready, or a future that returns it. In a handler, `T` is a message or a [`Response`]. The
+/// connection receives a `MaybeReady<Response>`.
 pub enum MaybeReady<T> {
     Now(T),
     Later {
         future: BoxFuture<'static, T>,
-        /// The connection starts no other request before this one is answered.
+        /// The connection starts no other request until this result is ready.
         is_exclusive: bool,
     },
 }

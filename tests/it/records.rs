@@ -293,7 +293,7 @@ fn fetches_do_not_delay_later_requests() {
 }
 
 #[test]
-fn a_produce_without_acks_is_done_without_a_response() {
+fn a_produce_without_acks_is_appended_without_a_response() {
     let node = Node::start();
     let mut client = node.client();
     let topic = create_topic(&mut client, "silent");

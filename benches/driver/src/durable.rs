@@ -183,7 +183,7 @@ impl Producer {
             .responses
             .iter()
             .flat_map(|topic| &topic.partition_responses);
-        Ok(partitions.next().context("an answer about nothing")?.error_code)
+        Ok(partitions.next().context("empty response")?.error_code)
     }
 }
 

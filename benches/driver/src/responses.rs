@@ -136,7 +136,7 @@ fn serve(listener: &TcpListener, connections: usize) -> Result<Cpu> {
     Ok(Cpu::of_this_thread()?.since(before))
 }
 
-/// Answers one request. Returns `false` if the connection is closed.
+/// Responds to one request. Returns `false` if the connection is closed.
 fn respond(stream: &mut TcpStream) -> Result<bool> {
     let mut request = [0; 2 * REQUEST_BYTES];
     match stream.read(&mut request) {

@@ -112,7 +112,7 @@ pub async fn offset_at(connection: &mut Connection, topic: &str, timestamp_ms: i
 /// Returns the offset and timestamp of the only partition in the response, or its error.
 pub fn found(response: &ListOffsetsResponse) -> Result<(i64, i64)> {
     let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let found = results.next().context("an answer about nothing")?;
+    let found = results.next().context("empty response")?;
     match found.error_code {
         errors::NONE => Ok((found.offset, found.timestamp)),
         error => bail!("ListOffsets: error {error}"),

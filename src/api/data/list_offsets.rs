@@ -112,7 +112,7 @@ impl Lookup {
         }
     }
 
-    /// Answers without blocking. Returns `None` if data of a partition is not in memory or must be decompressed.
+    /// Responds without blocking. Returns `None` if data of a partition is not in memory or must be decompressed.
     fn try_respond(&self, topics: &[ListOffsetsTopic]) -> Option<ListOffsetsResponse> {
         let topics = topics.iter().map(|topic| {
             let is_allowed = self.may_describe(&topic.name);

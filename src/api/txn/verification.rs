@@ -214,7 +214,7 @@ struct Retries {
 }
 
 impl Retries {
-    /// Returns the delay before the next attempt, or `None` if the replies are final.
+    /// Returns the delay before the next attempt, or `None` if the responses are final.
     fn delay(&mut self, responses: &[Verified], now: Instant) -> Option<Duration> {
         let is_in_takeover = responses.iter().any(|response| {
             matches!(

@@ -31,14 +31,14 @@ pub(crate) type PendingResponses = Vec<(Responder, Result<(), ErrorCode>)>;
 /// New metadata image and its changes; `None` if nothing has changed.
 pub(crate) type MetadataChange = Option<(Arc<Image>, Delta)>;
 
-/// Replies that wait until a change is published. They are sent either by the publish thread after the subscribers have
-/// applied the change, or by the controller if that takes too long, whichever takes them first.
+/// Responses that wait until a change is published. The publish thread sends them after the subscribers have applied
+/// the change. If that takes too long, the controller sends them.
 type Pending = Arc<Mutex<PendingResponses>>;
 
 pub(crate) struct Publishing {
     sender: mpsc::Sender<(MetadataChange, Pending)>,
     thread: JoinHandle<()>,
-    /// Replies that wait for the publish thread, with the time at which their change was passed to it.
+    /// Responses that wait for the publish thread, with the time at which their change was passed to it.
     waiting: VecDeque<(i64, Pending)>,
 }
 
@@ -55,7 +55,7 @@ impl Publishing {
         })
     }
 
-    /// Publishes a change to the subscribers, then sends the replies that wait for it.
+    /// Publishes a change to the subscribers, then sends the responses that wait for it.
     pub(crate) fn publish(&mut self, change: MetadataChange, responses: PendingResponses, now_ms: i64) {
         let pending = Arc::new(Mutex::new(responses));
         self.waiting.push_back((now_ms, Arc::clone(&pending)));
@@ -69,7 +69,7 @@ impl Publishing {
         self.thread.is_finished()
     }
 
-    /// Sends the replies that have waited for the maximum time.
+    /// Sends the responses that have waited for the maximum time.
     pub(crate) fn send_overdue_responses(&mut self, now_ms: i64) {
         while let Some((since_ms, pending)) = self.waiting.front() {
             let is_done = pending.lock().is_empty();
@@ -81,7 +81,7 @@ impl Publishing {
         }
     }
 
-    /// Waits until everything is published and all replies are sent.
+    /// Waits until everything is published and all responses are sent.
     pub(crate) fn finish(self) {
         drop(self.sender);
         if self.thread.join().is_err() {
@@ -167,7 +167,7 @@ mod tests {
         release.send(()).unwrap();
         assert_eq!(received.recv(), Ok(3));
         publishing.finish();
-        assert!(received.try_recv().is_err(), "nobody is answered twice");
+        assert!(received.try_recv().is_err(), "each response is sent once");
     }
 
     #[test]

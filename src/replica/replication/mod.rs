@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! metadata -> Partition::apply -> "leader is 2" -> fetchers -> fetcher for broker 2 -> Partition::append_fetched ...
-//! Partition (as leader): "3 has caught up" -> isr_changes -> AlterPartition to the controller -> Partition::isr_answered
+//! Partition (as leader): "3 has caught up" -> isr_changes -> AlterPartition to the controller -> Partition::handle_isr_response
 //! ```
 //! Only the partition stores which leader it follows. A fetcher checks this after each response for the partition, and
 //! at intervals. It drops partitions that follow a different leader, so fetchers need not be stopped explicitly.

@@ -26,9 +26,9 @@ impl LongWork for Nowhere {
 
 /// Counts long work.
 #[derive(Default)]
-struct Elsewhere(Cell<usize>);
+struct LongWorkCounter(Cell<usize>);
 
-impl LongWork for &Elsewhere {
+impl LongWork for &LongWorkCounter {
     fn run<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         self.0.update(|count| count + 1);
         Some(work())
@@ -115,13 +115,13 @@ fn long_validations_are_passed_to_long_work() {
             (QUICK_BYTES / 50, 100, 1, 1),
             (5, value.len(), 1, 1),
         ] {
-            let (sent, elsewhere) = (of_records(codec, count, value_bytes), Elsewhere::default());
-            let mut budget = WorkBudget::new(QUICK_BYTES, &elsewhere);
+            let (sent, counter) = (of_records(codec, count, value_bytes), LongWorkCounter::default());
+            let mut budget = WorkBudget::new(QUICK_BYTES, &counter);
             for _ in 0..batches {
                 let valid = super::validate(sent.clone(), &rules(), NOW_MS, &mut budget).unwrap();
                 assert_eq!(whole(&valid), sent);
             }
-            assert_eq!(elsewhere.0.get(), long, "{codec:?} {count} x {value_bytes}");
+            assert_eq!(counter.0.get(), long, "{codec:?} {count} x {value_bytes}");
         }
     }
     // Recompression exceeds the limit with less data than decompression.
@@ -130,10 +130,10 @@ fn long_validations_are_passed_to_long_work() {
         ..rules()
     };
     for (count, long) in [(1, 0), (20, 1)] {
-        let elsewhere = Elsewhere::default();
-        let mut budget = WorkBudget::new(QUICK_BYTES, &elsewhere);
+        let counter = LongWorkCounter::default();
+        let mut budget = WorkBudget::new(QUICK_BYTES, &counter);
         super::validate(of_records(Codec::None, count, 1000), &zstd, NOW_MS, &mut budget).unwrap();
-        assert_eq!(elsewhere.0.get(), long, "{count}");
+        assert_eq!(counter.0.get(), long, "{count}");
     }
 }
 
