@@ -5,28 +5,7 @@
 //! other than Produce or Fetch, because that request waits for the response. After a failover, consumers need Metadata
 //! without delay.
 //!
-//! ```text
-//!  request
-//!     |
-//!     v
-//!  FIRST READ    from memory only; then records the ---- complete, or no wait ----+
-//!     |          progress of a follower                                           |
-//!     | too few bytes, or a partition needs the disk                              |
-//!     v                                                                           |
-//!  REGISTERED    with its partitions and its session                              |
-//!     |                                                                           |
-//!     v                                                                           v
-//!  READING       adds the idle partitions that have changed, ---- complete ---> RESPONSE
-//!     |  ^       then reads all; a cold read if necessary                         ^
-//!     |  |                                                                        |
-//!     |  | woken by a partition or by the next fetch of the session               |
-//!     v  |                                                                        |
-//!  WAITING ----- timeout, or another request waits -----> LAST READ --------------+
-//! ```
-//!
-//! A read is complete if it has `min_bytes`, an error, a diverging epoch, a preferred replica or an older segment, or if a
-//! later fetch of the session has superseded a large one. A follower's progress is recorded once for each partition: after
-//! the first read, or after the second if the first needed the disk and did not accept the partition.
+//! `docs/architecture.md` has a diagram of the states of a waiting fetch.
 //!
 //! Version 5 adds log start offsets, 7 fetch sessions (KIP-227), 9 leader epochs, 12 diverging epochs (KIP-595), 13
 //! topic ids (KIP-516), 15 the replica id as a tagged field, 16 the current leader (KIP-951). With Kafka's
