@@ -75,8 +75,8 @@ pub(super) fn listed(ctx: &Ctx, request: &MetadataRequest) -> BTreeMap<i32, i64>
     }
 }
 
-/// Returns a future that waits until the brokers that have just ended are replaced as leaders; `None` if there are none.
-/// `is_relevant` selects the brokers that the response depends on.
+/// Returns a future that waits until the partitions of brokers that have just exited have new leaders; `None` if there
+/// are no such brokers. `is_relevant` selects the brokers that the response depends on.
 pub(super) fn fencing(
     ctx: &Ctx,
     is_relevant: &dyn Fn(&Image, i32) -> bool,
@@ -96,8 +96,8 @@ async fn fenced(mut published: watch::Receiver<Arc<Image>>, brokers: Vec<i32>) {
     let _ = published.wait_for(are_fenced).await;
 }
 
-/// Returns whether the broker leads a partition that another replica can take over. The controller does not fence a broker
-/// with other partitions before its session expires.
+/// Returns whether the broker is unfenced and leads a partition with another in-sync replica. Without such a partition,
+/// there is no early failover to wait for.
 fn awaits_failover(image: &Image, broker_id: i32) -> bool {
     let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
     is_active(image, broker_id)

@@ -87,7 +87,7 @@ impl CpuPermits {
         mut step: impl FnMut(&mut WorkBudget<&'a Self>) -> Step,
     ) -> bool {
         let mut budget = WorkBudget::new(QUICK_BYTES, self);
-        // Most requests have a single step, so the clock is only read from the second one on.
+        // Most requests have a single step, so the clock is not read before the second step.
         let mut second_at = None;
         let mut run_for = |time_max: Duration| loop {
             let result = step(&mut budget);

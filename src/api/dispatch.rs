@@ -50,9 +50,8 @@ fn has_telemetry_subscriptions(node: &Node) -> bool {
     image.configs.of_kind(ConfigKind::ClientMetrics).next().is_some()
 }
 
-/// Returns whether other brokers may have taken over partitions without this broker noticing it. As their outdated leader,
-/// it would acknowledge records with `acks=1` that are truncated later, and its metadata would keep clients away from the
-/// new leaders.
+/// Returns whether this broker may be a stale leader, because it cannot see leader changes. A stale leader would
+/// acknowledge `acks=1` writes that are truncated later, and its Metadata responses would hide the new leaders.
 fn may_be_superseded(node: &Node) -> bool {
     node.controller.is_metadata_blocked() && node.image.load().brokers.len() > 1
 }

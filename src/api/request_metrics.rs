@@ -168,7 +168,7 @@ impl RequestMetrics {
         counts
     }
 
-    /// Returns the number of requests with which clients have written or read records.
+    /// Returns the number of Produce, consumer Fetch and ShareFetch requests.
     pub fn client_data_requests(&self) -> u64 {
         let counts = self.counts().into_iter();
         let of_clients =

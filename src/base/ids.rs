@@ -96,7 +96,7 @@ pub fn uuid_from_string(text: &str) -> Option<Uuid> {
     Uuid::from_slice(&BASE64.decode(text).ok()?).ok()
 }
 
-/// Like Java's decoder, it ignores the four unused bits in the last character of an id.
+/// URL-safe Base64. Like Java's decoder, it ignores the four unused bits in the last character of an id.
 const BASE64: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 #[cfg(test)]

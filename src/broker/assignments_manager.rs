@@ -22,7 +22,7 @@ use tracing::warn;
 /// Delay before a rejected assignment is sent again. During startup, the controller rejects it until this broker is
 /// registered.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Interval at which unwritable replicas are tested.
+/// Interval between checks of whether unwritable replicas can write again.
 const WRITE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Receives metadata changes after the replica manager has applied them.
@@ -68,8 +68,8 @@ impl AssignmentsManager {
     }
 
     /// Sends the assignments from a separate task. The controller waits until its subscribers have applied a change, so a
-    /// subscriber that waited for the controller would cause a deadlock. If requests overtake each other, the resulting
-    /// metadata change causes a correction.
+    /// subscriber that waited for the controller would deadlock. If requests are reordered, the resulting metadata change
+    /// triggers another report.
     fn send(&self, assignments: Vec<(TopicIdPartition, Uuid)>) {
         if assignments.is_empty() {
             return;

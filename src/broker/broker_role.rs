@@ -1,8 +1,8 @@
 //! Broker role of a node: the components that a node with `process.roles=controller` does not have.
 //!
 //! ```text
-//! begin: replicate -> register -> (the metadata is published) -> heartbeats, look after the logs -> unfenced -> (clients are served)
-//! end:   controlled shutdown -> replicate no more -> (connections are drained) -> leave the logs alone
+//! begin: replicate -> register -> (the metadata is published) -> heartbeats, log maintenance -> unfenced -> (clients are served)
+//! end:   controlled shutdown -> stop replication -> (connections are drained) -> stop log maintenance
 //! ```
 
 use std::io;

@@ -11,9 +11,10 @@ use ottla_api::Node;
 use ottla_metadata::Image;
 use tokio::time::{sleep, timeout};
 
-/// The clients have moved if none has produced or fetched for this time. It exceeds the default retry backoff.
+/// Time without Produce and Fetch requests after which all clients are assumed to use the new leaders. It exceeds the
+/// default `retry.backoff.ms`.
 const QUIET: Duration = Duration::from_millis(250);
-/// Limit for clients that do not move, such as those of a partition without another replica.
+/// Maximum wait. Some clients never leave, for example those of a partition with a single replica.
 const REDIRECTION_MAX: Duration = Duration::from_secs(1);
 
 /// Returns whether the broker has served clients, and leads a partition that another broker can take over.

@@ -60,7 +60,7 @@ impl DynamicTls {
 
 impl Subscriber for DynamicTls {
     fn apply(&mut self, image: &Arc<Image>, delta: &Delta) {
-        // The settings at startup may come from a record that was never committed.
+        // Always apply the first image, because the settings used at startup may come from an uncommitted record.
         let is_first = !std::mem::replace(&mut self.has_applied, true);
         if is_first
             || delta
@@ -73,7 +73,8 @@ impl Subscriber for DynamicTls {
     }
 }
 
-/// Like [`peer_settings::to_brokers`], with the dynamic stores. If they are unusable, those of the file apply.
+/// Like [`peer_settings::to_brokers`], but uses the dynamically configured key store and trust store. If they are
+/// unusable, it falls back to the stores in the configuration file.
 pub(super) fn open_to_brokers(
     config: &Arc<BrokerConfig>,
     dynamic: &EffectiveConfig,

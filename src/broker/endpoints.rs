@@ -19,7 +19,7 @@ pub(super) struct Endpoints {
 /// registered with the full host name of the machine, as in Kafka. Broker listeners that `advertised.listeners` omits
 /// are not registered. May block on DNS.
 pub(super) fn registered(config: &BrokerConfig, bound: &[(String, SocketAddr)]) -> Endpoints {
-    // The default of a container must not hide listeners that the user has added.
+    // The default `advertised.listeners` of a container must not exclude listeners that the user has added.
     let advertises_all = !config.is_set("advertised.listeners")
         || config
             .listeners

@@ -14,7 +14,7 @@ use ottla_security::scram::{Credential, Mechanism};
 
 use super::Preflight;
 
-/// Kafka's codes in an ACL.
+/// Protocol values of the ACL fields.
 const ALLOW: i8 = 3;
 const ALL_OPERATIONS: i8 = 2;
 
@@ -217,7 +217,7 @@ impl Link<'_> {
         else {
             return Ok(());
         };
-        // ACLs do not help the controllers, which must elect a leader before they know any.
+        // Controller listeners require a super user, because ACLs are not loaded until the quorum has elected a leader.
         if authorizer.super_users.contains(&principal)
             || !listener.is_controller && self.acls_may_allow(&authorizer, &principal)
         {

@@ -117,7 +117,7 @@ pub(super) fn open(
     } else {
         open_observer(config, dirs, first, controllers, clock)?
     };
-    // Reading the log beyond the snapshot delays the start, so it is skipped if its settings cannot matter.
+    // Replaying the log after the snapshot delays startup, so it is skipped if no dynamic security setting can apply.
     let is_secured = |listener: &Listener| listener.protocol.has_tls() || listener.protocol.has_sasl();
     let needs_tls = matches!(controllers, Ok(settings) if settings.security.has_tls());
     let mut newest = match &source {

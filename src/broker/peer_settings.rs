@@ -6,8 +6,8 @@ use std::sync::Arc;
 use ottla_config::{BrokerConfig, EffectiveConfig, PeerConnectionSettings, SettingError};
 use ottla_peers::{PeerSettings, Security};
 
-/// Responses from other nodes have no limit besides that of the protocol, as in Kafka. The fetch settings bound their size,
-/// except that the first batch is always complete, and each topic has its own limit for that.
+/// As in Kafka, only the protocol limits the size of responses from other nodes. The fetch settings are not a hard limit,
+/// because the first batch is always returned whole, and each topic has its own `max.message.bytes`.
 const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The error explains why other nodes cannot be reached.

@@ -1,9 +1,9 @@
-//! The steps of a start that write nothing and contact no other node, for the start itself and for `ottla check`.
+//! Read-only startup checks, shared by node startup and `ottla check`. They contact no other node.
 //!
-//! A rule that refuses a start belongs into a function that both call: [`check_directories`], `to_controllers`,
-//! `open_listener_security`, the check of the voters, or `with_load_options`. The start passes the current metadata to
-//! them, and [`Preflight::run`] the metadata on disk. What remains for the start alone are failed writes, damage inside the
-//! segments of partitions, and the responses of other nodes.
+//! Add each new startup check to a function that both call: [`check_directories`], `to_controllers`,
+//! `open_listener_security`, the check of the voters, or `with_load_options`. Startup passes the current metadata to
+//! them, and [`Preflight::run`] passes the metadata on disk. Only a real startup detects write failures, corrupt
+//! partition segments, and errors from other nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,22 +20,23 @@ use ottla_storage::dirs::{Inspection, MetaProperties};
 use super::peer_settings::to_controllers;
 use super::{BrokerError, blocking, dir_identity, endpoints, inter_node_access, open_listener_security};
 
-/// Result of a start that changes nothing.
+/// Result of a dry run of startup.
 #[derive(Debug, Default)]
 pub struct Preflight {
-    /// Errors with which a start would end.
+    /// Errors that would abort startup.
     pub refusals: Vec<BrokerError>,
     /// Reasons why the node would start, but could not work with other nodes that are configured like it.
     pub problems: Vec<String>,
     pub warnings: Vec<String>,
-    /// Checks that are not possible with the files of this node.
+    /// Checks that were skipped, because the files of this node do not have the necessary information.
     pub notes: Vec<String>,
 }
 
-/// The first step of a start. Blocks.
+/// Runs the checks that must pass before startup writes to disk. Blocks.
 pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerError> {
     check_directories(config)?;
-    // If the metadata log cannot be read, its recovery decides. With other voters, it may be outdated. The replicas are checked again before they are loaded.
+    // Check for tiered topics early only if this node is the only voter; otherwise the stored metadata may be stale.
+    // Recovery handles an unreadable metadata log. The replicas are checked again before they are loaded.
     if config.is_broker
         && config.is_controller
         && let Ok(stored) = StoredMetadata::read(config)
@@ -107,7 +108,8 @@ impl Preflight {
             ));
         }
         if config.is_broker {
-            // With other voters, the start uses the metadata of their leader.
+            // With other voters, the stored metadata may be stale, and startup checks the quorum leader's metadata
+            // instead.
             if voters(config, image).collect::<BTreeSet<_>>() == [config.node_id].into() {
                 self.passed(dir_identity::check_known_to_cluster(config, image, |_| false));
             }

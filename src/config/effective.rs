@@ -28,7 +28,7 @@ pub struct EffectiveConfig {
     cluster: BTreeMap<String, String>,
     /// File and dynamic values combined.
     merged: BTreeMap<String, String>,
-    /// Dynamic keys whose values break a rule of the configuration.
+    /// Dynamic keys that are ignored because they fail validation.
     ignored: Vec<String>,
 }
 
@@ -61,7 +61,7 @@ impl EffectiveConfig {
         }
     }
 
-    /// Returns whether the values keep the rules that involve several keys, and let clients connect.
+    /// Returns whether the values pass cross-key validation, and no dynamic connection limit is 0.
     fn is_valid(&self) -> bool {
         let closes_listener = |(key, value): (&str, &str)| {
             let key = listener_base(key).unwrap_or(key);
@@ -75,8 +75,8 @@ impl EffectiveConfig {
                 .any(closes_listener)
     }
 
-    /// Adds the dynamic values to the file one by one, and leaves out those that break a rule. Unlike Kafka, it keeps the
-    /// others, because the file may have a shorter retention.
+    /// Applies the dynamic values one at a time, and skips those that fail validation. Unlike Kafka, it keeps the valid
+    /// ones: falling back to the configuration file could shorten the retention and delete data.
     fn valid_part(&self) -> Self {
         let mut valid = Self::of_file(self.node.clone());
         let cluster = self.cluster_pairs().map(|pair| (Some(pair), None));
@@ -109,12 +109,12 @@ impl EffectiveConfig {
         valid
     }
 
-    /// Returns the dynamic keys that are ignored because their values break a rule of the configuration.
+    /// Returns the dynamic keys that are ignored because they fail validation.
     pub fn ignored_keys(&self) -> &[String] {
         &self.ignored
     }
 
-    /// Like [`Self::new`], without the rules for the configuration as a whole.
+    /// Like [`Self::new`], but skips cross-key validation.
     pub(super) fn unchecked<'a>(
         node: Arc<BrokerConfig>,
         cluster: impl IntoIterator<Item = (&'a str, &'a str)>,

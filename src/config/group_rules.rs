@@ -10,7 +10,7 @@ use super::keys::{self, Key};
 use super::settings::Settings;
 use super::value::split_list;
 
-/// Keys with the keys of their minimum and maximum.
+/// Keys with configurable bounds, each followed by the keys of its minimum and its maximum.
 const RANGES: &[[Key<i32>; 3]] = &[
     [
         keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,

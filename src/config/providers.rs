@@ -54,7 +54,7 @@ impl<'a> Providers<'a> {
             .map(|text| split_list(text))
             .unwrap_or_default();
         let mut by_name = BTreeMap::new();
-        // As in Kafka, a name without a class is no provider, and references to it remain unchanged.
+        // As in Kafka, a provider without a class is ignored, and references to it are not replaced.
         let has_class = |name: &String| settings.contains_key(&format!("config.providers.{name}.class"));
         for name in names.into_iter().filter(has_class) {
             let provider = Provider::new(&name, settings)?;

@@ -113,7 +113,7 @@ fn is_local(host: &str) -> bool {
 /// Key for a Java class that authenticates clients.
 const HANDLER: Key<Option<String>> = keys::SASL_SERVER_CALLBACK_HANDLER_CLASS;
 
-/// Returns whether the class is the handler that Kafka uses for a mechanism with passwords or tickets if none is set.
+/// Returns whether `class` is Kafka's default server callback handler for PLAIN, SCRAM or GSSAPI.
 fn is_default_handler(mechanism: SaslMechanism, class: &str) -> bool {
     let name = class.strip_prefix("org.apache.kafka.common.security.");
     name == Some(match mechanism {

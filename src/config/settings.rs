@@ -50,7 +50,7 @@ impl FromValue for String {
     fn from_value(value: Option<Value>) -> Self {
         match value {
             Some(Value::Text(text)) => text,
-            // `streams.assignor.name` inherits a list.
+            // `streams.assignor.name` is a string, but inherits its default from a broker key that is a list.
             Some(other) => other.to_text(),
             None => Self::new(),
         }

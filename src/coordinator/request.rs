@@ -39,7 +39,7 @@ macro_rules! requests {
                 match response {
                     $($variant => Ok($value),)+
                     $responses::Failed(error) => Err(error),
-                    // Only a bug in the state machine or in the table leads here.
+                    // Unreachable unless the state machine or the table has a bug.
                     _ => Err(ErrorCode::UnknownServerError),
                 }
             }

@@ -210,8 +210,9 @@ impl TlsListener {
         Ok(Some((loaded, next)))
     }
 
-    /// Like [`Self::next`], but a controller listener does not change its authority because of replaced files alone: the files of
-    /// other nodes change at other times. This does not make a change of the settings invalid, which may concern another listener.
+    /// Like [`Self::next`], but a controller listener rejects replaced store files whose certificate authority is
+    /// incompatible with the current one, because other nodes replace their files at different times. Validation of a
+    /// configuration change skips this check, because the change may concern another listener.
     fn next_to_apply(
         &self,
         config: &EffectiveConfig,

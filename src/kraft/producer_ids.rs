@@ -17,7 +17,7 @@ use super::controller_client::CLIENT_WAIT_MAX;
 pub struct ProducerIds {
     broker_id: i32,
     controller: ControllerLink,
-    /// The first caller that finds no id waits for the next block, while the others wait for the lock.
+    /// When the block is exhausted, one caller holds the lock and waits for the next block. The others wait for the lock.
     supply: Mutex<Supply>,
 }
 

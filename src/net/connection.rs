@@ -155,7 +155,7 @@ struct Connection<T> {
     loading: Option<JoinHandle<io::Result<Option<Bytes>>>>,
 }
 
-/// Where the next request of a connection comes from.
+/// Source of the next request of a connection.
 enum Admission {
     /// All complete frames have been started. The next one comes from the socket.
     Reading,

@@ -78,7 +78,7 @@ impl ActiveController {
             };
             let cause = match response.map(|response| (error(code_of(&response)), response)) {
                 Ok((ErrorCode::NotController, _)) => {
-                    // The leader's host name may have led to another controller.
+                    // The leader's host name may have resolved to another controller.
                     peer.reconnect();
                     let address = peer.address().clone();
                     PeerError::NotActive { address }
@@ -90,7 +90,7 @@ impl ActiveController {
                 Err(error @ (PeerError::UnsupportedVersion { .. } | PeerError::Wire { .. })) => {
                     return Err(error);
                 }
-                // A retry that the deadline has cut short says less about the cause than the attempt before it.
+                // The deadline interrupted this retry, so the error of the previous attempt is more informative.
                 Err(error) if Instant::now() >= deadline => failure.unwrap_or(error),
                 Err(error) => error,
             };

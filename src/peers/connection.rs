@@ -21,7 +21,8 @@ const IN_FLIGHT_MAX: usize = 64;
 const CLAIM_BYTES: usize = 64 << 10;
 /// Size of the read buffer. Small responses are read together with their size field.
 const READ_BYTES: usize = 8 << 10;
-/// Maximum size of the first response, that to ApiVersions. A larger size indicates another protocol.
+/// Maximum size of the ApiVersions response, which is the first on a connection. A larger size indicates another
+/// protocol.
 const FIRST_RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// First two bytes of a TLS alert, which a listener with TLS sends in response to a plaintext request.
 const TLS_ALERT: [u8; 2] = [21, 3];

@@ -89,8 +89,8 @@ impl Peer {
             .iter()
             .all(|partition| is_from_leader(partition.error))
         {
-            // The host name may lead to several controllers, or have led to the wrong one. A voter has no time to wait for
-            // further errors, because its fetch timeout is short.
+            // The host name may resolve to several controllers, or to the wrong one. Reconnect at the first error,
+            // because the fetch timeout of a voter is short.
             self.reconnect();
         }
         self.reconnect_if_misrouted(fetched.errors());

@@ -404,7 +404,7 @@ impl Peer {
         })
     }
 
-    /// Like [`Self::open`], and tries the previous stores if the node rejects those of replaced files.
+    /// Like [`Self::open`], but falls back to the previous key store and trust store if the reloaded ones fail.
     async fn open_with_any_stores(
         &self,
         previous: &mut Option<SocketAddr>,

@@ -110,7 +110,8 @@ impl Stores {
                 Ok(config) => {
                     let config = Arc::new(config);
                     let mut fallback = self.fallback.lock();
-                    // The key store and the trust store may be replaced one after the other.
+                    // Keep the old fallback until a node accepts new files, because the two stores may be
+                    // replaced in two steps.
                     let unconfirmed = fallback.take().filter(|last| last.confirmed.is_empty());
                     let previous = unconfirmed.unwrap_or_else(|| Fallback {
                         config: opened.config.clone(),
@@ -136,7 +137,7 @@ impl Stores {
         opened.config.clone()
     }
 
-    /// Returns the configuration to use if this node rejects that of [`Self::current`].
+    /// Returns the previous TLS configuration, for use if `node` rejects [`Self::current`].
     pub fn fallback(&self, node: &Address) -> Option<Arc<ClientConfig>> {
         let fallback = self.fallback.lock();
         let needed = fallback
@@ -145,7 +146,7 @@ impl Stores {
         needed.map(|fallback| fallback.config.clone())
     }
 
-    /// Records that this node has accepted the configuration of [`Self::current`].
+    /// Records that `node` has accepted the configuration of [`Self::current`].
     pub fn confirm(&self, node: &Address) {
         if let Some(fallback) = &mut *self.fallback.lock() {
             fallback.confirmed.push(node.clone());

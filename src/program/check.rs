@@ -1,8 +1,8 @@
-//! `ottla check`: shows whether a node would start with its configuration and directories, and whether a running one can be
-//! reached and stopped, without changing anything.
+//! `ottla check`: checks whether a node would start with its configuration and directories, and whether a running node
+//! can be reached and stopped. It changes nothing.
 //!
-//! It takes the arguments of a start and runs the same steps: loading the configuration, binding the ports, the decision to
-//! format, and [`Preflight`].
+//! It takes the same arguments as startup and runs the same steps: loading the configuration, binding the ports, the
+//! decision to format, and [`Preflight`].
 
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
@@ -45,7 +45,7 @@ pub(super) fn run(arguments: &Serve) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Returns a runtime for the steps of a start that run without one of a node.
+/// Returns a runtime for the startup checks, which run before the node has its own.
 pub(super) fn runtime() -> std::io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
@@ -82,7 +82,7 @@ impl Findings {
     }
 
     fn problem(&mut self, text: impl AsRef<str>) {
-        // Several steps of a start can fail because of the same setting.
+        // Several startup checks can fail because of the same setting.
         let line = format!("problem  {}", text.as_ref());
         if !self.lines.contains(&line) {
             self.problems += 1;
@@ -149,7 +149,7 @@ impl Findings {
         }
     }
 
-    /// A start writes to the directory, or creates it in the nearest one that exists.
+    /// Checks write access to the directory, or to its nearest existing ancestor, in which startup would create it.
     fn add_access(&mut self, directory: &Path) {
         let existing = directory
             .ancestors()

@@ -86,7 +86,8 @@ impl Container {
         let own = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
         container.settings.defaults = vec![
             own(("log.dirs", data.unwrap_or(&OWN_DATA))),
-            // A container formats an empty volume, even if it replaces the lost volume of a voter.
+            // A container formats any empty volume, even one that replaces a voter's lost volume. This setting prevents
+            // such voters from electing a leader with an empty metadata log.
             own(("ottla.first.election.requires.all.voters", "true")),
         ];
         container.settings.single_node_defaults = SINGLE_NODE.map(own).to_vec();

@@ -30,7 +30,7 @@ pub(super) enum ConfigSource<'a> {
 pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<Option<String>> {
     let directories = config::directories(config);
     let is_formatted = |dir: &&PathBuf| dir.join("meta.properties").exists();
-    // As in Apache Kafka, a formatted node treats a file like a failed disk.
+    // As in Apache Kafka, a formatted node treats a log directory that is a regular file as a failed disk.
     if !is_formatted(&&config.metadata_log_dir)
         && let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir())
     {

@@ -1,6 +1,6 @@
 //! Commands and options that users of other Kafka tools try: hidden aliases, and hints where the meaning would differ.
 
-/// Words that stand for a command of Ottla. The first match applies.
+/// Aliases and the Ottla commands that they expand to. The first match applies.
 const ALIASES: &[(&str, &str)] = &[
     ("topic produce", "produce"),
     ("topic consume", "consume"),
@@ -11,7 +11,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("status", "cluster health"),
 ];
 
-/// Words that are not a command, with a purpose and the command for it.
+/// Hints for unknown commands: the input, its probable purpose, and the Ottla command for that purpose.
 const HINTS: &[(&str, &str, &str)] = &[
     ("start", "run a node", "ottla [server.properties]"),
     ("tail", "print new records", "ottla consume TOPIC --from end"),

@@ -219,7 +219,7 @@ const SAME_SIGNAL: Duration = Duration::from_secs(1);
 /// Exit code that shells report for a process terminated by SIGTERM.
 const EXIT_STOPPED_AT_ONCE: i32 = 143;
 
-/// The signals that a JVM handles.
+/// Streams of the signals that Apache Kafka's JVM handles.
 struct StopSignals {
     terminate: Signal,
     interrupt: Signal,

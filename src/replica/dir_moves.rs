@@ -194,7 +194,7 @@ impl Move {
                 Ok(Step::GivenUp) => return Ok(false),
                 // The original was truncated during the copy. Start again.
                 Err(_) if current.truncations() != truncations => {}
-                // Retention or DeleteRecords has removed the records of a read.
+                // Retention or DeleteRecords has advanced the log start offset past the read. Retry.
                 Err(ReplicaError::Read(ReadError::OffsetOutOfRange { .. }))
                     if current.log_start_offset() > log_start => {}
                 Err(error) => return Err(error),
@@ -239,11 +239,11 @@ impl Move {
         }
     }
 
-    /// Returns whether the rest can be copied while appends are blocked. The sizes of the logs do not show this, because the
-    /// copy keeps the records that retention has removed from the original.
+    /// Returns whether the remaining records are few enough to copy while appends are blocked. Comparing the log sizes
+    /// would not work, because the copy keeps the records that retention has removed from the original.
     fn is_almost_copied(&self, current: &Log) -> Result<bool, ReplicaError> {
         let from = self.future.log_end_offset().max(current.log_start_offset());
-        // A read ends with its segment.
+        // A read stops at the end of its segment, so later segments are counted separately.
         let next = current.read(&ReadOptions::new(from, LAST_CHUNK_BYTES, ReadBound::LogEnd))?;
         let segments = current.segments();
         let later = segments.iter().filter(|segment| segment.base_offset() > from);

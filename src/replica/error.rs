@@ -54,8 +54,8 @@ impl ReplicaError {
         )
     }
 
-    /// Returns whether disk space, file descriptors or memory were exhausted while a log was opened or truncated, or the
-    /// topic has a setting that may be changed again.
+    /// Returns whether opening or truncating the log may succeed later: disk space, file descriptors or memory were
+    /// exhausted, or the topic uses tiered storage, which can be disabled again.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self, Self::Tiered) || matches!(self, Self::Storage(error) if error.is_transient())
     }

@@ -39,8 +39,9 @@ pub fn with_load_options<T>(
     })
 }
 
-/// Returns a partition whose log was not loaded, although the controller could elect this broker instead of another one that has
-/// the records. The broker must then not claim a clean shutdown, with which it would stay in the ELR (KIP-966).
+/// Returns a partition whose log is missing although this broker and another replica are both eligible leaders. The
+/// broker must then not report a clean shutdown, because it would stay in the ELR and could be elected without the
+/// records (KIP-966).
 pub fn missing_eligible_replica(dirs: &LogDirs, image: &Image, node_id: i32) -> Option<TopicPartition> {
     image.topics.iter().find_map(|topic| {
         let shared = topic.partitions.iter().filter(|(_, state)| {
@@ -59,7 +60,7 @@ fn is_replaceable(state: &Partition, node_id: i32) -> bool {
     !is_last_leader && eligible_replicas(state).any(|id| id != node_id)
 }
 
-/// Returns the replicas that the controller elects without an unclean election being enabled.
+/// Returns the replicas that the controller may elect without `unclean.leader.election.enable`.
 fn eligible_replicas(state: &Partition) -> impl Iterator<Item = i32> {
     let has_none = state.isr.is_empty() && state.elr.is_empty();
     let last_leader = state.last_known_elr.iter().filter(move |_| has_none);

@@ -15,7 +15,7 @@ use ottla_storage::AppendError;
 
 use crate::{Partition, ReplicaError, ReplicaManager};
 
-/// A replica is writable again when this many bytes fit: a batch of the default maximum size.
+/// Size of the test write that must succeed before a replica is writable again: about the default `max.message.bytes`.
 const WRITABLE_BYTES: usize = 1 << 20;
 
 /// Whether a write to the log of a replica has failed, and no later check has succeeded.
@@ -33,7 +33,7 @@ impl Partition {
         let (ReplicaError::Storage(cause) | ReplicaError::Append(AppendError::Storage(cause))) = error else {
             return;
         };
-        // Heartbeats report offline log directories.
+        // Offline log directories are excluded, because heartbeats already report them.
         if !self.is_offline() && !self.unwritable.0.swap(true, Ordering::AcqRel) {
             tracing::warn!(partition = %self.name(), %cause, "replica cannot write; leaving the ISR unless it is the last member");
             self.cluster.writability_changed.notify_one();

@@ -261,7 +261,7 @@ impl<const N: usize> Entries<N> {
     /// can be recovered without writing their indexes.
     pub fn finish_rebuild(&self, durability: Durability) -> Result<()> {
         let (_, entries) = self.generation.load().parts();
-        // Missing entries are appended, unless the change has to survive a power failure.
+        // If the file only lacks entries at its end, they are appended. A durable rebuild replaces the file instead.
         let is_kept = |written: &usize| *written == entries.len() || durability == Durability::Unsynced;
         let Some(written) = self.matching_entries(&entries)?.filter(is_kept) else {
             return self.replace(&entries, durability);

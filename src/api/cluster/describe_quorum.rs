@@ -90,7 +90,7 @@ fn metadata_partition(ctx: &Ctx, image: &Image) -> PartitionData {
                 .with_last_fetch_timestamp(now_ms)
                 .with_last_caught_up_timestamp(now_ms)
         } else {
-            // A static voter has one entry for each disk from which it has recently fetched.
+            // Followers are tracked by directory id, so a static voter whose disk was replaced has several entries.
             let entries = followers.iter().filter(|(key, _)| voter.means(key));
             let follower = entries.max_by_key(|(_, progress)| progress.last_fetch_ms);
             replica_state(voter, follower.map(|(_, progress)| progress))

@@ -266,7 +266,8 @@ fn check(
     let name = ConfigResource::new(kind, resource.name.as_str());
     if kind == ConfigKind::Broker && ctx.connection.listener.is_controller && !ctx.connection.is_forwarded {
         check_only_uncordons(image, &name, &changes)?;
-        // Brokers would ignore an invalid value, and use that of their file instead of the previous one.
+        // A broker would ignore an invalid value and fall back to its configuration file, losing the previous dynamic
+        // value.
         let set = changes.iter().filter(|change| change.op == Op::Set);
         let values = set.filter_map(|change| Some((change.key.as_str(), change.value.as_deref()?)));
         validate_broker_values(&values.collect(), !name.name.is_empty())?;

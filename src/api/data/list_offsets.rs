@@ -129,8 +129,8 @@ impl Lookup {
         Some(ListOffsetsResponse::default().with_topics(topics.collect::<Option<_>>()?))
     }
 
-    /// Like [`Self::try_respond`], but looks up partitions one after the other if the lookup has to wait for a disk or to
-    /// decompress a batch, so that a request holds no more than one batch.
+    /// Like [`Self::try_respond`], but waits for the disk and for decompression. Partitions are looked up sequentially,
+    /// so a request holds at most one batch in memory.
     async fn respond_waiting(self: Arc<Self>, topics: Vec<ListOffsetsTopic>) -> ListOffsetsResponse {
         let mut topic_responses = Vec::with_capacity(topics.len());
         for topic in topics {

@@ -46,8 +46,8 @@ pub struct LeaderHint {
     pub endpoint: Option<Endpoint>,
 }
 
-/// Returns the current leader. It comes from the image of the replicas, because that of the request may still name this
-/// broker although its replica has resigned. The client would then repeat all its requests here.
+/// Returns the current leader according to the replica manager's metadata image. The request's image can be older and
+/// still name this broker after it has resigned, which would make the client retry here.
 pub fn leader_hint(ctx: &Ctx, topic: &TopicKey, partition: i32) -> Option<LeaderHint> {
     let image = ctx.node.replicas.image();
     let topic = match topic {

@@ -71,7 +71,7 @@ impl Produce {
         };
         let image = ctx.node.image.load();
         let mut topic = Err(ErrorCode::UnknownTopicOrPartition);
-        // The batch header determines whether a batch is transactional, not the request.
+        // The batch header, not the request, determines whether a batch is transactional.
         let mut has_transactional = false;
         for data in request.partitions {
             let before = produce.partitions.last();

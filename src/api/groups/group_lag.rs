@@ -38,7 +38,7 @@ impl GroupOffset {
     }
 }
 
-/// Sets [`GroupOffset::log_end`] from the leaders of the partitions, as far as they respond in time.
+/// Sets [`GroupOffset::log_end`] for each partition whose leader responds in time.
 pub async fn add_log_ends(node: &Node, offsets: Vec<&mut GroupOffset>) {
     let partitions = offsets.iter().map(|offset| offset.topic_partition()).collect();
     let ends = node.end_offsets.of(&node.image.load_full(), partitions).await;

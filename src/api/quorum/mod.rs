@@ -82,8 +82,8 @@ impl Leader {
     }
 }
 
-/// Returns the address of another controller for the listener of the request. `followed` is the address at which this node
-/// reaches it, on the first controller listener.
+/// Returns the address of another controller on the listener of the request. `followed` is its address on the first
+/// controller listener, which this node connects to.
 fn address_for_listener(ctx: &Ctx, id: i32, followed: Option<Address>) -> Option<Address> {
     let listener = &ctx.connection.listener.name;
     if ctx.node.config.listeners.controller_names.first() == Some(listener) {

@@ -56,7 +56,8 @@ fn entries(quotas: &ClientQuotas, filter: &Filter<'_>, is_strict: bool) -> Vec<E
     entries.collect()
 }
 
-/// Sorts the values of an entity as Apache Kafka's hash table does. The tests of some clients depend on this order.
+/// Sorts the quota values of an entity in the iteration order of Apache Kafka's hash map. The tests of some clients
+/// depend on this order.
 fn in_kafka_order(mut values: Vec<ValueData>) -> Vec<ValueData> {
     let mut order = [
         "consumer_byte_rate",
@@ -64,7 +65,7 @@ fn in_kafka_order(mut values: Vec<ValueData>) -> Vec<ValueData> {
         "request_percentage",
         "producer_byte_rate",
     ];
-    // The table grows with its fourth key.
+    // Kafka's hash map is resized at the fourth key, which changes the order.
     if values.len() == order.len() {
         order.rotate_right(1);
     }

@@ -56,7 +56,7 @@ pub async fn create_for_client(ctx: &Ctx, topics: Vec<CreateTopic>) -> Result<Cr
 }
 
 fn topic(name: String, config: &BrokerConfig) -> CreateTopic {
-    // With -1, the setting of the controller applies (KIP-1211).
+    // Unless this broker sets the key, send -1 so that the controller's default applies (KIP-1211).
     let own = |key: Key<i32>| {
         if config.is_set(key.name()) {
             config.get(key)

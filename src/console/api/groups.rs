@@ -35,7 +35,7 @@ pub async fn list(ctx: &Ctx) -> Result<Value, Problem> {
     Ok(json!({ "groups": join_all(listed).await, "is_partial": has_other_coordinators(ctx) }))
 }
 
-/// Returns whether groups can exist that this node does not coordinate.
+/// Returns whether other brokers may coordinate groups.
 fn has_other_coordinators(ctx: &Ctx) -> bool {
     let image = ctx.image();
     let topic = image.topics.by_name(CONSUMER_OFFSETS_TOPIC);

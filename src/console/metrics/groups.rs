@@ -66,7 +66,7 @@ pub(super) fn write(page: &mut Page, node: &Node, coordinated: &Coordinated) {
     }
 }
 
-/// An unknown lag is NaN. If its sample were omitted, a sum in Prometheus would be too low without any sign of it.
+/// Returns NaN for an unknown lag. Omitting the sample would silently lower a sum in Prometheus.
 fn or_nan(lag: Option<i64>) -> f64 {
     lag.map_or(f64::NAN, |lag| lag as f64)
 }

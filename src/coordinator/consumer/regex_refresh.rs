@@ -31,7 +31,7 @@ impl Resolutions {
         self.worker = Some(worker);
     }
 
-    /// Responds to the pending request of the runtime if resolutions are queued.
+    /// Sends the queued regular expressions to the runtime for resolution, if it is waiting for them.
     pub fn deliver(&mut self, outcome: &mut Outcome<GroupShard>) {
         if !self.ready.is_empty()
             && let Some(worker) = self.worker.take()

@@ -56,7 +56,7 @@ pub(super) struct Summary {
     invalid: u64,
     /// Offset of the first of these records, and the reason.
     first_invalid: Option<(i64, RecordError)>,
-    /// Whether the first pass may have taken an ignored record for the latest value of its key.
+    /// Whether an undecodable record may have superseded a valid record of its key in the first pass.
     ignored_latest_value: bool,
 }
 

@@ -69,8 +69,8 @@ pub struct LoopOptions {
 pub struct ShardHandle<M: Machine> {
     commands: mpsc::UnboundedSender<Queued<M>>,
     phase: Arc<Phase>,
-    /// State of the committed records, while the shard cannot start because its log stays uncommitted. It answers
-    /// listings, which would otherwise fail for all partitions of this node.
+    /// State loaded from the committed records only, while the shard waits for the high watermark to reach the log end.
+    /// It serves list requests, which would otherwise fail for all partitions of this node.
     committed: Arc<Mutex<Option<CommittedState<M>>>>,
 }
 
@@ -354,7 +354,7 @@ async fn wait_committed(log: &impl CoordinatorLog, end: i64, phase: &Phase) {
     }
 }
 
-/// A machine with the committed records of a log, which only answers listings.
+/// A state machine loaded from the committed records of a log. It serves only list requests.
 struct CommittedState<M> {
     machine: M,
     clock: Arc<dyn Clock>,

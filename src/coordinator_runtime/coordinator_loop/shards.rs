@@ -17,9 +17,9 @@ use crate::group_coordinator::internal_topics::partition_for;
 pub struct Shards<M: Machine> {
     topic: &'static str,
     node_id: i32,
-    /// Number of partitions to which keys are mapped: the count of the topic when this node first saw it, or the count
-    /// with which it will be created. As in Apache Kafka, partitions that are added later are used only after a restart,
-    /// because the state of the keys does not move to them.
+    /// Number of partitions to which keys are mapped: the partition count of the topic when this node first saw it, or
+    /// the configured count until then. As in Apache Kafka, partitions that are added later are used only after a
+    /// restart, because existing state does not move to them.
     partitions: AtomicI32,
     /// Whether `partitions` is the count of an existing topic.
     is_count_fixed: AtomicBool,

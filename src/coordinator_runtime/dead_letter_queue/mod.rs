@@ -211,7 +211,8 @@ impl DeadLetterWriter {
             let own = self.broker(self.node_id)?;
             own.peer.create_topics(&topics, own.limit).await?
         } else if let Some(controllers) = self.controller.remote_controllers() {
-            // The shorter limit for the requests of clients would use up the attempts during an outage of the controllers.
+            // Use the long timeout. With the short one for client requests, a controller outage would exhaust the
+            // retries.
             let created = controllers
                 .requests()
                 .create_topics(&topics, None, RESPONSE_WAIT_MAX);

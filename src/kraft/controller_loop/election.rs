@@ -120,7 +120,7 @@ pub(super) fn check_voters(options: &Options, voters: &[Voter]) -> Result<(), Op
     check_membership(own_key(options), &voters, &others(options), &options.controllers)
 }
 
-/// Makes the check of the voters that precedes the start of a controller, with metadata that was read without opening the log.
+/// Runs the controller's startup check of the voters on metadata that was read without opening the log.
 pub fn check_stored_voters(
     config: &BrokerConfig,
     directory_id: Uuid,

@@ -386,7 +386,7 @@ impl ControllerLoop {
             inter_broker_listener,
             broker_connections: Arc::default(),
         };
-        // A broker that has never been reached is never suspected.
+        // Connect to each new broker once. A refused connection triggers a failover only after a successful one.
         if fences_early {
             runtime.spawn(critical(
                 "early fencing",

@@ -115,13 +115,13 @@ impl CommittedMetadata {
             .truncate_diverging(epoch, end_offset, self.committed_end())
     }
 
-    /// Fails if a fetched snapshot cannot be a later state of the committed metadata.
+    /// Fails if a fetched snapshot conflicts with the metadata that this node has committed.
     fn check_snapshot(&self, id: SnapshotId) -> Result<(), MetadataLogError> {
         let committed = self.committed_end();
         // After a restart, the committed records are not applied yet. The snapshot may be the repair for a damaged log.
         let whole_log = self.log.read_to_end(&self.loaded);
         let known = whole_log.as_ref().unwrap_or(&self.loaded).replay.image();
-        // The installation reports a snapshot that cannot be read.
+        // An unreadable snapshot is reported later, when it is installed.
         let snapshot = snapshot_file::read(&self.log.snapshot_part(id));
         if id.end_offset < committed
             || snapshot.is_ok_and(|new| is_unrelated(known, &new.records, self.node_id))

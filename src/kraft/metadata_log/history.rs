@@ -81,8 +81,8 @@ fn first_intact_batch(bytes: &[u8]) -> Option<BatchHeader> {
     crc_is_valid(bytes.get(..header.size_bytes())?).then_some(header)
 }
 
-/// Comparison of this node's last committed batch with the leader's copy. It precedes the replication from each new
-/// leader, and follows each failed request, because another process may respond at the same address.
+/// Check that the leader's log contains this node's last committed batch. It runs before replication from each new
+/// leader. It is repeated after each failed request, because another process may now listen at the same address.
 #[derive(Debug, Default)]
 pub(crate) enum LeaderCheck {
     #[default]
@@ -134,8 +134,9 @@ fn last_committed_batch(metadata: &CommittedMetadata) -> Option<BatchHeader> {
     is_in_log.then(|| metadata.log.batch_at(last)).flatten()
 }
 
-/// Returns whether a snapshot has neither a topic of `known` nor its registration of the node `node_id`. In the same
-/// history, that requires the deletion of all topics and the removal of the node.
+/// Returns whether a snapshot appears to come from a different metadata log: it has no topic in common with `known`, and
+/// lacks the known registration of `node_id`. In the same log, this happens only if all topics were deleted and the node
+/// was unregistered.
 pub(super) fn is_unrelated(known: &Image, snapshot: &[Record], node_id: i32) -> bool {
     let is_registered = known.brokers.contains_key(&node_id) || known.controllers.contains_key(&node_id);
     let is_shared = |record: &Record| match record {

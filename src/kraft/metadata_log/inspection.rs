@@ -158,7 +158,8 @@ impl IntactBatches {
     fn next_batch(&mut self) -> io::Result<Option<BatchHeader>> {
         let mut skipped_bytes = 0;
         while self.remaining_bytes >= HEADER_BYTES as u64 {
-            // Each lost record had at least one byte. This limit rejects most false headers without their checksum.
+            // Each lost record had at least one byte, which bounds the next base offset. The bound rejects most false
+            // headers without computing a checksum.
             if let Some(header) = self.read_candidate(self.next_offset.saturating_add(skipped_bytes))? {
                 self.remaining_bytes -= self.batch.len() as u64;
                 self.next_offset = header.next_offset();

@@ -181,8 +181,8 @@ impl Follower {
         self.controller.insert(line)
     }
 
-    /// Passes the leader to the clients for the active controller. As in Kafka, they reach a static voter at its address in
-    /// `controller.quorum.voters`.
+    /// Publishes the quorum leader to the components that send requests to the active controller. As in Kafka, the
+    /// address of a static voter comes from `controller.quorum.voters`.
     fn publish_leader(&self) {
         let mut leader = self.quorum.leader().cloned();
         if let Some(leader) = &mut leader

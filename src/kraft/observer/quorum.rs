@@ -99,7 +99,7 @@ impl Quorum {
             // The leader did not respond. The first controller that named it may have had an outdated address.
             leader.address = address;
         }
-        // Also if the response names the leader that did not respond, so that this leader is tried again.
+        // Retry the leader even if the previous request to it failed.
         self.target = self.leader.as_ref().map(|leader| leader.address.clone());
         if is_new {
             ResponseEffect::News

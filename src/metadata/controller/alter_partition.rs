@@ -61,7 +61,7 @@ impl Controller {
             .ok_or(ErrorCode::UnknownTopicOrPartition)?;
         check_epochs(partition, broker_id, request)?;
         check_isr(&image, partition, request)?;
-        // The leader may have received the last fetch of a suspected broker just before its process ended.
+        // Do not add a suspected broker to the ISR. The leader may have received its last fetch just before it exited.
         let mut members = request.isr.iter().map(|member| member.broker_id);
         if members.any(|id| self.is_suspected(id) && !partition.isr.contains(&id)) {
             return Err(ErrorCode::IneligibleReplica);

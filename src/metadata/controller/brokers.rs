@@ -146,7 +146,7 @@ impl Controller {
         Ok(self.fence(image, broker)?.map(|()| Some(broker.id)))
     }
 
-    /// Fences a broker and ends its session, whatever the consequences for its partitions.
+    /// Fences a broker and ends its session, even if partitions go offline as a result.
     pub fn fence(&mut self, image: &Image, broker: &Broker) -> Result<Outcome<()>, Problem> {
         let mut draft = Draft::new(image);
         self.enter(&mut draft, broker, State::Fenced)?;

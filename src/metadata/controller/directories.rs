@@ -55,7 +55,8 @@ fn assigned(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     if directory == DIRECTORY_LOST && partition.isr == [broker_id] {
-        // The broker has not seen the latest ISR. An empty one could cause an unclean election (decision 19).
+        // The broker is the last in-sync replica, but does not know it yet. Keep it, because an empty ISR could cause an
+        // unclean election (decision 19).
         return Ok(None);
     }
     let rules = rules.of(image, topic);

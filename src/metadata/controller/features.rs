@@ -100,9 +100,9 @@ impl Controller {
     }
 }
 
-/// Returns the records that clear the ELRs from before ELR was disabled. Since then, a leader may have committed records with a
-/// lower `min.insync.replicas`. A record applies to a whole topic, so topics are skipped if a partition needs its ELR
-/// to get a leader.
+/// Returns the records that clear stale ELRs. While ELR was disabled, a leader may have committed records with a lower
+/// `min.insync.replicas`. A ClearElrRecord applies to a whole topic, so a topic is skipped if one of its partitions needs
+/// its ELR to elect a leader.
 fn clear_outdated_elrs(image: &Image) -> impl Iterator<Item = Record> {
     let outdated = image.topics.iter().filter(|topic| {
         let partitions = || topic.partitions.values();

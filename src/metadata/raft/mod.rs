@@ -160,8 +160,8 @@ impl Quorum {
         self.history.voter(&self.me).is_some()
     }
 
-    /// Returns whether this node needs the consent of all voters to start a new log. Only voters with an empty log vote for
-    /// an empty one, so a majority with new disks cannot replace the log of a voter that is down.
+    /// Returns whether this node needs the votes of all voters to start a new log. Only voters with an empty log vote for
+    /// a candidate with an empty log, so a majority with new disks cannot replace the log of a voter that is down.
     pub fn needs_all_voters(&self) -> bool {
         self.settings.first_election_requires_all && self.now.end_offset == 0 && self.is_voter()
     }

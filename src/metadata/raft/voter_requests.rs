@@ -17,7 +17,7 @@ enum VoterProgress {
 #[derive(Clone, Debug)]
 pub(super) struct VoterRequests {
     voters: BTreeMap<ReplicaKey, VoterProgress>,
-    /// Whether a majority is not sufficient.
+    /// Whether all voters must agree, not just a majority.
     pub needs_all: bool,
 }
 

@@ -83,8 +83,9 @@ impl Partition {
             .new_batch
             .filter(|new| new.header.leader_epoch == role.epoch());
         let mut result = log.read(&options)?;
-        // A follower that copies committed records may replace an intact replica, and it cannot detect a damaged offset.
-        // In-sync followers read only later records. The first read avoids checking a batch that does not fit into the response.
+        // Verify committed batches before a follower copies them: the follower cannot detect a corrupt offset, and may be
+        // replacing an intact replica. In-sync followers read above the high watermark and skip this. The first read
+        // avoids verifying a batch that does not fit into the response.
         if options.bound == ReadBound::LogEnd
             && options.offset < result.high_watermark
             && !result.first_batch_too_large

@@ -77,7 +77,7 @@ pub struct ShortKey {
     public_key: SubjectPublicKeyInfoDer<'static>,
 }
 
-/// Omits the key.
+/// Omits the private key from the output.
 impl std::fmt::Debug for ShortKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ShortKey").finish_non_exhaustive()

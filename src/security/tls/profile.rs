@@ -147,8 +147,8 @@ pub fn intermediate(
     )?)
 }
 
-/// Checks whether a trusted certificate may sign others. As in Java, one of version 1 may, and its validity period,
-/// signature and constraints do not matter.
+/// Checks whether a trusted certificate may act as a certificate authority. As in Java, version 1 certificates may, and
+/// the validity period, signature and constraints are ignored.
 pub fn anchor(certificate: &EncodedCertificate<'_>) -> Result<TrustAnchor<'static>, Reason> {
     check_key(certificate)?;
     if certificate.is_version_3 {

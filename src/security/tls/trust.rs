@@ -35,7 +35,7 @@ const CHAIN_LENGTH_MAX: usize = 10;
 pub struct Trust {
     /// Trusted certificates that may sign others, with canonical names.
     roots: RootCertStore,
-    /// The other trusted certificates, by canonical name.
+    /// Trusted certificates that may not sign others, with their canonical names and the reasons.
     unusable_roots: Vec<(Vec<u8>, Refusal)>,
     /// Certificates in the trust store. They are accepted without further checks, even if expired.
     own: Vec<CertificateDer<'static>>,

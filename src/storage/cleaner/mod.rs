@@ -207,7 +207,8 @@ impl Log {
             let what = format!("offsets {} to {} are damaged", gap.first_offset, gap.next_offset);
             return Err(StorageError::corrupt(&self.path(), what).into());
         }
-        // Otherwise, a power failure could lose the new value of a key after compaction has removed the old one.
+        // Flush first. Otherwise, a power failure could lose the new value of a key after compaction has removed the old
+        // one.
         self.flush_rolled()?;
         let cleaned = log_compaction::LogCompaction::new(self, cleanable, memory, throttle, now_ms).run();
         if let Err(CleanError::Storage(StorageError::Corrupt { .. })) = cleaned {

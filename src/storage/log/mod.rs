@@ -388,8 +388,9 @@ impl Log {
         first_damaged_offset(self.gaps.load().iter(), self.log_start_offset())
     }
 
-    /// Returns the offset at which a follower may truncate the log in order to fetch damaged records again. Startup has found this
-    /// damage, and either no intact batch follows it, or it is in a segment that an unclean shutdown has left unsynced.
+    /// Returns the offset at which a follower may truncate the log in order to fetch damaged records again. This applies
+    /// only to damage found at startup: either no intact batch follows it, or its segment was not synced before an
+    /// unclean shutdown.
     pub fn replaceable_damage(&self) -> Option<i64> {
         Some(self.replaceable_damage.load(Ordering::Acquire)).filter(|offset| *offset != NO_DAMAGE)
     }

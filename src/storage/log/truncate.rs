@@ -81,7 +81,8 @@ impl Log {
         self.segments.store(Arc::new(kept.to_vec()));
         self.unlink_now(cut)?;
         if !cut.is_empty() {
-            // Otherwise, a power failure could restore the deleted segments, and recovery would skip the truncated one.
+            // Sync the deletions first. Otherwise, a power failure could restore the deleted segments, and recovery would
+            // skip the truncated one.
             self.disk().sync_dir(&self.dir.path())?;
         }
         let end = last.truncate_to(offset, &self.gaps.load())?;
@@ -131,7 +132,7 @@ impl Log {
         self.lower_checkpointed_offsets(offset);
         // Remove the old files first, because the new segment may have the same name.
         self.unlink_now(&old)?;
-        // The offsets may rise only when a power failure can no longer restore the old segments or lose the topic id.
+        // Sync before raising the offsets, so that a power failure cannot restore the old segments or lose the topic id.
         self.disk().sync_dir(&self.dir.path())?;
         self.dir.sync_new_dir()?;
         self.high_watermark.store(offset, Ordering::Release);
@@ -143,7 +144,8 @@ impl Log {
         self.log_start.store(offset, Ordering::Release);
         self.gaps.store(Arc::default());
         writer.snapshot_offset = offset;
-        // The epoch of the record before `offset` is unknown. With an old one, the leader would report a divergence.
+        // The leader epoch of the record before `offset` is unknown. If an old epoch were kept, the leader would report a
+        // diverging epoch.
         self.epochs.lock().truncate_from_end(0)?;
         self.finish_truncation(writer, &segment, offset)
     }
@@ -194,7 +196,8 @@ impl Log {
         }
     }
 
-    /// Requires the lock of the log, which excludes another truncation.
+    /// Lowers the checkpoint entries. `_writer` proves that the append lock is held, which prevents a concurrent
+    /// truncation.
     #[cold]
     pub(super) fn lower_checkpoints(&self, _writer: &Writer) -> Result<()> {
         if let Some(checkpoints) = self.checkpoints.get() {
