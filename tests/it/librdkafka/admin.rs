@@ -59,14 +59,16 @@ fn the_configuration_of_a_topic_is_validated_and_changed() {
         let entry = entries.into_iter().find(|entry| entry.name == KEY).unwrap();
         (entry.value.unwrap(), entry.source)
     };
-    let alter = |value| {
-        let change = AlterConfig::new(ResourceSpecifier::Topic(TOPIC)).set(KEY, value);
-        let altered = block_on(admin.alter_configs([&change], &options));
-        altered.unwrap().remove(0).err().map(|(_, code)| code)
-    };
     assert_eq!(describe(), ("604800000".to_owned(), ConfigSource::Default));
-    assert_eq!(alter("soon"), Some(RDKafkaErrorCode::InvalidConfig));
-    assert_eq!(alter("60000"), None);
+    // rdkafka drops the error of a resource in an AlterConfigs response, so the validation is tested with CreateTopics.
+    let invalid = NewTopic::new("invalid", 1, TopicReplication::Fixed(1)).set(KEY, "soon");
+    let created = block_on(admin.create_topics([&invalid], &options)).unwrap();
+    assert_eq!(
+        created,
+        [Err(("invalid".to_owned(), RDKafkaErrorCode::InvalidConfig))]
+    );
+    let change = AlterConfig::new(ResourceSpecifier::Topic(TOPIC)).set(KEY, "60000");
+    block_on(admin.alter_configs([&change], &options)).unwrap();
     until("the broker has the new value", || {
         describe() == ("60000".to_owned(), ConfigSource::DynamicTopic)
     });
