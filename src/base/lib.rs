@@ -1,7 +1,7 @@
 //! Basic types shared by all crates, without threads, sockets or a clock.
 //!
-//! Reading order: [`ids`] (topic partitions, UUIDs), [`error`] (Kafka's error codes), [`clock`] (time as a parameter),
-//! [`file_slice`] (record bytes that remain in a file until `sendfile`), [`page_cache`] (reads that do not block),
+//! Reading order: [`ids`] (topic partitions, UUIDs), `error` (Kafka's error codes), `clock` (time as a parameter),
+//! `file_slice` (record bytes that remain in a file until `sendfile`), [`page_cache`] (reads that do not block),
 //! [`schema`] (Kafka's record serialization), [`limits`].
 
 pub mod address;

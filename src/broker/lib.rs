@@ -7,7 +7,7 @@
 //!         -> logs flushed, markers, locks
 //! ```
 //! A controller in a quorum opens its listener before it has loaded the metadata, because it needs the other controllers for
-//! that. A node without the broker role has only the metadata log and no broker registration; [`broker_role`] contains the components
+//! that. A node without the broker role has only the metadata log and no broker registration; `broker_role` contains the components
 //! of the broker role.
 
 mod alter_partition_manager;

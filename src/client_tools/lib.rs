@@ -1,9 +1,9 @@
 //! Apache Kafka's command line tools, with the same names, options, output and exit codes, so that scripts run without
 //! a JVM.
 //!
-//! Each tool has its own file with a table of its options and a `run` function. [`options`] parses the command line,
-//! [`connect`] opens the connection to the cluster, [`ottla_client`] sends the requests, and [`table`] formats the
-//! result. [`groups`] and [`records`] have the tools for these subjects.
+//! Each tool has its own file with a table of its options and a `run` function. `options` parses the command line,
+//! `connect` opens the connection to the cluster, [`ottla_client`] sends the requests, and `table` formats the
+//! result. `groups` and `records` have the tools for these subjects.
 //!
 //! The texts that scripts may read are Kafka's: everything on standard output, and the exit code. Help and errors use
 //! our own words.

@@ -1,9 +1,9 @@
 //! Configuration: all keys of Apache Kafka 4.4.0, the sources of their values, and the rules for changing them.
 //!
-//! Reading order: [`def`] (definition of a key), [`defs`] (the tables), [`keys`] (their typed constants),
-//! [`value`] (parsing and formatting),
-//! [`synonyms`], [`properties`] and [`providers`] (the file), `java_options` (JVM settings), [`broker`] (validated
-//! startup configuration), `startup_warnings`, [`listeners`], [`tls`], [`sasl`], [`peer_connections`] (connections to
+//! Reading order: [`def`] (definition of a key), `defs` (the tables), [`keys`] (their typed constants),
+//! `value` (parsing and formatting),
+//! `synonyms`, [`properties`] and `providers` (the file), `java_options` (JVM settings), [`broker`] (validated
+//! startup configuration), `startup_warnings`, `listeners`, [`tls`], [`sasl`], `peer_connections` (connections to
 //! other nodes), `authorizer`, `console`, `check` (rules that involve several keys), [`effective`] (the file with
 //! dynamic values), [`describe`] (DescribeConfigs), [`alter`] (validation of changes), `client`
 //! (the configuration of clients).

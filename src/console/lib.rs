@@ -3,7 +3,7 @@
 //! The console is read-only. It sends its requests through [`ottla_api::Ctx`], so the permissions of the cluster apply. The broker
 //! does not depend on it: a port in use, a failed scrape or a slow client affects only the console.
 //!
-//! Reading order: [`server`] (sockets, limits), `write_timeout`, `allowed_hosts`, [`routes`], `blocking_permits`,
+//! Reading order: `server` (sockets, limits), `write_timeout`, `allowed_hosts`, `routes`, `blocking_permits`,
 //! [`metrics`], `api` (the JSON API), `page.html`.
 
 mod allowed_hosts;

@@ -1,12 +1,12 @@
 //! Network layer: listeners, connections and their limits. It handles frames; a [`ottla_wire::service::Service`] answers them.
 //!
 //! Each connection is one task ([`connection`]). It reads frames into a buffer that grows with the bytes received
-//! ([`inbound`], [`buffers`]), starts the requests in order, tracks those in flight ([`in_flight`]), and writes the
-//! responses in order with `sendmsg` and `sendfile` ([`outbound`]) without blocking on a disk ([`page_residency`]). The
-//! [`transport`] is plain TCP or [`tls`].
+//! ([`inbound`], `buffers`), starts the requests in order, tracks those in flight (`in_flight`), and writes the
+//! responses in order with `sendmsg` and `sendfile` (`outbound`) without blocking on a disk (`page_residency`). The
+//! `transport` is plain TCP or `tls`.
 //!
-//! [`limits`] bounds the memory of one connection and [`request_memory`] that of all requests. [`admission`] limits the
-//! number of connections, and [`connection_eviction`] selects idle ones to close. [`server`] binds the listeners and
+//! `limits` bounds the memory of one connection and `request_memory` that of all requests. `admission` limits the
+//! number of connections, and `connection_eviction` selects idle ones to close. `server` binds the listeners and
 //! accepts connections.
 
 mod admission;

@@ -11,7 +11,7 @@
 //! A connection is replaced when a response is overdue, and when the responses show that it leads to the wrong node. Each new
 //! connection resolves the host name again and uses the current key stores.
 //!
-//! Reading order: [`peer`], `connection` (frames), `connect` (TCP and TLS), `login` (SASL), [`security`],
+//! Reading order: `peer`, `connection` (frames), `connect` (TCP and TLS), `login` (SASL), `security`,
 //! [`http_client`], `oauth_token` and `kerberos_tickets` (credentials of this node), [`active_controller`],
 //! `controller_calls`, [`brokers`], [`quorum`] (votes), [`fetch`] with [`fetch_session`], [`list_offsets`],
 //! [`fetch_snapshot`], [`transactions`], [`share_group_state`], `produce`, [`failure_log`].

@@ -1,11 +1,11 @@
 //! Replica manager: the partitions of this node, as leader or follower.
 //!
-//! Reading order: [`manager`] (which partitions this node hosts), [`partition`] (one partition), `isr` (the leader's
+//! Reading order: `manager` (which partitions this node hosts), `partition` (one partition), `isr` (the leader's
 //! state of its followers), [`replication`] (replica fetchers and ISR changes), `dir_io` (isolation of log directories
 //! whose disk hangs), `group_commit` (shared fsync), [`purgatory`] (requests that wait for records or replicas),
 //! [`verification`] (transaction verification, KIP-890), [`dir_moves`] (moves between log directories), `throttle`
-//! (replication quotas), [`log_manager`] (retention and flushing), [`log_cleaner`] (compaction), [`topic_metrics`],
-//! `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], [`error`].
+//! (replication quotas), [`log_manager`] (retention and flushing), [`log_cleaner`] (compaction), `topic_metrics`,
+//! `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
 //!
 //! The crate reads the metadata image and never changes it. Its requests to the controller go through traits that the caller
 //! implements.

@@ -72,7 +72,7 @@ pub enum PartitionDirName {
     /// A stray partition, which was not in the cluster metadata when the log directory was loaded. Its files are
     /// retained, but not served.
     Stray(TopicPartition),
-    /// A permitted directory that is not a partition: see [`is_foreign_but_allowed`].
+    /// A permitted directory that is not a partition: see `is_foreign_but_allowed`.
     Other,
 }
 

@@ -1,7 +1,7 @@
 //! Encoding and decoding of the Kafka protocol: frames, headers, requests, responses.
 //!
 //! The message types come from kafka-protocol; [`messages`] adds the messages and versions of Kafka 4.4 that it lacks. Produce
-//! and Fetch are decoded and encoded by hand ([`messages::produce`], [`messages::fetch`], [`writer`]), because they dominate the load. Handlers receive
+//! and Fetch are decoded and encoded by hand ([`messages::produce`], [`messages::fetch`], `writer`), because they dominate the load. Handlers receive
 //! decoded requests and return a [`MaybeReady`] with a message, a [`Response`] or a [`Body`].
 
 mod body;

@@ -1,7 +1,7 @@
 //! The log levels of this process, as Kafka's broker loggers (KIP-412): `root`, the modules of Ottla, and Kafka's best-known loggers.
 //!
 //! Logger names are module paths with dots, because Kafka's tools do not allow colons in a key: `ottla.net` is the crate `ottla_net`.
-//! The names of Kafka's loggers are mapped to the modules that log the same events ([`KAFKA_LOGGERS`]).
+//! The names of Kafka's loggers are mapped to the modules that log the same events (`KAFKA_LOGGERS`).
 //!
 //! Log levels apply to the whole process, until it ends. `cli` installs the function that changes them. Without it, levels are stored
 //! but have no effect.

@@ -10,7 +10,7 @@
 //! While the caller reads, the next requests are in flight, until `READ_AHEAD_BYTES` are waiting. The consumer has its
 //! own connections, because a broker answers in request order and a long poll would delay other requests.
 //!
-//! [`membership`] joins a consumer group, and [`group`] reads the partitions that it is assigned. [`share`] is the
+//! `membership` joins a consumer group, and `group` reads the partitions that it is assigned. [`share`] is the
 //! consumer for share groups.
 
 mod fetch;

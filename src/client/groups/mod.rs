@@ -1,6 +1,6 @@
 //! Groups of all types: their list, description and deletion, and the removal of members.
 //!
-//! [`offsets`] has the committed offsets, [`reset`] finds new ones for `--reset-offsets`, and [`share`] and [`streams`]
+//! `offsets` has the committed offsets, `reset` finds new ones for `--reset-offsets`, and `share` and [`streams`]
 //! have the requests for groups of these types.
 
 mod offsets;

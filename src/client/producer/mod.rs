@@ -12,7 +12,7 @@
 //!
 //! The batches are sent by tasks of the Tokio runtime, so it needs a worker thread if the caller does not wait often.
 //!
-//! Reading order: [`settings`], [`destination`], [`partitioner`], [`queue`], [`delivery`], [`sender`], [`transactions`].
+//! Reading order: `settings`, `destination`, [`partitioner`], `queue`, `delivery`, `sender`, `transactions`.
 
 mod delivery;
 mod destination;

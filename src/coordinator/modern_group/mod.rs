@@ -6,7 +6,7 @@
 //! a member has reached. Every heartbeat updates the member, then the group epoch, then the target assignment, and then moves the member
 //! towards its target. These steps are in `consumer`, `share` and `streams`. Reading order:
 //!
-//! - [`group`], [`member`]: the state of a group; [`GroupType`]: what distinguishes the three group types.
+//! - `group`, `member`: the state of a group; `GroupType`: what distinguishes the three group types.
 //! - `static_members`: members with an instance id, in consumer and streams groups.
 //! - `groups`: the groups of one type, and the replay of their records.
 //! - `timers`: session and rebalance timeouts; `pending_write`: writes the changes of a group; `shard`: settings and topics of groups.

@@ -6,7 +6,7 @@
 //!
 //! - [`tasks`]: tasks and their assignment; `topology`: the topology as the application sends it.
 //! - `configure`: the topology applied to the existing topics: number of tasks, and missing internal topics.
-//! - `member`, `group`: the state. It is derived from records, except for [`group::VolatileState`].
+//! - `member`, `group`: the state. It is derived from records, except for `group::VolatileState`.
 //! - `assignor`: the target assignment of a group; [`task_offsets`]: the local state that members report.
 //! - `reconcile`: a member's next step towards its target.
 //! - `heartbeat`: one step of a group on behalf of one member; `endpoints`: partitions by process, for queries.

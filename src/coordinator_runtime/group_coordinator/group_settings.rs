@@ -10,7 +10,7 @@ use ottla_coordinator::config::{ConsumerGroupConfig, ManagedConfig, ShareGroupCo
 use ottla_coordinator::consumer::{Assignor, MigrationPolicy};
 use ottla_storage::batch::Codec;
 
-/// Settings of the broker. Only the assignment intervals can change at runtime; see [`managed_config`].
+/// Settings of the broker. Only the assignment intervals can change at runtime; see `managed_config`.
 #[derive(Clone)]
 pub struct GroupOptions {
     pub node_id: i32,

@@ -2,7 +2,7 @@
 //! progress of share groups in their partitions.
 //!
 //! [`persister`] sends requests to the coordinator of a share partition, on this node or on another one
-//! ([`remote_coordinator`]). Requests to other nodes are batched by [`request_batcher`]. [`end_offsets`] returns the
+//! (`remote_coordinator`). Requests to other nodes are batched by [`request_batcher`]. [`end_offsets`] returns the
 //! end offsets of the partitions.
 
 pub mod end_offsets;

@@ -1,9 +1,9 @@
 //! Transaction coordinator of this node: one shard per partition of `__transaction_state` that the node leads, and the
 //! I/O that the state machines cannot do themselves.
 //!
-//! Each shard has a [`worker`], which waits for work from the machine: markers to write to the partitions of a
+//! Each shard has a `worker`, which waits for work from the machine: markers to write to the partitions of a
 //! committed or aborted transaction ([`markers`]), or a producer id to allocate. The result is returned to the machine
-//! as a command. Workers keep no state: a newly loaded shard requests all unfinished work again. [`verifier`] handles
+//! as a command. Workers keep no state: a newly loaded shard requests all unfinished work again. `verifier` handles
 //! requests of partition leaders that verify a transaction before they append to it. If there are other brokers,
 //! [`cluster`] sends markers and verification requests to them.
 

@@ -9,7 +9,7 @@
 //!   `allow.everyone.if.no.acl.found` is true.
 //!
 //! ACLs are indexed by principal. For each principal, an ordered index finds all patterns that match a resource name
-//! without scanning the others ([`patterns`]).
+//! without scanning the others (`patterns`).
 
 mod patterns;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! TLS with Kafka's settings: key stores and trust stores in Java's formats or PEM ([`store`], [`trust`]), client names
+//! TLS with Kafka's settings: key stores and trust stores in Java's formats or PEM ([`store`], `trust`), client names
 //! from certificates ([`certificate`], [`principals`]), the [`identity`] of a listener, and the [`client`] side of
 //! connections to other nodes.
 //!

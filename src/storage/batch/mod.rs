@@ -1,8 +1,8 @@
 //! Record batches (magic 2): the unit of Produce requests, of the log and of Fetch responses.
 //!
-//! Reading order: [`header`], [`record`], [`records`] (all records of a batch, decompressed), [`views`] (the same
+//! Reading order: [`header`], [`record`], `records` (all records of a batch, decompressed), [`views`] (the same
 //! without copying), [`builder`], [`control`] (transaction markers and control records of the metadata log),
-//! [`compression`], [`validate`] (checks before the leader appends) with [`work_budget`], [`legacy`] (magic 0 and 1,
+//! [`compression`], `validate` (checks before the leader appends) with [`work_budget`], [`legacy`] (magic 0 and 1,
 //! which only old logs contain).
 
 pub mod builder;

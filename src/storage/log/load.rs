@@ -1,5 +1,5 @@
 //! Loads a log from its directory. The type system separates the states: an [`UnrecoveredLog`] cannot be read or
-//! written; only [`UnrecoveredLog::recover`] returns a [`Log`].
+//! written; only `UnrecoveredLog::recover` returns a [`Log`].
 //!
 //! Loading can be interrupted and repeated at any point: it removes deleted and unfinished files, completes finished
 //! replacements (`.swap`), and removes indexes without a segment.

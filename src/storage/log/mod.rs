@@ -10,11 +10,11 @@
 //!
 //! Locks: `writer` is held for appends, rolls, truncations and the removal of segments; `epochs` and the checkpoint files may be
 //! locked while `writer` is held. `flushing` is held for a flush, which also locks `epochs`. Readers take no lock: the segment list
-//! is in an `ArcSwap`, offsets are atomics, and the log end is published consistently ([`end::LogEnd`]).
+//! is in an `ArcSwap`, offsets are atomics, and the log end is published consistently (`end::LogEnd`).
 //!
-//! A log is created empty or by [`load`]. Reading order: [`append`], [`read`], [`timestamps`], [`roll`] (and flushing),
-//! [`close`], [`retention`], [`truncate`], [`load`], [`recovery`], [`damaged_batch`], [`integrity`], [`producers`],
-//! [`segment_swap`].
+//! A log is created empty or by [`load`]. Reading order: [`append`], [`read`], `timestamps`, `roll` (and flushing),
+//! `close`, `retention`, `truncate`, [`load`], `recovery`, `damaged_batch`, `integrity`, `producers`,
+//! `segment_swap`.
 
 pub mod append;
 mod batch_search;
@@ -314,7 +314,7 @@ impl Log {
     }
 
     /// Records that `epoch` starts at offset `start`. The entry is written to the disk together with the first records
-    /// of the epoch: see [`crate::epoch_cache`].
+    /// of the epoch: see `crate::epoch_cache`.
     pub fn assign_epoch(&self, epoch: i32, start: i64) {
         let mut epochs = self.epochs.lock();
         epochs.assign(epoch, start);

@@ -1,6 +1,6 @@
 //! Reads: maps an offset to the file range that a Fetch response contains.
 //!
-//! No bytes are copied and no lock is taken, except by the [checks of old segments](super::integrity).
+//! No bytes are copied and no lock is taken, except by the checks of old segments (`integrity`).
 //! A read starts with the batch that contains the offset, ends before the
 //! limit of the reader, and stays within one segment. The last batch may be truncated, which clients handle.
 
