@@ -231,7 +231,7 @@ impl Client {
         Ok(self.peer(&self.node(id).await?))
     }
 
-    /// Returns a node, also if it has joined the cluster since the last refresh.
+    /// Returns the node with this id, even if it joined the cluster after the last metadata refresh.
     pub(crate) async fn node(&self, id: i32) -> Result<Node, ClientError> {
         let known = self.current_cluster().await.nodes.get(&id).cloned();
         match known {

@@ -65,7 +65,7 @@ pub struct Connection {
 impl Connection {
     /// Settings of the client from the file and the command line.
     pub fn client_config(&self) -> Result<ClientConfig, CommandError> {
-        // Kafka's tools set the configs of topics with --config.
+        // Detect `--config key=value`: Kafka's tools use it for topic configs, but here `--config` names a properties file.
         let file = self.config.as_deref().filter(|file| !file.exists());
         if let Some(setting) = file.and_then(Path::to_str).filter(|text| text.contains('=')) {
             return Err(CommandError::Usage(format!(

@@ -38,7 +38,7 @@ impl<'a> Input<'a> {
         Ok(taken)
     }
 
-    /// Takes bytes whose length is a number in the data.
+    /// Like `take`, but for a `u64` length decoded from the input.
     pub fn take_long(&mut self, length: u64) -> Result<&'a [u8], Invalid> {
         self.take(usize::try_from(length).unwrap_or(usize::MAX))
     }

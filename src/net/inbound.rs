@@ -41,7 +41,7 @@ pub enum FrameError {
 
 /// Received bytes that do not belong to a started request yet.
 pub struct Inbound {
-    /// Empty, without memory from the pool, unless there are received bytes or a read is in progress.
+    /// Receive buffer. Holds pool memory only while it contains data or a read is in progress.
     buffer: BytesMut,
     pool: Arc<BufferPool>,
     request_bytes_max: usize,

@@ -36,7 +36,7 @@ pub struct FollowerFetch {
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderEnd {
     pub log_end: i64,
-    /// End of the records that may count towards the high watermark. Records that must be durable first are excluded;
+    /// Leader's end offset for computing the high watermark. Excludes records that await an fsync required by `flush.messages`;
     /// see `Log::replicated_end`.
     pub settled: i64,
 }

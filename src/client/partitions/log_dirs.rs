@@ -32,7 +32,7 @@ impl Client {
         .await
     }
 
-    /// Returns the log directories of all replicas on some brokers.
+    /// Returns the log directory of each replica on the given brokers.
     pub async fn replica_dirs(
         &self,
         brokers: &BTreeSet<i32>,

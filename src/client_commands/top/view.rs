@@ -59,7 +59,7 @@ struct Group {
 }
 
 impl Default for Order {
-    /// By write rate and by lag.
+    /// Sorts topics by write rate and groups by lag.
     fn default() -> Self {
         Self { topics: 2, groups: 2 }
     }

@@ -155,7 +155,7 @@ fn without_range_lists(text: &str) -> Result<String, Invalid> {
     Ok(range_list.replace_all(&text, "extensions 1 to 1 [").into_owned())
 }
 
-/// The message indexes of a schema in text form do not count the messages that the parser generates for maps.
+/// Moves the generated map entry messages to the end, because the message indexes of a text schema do not count them.
 fn move_map_entries_last(messages: &mut [DescriptorProto]) {
     messages.sort_by_key(|message| {
         message
@@ -182,7 +182,8 @@ impl Reducer {
     /// The result has the syntax proto2, so a value has exactly the fields that are in the data.
     fn file(&mut self, name: String, mut file: FileDescriptorProto) -> Result<FileDescriptorProto, Invalid> {
         let package = full_name("", file.package())?;
-        // A registry can have its own copy of a well-known file, or several versions of a file.
+        // Skip types that are already defined: a schema registry may hold its own copy of a well-known file, or several versions
+        // of one file.
         let qualified = |name: &str| format!("{package}.{name}");
         file.message_type
             .retain(|message| !self.outer_types.contains(&qualified(message.name())));

@@ -111,7 +111,8 @@ async fn exists(client: &Client, kind: ResourceKind, name: &str) -> Result<bool,
     })
 }
 
-/// Returns the names of all resources of a kind. Brokers also have a default.
+/// Returns the names of all resources of a kind. For brokers, the list includes the empty name, which denotes the cluster-wide
+/// default.
 async fn resource_names(client: &Client, kind: ResourceKind) -> Result<Vec<String>, Stop> {
     Ok(match kind {
         ResourceKind::Topic => {

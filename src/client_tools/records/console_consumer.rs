@@ -90,7 +90,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
             if is_written {
                 close_consumer(consumer).await;
             } else {
-                // The records that were not written are delivered again.
+                // Leave without committing offsets, so that the records that were not printed are delivered again.
                 consumer.leave().await;
             }
         }

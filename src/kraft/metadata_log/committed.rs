@@ -118,7 +118,8 @@ impl CommittedMetadata {
     /// Fails if a fetched snapshot conflicts with the metadata that this node has committed.
     fn check_snapshot(&self, id: SnapshotId) -> Result<(), MetadataLogError> {
         let committed = self.committed_end();
-        // After a restart, the committed records are not applied yet. The snapshot may be the repair for a damaged log.
+        // Replay the whole log, because committed records are not yet applied after a restart. If that fails, use the loaded
+        // state: the snapshot may repair the damaged log.
         let whole_log = self.log.read_to_end(&self.loaded);
         let known = whole_log.as_ref().unwrap_or(&self.loaded).replay.image();
         // An unreadable snapshot is reported later, when it is installed.

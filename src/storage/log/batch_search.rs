@@ -291,7 +291,8 @@ impl BatchSearch<'_> {
 
     /// Returns whether a batch fits into the segment and has a valid checksum, subject to [`INVALID_BYTES_FACTOR_MAX`].
     fn is_valid_candidate(&self, candidate: &PositionedBatch) -> Result<bool> {
-        // Compressed data contains a plausible header every few KiB, but its offset almost never fits.
+        // Compressed data resembles a batch header every few KiB, but the offset of such a false match is almost never in this
+        // segment's range.
         if !self.fits(candidate) || candidate.end() > self.size {
             return Ok(false);
         }

@@ -175,8 +175,8 @@ impl ConsumerGroup {
 }
 
 impl GroupShard {
-    /// Fails the pending requests of the classic group, so its members rejoin. Sessions continue in both groups: if the
-    /// records cannot be written, the group remains classic, and members that never rejoin must still expire.
+    /// Fails the classic group's pending requests so that its members rejoin. Session timers run in both the classic and the new
+    /// consumer group, so members still expire if the upgrade cannot be written.
     pub(in crate::consumer) fn upgraded(
         &mut self,
         group: &ConsumerGroup,
