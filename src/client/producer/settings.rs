@@ -30,7 +30,7 @@ pub struct ProducerSettings {
     pub delivery_timeout: Duration,
     /// Time to wait for metadata or memory. `max.block.ms`
     pub max_block: Duration,
-    /// Time until new partitions are noticed. `metadata.max.age.ms`
+    /// Maximum age of the metadata before a refresh, which discovers new partitions. `metadata.max.age.ms`
     pub metadata_age: Duration,
     /// Whether the broker removes duplicates caused by retries. `enable.idempotence`
     pub is_idempotent: bool,
