@@ -170,9 +170,12 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Repeats a failed batch and the later ones in flight with their sequences. The leader acknowledges those that it has
-    /// already written. After a restart, it only recognizes the last of them, because a producer snapshot has one batch per
-    /// producer. It reports the earlier ones as out of order, so the result of a later batch decides whether they are written.
+    /// Retries a failed batch and the later ones in flight with their sequences. The leader acknowledges those that it has
+    /// already written. Once the records of a batch have to be sent in a new batch, so do all later ones, to keep their order.
+    ///
+    /// The acknowledgement of a later batch does not prove that an earlier one is written, because a leader without state
+    /// for the producer accepts a gap. As with the Java producer, records may therefore be written twice after
+    /// OUT_OF_ORDER_SEQUENCE_NUMBER.
     async fn recover(&self, failed: Built<T>, in_flight: InFlight<T>, progress: &mut Progress) {
         self.partition.set_leader(None);
         let mut batches = vec![(failed, None)];
@@ -180,49 +183,25 @@ impl<T: Send + 'static> Delivery<T> {
             let offset = response.offset().await.ok();
             batches.push((batch, offset));
         }
-        let (mut repeated, mut out_of_order) = (Vec::new(), Vec::new());
+        let mut repeated = Vec::new();
         for (batch, offset) in batches {
             let result = match (offset, self.check_sendable(batch.created)) {
+                _ if !repeated.is_empty() => {
+                    Err(ApiError::new(ErrorCode::OutOfOrderSequenceNumber, None).into())
+                }
                 (Some(offset), _) => Ok(offset),
                 (None, Ok(())) => self.write(&batch.records, batch.created, progress).await,
                 (None, Err(error)) => Err(error),
             };
-            if result.as_ref().err().and_then(ClientError::code) == Some(ErrorCode::OutOfOrderSequenceNumber)
-            {
-                out_of_order.push((batch, result));
-                continue;
-            }
-            // A first attempt proves nothing: a leader without state for the producer may have accepted the gap.
-            if offset.is_none() && result.is_ok() {
-                for (_, earlier) in &mut out_of_order {
-                    *earlier = Ok(-1);
+            match result {
+                Ok(offset) => {
+                    progress.advance(batch.contexts.len());
+                    self.complete(batch.contexts, batch.memory_bytes, Ok(offset));
                 }
+                Err(error) => self.reject(batch, error, progress, &mut repeated),
             }
-            for (batch, result) in out_of_order.drain(..).chain([(batch, result)]) {
-                self.resolve(batch, result, progress, &mut repeated);
-            }
-        }
-        for (batch, result) in out_of_order {
-            self.resolve(batch, result, progress, &mut repeated);
         }
         self.partition.push_front(repeated);
-    }
-
-    /// Completes or rejects a batch after its last attempt.
-    fn resolve(
-        &self,
-        batch: Built<T>,
-        result: Result<i64, ClientError>,
-        progress: &mut Progress,
-        repeated: &mut Vec<Batch<T>>,
-    ) {
-        match result {
-            Ok(offset) => {
-                progress.advance(batch.contexts.len());
-                self.complete(batch.contexts, batch.memory_bytes, Ok(offset));
-            }
-            Err(error) => self.reject(batch, error, progress, repeated),
-        }
     }
 
     /// Fails a batch, or adds its records to `repeated` if new batches can succeed.
@@ -459,7 +438,7 @@ fn decode(records: &Bytes) -> Option<Vec<batch::Record>> {
 #[cfg(test)]
 mod tests {
     use ottla_config::ClientConfig;
-    use ottla_testing::{Cluster, Fault};
+    use ottla_testing::Cluster;
     use parking_lot::Mutex;
 
     use super::*;
@@ -502,26 +481,27 @@ mod tests {
         delivery.build(batch, progress).await
     }
 
+    /// The leader has no state for the producer and has accepted the second batch. The first one has never arrived.
     #[tokio::test]
-    async fn batches_before_an_acknowledged_duplicate_are_not_written_again() {
+    async fn a_later_acknowledgement_does_not_complete_a_batch_that_is_out_of_order() {
         let cluster = Cluster::start(1).expect("started");
         let (delivery, offsets) = delivery(&cluster).await;
         let mut progress = Progress::new(delivery.core.transactions.identity());
-        let (mut next, mut in_flight) = (progress, InFlight::new());
-        for _ in 0..2 {
-            let batch = build(&delivery, 1, next).await;
-            let written = delivery.write(&batch.records, batch.created, &mut next).await;
-            written.expect("written");
-            next.advance(1);
-            in_flight.push_back((batch, Response::Failed(ClientError::NoBroker(1))));
-        }
-        let forgotten = Fault::error("Produce", ErrorCode::OutOfOrderSequenceNumber);
-        cluster.inject(forgotten).expect("injected");
-        let (first, _) = in_flight.pop_front().expect("a batch");
+        let first = build(&delivery, 1, progress).await;
+        let mut next = progress;
+        next.advance(1);
+        let second = build(&delivery, 2, next).await;
+        let written = delivery.write(&second.records, second.created, &mut next).await;
+        written.expect("written");
+        let in_flight = InFlight::from([(second, Response::Failed(ClientError::NoBroker(1)))]);
         delivery.recover(first, in_flight, &mut progress).await;
-        assert_eq!(*offsets.lock(), [Some(-1), Some(1)]);
-        assert!(delivery.partition.pop().is_none());
-        assert_eq!((progress.producer, progress.next_sequence), (next.producer, 2));
+        assert_eq!(*offsets.lock(), []);
+        let queued = std::iter::from_fn(|| delivery.partition.pop());
+        assert_eq!(
+            queued.map(|batch| batch.contexts.len()).collect::<Vec<_>>(),
+            [1, 2]
+        );
+        assert_eq!(progress.producer, ProducerIdentity::NONE);
     }
 
     /// A flush returns when no memory is occupied.
