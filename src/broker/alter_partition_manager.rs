@@ -11,7 +11,7 @@ use ottla_metadata::controller::{AlterPartition, AlterPartitionResult, Controlle
 use ottla_peers::active_controller::ActiveController;
 use ottla_replica::replication::IsrController;
 
-/// Response timeout of the controller. The connection carries only ISR changes, so a controller that takes longer is
+/// Timeout for AlterPartition responses. No other requests share the connection, so a controller that takes longer is
 /// probably no longer active.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
 

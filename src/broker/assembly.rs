@@ -38,14 +38,14 @@ use super::peer_settings::PeerSettingsResult;
 use super::{LogDirSet, machine};
 use crate::alter_partition_manager::AlterPartitionManager;
 
-/// TLS and authentication of the listeners. Opened before the logs are loaded, so that a wrong password is reported at
-/// once.
+/// TLS and SASL state of the listeners. It is loaded before the logs, so that a wrong password is reported without
+/// waiting for log recovery.
 pub(super) struct ListenerSecurity {
     pub tls: TlsListeners,
     pub logins: Logins,
 }
 
-/// Builds the node on top of its replicas, in dependency order.
+/// Creates the components of the node that depend on the replica manager, in dependency order.
 pub(super) fn assemble(
     config: &Arc<BrokerConfig>,
     clock: &Arc<dyn Clock>,
@@ -209,7 +209,6 @@ fn dead_letter_writer(
     ))
 }
 
-/// Creates the sender of transaction markers.
 fn marker_sender(
     config: &BrokerConfig,
     brokers: &PeerSettingsResult,

@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Interval between checks of whether unwritable replicas can write again.
 const WRITE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Receives metadata changes after the replica manager has applied them.
+/// Metadata subscriber that sends AssignReplicasToDirs requests. It runs after the replica manager has applied a change.
 pub struct AssignmentsManager {
     replicas: Arc<ReplicaManager>,
     controller: ControllerLink,

@@ -42,12 +42,12 @@ const UNFENCED_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Joining {
     pub identity: Identity,
     pub replication: Option<Replication>,
-    /// Signalled when this node has applied its registration.
+    /// Signalled when this node has applied the metadata record of its own registration.
     pub is_known: oneshot::Receiver<()>,
 }
 
 impl Joining {
-    /// Registers the broker and starts its role. After an error or a cancellation, [`Self::end`] must follow.
+    /// Registers the broker and starts its role. If this fails or is cancelled, the caller must call [`Self::end`].
     pub async fn register(
         &mut self,
         node: &Arc<Node>,
@@ -92,7 +92,7 @@ pub(super) struct BrokerRole {
 }
 
 impl BrokerRole {
-    /// Starts the heartbeats, with which the controller unfences the broker, and the maintenance of the logs.
+    /// Starts log maintenance and the heartbeats that make the controller unfence the broker.
     fn start_serving(
         lifecycle: BrokerLifecycle,
         membership: Membership,
@@ -218,7 +218,7 @@ impl BrokerRole {
     }
 }
 
-/// The cleaner's settings can change at runtime, so the cleaner reads the effective ones each time.
+/// Starts the log cleaner. Its settings are dynamic, so it gets a function that returns their current values.
 fn start_cleaner(node: &Arc<Node>, log_dirs: &LogDirSet, clock: Arc<dyn Clock>) -> LogCleaner {
     let replicas = node.replicas.clone();
     let settings = Arc::new(move || CleanerSettings::of(replicas.config().as_ref()));

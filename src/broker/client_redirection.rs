@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 /// Time without Produce and Fetch requests after which all clients are assumed to use the new leaders. It exceeds the
 /// default `retry.backoff.ms`.
 const QUIET: Duration = Duration::from_millis(250);
-/// Maximum wait. Some clients never leave, for example those of a partition with a single replica.
+/// Maximum time to wait for clients to move. Some never do, for example the clients of a partition with a single replica.
 const REDIRECTION_MAX: Duration = Duration::from_secs(1);
 
 /// Returns whether the broker has served clients, and leads a partition that another broker can take over.
@@ -38,7 +38,7 @@ pub(super) async fn wait_until_quiet(requests: impl Fn() -> u64) {
             }
         }
     };
-    // The remaining clients reconnect to another broker.
+    // Ignore a timeout: the remaining clients reconnect to another broker when their connections close.
     let _ = timeout(REDIRECTION_MAX, quiet).await;
 }
 
@@ -79,7 +79,7 @@ mod tests {
         );
     }
 
-    /// Returns the duration of the wait if clients send a request every millisecond for the time `busy`.
+    /// Returns how long `wait_until_quiet` takes if clients send one request per millisecond until `busy` has elapsed.
     async fn waited(busy: Duration) -> Duration {
         let start = Instant::now();
         wait_until_quiet(|| u64::try_from(start.elapsed().min(busy).as_millis()).unwrap()).await;

@@ -1,4 +1,4 @@
-//! Data sources of the console.
+//! Connects the web console to the components of the node that supply its data.
 
 use ottla_config::ConsoleSettings;
 use ottla_console::{Cleaner, Console, Sources};

@@ -100,7 +100,7 @@ const SILENT: &[&str] = &[
     "DescribeDelegationToken",
 ];
 
-/// Finds handlers that do not check the permissions of the client.
+/// Detects handlers that omit authorization.
 #[test]
 fn without_acls_every_api_is_denied() {
     let folder = tempfile::tempdir().unwrap();

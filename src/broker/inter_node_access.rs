@@ -1,6 +1,6 @@
 //! Checks whether the nodes of a secured cluster accept each other: mechanism, password, certificate and permission.
 //!
-//! The files of the other nodes are not known, so the node is checked against its own listeners.
+//! The configuration files of the other nodes are not available, so the check assumes that their listeners match this node's.
 
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_config::{
@@ -91,7 +91,7 @@ impl Link<'_> {
         checks.into_iter().filter_map(Result::err).collect()
     }
 
-    /// Reports the checks of a broker that require the metadata of the cluster, if this node has none.
+    /// Reports the password and ACL checks that are skipped because this node has no cluster metadata yet.
     fn report_unverified(&self, preflight: &mut Preflight) {
         let listener = &self.link.listener;
         if self.stored.is_some() || listener.is_controller {
@@ -121,7 +121,8 @@ impl Link<'_> {
         }
     }
 
-    /// A broker has no controller listener, but its file may define the users of that listener as the controllers do.
+    /// Checks the PLAIN password for the controller listener. A broker does not open that listener, but its
+    /// configuration file may define the listener's users as the controllers' files do.
     fn check_controller_password(&self) -> Result<(), SettingError> {
         let Some(LoginSettings {
             mechanism: SaslMechanism::Plain,

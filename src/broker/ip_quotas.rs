@@ -43,7 +43,7 @@ impl Subscriber for IpQuotas {
     }
 }
 
-/// Returns the rates by IP address and by host name. Host names must be resolved first.
+/// Returns the connection rate quotas for IP addresses, and separately those for host names, which the caller must resolve.
 fn rates(quotas: &ClientQuotas) -> (IpRates, Vec<(String, f64)>) {
     let (mut rates, mut names) = (IpRates::default(), Vec::new());
     for (entity, values) in quotas.iter() {

@@ -113,7 +113,7 @@ pub struct Broker {
     joining: Option<Joining>,
     /// `None` on a controller-only node, and while the broker is joining.
     broker_role: Option<BrokerRole>,
-    /// Opened last, because nothing depends on it.
+    /// The web console. It starts last, because no other component depends on it.
     console: Option<Console>,
 }
 
@@ -127,7 +127,7 @@ pub fn threads() -> io::Result<tokio::runtime::Runtime> {
         .build()
 }
 
-/// The log directories of a node. The metadata log may have its own.
+/// The log directories of a node. `metadata` is set if `metadata.log.dir` is not one of `log.dirs`.
 struct LogDirSet {
     data: Arc<LogDirs>,
     metadata: Option<Arc<LogDirs>>,
@@ -152,8 +152,8 @@ impl Broker {
         }
     }
 
-    /// Starts a node on sockets that are already bound, up to the point where it has loaded its logs and follows the metadata log.
-    /// [`Self::serve_clients`] must follow.
+    /// Starts a node on sockets that are already bound. Returns when the node has loaded its logs and follows the
+    /// metadata log. The caller must then call [`Self::serve_clients`].
     pub async fn open_on(
         listening: Listening,
         config: Arc<BrokerConfig>,
@@ -319,7 +319,7 @@ impl LogDirSet {
         preflight::check_before_writing(config)?;
         let disk = |path: &PathBuf| environment.disk(path);
         let own_dir = &config.metadata_log_dir;
-        // The metadata log is in the first directory of its set.
+        // Sort the metadata log directory first, because the metadata log is opened in the first directory of a `LogDirs`.
         let (mut first, others): (Vec<PathBuf>, Vec<PathBuf>) =
             config.log_dirs.iter().cloned().partition(|dir| dir == own_dir);
         let has_own = first.is_empty();

@@ -1,4 +1,4 @@
-//! Memory and open files that this process may use, from which limits without a configured value are derived.
+//! Memory and open file limits of this process. The defaults of some broker limits are derived from them.
 
 use std::fs::read_to_string;
 use std::path::Path;
@@ -38,7 +38,7 @@ fn group_limit(root: &Path, line: &str) -> Option<usize> {
         _ => return None,
     };
     let groups = Path::new(path.trim_start_matches('/')).ancestors();
-    // "max" is no limit.
+    // The value "max" means unlimited. It does not parse as a number and yields `None`.
     let limit = |group: &Path| {
         let text = read_to_string(root.join(mount).join(group).join(file)).ok()?;
         text.trim().parse().ok()

@@ -85,8 +85,8 @@ impl Source {
 pub(super) struct Opened {
     pub source: Source,
     pub controller: ControllerLink,
-    /// Newest metadata that this node has, for its dynamic security settings. A controller needs them to reach the quorum,
-    /// before it knows which records are committed.
+    /// Newest metadata on this node, possibly uncommitted. It supplies the dynamic security settings, which a
+    /// controller needs to connect to the quorum before it knows which records are committed.
     pub newest: Arc<Image>,
     pub controller_tls: DynamicTls,
     pub broker_endpoints: Vec<Endpoint>,

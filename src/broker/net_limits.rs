@@ -27,7 +27,7 @@ pub(super) fn of(config: &Arc<BrokerConfig>) -> NetLimits {
     let memory_bytes = machine::memory_bytes();
     NetLimits {
         request_bytes_max: count(keys::SOCKET_REQUEST_MAX_BYTES),
-        // Zero and negative values mean the derived limit.
+        // Zero and negative values select the default, which is derived from the available memory.
         all_request_bytes_max: usize::try_from(config.get(keys::QUEUED_MAX_REQUEST_BYTES))
             .ok()
             .filter(|bytes| *bytes > 0)
@@ -49,7 +49,7 @@ pub(super) fn of(config: &Arc<BrokerConfig>) -> NetLimits {
     }
 }
 
-/// Reads the dynamic limits. Host names are resolved again only when they change, because that can take long.
+/// Reads the dynamic connection limits. Caches the per-host overrides, because resolving their host names can be slow.
 #[derive(Default)]
 pub(super) struct ConnectionLimits {
     overrides_text: String,
@@ -77,8 +77,7 @@ fn admission(config: &EffectiveConfig, connections_per_ip_overrides: HashMap<IpA
         );
         (listener.name.clone(), limits)
     };
-    // As in Kafka, the inter-broker listener is only protected from the connections of other listeners, so a single
-    // listener needs no protection.
+    // As in Kafka, the inter-broker listener is exempt from the broker-wide limits only if there are other broker listeners.
     let protects = listeners.broker().count() > 1;
     Admission {
         all: listener_admission(
@@ -105,15 +104,15 @@ fn listener_admission(connections_max: i32, new_a_second_max: i32) -> ListenerAd
     }
 }
 
-/// Kafka's default of 100 KiB disables the kernel's automatic buffer sizing, which performs better on every network. So
-/// only an explicitly configured size is applied.
+/// Returns a socket buffer size only if it is configured explicitly. Applying Kafka's default of 100 KiB would disable
+/// the kernel's automatic buffer sizing, which performs better on every network.
 fn buffer_bytes(config: &BrokerConfig, key: Key<i32>) -> Option<usize> {
     config.raw_value(key.name())?;
     usize::try_from(config.get(key)).ok()
 }
 
-/// Kafka's default of 50 drops connections when all clients of a broker reconnect at once; each of them then waits a
-/// second before it tries again. So only an explicitly configured number is applied.
+/// Returns the listen backlog only if it is configured explicitly. Kafka's default of 50 drops connections when all
+/// clients of a broker reconnect at once, and each of these clients then waits a second before it retries.
 fn listen_backlog(config: &BrokerConfig) -> Option<i32> {
     const KEY: Key<i32> = keys::SOCKET_LISTEN_BACKLOG_SIZE;
     config.raw_value(KEY.name()).map(|_| config.get(KEY))

@@ -10,7 +10,7 @@ use ottla_peers::{PeerSettings, Security};
 /// because the first batch is always returned whole, and each topic has its own `max.message.bytes`.
 const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// The error explains why other nodes cannot be reached.
+/// Settings for connections to other nodes, or the configuration error that prevents such connections.
 pub(super) type PeerSettingsResult = Result<PeerSettings, SettingError>;
 
 /// Returns the connection settings for controllers, or the reason why there are none. Without them, this node must be
@@ -32,8 +32,8 @@ pub(super) fn to_brokers(config: &Arc<BrokerConfig>) -> Result<PeerSettingsResul
     }
 }
 
-/// If the controller is on another node, the connection settings are required. A node with its own controller may be
-/// the only node, and then needs neither a trust store nor credentials.
+/// Turns unusable connection settings into a startup error, unless this node is a controller. A controller may be the
+/// only node, and then needs neither a trust store nor credentials.
 fn needed_by_others(
     config: &BrokerConfig,
     link: PeerSettingsResult,

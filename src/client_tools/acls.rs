@@ -193,7 +193,7 @@ fn lines(entries: impl IntoIterator<Item = impl Display>) -> String {
     )
 }
 
-/// Returns the entries that the options describe, by resource. Without principals, there are none.
+/// Returns the ACL entries that the options describe, by resource. The entries are empty if no principal is given.
 fn selection(options: &Options) -> Result<Selection, Stop> {
     let (producer, consumer) = (options.has("producer"), options.has("consumer"));
     let mut selection = Selection::new();
@@ -202,7 +202,7 @@ fn selection(options: &Options) -> Result<Selection, Stop> {
     } else {
         operations(options)?
     };
-    // Principals are checked before resources.
+    // Called only for validation, so that an invalid principal is reported before an invalid resource.
     entries(options, &operations)?;
     let resources = resources(options)?;
     if resources.is_empty() {
@@ -220,7 +220,7 @@ fn selection(options: &Options) -> Result<Selection, Stop> {
         if consumer {
             operations.extend_from_slice(resource_type.consumer_operations());
         }
-        // The roles apply to some resources only.
+        // `--producer` and `--consumer` imply no operations for some resource types. Skip those resources.
         if !operations.is_empty() {
             let entries = entries(options, &operations)?;
             check_operations(options, resource_type, &entries)?;

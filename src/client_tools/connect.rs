@@ -1,4 +1,4 @@
-//! Connection of a tool to the cluster, from its options, and the runtime of the tools.
+//! Connects a tool to the cluster that its options specify, and provides the Tokio runtime for the tools.
 
 use std::io::{Write as _, stderr};
 use std::path::Path;
@@ -72,7 +72,7 @@ pub fn load(
     defaults: &[(&str, &str)],
 ) -> Result<ClientConfig, Stop> {
     let environment = |name: &str| std::env::var(name).ok();
-    // The file can be a pipe, which can only be read once.
+    // Apply the defaults after loading instead of reading the file twice, because the file may be a pipe.
     let mut config = ClientConfig::load(file.map(Path::new), &overrides, &environment)?;
     for (key, value) in defaults {
         if config.get(key).is_none() {
@@ -113,7 +113,7 @@ pub async fn connect_with(options: &Options, config: &ClientConfig) -> Result<Ar
     Ok(Arc::new(connect_client(settings).await?))
 }
 
-/// The attempts take a minute, so the likely cause of a closed connection is printed at once.
+/// Connects to the cluster. Retries can take a minute, so the first closed connection prints a warning with its likely cause.
 async fn connect_client(settings: ClientSettings) -> Result<Client, Stop> {
     let (limit, mut has_warned) = (settings.api_timeout, false);
     let warn = |error: &ClientError| {

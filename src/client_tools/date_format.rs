@@ -8,7 +8,7 @@ pub fn format_date(pattern: &str, timestamp_ms: i64) -> String {
     format_in_zone(pattern, timestamp_ms, &TimeZone::system())
 }
 
-/// A timestamp outside the calendar remains a number.
+/// Formats a timestamp in `zone`. A timestamp outside the supported date range is printed as a number.
 fn format_in_zone(pattern: &str, timestamp_ms: i64, zone: &TimeZone) -> String {
     let Ok(timestamp) = Timestamp::from_millisecond(timestamp_ms) else {
         return timestamp_ms.to_string();

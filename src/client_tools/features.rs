@@ -232,7 +232,7 @@ fn parse_version(text: &str) -> Result<i16, Stop> {
     if text == unstable_name {
         return Ok(unstable_level);
     }
-    // A level alone is not a version here.
+    // Require a dot, so that a plain feature level such as `21` is rejected.
     let version = MetadataVersion::parse(text).filter(|_| text.contains('.'));
     version.map(|version| version.0).ok_or_else(|| {
         let first = MetadataVersion::MIN;

@@ -20,7 +20,7 @@ const OPTIONS: &str = "\
                                       (-4), latest-tiered (-5), earliest-pending-upload (-6).
 --exclude-internal-topics             Leave out internal topics.";
 
-/// Partitions of the topics that match.
+/// Selects partitions by topic pattern and partition number.
 struct Rule {
     topics: TopicFilter,
     partitions: Partitions,
@@ -28,7 +28,7 @@ struct Rule {
 
 enum Partitions {
     In(Range<i32>),
-    /// Empty for all.
+    /// Partition numbers. An empty list selects all partitions.
     OneOf(Vec<i32>),
 }
 
@@ -60,7 +60,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
                     let offset = found
                         .offset
                         .map(|offset| format!("{}:{}:{offset}", partition.topic, partition.partition));
-                    // Kafka sorts partitions by their text, so that orders-10 comes before orders-2.
+                    // Kafka's tool sorts partitions as strings, so orders-10 comes before orders-2.
                     lines.extend(offset.map(|line| (partition.to_string(), line)));
                 }
                 Err(error) => eprintln!("No offset of {partition}: {error}"),

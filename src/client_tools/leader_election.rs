@@ -105,7 +105,7 @@ fn print(election: Election, results: &PartitionResults<()>) -> Result<(), Stop>
     )))
 }
 
-/// Prints the reason why there was no election at all, as Kafka's tool does, to standard output.
+/// Handles an error of the whole ElectLeaders request. Like Kafka's tool, it prints the reason to standard output.
 fn refused(error: ClientError) -> Stop {
     if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) {
         println!("Not authorized to perform leader election");

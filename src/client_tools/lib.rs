@@ -3,10 +3,9 @@
 //!
 //! Each tool has its own file with a table of its options and a `run` function. `options` parses the command line,
 //! `connect` opens the connection to the cluster, [`ottla_client`] sends the requests, and `table` formats the
-//! result. `groups` and `records` have the tools for these subjects.
+//! result. `groups` contains the group tools, and `records` the tools that produce and consume.
 //!
-//! The texts that scripts may read are Kafka's: everything on standard output, and the exit code. Help and errors use
-//! our own words.
+//! Standard output and exit codes match Kafka's, because scripts may depend on them. Help texts and error messages differ.
 
 // The print macros of the client escape control characters, and replace those of the standard library.
 #[macro_use]
@@ -45,7 +44,7 @@ use stop::{Stop, bail};
 
 type Run = fn(&[String]) -> Result<(), Stop>;
 
-/// Names without `.sh`, and entry points.
+/// Name (without `.sh`) and entry point of each tool.
 const TOOLS: &[(&str, Run)] = &[
     ("kafka-acls", acls::run),
     ("kafka-broker-api-versions", broker_api_versions::run),

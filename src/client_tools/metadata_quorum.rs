@@ -158,7 +158,7 @@ async fn add(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-/// A controller as its configuration file and its metadata log directory describe it.
+/// Identity and endpoints of a controller, read from its configuration file and its metadata log directory.
 struct Controller {
     id: i32,
     directory: Uuid,
@@ -221,7 +221,7 @@ impl Controller {
     }
 }
 
-/// Parses an entry of `listeners`. Other nodes reach a listener without a host at localhost, as with Kafka's tool.
+/// Parses an entry of `listeners`. As in Kafka's tool, an empty host defaults to localhost.
 fn endpoint(entry: &str) -> Option<Endpoint> {
     let (name, address) = entry.trim().split_once("://")?;
     let (host, port) = address.rsplit_once(':')?;

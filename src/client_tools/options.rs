@@ -11,8 +11,8 @@
 //! --subject <TOPIC>   Deprecated name of --topic.
 //! ```
 //!
-//! The value of a deprecated option is that of the option which replaces it. [`Options::deprecated`] returns both
-//! names, so that the tool can print a warning.
+//! A deprecated option is stored under the name of its replacement. [`Options::deprecated`] returns both names, so that
+//! the tool can print a warning.
 
 use std::fmt::Write as _;
 
@@ -23,7 +23,7 @@ use super::Stop;
 const HELP: &str = "--help  Print usage information.";
 const VERSION: &str = "--version  Print the version of Apache Kafka that this tool corresponds to.";
 
-/// A line of a table: an option, or a command of a tool that has several.
+/// One line of an option table. It defines an option or a subcommand.
 #[derive(Clone, Debug)]
 struct Entry {
     /// The first column, such as `--topic <TOPIC>`.
@@ -97,7 +97,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Parses the arguments. Without any arguments, and with `--help` or `--version`, the tool stops.
+    /// Parses the arguments. Returns a [`Stop`] if there are no arguments, or if `--help` or `--version` is given.
     pub fn parse(description: &str, tables: &[&'static str], arguments: &[String]) -> Result<Self, Stop> {
         let tables = tables.iter().chain(&[HELP, VERSION]);
         let mut options = Self::new(
@@ -117,7 +117,7 @@ impl Options {
         Ok(options)
     }
 
-    /// Like [`Self::parse`], for tools that succeed without arguments and with `--help`.
+    /// Like [`Self::parse`], for tools that exit with code 0 after printing the usage for `--help` or an empty command line.
     pub fn parse_or_help(
         description: &str,
         tables: &[&'static str],
@@ -132,9 +132,9 @@ impl Options {
         }
     }
 
-    /// Parses the arguments of a tool with commands, and returns the command. In the table of `commands`, the options
-    /// of a command follow it. `shared` has the options of all commands. These tools print the usage to standard output
-    /// if `--help` is given.
+    /// Parses the arguments of a tool with subcommands, and returns the subcommand and its options. In the `commands`
+    /// table, each subcommand is followed by its options. `shared` contains the options common to all subcommands.
+    /// These tools print the usage to standard output if `--help` is given.
     pub fn parse_command(
         description: &str,
         commands: &'static str,
@@ -236,7 +236,7 @@ impl Options {
         used.filter_map(|option| Some((option.name, option.replacement?)))
     }
 
-    /// Prints a warning for each deprecated option, with the words of most tools.
+    /// Prints a warning for each deprecated option, in the wording that most of Kafka's tools use.
     pub fn warn_deprecated(&self) {
         for (old, new) in self.deprecated() {
             println!(
@@ -254,7 +254,7 @@ impl Options {
         self.given.iter().any(|(given, _)| *given == name)
     }
 
-    /// Returns the value of an option. If it is repeated, the first value.
+    /// Returns the value of an option, or its first value if the option is repeated.
     pub fn value(&self, name: &str) -> Option<&str> {
         self.values(name).next()
     }
@@ -306,7 +306,7 @@ impl Options {
         }
     }
 
-    /// Ends the tool with a message about its arguments, followed by the usage text.
+    /// Returns a usage error, which prints `message` followed by the usage text.
     pub fn usage(&self, message: impl Into<String>) -> Stop {
         Stop::Usage {
             message: message.into(),

@@ -99,7 +99,8 @@ async fn compare(
             eprintln!("Broker {broker}: {error}");
         }
         let fetched = fetched.unwrap_or_default();
-        // A broker does not wait for new records if a partition has an error, for example because it was deleted.
+        // Back off to avoid a busy loop: a broker responds immediately if a partition has an error, for example after
+        // its deletion.
         if fetched.len() < offsets.len() && fetched.values().all(|records| records.batches.is_empty()) {
             sleep(PAUSE).await;
         }
@@ -116,7 +117,7 @@ async fn compare(
         let replicas = fetched.remove(&partition).unwrap_or_default();
         let high_watermark = replicas.values().map(|records| records.high_watermark).max();
         let offset = offsets.entry(partition.clone()).or_default();
-        // The records of a missing replica are compared once it is back.
+        // Skip the partition until all of its replicas respond again.
         if replicas.len() == described.replicas.len() {
             *offset = compare_replicas(&partition, replicas, *offset)?;
         }
@@ -183,7 +184,7 @@ fn next_batch(records: &mut ReplicaRecords) -> Option<Batch> {
     let bytes = records.batches.split_to(header.size_bytes());
     let checksum = match &header {
         AnyBatch::Current(header) => header.crc,
-        // Old formats have the checksum after the offset and the size.
+        // Message formats v0 and v1 store the CRC directly after the offset and the size.
         _ => u32::from_be_bytes(*bytes.get(12..)?.first_chunk()?),
     };
     Some(Batch {

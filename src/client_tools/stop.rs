@@ -1,4 +1,4 @@
-//! How a tool ends if it does not succeed.
+//! Reasons for a tool to exit early, with their output and exit codes.
 
 use std::process::ExitCode;
 
@@ -22,11 +22,11 @@ pub enum Stop {
     Usage { message: String, usage: String },
     /// The usage is printed to standard output, and the tool succeeds.
     Help(String),
-    /// `--version`
+    /// `--version` was given: the version is printed.
     Version,
     /// The message is printed to standard error.
     Failed(String),
-    /// The tool has already printed the reason.
+    /// Exit with this code. The tool has already printed the reason.
     Code(u8),
 }
 

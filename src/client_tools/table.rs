@@ -29,7 +29,7 @@ impl<'a, T> Table<'a, T> {
         self.add(&cells, longest.unwrap_or(0).max(width_min));
     }
 
-    /// Adds a column with a fixed width. Longer cells are not cut, and a width of 0 stands for no padding.
+    /// Adds a column with a fixed width. Longer cells are not truncated. A width of 0 disables padding.
     pub fn fixed<C: ToString>(&mut self, name: &str, width: usize, cell: impl Fn(&'a T) -> C) {
         let cells = self.cells(name, cell);
         self.add(&cells, width);
@@ -56,7 +56,8 @@ impl<'a, T> Table<'a, T> {
         for (line, cell) in self.lines.iter_mut().zip(cells) {
             *line += self.separator;
             *line += cell;
-            // `format!` panics if the width exceeds 65535, which the assignment of a group member can.
+            // Pad manually: `format!` panics for widths above 65535, and the assignment of a group member can be longer
+            // than that.
             line.extend(repeat_n(' ', width.saturating_sub(cell.chars().count())));
         }
         self.separator = " ";

@@ -15,7 +15,7 @@ pub fn invalid_regex(pattern: &str, error: &PatternError) -> Stop {
 impl TopicFilter {
     pub fn new(pattern: &str) -> Result<Self, Stop> {
         let pattern = pattern.trim().replace(',', "|").replace(' ', "");
-        // Quotes can remain from properties files.
+        // Strip surrounding quotes, which a pattern from a properties file may still have.
         let pattern = pattern.trim_matches(['"', '\'']);
         JavaPattern::whole(pattern, Limits::NAMES)
             .map(Self)

@@ -55,7 +55,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 
 async fn list(options: &Options) -> Result<(), Stop> {
     let filter = TransactionFilter {
-        // All negative values select all transactions.
+        // A negative duration disables the filter.
         min_duration_ms: options
             .number("duration-filter")?
             .filter(|duration| *duration >= 0),
@@ -208,7 +208,7 @@ fn partition(options: &Options) -> Result<TopicPartition, Stop> {
     Ok(TopicPartition::new(topic, options.required_number("partition")?))
 }
 
-/// Adds what failed to an error.
+/// Returns a function that prefixes an error with `what`, the description of the failed operation.
 fn failed(what: impl Into<String>) -> impl FnOnce(ClientError) -> Stop {
     let what = what.into();
     move |error| Stop::failed(format!("{what}: {error}"))

@@ -48,8 +48,8 @@ impl ActiveController {
         }
     }
 
-    /// Sets the time after which a request without a response is repeated on a new connection. By default, one attempt may
-    /// take the whole time of the call.
+    /// Sets the time after which a request without a response is retried on a new connection. By default, a single
+    /// attempt may use the whole time limit of the call.
     pub fn with_request_timeout(self, request_timeout: Duration) -> Self {
         Self {
             request_timeout,

@@ -28,8 +28,8 @@ impl BrokerPeers {
         self.registered(broker_id, -1, address)
     }
 
-    /// Returns the client for one registration of a broker. The connection to its previous process is not used again: if that
-    /// machine is gone, a request on it would time out.
+    /// Returns the client for a broker with this broker epoch. A new epoch gets a new connection, because the machine
+    /// of the previous broker process may be gone, and requests on the old connection would then time out.
     pub fn registered(&self, broker_id: i32, broker_epoch: i64, address: Address) -> Arc<Peer> {
         let mut peers = self.peers.lock();
         if let Some((epoch, peer)) = peers.get(&broker_id)

@@ -30,8 +30,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 pub(super) type Stream = Box<dyn Duplex>;
 
-/// Opens a stream. `previous` is the IP address of the last connection to `address`, and is updated. `fallback` replaces the
-/// current TLS configuration.
+/// Opens a stream. `previous` is the IP address of the last connection to `address`, and is updated. If `fallback` is
+/// set, it is used instead of the current TLS configuration.
 pub(super) async fn dial(
     address: &Address,
     previous: &mut Option<SocketAddr>,
@@ -94,7 +94,8 @@ async fn first_connected<T, F: Future<Output = io::Result<T>>>(
         tokio::select! {
             attempt = attempts.next() => match attempt {
                 Some(Ok(stream)) => return Ok(stream),
-                // A refusal is more informative than the error for an address family that this machine lacks.
+                // Keep a "connection refused" error: it is more informative than a later error about an unsupported
+                // address family.
                 Some(Err(_)) if failure.kind() == ErrorKind::ConnectionRefused => {}
                 Some(Err(error)) => failure = error,
                 None => return Err(failure),

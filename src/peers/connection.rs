@@ -90,7 +90,7 @@ impl Connection {
                     let _ = why.set(error);
                 }
             };
-            // When reading or writing ends, the other one is cancelled and the stream is closed.
+            // When either the reader or the writer ends, the other is cancelled and the stream is closed.
             tokio::select! {
                 _ = write(to, requests, waiting) => {}
                 () = reading => {}
@@ -103,7 +103,7 @@ impl Connection {
         }
     }
 
-    /// Returns the error with which reading has ended.
+    /// Returns the read error that closed the connection, if any.
     pub fn close_error(&self) -> Option<&io::Error> {
         self.close_error.get()
     }

@@ -51,7 +51,7 @@ pub struct Client {
     pub principal: Arc<str>,
     /// Address from which the client has connected.
     pub address: IpAddr,
-    /// Its `client.id`.
+    /// The `client.id` of the client.
     pub id: Option<StrBytes>,
 }
 
@@ -72,9 +72,8 @@ impl ActiveController {
         Ok(response.broker_epoch)
     }
 
-    /// `limit` only applies to the response, not to the connection. It is short, so that an unresponsive controller is
-    /// detected quickly. A login over a slow network takes longer, and with this limit it would be aborted and
-    /// restarted every time.
+    /// Sends a BrokerHeartbeat request. `limit` is short, so that an unresponsive controller is detected quickly. It
+    /// does not cover connecting, because a login over a slow network would exceed it on every attempt.
     pub async fn heartbeat(&self, beat: &Heartbeat, limit: Duration) -> Result<HeartbeatResponse, Problem> {
         self.connect(CONNECTION_WAIT_MAX).await;
         let request = heartbeat(beat);

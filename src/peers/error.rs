@@ -63,8 +63,8 @@ impl PeerError {
         matches!(self, Self::Disconnected { .. }) || self.is_connection_refused()
     }
 
-    /// Returns whether one side rejected the TLS handshake, or the login was rejected. An immediate retry is not useful
-    /// then. A connection that ends or times out during either step is not a refusal.
+    /// Returns whether the TLS handshake or the login was rejected, in which case an immediate retry would fail too.
+    /// Returns false if the connection ended or timed out during either step.
     pub fn is_refusal(&self) -> bool {
         match self {
             // rustls reports alerts and certificate errors as invalid data.
@@ -114,7 +114,7 @@ pub enum LoginError {
     NoToken { url: Uri, source: HttpError },
     #[error(transparent)]
     File(#[from] FileError),
-    /// An error of this node, or a timeout.
+    /// A local I/O error, or a timeout.
     #[error(transparent)]
     Io(#[from] io::Error),
 }

@@ -14,7 +14,7 @@ use tracing::{debug, warn};
 #[derive(Default)]
 pub struct FailureLog {
     causes: Mutex<HashMap<String, String>>,
-    /// Limits the warnings if causes alternate.
+    /// Rate limit for the warnings, in case the cause keeps changing.
     limit: LogLimit,
 }
 
@@ -33,7 +33,7 @@ impl FailureLog {
         self.causes.lock().clear();
     }
 
-    /// Returns whether a warning is due.
+    /// Returns whether to log this failure as a warning, and if so remembers its cause.
     fn record(&self, address: String, cause: String) -> bool {
         let mut causes = self.causes.lock();
         let is_due = causes.get(&address) != Some(&cause) && self.limit.admit(Instant::now()).is_some();

@@ -106,7 +106,7 @@ impl Fetched {
     }
 }
 
-/// `partitions` are the partitions that the request contains. In a fetch session, these are not all of them.
+/// Builds a Fetch request for `partitions`. In an incremental fetch, these are only the partitions that have changed.
 pub(super) fn request(fetch: &Fetch, partitions: &[From]) -> FetchRequest {
     let replica_id = BrokerId(fetch.replica_id);
     let request = FetchRequest::default()

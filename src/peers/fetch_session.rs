@@ -39,7 +39,7 @@ impl FollowedPeer {
     /// Adds or updates the partitions of `fetch`, removes those in `removed`, and fetches all partitions of the session. The
     /// response contains the partitions with changes, and the last known offsets of those in `fetch`.
     ///
-    /// The session is empty after an error, also one in [`Fetched::error`], and if the future is dropped.
+    /// The session is cleared if the request fails, if [`Fetched::error`] is set, or if the future is dropped.
     pub async fn fetch(
         &self,
         fetch: &Fetch,
@@ -85,7 +85,7 @@ fn is_session_error(error: ErrorCode) -> bool {
     )
 }
 
-/// State of the session at the leader, provided that it has received all requests.
+/// The follower's copy of the leader's session state. It is accurate if the leader has received all requests.
 #[derive(Default)]
 struct Session {
     id: i32,

@@ -87,7 +87,7 @@ impl HttpClient {
         self.send(Request::get(self.path()), Bytes::new()).await
     }
 
-    /// Sends a GET request for a path below that of the URL.
+    /// Sends a GET request for `path`, relative to the configured URL.
     pub async fn get_below(&self, path: &str, authorization: Option<&str>) -> Result<Bytes, HttpError> {
         let base = self.url.path().trim_end_matches('/');
         let mut request = Request::get(format!("{base}/{path}"));

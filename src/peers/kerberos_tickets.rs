@@ -37,7 +37,7 @@ pub(super) struct KerberosTickets {
 }
 
 impl KerberosTickets {
-    /// Blocks.
+    /// Validates the keytab and the principal. Blocks on file I/O.
     pub fn open(settings: KerberosClientSettings) -> Result<Self, SettingError> {
         let fail = |why: &dyn Display| SettingError::new("sasl.jaas.config", why);
         parse_keytab(&settings, std::fs::read(&settings.keytab)).map_err(|error| fail(&error))?;
@@ -67,7 +67,7 @@ impl KerberosTickets {
     }
 
     async fn request_ticket(&self, host: &str) -> Result<ClientTicket, LoginError> {
-        // The file is read for each ticket request, which is rare.
+        // Read the keytab again for each ticket request. Such requests are rare, so it is not cached.
         let keytab = parse_keytab(&self.settings, tokio::fs::read(&self.settings.keytab).await)?;
         let service = Principal {
             parts: vec![self.settings.service.clone(), host.to_lowercase()],

@@ -12,7 +12,7 @@ use ottla_base::{ErrorCode, TopicPartition};
 use super::fetch::error;
 use super::{Peer, PeerError};
 
-/// Replica id of consumers. With it, the leader returns the high watermark as the latest offset.
+/// Replica id that identifies a consumer. For consumers, the leader returns the high watermark as the latest offset.
 const CONSUMER: BrokerId = BrokerId(-1);
 
 /// The offset to look up.

@@ -29,7 +29,7 @@ use super::{LoginError, PeerError};
 
 /// Timeout for a complete login. Servers delay the response to a failed login.
 const LOGIN_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Version of SaslHandshake. After version 0, the SASL messages would be sent without a Kafka header.
+/// Version of SaslHandshake. With version 0, the SASL messages that follow would be sent without a Kafka header.
 const HANDSHAKE_VERSION: i16 = 1;
 
 /// Credentials of this node.
@@ -41,7 +41,7 @@ pub(super) struct PeerCredentials {
 enum PeerSecret {
     Plain(User),
     Scram(Mechanism, User),
-    /// The user is the id of a delegation token.
+    /// SCRAM login with a delegation token. The user name is the token id.
     DelegationToken(Mechanism, User),
     Token(OauthToken),
     Ticket(KerberosTickets),
@@ -111,7 +111,7 @@ pub(super) async fn log_in(
     };
     let mechanism = own.mechanism.name();
     login.run().await.map_err(|error| match error {
-        // The node has not rejected the credentials.
+        // Report a network failure as such and not as a login error, because the node has not rejected the credentials.
         LoginError::Request(error) if error.is_unreachable() => match *error {
             PeerError::Disconnected { address, why } => PeerError::Disconnected {
                 address,

@@ -50,7 +50,7 @@ struct Given {
 struct TokenResponse {
     access_token: Option<String>,
     id_token: Option<String>,
-    /// In seconds. Some providers send it as a string.
+    /// Lifetime of the token in seconds. Some providers send it as a string.
     #[serde(default)]
     expires_in: serde_json::Value,
 }
@@ -64,7 +64,7 @@ impl TokenResponse {
 }
 
 impl OauthToken {
-    /// Blocks.
+    /// Sets up the token source. Blocks on file I/O.
     pub fn open(tokens: OauthClientSettings) -> Result<Self, SettingError> {
         let source = match tokens.source {
             TokenSource::Unsigned { claims, lifetime_s } => Source::Unsigned { claims, lifetime_s },
@@ -154,7 +154,7 @@ mod tests {
     fn the_lifetime_is_a_number_or_a_string() {
         for (json, lifetime_s) in [
             (r#"{"access_token": "t", "expires_in": 3599}"#, 3599),
-            // Azure AD v1.
+            // Azure AD v1 sends the lifetime as a string.
             (r#"{"access_token": "t", "expires_in": "3599"}"#, 3599),
             (r#"{"access_token": "t", "expires_in": "soon"}"#, 0),
             (r#"{"access_token": "t"}"#, 0),

@@ -36,8 +36,8 @@ const VERSIONS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Version of ApiVersions. All KRaft nodes support it, and later versions only add information about features.
 const VERSIONS_VERSION: i16 = 3;
 const SIZE_BYTES: usize = 4;
-/// How long a connection may return only [`MISROUTED`] errors before it is replaced. The right node also returns them until
-/// it has applied a leader change.
+/// How long a connection may return only [`MISROUTED`] errors before it is replaced. The delay is needed because the
+/// intended node also returns these errors until it has applied a leader change.
 pub(super) const MISROUTED_MAX: Duration = Duration::from_secs(1);
 /// Errors that a node returns for requests that are meant for another node or another cluster.
 const MISROUTED: [ErrorCode; 13] = [
@@ -101,7 +101,7 @@ impl Connected {
     }
 }
 
-/// A request of any type. Most of the path of a request is compiled once, and not for each type.
+/// A type-erased request, so that most of the code that sends requests is compiled once and not for each request type.
 #[derive(Clone, Copy)]
 struct UntypedRequest<'a> {
     key: i16,
@@ -164,7 +164,7 @@ impl Peer {
         self.call_up_to(C::VERSION_MAX, request, limit).await
     }
 
-    /// Like [`Self::call`], with a maximum version. Between brokers, it depends on `metadata.version`.
+    /// Like [`Self::call`], but uses at most `version_max`. Between brokers, that limit depends on `metadata.version`.
     pub async fn call_up_to<C: PeerRequest>(
         &self,
         version_max: i16,
@@ -232,8 +232,7 @@ impl Peer {
         }
     }
 
-    /// Like [`Self::reconnect_if_misrouted`], for the requests of a node. Also logs errors that require a change of the
-    /// configuration.
+    /// Calls [`Self::reconnect_if_misrouted`], and logs errors that indicate a misconfigured node, such as failed authorization.
     pub(super) fn check_errors(&self, errors: impl IntoIterator<Item = ErrorCode> + Clone) {
         let rejection = errors.clone().into_iter().find(|error| {
             matches!(
@@ -427,8 +426,8 @@ impl Peer {
         }
     }
 
-    /// Opens a connection and requests the API versions. With TLS 1.3, only their response shows that the node has accepted the
-    /// client certificate.
+    /// Opens a connection and sends ApiVersions. With TLS 1.3, only the response to that request shows that the node
+    /// has accepted the client certificate.
     async fn open(
         &self,
         previous: &mut Option<SocketAddr>,

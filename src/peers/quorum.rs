@@ -242,7 +242,8 @@ fn update_request(me: &Caller, epoch: i32, voter: &Voter) -> UpdateRaftVoterRequ
         .with_k_raft_version_feature(levels)
 }
 
-/// Builds a request that does not wait for the commit. The metadata log shows whether this node has become a voter.
+/// Builds an AddRaftVoter request that the leader answers before the change is committed. This node learns from the
+/// metadata log whether it has become a voter.
 fn add_request(me: &Caller, voter: &Voter, limit: Duration) -> AddRaftVoterRequest {
     let listeners = voter
         .endpoints

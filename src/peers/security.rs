@@ -19,7 +19,7 @@ use rustls::ClientConfig;
 use super::login::PeerCredentials;
 
 pub struct Security {
-    /// Listener of the other nodes, for error messages.
+    /// Name of the listener on the other nodes, for error messages.
     pub listener: String,
     pub(super) tls: Option<Arc<Stores>>,
     pub(super) login: Option<PeerCredentials>,
@@ -124,7 +124,8 @@ impl Stores {
                         config,
                     };
                 }
-                // The next connection tries again, because the cause may be a lack of file descriptors.
+                // The next connection retries the reload, because the failure may be temporary, such as a lack of file
+                // descriptors.
                 Err(error) => {
                     tracing::error!(
                         key = error.key,

@@ -1,4 +1,4 @@
-//! The text on standard output when a node is ready: addresses, data directories, first commands.
+//! The banner that a node prints to standard output when it is ready: addresses, data directories and example commands.
 
 use std::net::SocketAddr;
 use std::path::Path;

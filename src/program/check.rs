@@ -82,7 +82,7 @@ impl Findings {
     }
 
     fn problem(&mut self, text: impl AsRef<str>) {
-        // Several startup checks can fail because of the same setting.
+        // Skip duplicates, because several startup checks can fail for the same setting.
         let line = format!("problem  {}", text.as_ref());
         if !self.lines.contains(&line) {
             self.problems += 1;
@@ -188,7 +188,7 @@ impl Findings {
         ));
     }
 
-    /// A running node must be reachable through the address that clients receive.
+    /// Checks that a listener of a running node is reachable at its advertised address.
     fn add_listener(&mut self, listener: &Listener) {
         let own = Address {
             host: config::local_host(&listener.host).to_owned(),
@@ -214,7 +214,7 @@ impl Findings {
     }
 }
 
-/// Returns whether no partition in the directory has a segment. Formatting writes at most a snapshot.
+/// Returns whether no partition in the directory has a log segment, as is the case directly after formatting.
 fn has_no_segments(directory: &Path) -> bool {
     let entries = |directory: &Path| {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();

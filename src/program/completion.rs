@@ -140,9 +140,9 @@ fn join_words(split: Vec<OsString>) -> (Vec<OsString>, usize) {
     (words, replaced_from)
 }
 
-/// Adds the names of topics, groups and profiles to the arguments for them.
+/// Attaches completers to the arguments that take the name of a topic, group or profile.
 fn with_names(command: clap::Command, words: &[OsString]) -> clap::Command {
-    // The names of new topics are not in the cluster.
+    // `create` takes a new name, so existing names are not useful candidates.
     if command.get_name() == "create" {
         return command;
     }
@@ -167,7 +167,7 @@ fn name_kind(argument: &Arg) -> Option<NameKind> {
     }
 }
 
-/// Returns the names in the cluster that the options on the command line select.
+/// Returns the existing names of this kind, from the cluster that the options in `words` select.
 fn name_candidates(kind: NameKind, words: &[OsString]) -> Vec<CompletionCandidate> {
     let matches = Cli::command().ignore_errors(true).try_get_matches_from(words);
     let matches = matches.ok();
@@ -175,7 +175,7 @@ fn name_candidates(kind: NameKind, words: &[OsString]) -> Vec<CompletionCandidat
         return Vec::new();
     };
     let candidate = |name: String| {
-        // Internal topics are only completed after their first letters.
+        // Hide internal topics until the user has typed the start of their name.
         let is_internal = name.starts_with("__");
         CompletionCandidate::new(name).hide(is_internal)
     };

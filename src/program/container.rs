@@ -1,10 +1,10 @@
 //! `--container`: configuration from the same variables and paths as Apache Kafka's images, so that Ottla's image can
 //! replace them.
 //!
-//! Settings come from environment variables: `KAFKA_LOG_RETENTION_HOURS` is `log.retention.hours`, two underscores
-//! mean one, and three a dash. They override a `server.properties` that is mounted at the path of those
-//! images. Unless they define the role, id or quorum of the node, they change single settings of a default node, which
-//! serves clients on the machine that publishes the port.
+//! Settings come from environment variables: `KAFKA_LOG_RETENTION_HOURS` is `log.retention.hours`. Two underscores
+//! stand for an underscore, and three for a dash. The variables override a `server.properties` that is mounted at the
+//! path that those images use. Unless the settings define the role, id or quorum of the node, they are applied on top
+//! of a single-node default configuration, which serves clients on the host that publishes the container's port.
 
 use std::path::{Path, PathBuf};
 

@@ -23,10 +23,10 @@ pub(super) enum ConfigSource<'a> {
     Variables(Option<&'a str>),
 }
 
-/// Returns the cluster id with which a start formats the log directories; `None` if they are formatted. Writes nothing.
+/// Returns the cluster id with which startup formats the log directories; `None` if they are already formatted. Writes nothing.
 ///
-/// All of them must be empty, and [`cluster_of`] must allow it (decision 1). Without any configuration, they may contain
-/// other files, but no logs.
+/// Formatting requires that all directories are empty and that [`cluster_of`] succeeds (decision 1). If the node has no
+/// configuration, the directories may contain other files, but no logs.
 pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<Option<String>> {
     let directories = config::directories(config);
     let is_formatted = |dir: &&PathBuf| dir.join("meta.properties").exists();
@@ -98,7 +98,7 @@ fn not_a_directory(config: &BrokerConfig, path: &Path) -> SettingError {
     config.locate(SettingError::new(key, why))
 }
 
-/// Rejects a volume of another cluster, which would be served under the wrong cluster id.
+/// Fails if a formatted directory has a different cluster id than the one that the container's environment specifies.
 fn check_cluster_id(formatted: &Path, source: ConfigSource<'_>) -> Result<()> {
     let (Some(expected), Ok(Some(meta))) = (cluster_id(source), MetaProperties::read(formatted)) else {
         return Ok(());
@@ -116,8 +116,8 @@ fn check_cluster_id(formatted: &Path, source: ConfigSource<'_>) -> Result<()> {
 /// Returns the cluster id for a new node; `None` if it starts a new cluster. Fails if the node may belong to an existing
 /// cluster.
 ///
-/// Quorum settings do not show that a node is alone, even if they only name the node itself: brokers and controllers may
-/// have joined it later.
+/// Quorum settings that list only this node do not prove that it is the only node: other brokers and controllers may
+/// have joined later.
 fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Option<&'a str>> {
     let has_quorum_settings =
         !config.voters.is_empty() || config.is_set("controller.quorum.bootstrap.servers");
@@ -129,7 +129,7 @@ fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Opt
         return Ok(cluster_id(source));
     }
     let what_to_do = match source {
-        // The images of Apache Kafka, Confluent and Bitnami format these nodes, and compose files rely on it.
+        // The images of Apache Kafka, Confluent and Bitnami format such a node automatically, and Compose files rely on that.
         ConfigSource::Variables(Some(id)) if !config.is_controller || !config.voters.is_empty() => {
             return Ok(Some(id));
         }
@@ -172,7 +172,8 @@ fn cluster_id(source: ConfigSource<'_>) -> Option<&str> {
 
 /// Returns whether the directories, none of which is known to be formatted, have never been used by a node.
 fn are_new(directories: &[PathBuf], must_be_empty: bool) -> bool {
-    // One of several directories that cannot be read may be a failed disk. For a single one, formatting reports the reason.
+    // With several directories, an unreadable one may be a failed disk that holds data. With a single one, formatting
+    // reports the error.
     let are_readable = directories.len() == 1 || directories.iter().all(|dir| can_be_used(dir));
     let is_new = |dir: &PathBuf| {
         if must_be_empty {
@@ -209,8 +210,8 @@ fn is_empty(dir: &Path) -> bool {
     }
 }
 
-/// Returns whether the directory is readable. A failed disk does not prevent the start, because the other directories
-/// are still served.
+/// Returns whether the directory is readable or does not exist yet. An unreadable directory is a failed disk, which
+/// does not prevent startup, because the other directories are still served.
 fn can_be_used(dir: &Path) -> bool {
     match std::fs::read_dir(dir) {
         Ok(_) => true,
@@ -254,7 +255,8 @@ fn half_formatted(
     )
 }
 
-/// The command that formats this node. It reads the settings from a file, which a container configured by variables lacks.
+/// Returns the `ottla format` command line for this node. The command needs a configuration file, so a placeholder name
+/// is used if the node has none.
 fn format_command(source: ConfigSource<'_>, arguments: &str) -> String {
     let file = match source {
         ConfigSource::File(file) => file,

@@ -86,8 +86,8 @@ fn options(config: &BrokerConfig, cluster_id: String) -> FormatOptions {
 }
 
 fn try_run(arguments: &Format) -> Result<Vec<String>> {
-    // Logins and key stores are checked when the node starts, because their passwords may only be available to its
-    // service.
+    // Do not validate credentials and key stores here: their passwords may be available only to the service that runs
+    // the node. Startup validates them.
     let (config, _) = config::load_for_tool(arguments.config.as_deref())?;
     let features = arguments.feature.iter().map(|text| parse_feature(text));
     let options = FormatOptions {

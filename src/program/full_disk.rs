@@ -21,7 +21,7 @@ pub(super) fn report(log_dirs: &[PathBuf]) -> String {
     for dir in log_dirs {
         let Ok(volume) = statvfs(dir) else { continue };
         let free_bytes = volume.blocks_available().saturating_mul(volume.fragment_size());
-        // File systems without a fixed number of inodes report 0 of 0.
+        // File systems without a fixed number of inodes report a total of 0.
         let has_inodes = volume.files() == 0 || volume.files_available() > 0;
         if free_bytes < FULL_BELOW_BYTES || !has_inodes {
             let free = if has_inodes {

@@ -1,4 +1,5 @@
-//! Commands and options that users of other Kafka tools try: hidden aliases, and hints where the meaning would differ.
+//! Handles commands and options that users know from other Kafka tools: as hidden aliases, or with a hint if Ottla's
+//! command behaves differently.
 
 /// Aliases and the Ottla commands that they expand to. The first match applies.
 const ALIASES: &[(&str, &str)] = &[
@@ -32,7 +33,8 @@ const HINTS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Replaces an alias in the arguments, which begin with the name of the program. The error is a hint.
+/// Expands an alias in `arguments`, whose first element is the program name. Returns a hint as the error if the command
+/// is in `HINTS`.
 pub(super) fn resolve(arguments: &mut Vec<String>) -> Result<(), String> {
     if let Some((guess, purpose, command)) = HINTS.iter().find(|(guess, ..)| has_command(arguments, guess)) {
         return Err(format!(

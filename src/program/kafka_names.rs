@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use super::{server_stop, write_errors};
 
-/// Tools that are another name for a command of Ottla.
+/// Kafka tools that are aliases of Ottla commands.
 const COMMANDS: &[(&str, &[&str])] = &[
     ("kafka-dump-log", &["dump-log"]),
     ("kafka-server-start", &["serve"]),
@@ -30,9 +30,9 @@ const CONSUMERS: &[&str] = &[
 
 /// How the program was called.
 pub(super) enum Called {
-    /// A tool of Apache Kafka, which has run.
+    /// As one of Apache Kafka's tools. The tool has already run and returned this exit code.
     Tool(ExitCode),
-    /// One of Ottla's commands, with these arguments.
+    /// As an Ottla command, which the caller must run with these arguments.
     Command(Vec<String>),
 }
 
@@ -43,7 +43,7 @@ pub(super) fn run(arguments: Vec<String>) -> Called {
     };
     let is_storage_command = |command: &String| STORAGE_COMMANDS.contains(&command.as_str());
     if tool == STORAGE && !rest.first().is_some_and(is_storage_command) {
-        // Without a command, Ottla would start a node.
+        // Reject the call, because `ottla` without a subcommand would start a node.
         eprintln!(
             "{STORAGE}: the first argument must be one of {}",
             STORAGE_COMMANDS.join(", ")
@@ -69,7 +69,8 @@ pub(super) fn run(arguments: Vec<String>) -> Called {
     }))
 }
 
-/// Returns the arguments of Ottla's command for a tool that is another name for one, and `None` for other tools.
+/// Translates a tool that is an alias into the arguments of its Ottla command. Returns `None` for other tools, and the
+/// unchanged arguments if they name no tool.
 pub(super) fn to_command(arguments: &[String]) -> Option<Vec<String>> {
     let Some((tool, rest)) = tool_and_arguments(arguments) else {
         return Some(arguments.to_vec());
@@ -84,7 +85,7 @@ pub(super) fn to_command(arguments: &[String]) -> Option<Vec<String>> {
 }
 
 fn tool_and_arguments(arguments: &[String]) -> Option<(&str, &[String])> {
-    // A dot belongs to a configuration file, such as kafka-1.properties.
+    // A name with a dot is not a tool but a configuration file, such as kafka-1.properties.
     let is_tool = |text: &String| tool_name(text).starts_with("kafka-") && !tool_name(text).contains('.');
     let index = arguments.iter().take(2).position(is_tool)?;
     Some((tool_name(arguments.get(index)?), arguments.get(index + 1..)?))
@@ -141,7 +142,7 @@ pub(super) fn install(arguments: &InstallTools) -> ExitCode {
     }
 }
 
-/// Links all paths to the program, or none if one of them is another file.
+/// Creates a symlink to the program at each path. Creates none if any path is taken by an unrelated file.
 fn link_all(paths: &[PathBuf], program: &Path) -> io::Result<()> {
     let is_own = |path: &Path| {
         let target = fs::read_link(path).ok();

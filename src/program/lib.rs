@@ -88,7 +88,7 @@ pub fn main() -> ExitCode {
         }
         Command::Cluster(command) => {
             write_errors::report_without_stack_trace();
-            // A consumer leaves its group first.
+            // `consume` handles a closed pipe itself, because it must leave its group before it exits.
             if !matches!(command, ottla_client_commands::Command::Consume(_)) {
                 write_errors::end_at_closed_pipe();
             }
@@ -139,7 +139,7 @@ fn move_command_first(arguments: &mut [String]) {
     }
 }
 
-/// Removes the suggestion to delete something from the error for an unknown command.
+/// Removes destructive commands from the suggestions in clap's error for an unknown command.
 fn without_deletion(mut error: clap::Error) -> clap::Error {
     let suggested = match error.get(ContextKind::SuggestedSubcommand) {
         Some(ContextValue::Strings(names)) => names.as_slice(),

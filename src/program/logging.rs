@@ -34,7 +34,7 @@ pub(super) fn init(format: LogFormat) {
     init_at_level(format, "info");
 }
 
-/// Like [`init`], with the level that applies unless an environment variable sets one.
+/// Like [`init`], but `level` is the default if no environment variable sets a filter.
 pub(super) fn init_at_level(format: LogFormat, level: &str) {
     let directives = std::env::var("OTTLA_LOG").or_else(|_| std::env::var("RUST_LOG"));
     let directives = directives.unwrap_or_else(|_| level.to_owned());
@@ -68,7 +68,7 @@ fn lines<W: io::Write + 'static>(
             .map_event_format(RateLimited::new)
             .boxed(),
         LogFormat::Json => lines
-            // JSON allows some control characters in strings.
+            // Escape the output, because JSON encoding leaves some control characters unescaped.
             .with_writer(move || Escaping::new(open()))
             .json()
             .flatten_event(true)

@@ -35,7 +35,7 @@ fn write_pages(command: &clap::Command, directory: &Path) -> io::Result<()> {
     for subcommand in command.get_subcommands().filter(|command| !command.is_hide_set()) {
         write_pages(subcommand, directory)?;
     }
-    // clap_mangen would fill the lines of the examples.
+    // Remove the examples before rendering, because clap_mangen would reflow their lines.
     let without_examples = command
         .clone()
         .after_help(Resettable::Reset)

@@ -44,7 +44,7 @@ pub(super) struct Ready {
 
 /// Timeout for connecting, and for reading the response.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// Size, ApiVersions version 0, correlation id 1, no client id.
+/// Encoded request: size, ApiVersions key, version 0, correlation id 1, null client id.
 const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
 
 pub(super) fn run(arguments: &Ready) -> ExitCode {
@@ -128,7 +128,7 @@ fn check_tls(mut stream: TcpStream) -> io::Result<()> {
 fn check_api_versions(mut stream: TcpStream) -> io::Result<()> {
     stream.set_read_timeout(Some(WAIT_MAX))?;
     stream.write_all(&REQUEST)?;
-    // Size, correlation id, error code.
+    // Read only the start of the response: size, correlation id and error code.
     let mut response = [0; 10];
     stream.read_exact(&mut response)?;
     match response {

@@ -1,7 +1,8 @@
 //! `ottla serve`: runs a node until it receives a signal.
 //!
-//! SIGTERM, SIGINT and SIGHUP start a clean shutdown: the node flushes its logs, writes the clean-shutdown markers
-//! and notifies clients. Only SIGINT interrupts it, because stop scripts and supervisors repeat SIGTERM.
+//! SIGTERM, SIGINT and SIGHUP start a clean shutdown: the node flushes its logs, writes the clean-shutdown markers and
+//! notifies clients. Only a further SIGINT aborts the shutdown, because stop scripts and supervisors send SIGTERM
+//! repeatedly.
 
 use std::io::{Write as _, stdout};
 use std::path::{Path, PathBuf};
@@ -60,10 +61,11 @@ impl Serve {
         &self.overrides
     }
 
-    /// Reads the settings of the container with `--container`. Without it, they are empty.
+    /// Returns the settings from the container's environment, or empty settings if the node does not run in container mode.
     pub(super) fn container(&self) -> Container {
-        // The image sets this variable, because arguments of `docker run` replace its default arguments. clap does not read
-        // it, because it would then conflict with a file.
+        // The image sets this variable instead of passing `--container`, because arguments of `docker run` replace the
+        // default arguments. The variable is not read through clap, which would report a conflict if a configuration
+        // file is given.
         let is_image = std::env::var_os("OTTLA_CONTAINER").is_some_and(|value| value == "true");
         let is_container = self.container || is_image && self.file().is_none();
         is_container.then(Container::of_process).unwrap_or_default()
@@ -171,7 +173,7 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
         console: broker.console(),
         has_topics: broker.has_topics(),
     };
-    // `println!` would end the node if the output is a full disk or a closed pipe.
+    // Avoid `println!`, which panics if standard output is a file on a full disk or a closed pipe.
     if let Err(error) = writeln!(stdout(), "{}", banner.text()) {
         warn!(%error, "failed to print the addresses of the node");
     }
@@ -212,8 +214,8 @@ fn full_disks(config: &BrokerConfig) -> String {
     full_disk::report(&config::directories(config))
 }
 
-/// Signals within this time count as one. Some senders signal the process and then its process group, and terminals do
-/// the same through a wrapper process.
+/// Signals within this interval count as one. A signal can arrive twice if it is sent to the process and to its process
+/// group, or if a wrapper process forwards it from the terminal.
 const SAME_SIGNAL: Duration = Duration::from_secs(1);
 
 /// Exit code that shells report for a process terminated by SIGTERM.

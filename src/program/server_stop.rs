@@ -66,7 +66,7 @@ fn servers() -> impl Iterator<Item = i32> {
 /// Returns the parsed command line, if the process runs a node with this program or another version of it.
 fn command_line(pid: i32) -> Option<Cli> {
     let program = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
-    // The kernel appends " (deleted)" after an upgrade.
+    // Compare only the prefix, because the kernel appends " (deleted)" to the path if an upgrade has replaced the binary.
     if !program.file_name()?.to_str()?.starts_with("ottla") {
         return None;
     }
@@ -84,7 +84,7 @@ fn configuration(pid: i32) -> Option<BrokerConfig> {
         _ => &cli.serve,
     };
     let directory = fs::read_link(format!("/proc/{pid}/cwd")).ok()?;
-    // The processes of a container have the same variables.
+    // Use this process's environment in place of the node's: all processes of a container have the same variables.
     let container = serve.container();
     let file = serve.file().or(container.file.as_deref());
     let file = file.map(|file| directory.join(file));

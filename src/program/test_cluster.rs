@@ -42,7 +42,7 @@ pub(super) fn run(arguments: &TestCluster) -> ExitCode {
 }
 
 async fn serve(arguments: &TestCluster) -> Result<()> {
-    // Registered first, so that a signal during startup does not leave the data behind.
+    // Register the signal handlers before starting the cluster, so that its data is removed even after a signal during startup.
     let listen = |kind| signal(kind).context("failed to register signal handlers");
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;

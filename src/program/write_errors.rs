@@ -27,8 +27,8 @@ pub(super) fn report_without_stack_trace() {
 /// any time.
 #[allow(unsafe_code)]
 pub(super) fn end_at_closed_pipe() {
-    // SAFETY: the default action is not a function of this program.
+    // SAFETY: `SigDfl` installs no handler, so no code of this program runs in a signal context.
     let restored = unsafe { signal(Signal::SIGPIPE, SigHandler::SigDfl) };
-    // This cannot fail for a valid signal.
+    // `signal` fails only for an invalid signal number.
     debug_assert!(restored.is_ok());
 }

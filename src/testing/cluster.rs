@@ -18,7 +18,7 @@ use crate::node::Node;
 use crate::settings::{ClusterSettings, ReservedPort};
 use crate::{Error, Fault, Result};
 
-/// Each broker has its own threads, so a mistyped count could exhaust the machine.
+/// Maximum cluster size. Each broker has its own threads, so a mistyped count could exhaust the machine's resources.
 const BROKERS_MAX: usize = 32;
 /// Id of the separate controller.
 const CONTROLLER_ID: i32 = 1000;
@@ -26,8 +26,8 @@ const CONTROLLER_ID: i32 = 1000;
 /// Brokers with the ids 1, 2, 3 and so on, on free ports of the loopback interface. Dropping the cluster stops them and
 /// removes their data.
 ///
-/// Several brokers have a separate controller that no fault affects, so a test can kill any of them in any order. A
-/// single broker is its own controller.
+/// A cluster of several brokers has a dedicated controller that no fault affects, so a test can kill the brokers in any
+/// order. A single broker is its own controller.
 pub struct Cluster {
     // The fields are dropped in this order: the nodes stop before their ports and data are released.
     nodes: Mutex<Nodes>,
@@ -150,7 +150,7 @@ impl Cluster {
         self.faults.add(fault)
     }
 
-    /// Returns the number of faults that are not used up. With it, a test can assert that a fault has occurred.
+    /// Returns the number of injected faults that can still trigger. A test can use it to assert that a fault has occurred.
     pub fn pending_faults(&self) -> usize {
         self.faults.count()
     }

@@ -12,7 +12,7 @@ use tracing::warn;
 use crate::{Error, Result};
 
 const IN_MEMORY: &str = "/dev/shm";
-/// Containers have only 64 MiB in `/dev/shm` by default, which a test could fill.
+/// Free space that `/dev/shm` must have to be used. Containers have only 64 MiB there by default, which a test could fill.
 const IN_MEMORY_FREE_BYTES_MIN: u128 = 1 << 30;
 
 /// A directory that only this user can read. It is removed on drop.

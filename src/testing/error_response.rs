@@ -63,8 +63,9 @@ pub(crate) fn build(api: &str, header: &RequestHeader, body: Bytes, code: ErrorC
     Some(response.unwrap_or_else(|error| Response::close(format!("{api}: {error}"))))
 }
 
-/// Returns whether the request is a Fetch that continues a session (KIP-227). It omits unchanged partitions, so it cannot
-/// get an error for each of them. Its response ends the session, and the client's next request gets the error.
+/// Returns whether the request is an incremental Fetch (KIP-227). Such a request omits unchanged partitions, so the
+/// error cannot be returned for each partition. The response closes the session instead, and the client's next full
+/// fetch gets the error.
 pub(crate) fn is_incremental_fetch(header: &RequestHeader, body: &Bytes) -> bool {
     let body = body.clone();
     header.api_key == ApiKey::Fetch as i16
@@ -101,7 +102,7 @@ fn name_and_id(topic: &TopicKey) -> (TopicName, Uuid) {
 fn produce(request: &Request<'_>, code: i16) -> Result<Response, WireError> {
     let produce: ProduceRequest = request.decode()?;
     if produce.acks == 0 {
-        // As in Kafka: there is no response that could contain the error.
+        // Close the connection, as Kafka does, because `acks=0` has no response that could carry the error.
         return Ok(Response::close("injected fault: Produce with acks=0 failed"));
     }
     let topics = produce.partitions.chunk_by(|one, next| one.topic == next.topic);

@@ -120,8 +120,8 @@ impl Faults {
         self.0.lock().clear();
     }
 
-    /// Returns the action of the oldest fault that matches a request. The request counts against the fault if `counts`
-    /// returns true.
+    /// Returns the action of the oldest fault that matches a request. Decrements the fault's remaining count if
+    /// `counts` returns true.
     pub fn take(&self, broker_id: i32, api: &str, counts: impl FnOnce(Action) -> bool) -> Option<Action> {
         let mut faults = self.0.lock();
         let matches = |fault: &Fault| fault.api == api && fault.broker_id.is_none_or(|id| id == broker_id);

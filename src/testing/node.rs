@@ -1,4 +1,4 @@
-//! One node of a test cluster, through all its restarts.
+//! One node of a test cluster, which can be killed and restarted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -73,7 +73,7 @@ impl Drop for NodeRuntime {
     fn drop(&mut self) {
         self.resume();
         if let Some(runtime) = self.runtime.take() {
-            // The thread has already printed a panic.
+            // Ignore the error: if the thread panicked, the panic message has already been printed.
             let _ = on_new_thread(|| runtime.shutdown_timeout(STEP_MAX));
         }
     }

@@ -31,7 +31,7 @@ const RESERVED_KEYS: [&str; 13] = [
     "process.roles",
 ];
 
-/// Defaults that make the first use of a coordinator and the return of a fenced broker fast.
+/// Defaults that speed up the first use of a coordinator and the unfencing of a broker.
 const DEFAULTS: [(&str, &str); 4] = [
     ("offsets.topic.num.partitions", "3"),
     ("transaction.state.log.num.partitions", "3"),
@@ -59,7 +59,8 @@ impl ReservedPort {
         let reserve = || -> io::Result<Self> {
             let socket = TcpSocket::new_v4()?;
             socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
-            // Allows the node to bind the port, too. If it were set before `bind`, two reservations could get the same port.
+            // SO_REUSEADDR lets the node bind the same port. It is set after `bind`, because otherwise two reservations
+            // could get the same port.
             socket.set_reuseaddr(true)?;
             Ok(Self {
                 address: socket.local_addr()?,

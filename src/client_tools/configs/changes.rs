@@ -52,7 +52,7 @@ impl Changes {
     }
 }
 
-/// Parses `key=value,key=[value,value]`. As in Kafka's tool, brackets are removed wherever they are.
+/// Parses `key=value,key=[value,value]`. As in Kafka's tool, all brackets are removed, even in the middle of a value.
 fn parse(text: &str) -> Result<BTreeMap<String, String>, Stop> {
     // Java's `split` drops empty items at the end.
     let text = text.trim_end_matches(',');

@@ -142,7 +142,7 @@ pub async fn subscriptions(client: &Client) -> Result<Vec<String>, Stop> {
     })
 }
 
-/// Returns the groups that have configs, or `None` if the cluster or the user's permissions do not allow it.
+/// Returns the groups that have configs, or `None` if the cluster cannot list them or the user is not authorized to.
 async fn configured_groups(client: &Client) -> Result<Option<Vec<String>>, Stop> {
     match client.config_resources(ResourceKind::Group).await {
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(None),
@@ -150,7 +150,8 @@ async fn configured_groups(client: &Client) -> Result<Option<Vec<String>>, Stop>
     }
 }
 
-/// Returns the source of values that were set for the resource itself. The levels of loggers have no other source.
+/// Returns the config source that marks a value as set on this resource. `None` for broker loggers, whose levels are
+/// not filtered by source.
 fn dynamic_source(resource: &ConfigResource) -> Option<ConfigSource> {
     match resource.kind {
         ResourceKind::Topic => Some(ConfigSource::Topic),

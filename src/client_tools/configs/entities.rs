@@ -22,7 +22,8 @@ pub enum EntityType {
 
 use EntityType::{Broker, BrokerLogger, Client, ClientMetrics, Group, Ip, Topic, User};
 
-/// Types with their value of `--entity-type`, and the options that select one entity or the default of all.
+/// For each entity type: its `--entity-type` value, the option that selects one entity, and the option that selects the
+/// default entity.
 const TYPES: [(EntityType, &str, &str, Option<&str>); 8] = [
     (Topic, "topics", "topic", None),
     (Client, "clients", "client", Some("client-defaults")),

@@ -140,7 +140,7 @@ async fn list(client: &Client, options: &Options) -> Result<(), Stop> {
             .for_each(|group| println!("{}", terminal::name(&group.id)));
         return Ok(());
     }
-    // Brokers that do not report the type only have classic groups.
+    // A broker that does not report group types supports only classic groups.
     groups.retain(|group| {
         (types.is_empty() || types.contains(&group.kind.unwrap_or(GroupKind::Classic)))
             && (states.is_empty() || group.state.is_some_and(|state| states.contains(&state)))
@@ -169,7 +169,7 @@ async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<()
                 plan.insert(id, BTreeMap::new());
                 continue;
             }
-            // The group is created when offsets are committed.
+            // A missing group is not an error, because committing the offsets creates it.
             Err(error) if error.code != ErrorCode::GroupIdNotFound => return Err(rethrown(error)),
             _ => {}
         }
@@ -215,7 +215,7 @@ pub async fn delete_topic_offsets(
     print_deleted_offsets(client, group, &partitions, results).await
 }
 
-/// Deletes offsets and prints the result for each partition. `results` has errors of topics, with partition -1.
+/// Deletes offsets and prints the result for each partition. `results` contains earlier topic-level errors, under partition -1.
 pub async fn print_deleted_offsets(
     client: &Client,
     group: &str,

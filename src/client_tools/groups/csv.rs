@@ -20,7 +20,7 @@ pub fn parse(line: &str) -> Vec<String> {
     cells
 }
 
-/// Quotes a value under the same conditions as Apache Kafka's tools: if it is long or has a character before `-`.
+/// Quotes a value under the same conditions as Apache Kafka's tools: if it is long or contains a character below `-` in ASCII.
 pub fn quote(value: &str) -> String {
     if value.chars().count() > UNQUOTED_MAX || value.contains(|character| character < '-') {
         format!("\"{}\"", value.replace('"', "\"\""))

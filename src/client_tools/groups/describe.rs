@@ -1,4 +1,4 @@
-//! `--describe` of the tools for groups: the state of all groups, and the offsets and members of consumer groups.
+//! `--describe` of the group tools: the state of groups of any type, and the offsets and members of consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub async fn describe(client: &Client, options: &Options, ids: &[&str]) -> Resul
     Ok(())
 }
 
-/// Explains the state if members are missing. Returns whether the group exists.
+/// Prints a notice if the group is empty, rebalancing or does not exist. Returns whether the group exists.
 pub fn explain_state(group: &Group) -> bool {
     let kind = match group.kind {
         GroupKind::Classic => GroupKind::Consumer,

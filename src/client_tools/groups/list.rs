@@ -49,7 +49,8 @@ fn is_selected(group: &ListedGroup, options: &Options, kind: Option<GroupKind>) 
     }
 }
 
-/// All columns have the width of the longest cell. A space follows each row, but not the heading.
+/// Prints the groups as a table in which all columns are as wide as the longest cell. Rows end with a space; the
+/// heading does not.
 fn print(groups: &[ListedGroup]) {
     let kind = |group: &ListedGroup| group.kind.map_or("", GroupKind::name);
     let cells = groups

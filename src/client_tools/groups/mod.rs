@@ -1,4 +1,4 @@
-//! Parts that the tools for groups share: their options and errors, the list of groups, and the result of a deletion.
+//! Code shared by the group tools: options, error output, listing groups and deleting groups.
 //!
 //! These tools print many errors to standard output, with the names of Java's exceptions.
 
@@ -23,7 +23,7 @@ use crate::connect::connect_within;
 use crate::table::Table;
 use crate::{Options, Stop};
 
-/// Options that all tools for groups have.
+/// Options common to all group tools.
 pub const OPTIONS: &str = "\
 --list               List the groups.
 --describe           Show the offsets and the lag of groups, or their members or state.
@@ -61,8 +61,8 @@ pub fn exit_with(message: &str) -> Stop {
     Stop::Code(1)
 }
 
-/// Prints the reason of a failed request to standard output. The tool succeeds nevertheless, unless its arguments are
-/// invalid. `kind` is the type of the groups.
+/// Prints the error of a failed request to standard output and returns `Ok`, so the exit code is 0. Other errors, such
+/// as invalid arguments, are passed on. `kind` is the group type.
 pub fn report(kind: &str, result: Result<(), Stop>) -> Result<(), Stop> {
     match result {
         Err(Stop::Failed(reason)) => {
@@ -73,7 +73,7 @@ pub fn report(kind: &str, result: Result<(), Stop>) -> Result<(), Stop> {
     }
 }
 
-/// Formats the exception for an error.
+/// Formats an error like the Java exception that Kafka's tools print.
 pub fn exception(error: impl Into<ClientError>) -> String {
     match error.into() {
         ClientError::Api(error) => error.java_text(),
@@ -81,7 +81,7 @@ pub fn exception(error: impl Into<ClientError>) -> String {
     }
 }
 
-/// Formats the exception for an error that was caught and thrown again, which repeats the name of the outer exception.
+/// Formats an error like a Java exception that is wrapped in an `ExecutionException`, as Kafka's tools print it.
 pub fn rethrown(error: impl Into<ClientError>) -> Stop {
     let error = exception(error);
     Stop::Failed(format!("java.util.concurrent.ExecutionException: {error}"))
@@ -135,7 +135,7 @@ pub async fn selected(
     Ok(options.values("group").map(str::to_owned).collect())
 }
 
-/// Lists the groups of a type. With `--state`, also their states, which must be one of `states`.
+/// Lists the groups of a type. With `--state`, also prints their states; `states` contains the valid values of that option.
 pub async fn list(
     client: &Client,
     options: &Options,
@@ -195,7 +195,7 @@ pub enum DeletionError {
 /// Deletion result of each group, by group id.
 pub type Deletions = BTreeMap<String, Result<(), DeletionError>>;
 
-/// Returns for each group that cannot be deleted the reason: it has members, or is not of this type.
+/// Returns an error for each group that cannot be deleted because it has members or is not of this type.
 pub async fn undeletable(client: &Client, kind: GroupKind, ids: &[&str]) -> Result<Deletions, ClientError> {
     let known = listed(client, kind).await?;
     let reason = |id: &str| {
@@ -237,7 +237,7 @@ pub fn print_deleted(kind: &str, results: &Deletions) {
     let deleted = results.iter().filter(|(_, result)| result.is_ok());
     let deleted = join(deleted.map(|(group, _)| format!("'{group}'")), ", ");
     if results.values().all(Result::is_ok) {
-        // The tool for streams groups prints an empty name if there are no groups.
+        // `kafka-streams-groups` prints an empty pair of quotes if there are no groups.
         let is_quoted = kind == "streams" && deleted.is_empty();
         let deleted = if is_quoted { "''" } else { &deleted };
         println!("Deletion of requested {kind} groups ({deleted}) was successful.");

@@ -1,4 +1,4 @@
-//! `--reset-offsets` of the tools for groups: its options, scopes and scenarios, and its plans as tables and CSV.
+//! `--reset-offsets` of the group tools: parses the options, computes the new offsets, and prints them as a table or CSV.
 
 use std::collections::BTreeMap;
 
@@ -87,7 +87,7 @@ pub async fn new_offsets(
     Ok(plain(offsets))
 }
 
-/// Returns the offsets without the adjustments.
+/// Returns only the new offsets, without the information on how they were adjusted.
 pub fn plain(offsets: NewOffsets) -> BTreeMap<TopicPartition, i64> {
     let offsets = offsets.into_iter();
     offsets.map(|(partition, new)| (partition, new.offset)).collect()
@@ -112,7 +112,7 @@ fn print_adjustments(offsets: &NewOffsets) {
     }
 }
 
-/// Converts the scenario to a position, if one is given.
+/// Returns the target position that an option such as `--to-earliest` selects, if one is given.
 pub fn position(options: &Options) -> Result<Option<GroupPosition>, Stop> {
     Ok(Some(if let Some(offset) = number(options, "to-offset")? {
         GroupPosition::Offset(offset)
@@ -136,7 +136,7 @@ pub fn position(options: &Options) -> Result<Option<GroupPosition>, Stop> {
     }))
 }
 
-/// Parses topics with optional partitions, such as `orders:0,2`. Topics without partitions are described.
+/// Parses topics with optional partitions, such as `orders:0,2`. A topic without partitions expands to all its partitions.
 pub async fn parse_topics(
     client: &Client,
     options: &Options,
@@ -150,7 +150,7 @@ pub async fn parse_topics(
     Ok(partitions)
 }
 
-/// Splits topics into partitions and names of whole topics.
+/// Splits `--topic` values into explicitly listed partitions and the names of topics without a partition list.
 pub fn split_topics<'a>(
     options: &Options,
     topics: &[&'a str],
@@ -232,7 +232,7 @@ pub fn read_offsets(file: &str) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
 fn read_plan(options: &Options, file: &str) -> Result<Plan, Stop> {
     let lines = read_csv(file)?;
     match &options.values("group").collect::<Vec<_>>()[..] {
-        // The column can be missing if there is one group.
+        // The group column is optional if `--group` selects a single group.
         [group] if lines.first().is_some_and(|line| line.len() < 4) => parse_plan(file, &lines, Some(*group)),
         _ => parse_plan(file, &lines, None),
     }
@@ -244,7 +244,7 @@ fn read_csv(file: &str) -> Result<Vec<Vec<String>>, Stop> {
     Ok(lines.map(csv::parse).collect())
 }
 
-/// Parses lines of group, topic, partition and offset. With `only_group`, the first column is missing.
+/// Parses lines of group, topic, partition and offset. If `only_group` is set, the lines have no group column.
 fn parse_plan(file: &str, lines: &[Vec<String>], only_group: Option<&str>) -> Result<Plan, Stop> {
     let mut plan = Plan::new();
     for line in lines {
@@ -252,7 +252,7 @@ fn parse_plan(file: &str, lines: &[Vec<String>], only_group: Option<&str>) -> Re
         let group = only_group.or_else(|| cells.next()).unwrap_or_default();
         let topic = cells.next().unwrap_or_default();
         let number = |cell: Option<&str>| match cell.unwrap_or_default() {
-            // Missing columns are 0.
+            // A missing column defaults to 0.
             "" => Some(0),
             cell => cell.parse::<i64>().ok(),
         };
@@ -275,7 +275,7 @@ pub fn print_plan(plan: &Plan, options: &Options, kind: GroupKind) {
     });
     let rows: Vec<_> = rows.collect();
     if options.has("export") {
-        // The column for the group is missing if `--group` selects a single one.
+        // Omit the group column if `--group` selects a single group.
         let has_groups = options.values("group").count() != 1;
         for (group, TopicPartition { topic, partition }, offset) in rows {
             let group = if has_groups {
@@ -307,7 +307,7 @@ pub fn print_plan(plan: &Plan, options: &Options, kind: GroupKind) {
     }
 }
 
-/// Reports the group that cannot be changed because it has members.
+/// Prints the error for a group whose offsets cannot be reset because it has members.
 pub fn print_active(group: &str, state: &str) {
     print_error(&format!(
         "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."

@@ -155,7 +155,7 @@ async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
         Some(Ok(group)) if !group.state.is_inactive() => {
             return Err(exit_with(&format!("Share group '{id}' is not empty.")));
         }
-        // The group is created with its offsets.
+        // A missing group is not an error, because setting the offsets creates it.
         Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => {
             return Err(exit_with(&error.message));
         }

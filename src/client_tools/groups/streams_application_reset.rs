@@ -48,7 +48,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     })
 }
 
-/// Returns the topics in an option.
+/// Returns the comma-separated topic names of an option.
 fn list<'a>(options: &'a Options, name: &str) -> Vec<&'a str> {
     options
         .values(name)
@@ -56,7 +56,7 @@ fn list<'a>(options: &'a Options, name: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// Fails if the group has members, unless they are to be removed.
+/// Removes the members of the group if `is_forced` is set. Otherwise, fails if the group has members.
 async fn remove_members(client: &Client, group: &str, is_forced: bool) -> Result<(), Stop> {
     let members = match client.describe_groups(&[group]).await?.remove(group) {
         Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => return Err(error.into()),
@@ -138,8 +138,8 @@ async fn reset_offsets(
     Ok(has_input && has_intermediate)
 }
 
-/// Returns the partitions of topics, and whether all topics exist. Missing ones are reported, with `separator` after
-/// the label.
+/// Returns the partitions of the named topics, and whether all of these topics exist. Prints the missing topics, with
+/// `separator` after the label.
 fn partitions(topics: &[Topic], names: &[&str], kind: &str, separator: &str) -> (Vec<TopicPartition>, bool) {
     let mut partitions = Vec::new();
     let mut missing = Vec::new();
@@ -206,7 +206,8 @@ async fn input_offsets(
     within_log(client, requested).await
 }
 
-/// Moves offsets into the log. Like Apache Kafka's tool, it also reports offsets that are at the start or the end.
+/// Clamps each offset to the earliest and latest offset of its partition. Like Apache Kafka's tool, it also prints the
+/// notice for an offset that equals one of these bounds.
 async fn within_log(
     client: &Client,
     requested: BTreeMap<TopicPartition, i64>,

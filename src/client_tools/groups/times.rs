@@ -1,4 +1,4 @@
-//! Times in the format of Java.
+//! Parses timestamps in the format that Kafka's Java tools accept.
 
 use jiff::civil::DateTime;
 use jiff::tz::Offset;

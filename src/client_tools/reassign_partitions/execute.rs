@@ -94,7 +94,7 @@ pub async fn cancel(client: &Client, options: &Options) -> Result<(), Stop> {
     let target_dirs = plan.log_dirs();
     let brokers = target_dirs.keys().map(|replica| replica.broker).collect();
     let dirs = client.replica_dirs(&brokers).await?;
-    // A move ends if the replica is to stay where it is.
+    // A move between log directories is cancelled by requesting a move to the replica's current directory.
     let moving = dirs
         .into_iter()
         .filter(|(replica, dirs)| dirs.future.is_some() && target_dirs.contains_key(replica));
@@ -102,7 +102,7 @@ pub async fn cancel(client: &Client, options: &Options) -> Result<(), Stop> {
         .filter_map(|(replica, dirs)| Some((replica, dirs.current?)))
         .collect();
     if moving.is_empty() {
-        // Kafka's tool does not end this line.
+        // Kafka's tool prints no newline after this message.
         print!("None of the specified partition moves are active.");
     } else {
         start_moves(client, options, moving).await?;
@@ -113,7 +113,7 @@ pub async fn cancel(client: &Client, options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Limits the traffic of the reassignment if there are options for it.
+/// Sets the replication throttles that the options request, if any.
 async fn throttle(
     client: &Client,
     options: &Options,

@@ -40,7 +40,7 @@ const OPTIONS: &str = "\
 --preserve-throttles                      Do not remove throttles.
 --disallow-replication-factor-change      Refuse to change the number of replicas.";
 
-/// An action with its required and its other options.
+/// An action such as `--execute`, with its required and optional options.
 struct Action {
     name: &'static str,
     required: &'static [&'static str],

@@ -20,7 +20,7 @@ pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Prints the state of each partition. Returns whether any reassignment is in progress, also of other partitions.
+/// Prints the state of each partition. Returns whether any reassignment is in progress, even one that is not in `targets`.
 async fn print_partitions(
     client: &Client,
     targets: &BTreeMap<TopicPartition, Vec<i32>>,
@@ -93,7 +93,7 @@ pub fn name(replica: &Replica) -> String {
     format!("{}-{}", replica.partition, replica.broker)
 }
 
-/// Removes the throttles of all brokers, because the former replicas are not known, and of the topics.
+/// Removes the topic and broker throttles. All brokers are cleared, because the replicas before the reassignment are unknown.
 pub async fn clear_throttles(
     client: &Client,
     targets: &BTreeMap<TopicPartition, Vec<i32>>,

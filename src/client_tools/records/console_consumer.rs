@@ -1,7 +1,7 @@
 //! `kafka-console-consumer`: prints records.
 //!
-//! Without `--group`, Kafka's tool joins a group with a random name. This one reads the partitions directly, which
-//! saves the wait for other members.
+//! Without `--group`, Kafka's tool joins a group with a random name. This tool assigns the partitions directly, which
+//! avoids the initial rebalance delay.
 
 use std::io::{Write, stderr};
 use std::time::Duration;
@@ -103,7 +103,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     result
 }
 
-/// Returns the maximum number of records, and the time after which the tool ends without a record.
+/// Returns the values of `--max-messages` and `--timeout-ms`; `None` means unlimited.
 pub fn limits(options: &Options) -> Result<(Option<u64>, Option<Duration>), Stop> {
     let limit: Option<i64> = options.number("max-messages")?;
     let limit = limit.filter(|limit| *limit != -1);
@@ -255,7 +255,7 @@ impl Source {
 struct Printer {
     formatter: Formatter,
     out: terminal::RecordOutput,
-    /// Whether writing has failed.
+    /// Whether a write to standard output has failed.
     is_closed: bool,
     count: u64,
     limit: Option<u64>,
@@ -281,7 +281,7 @@ impl Printer {
     async fn print(&mut self, source: &mut Source) -> Result<(), Stop> {
         let mut interrupted = tokio::spawn(interrupted());
         while self.limit.is_none_or(|limit| self.count < limit) {
-            // Many records may already have been fetched when the signal arrives.
+            // Check for a signal first, so that a backlog of fetched records does not delay the exit.
             let ready = if interrupted.is_finished() {
                 None
             } else {
@@ -290,7 +290,7 @@ impl Printer {
             let record = match ready {
                 Some(record) => record,
                 None => {
-                    // The next call can commit the offsets of all records before.
+                    // Flush first, because `source.next()` may commit the offsets of all records returned so far.
                     if !self.flush() {
                         return Ok(());
                     }
@@ -321,8 +321,8 @@ impl Printer {
     }
 }
 
-/// Prints why a consumer ends before its limit. As with Kafka's tool, that is not a failure. Standard error can be the
-/// same closed pipe.
+/// Reports that standard output is closed. As in Kafka's tool, this is not a failure. Write errors are ignored, because
+/// standard error may be the same closed pipe.
 pub fn output_closed() {
     let _ = writeln!(stderr(), "Unable to write to standard out, closing consumer.");
 }

@@ -95,7 +95,7 @@ fn check(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Options take precedence over properties, and these over the file.
+/// Builds the producer configuration. Dedicated options override `--command-property`, which overrides the configuration file.
 fn producer_config(options: &Options) -> Result<ClientConfig, Stop> {
     let mut overrides = properties(options.values(COMMAND_PROPERTY));
     for (option, key) in SETTINGS {
@@ -141,7 +141,7 @@ async fn write(options: &Options, config: &ClientConfig, mut reader: LineReader)
         let record = reader.read(line).map_err(Stop::failed)?;
         let sizes = (record.key.map(str::len), record.value.map(str::len));
         if writer.is_none() {
-            // The topic may be created between two lines.
+            // Retry the topic lookup for each line until it succeeds, because the topic may be created in the meantime.
             let found = producer.topic(topic).await;
             writer = found.inspect_err(|error| report(topic, sizes, error)).ok();
         }
@@ -198,7 +198,7 @@ async fn lines(mut each: impl AsyncFnMut(&str) -> Result<(), Stop>) -> Result<()
     }
 }
 
-/// Writes the lines that were read, then ends the process.
+/// Waits for SIGINT or SIGTERM, flushes the producer, and exits the process.
 async fn flush_on_signal(producer: Arc<Producer<Sizes>>) {
     let code = interrupted().await;
     producer.flush().await;

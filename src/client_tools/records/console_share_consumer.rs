@@ -35,7 +35,7 @@ struct Printer {
     limit: Option<u64>,
     timeout: Option<Duration>,
     count: u64,
-    /// Whether writing has failed.
+    /// Whether a write to standard output has failed.
     is_closed: bool,
 }
 
@@ -98,7 +98,7 @@ impl Printer {
         let mut interrupted = std::pin::pin!(interrupted());
         let mut idle_since = Instant::now();
         while self.limit.is_none_or(|limit| self.count < limit) {
-            // The next request sends the acknowledgements of all records before.
+            // Flush before the next request, which acknowledges all records returned so far.
             if !consumer.is_ready() && out.flush().is_err() {
                 self.is_closed = true;
                 return Ok(());

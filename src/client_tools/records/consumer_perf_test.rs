@@ -28,7 +28,7 @@ const REPORT_CHECK_RECORDS: u64 = 1000;
 struct Total {
     records: u64,
     megabytes: f64,
-    /// Time without any partition.
+    /// Time spent waiting for a partition assignment.
     joining: Duration,
 }
 
@@ -111,7 +111,7 @@ impl PerfTest {
         while self.total.records < self.settings.limit {
             if let Some(record) = consumer.next_ready()? {
                 self.count(&record);
-                // The consumer may always have another record.
+                // Also report from this branch, because a busy consumer may never run out of fetched records.
                 if self.total.records.is_multiple_of(REPORT_CHECK_RECORDS) {
                     self.report_if_due();
                 }

@@ -25,7 +25,7 @@ const OPTIONS: &str = "\
 --num-headers [COUNT]             Number of headers.
 --record-header-key-size [BYTES]  Size of the keys of headers.
 --record-header-size [BYTES]      Size of the values of headers, or -1 for null.";
-/// Options that positional arguments stand for, which are deprecated.
+/// Option names of the deprecated positional arguments, in order.
 const POSITIONAL: [&str; 6] = [
     "bootstrap-server",
     "topic",
@@ -42,7 +42,7 @@ struct Sizes {
     value: usize,
     headers: usize,
     header_key: usize,
-    /// `None` for null.
+    /// Size of each header value; `None` for a null value.
     header_value: Option<usize>,
 }
 
@@ -91,7 +91,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     })
 }
 
-/// Gives positional arguments their names.
+/// Converts positional arguments to the equivalent named options.
 fn with_names(arguments: &[String]) -> Result<Vec<String>, Stop> {
     if arguments.is_empty() || arguments.iter().any(|argument| argument.starts_with("--")) {
         return Ok(arguments.to_vec());
@@ -136,7 +136,7 @@ async fn measure(
     let writer = producer.topic(topic).await?;
     let mut latencies = Vec::new();
     for number in 0..count {
-        // Other letters in each record show whether the right one is read.
+        // Consecutive records are filled with different letters, so that reading the wrong record is detected.
         let filled = |size: usize| vec![b'A' + (number % 26) as u8; size];
         let (key, value) = (filled(sizes.key), filled(sizes.value));
         let (header_key, header_value) = (filled(sizes.header_key), sizes.header_value.map(filled));

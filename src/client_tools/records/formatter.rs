@@ -79,7 +79,7 @@ impl Formatter {
     }
 }
 
-/// `DefaultMessageFormatter`: the parts that the properties select, with separators.
+/// `DefaultMessageFormatter`: prints the record fields that its properties select, with a separator between them.
 pub struct TextFormat {
     timestamp: bool,
     partition: bool,
@@ -166,7 +166,7 @@ impl TextFormat {
             }
         }
         if self.epoch {
-            // Kafka's tool does not pass the epoch on either.
+            // Kafka's tool never prints the actual leader epoch either.
             columns.next()?.write_all(b"Epoch:NOT_PRESENT")?;
         }
         if self.headers {
@@ -201,7 +201,7 @@ impl TextFormat {
         Ok(())
     }
 
-    /// Kafka's tool also passes the text for null to the deserializer.
+    /// Writes a key or value. As in Kafka's tool, null is replaced by the null literal before the deserializer runs.
     fn write_bytes(
         &self,
         bytes: Option<&[u8]>,
@@ -280,7 +280,8 @@ impl CoordinatorFormat {
     }
 }
 
-/// Joins key and value. Here, types and versions are numbers, while `kafka-dump-log` prints them as texts.
+/// Combines key and value into one JSON object. Unquotes their type and version, which `kafka-dump-log` prints as
+/// strings and the console consumer as numbers.
 fn join(key: String, value: Option<String>) -> String {
     let number = |json: String| {
         let mut parts = json.splitn(5, '"');

@@ -72,7 +72,7 @@ impl LineReader {
         Ok(reader)
     }
 
-    /// Fails if two separators that can be in the same place are equal.
+    /// Fails if two separators, or a separator and the null marker, are equal and would make a line ambiguous.
     fn check(&self) -> Result<(), LineReaderError> {
         let key = ("key.separator", Some(&self.key_separator));
         let delimiter = ("headers.delimiter", Some(&self.headers_delimiter));

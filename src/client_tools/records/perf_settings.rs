@@ -59,7 +59,7 @@ impl PerfSettings {
         format_date(&self.date_format, timestamp_ms)
     }
 
-    /// Prints that the test ends early.
+    /// Prints the warning that the test timed out before it consumed all records.
     pub fn warn_timeout(&self) {
         println!(
             "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use \

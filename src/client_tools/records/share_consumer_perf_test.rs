@@ -119,7 +119,7 @@ async fn members(options: &Options, config: &ClientConfig, topic: &str) -> Resul
 }
 
 impl PerfTest {
-    /// Reads until all members together have enough records, or this one has received none for too long.
+    /// Consumes until all members together have reached the record limit, or this member receives no record within the timeout.
     async fn consume(&self, consumer: &mut ShareConsumer, number: usize) -> Result<Total, Stop> {
         let (mut total, mut reported) = (Total::default(), Total::default());
         let mut last_record = self.start.elapsed();
@@ -152,7 +152,7 @@ impl PerfTest {
         Ok(total)
     }
 
-    /// Formats a total, and the rates since the total `before`.
+    /// Formats a report line with `total` and the rates between `before` and `total`.
     fn line(&self, total: Total, before: Total, from: Duration, to: Duration) -> String {
         let date = |at: Duration| self.settings.date(self.start_ms + at.as_millis() as i64);
         let elapsed = to.saturating_sub(from);

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-/// Shorter pauses are added up, because the timer is not more precise.
+/// Minimum sleep time. Shorter pauses accumulate until they reach it, because the timer resolution is too coarse for them.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 pub struct Throttle {
@@ -23,7 +23,7 @@ impl Throttle {
         }
     }
 
-    /// Waits if more records than allowed were written. With a limit of 0, it waits forever after the first ones.
+    /// Sleeps if `written` records exceed the rate limit. With a limit of 0, it sleeps forever once a record has been written.
     pub async fn wait(&mut self, written: u64) {
         if self.limit < 0.0 || written as f64 <= self.limit * self.start.elapsed().as_secs_f64() {
             return;

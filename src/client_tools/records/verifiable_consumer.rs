@@ -32,7 +32,7 @@ const OPTIONS: &str = "\
 --close-timeout <MS>            Time limit for the last commit and for leaving the group. Default: 30000.
 --reset-policy <POLICY>         Where to start without a committed offset: earliest (the default), latest or none.
 --consumer.config <FILE>        Deprecated name of --command-config.";
-/// `max.poll.records`
+/// Maximum number of records per batch, like `max.poll.records` of the Java consumer.
 const BATCH_RECORDS: usize = 500;
 /// Default of `--close-timeout`.
 const CLOSE_TIMEOUT_MS: u64 = 30_000;
@@ -74,7 +74,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         };
         let close = async {
             if let Err(Stop::Failed(_)) = result {
-                // The last records may not have been printed.
+                // Leave without committing offsets, because the last records may not have been printed.
                 consumer.leave().await;
             } else {
                 close_consumer(consumer).await;
@@ -87,7 +87,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     })
 }
 
-/// Options that are settings of the client.
+/// Returns the client settings that the options specify.
 fn settings(options: &Options) -> Vec<(String, String)> {
     let protocol = options.value("group-protocol").unwrap_or("classic");
     let is_classic = protocol.eq_ignore_ascii_case("classic");
@@ -121,7 +121,7 @@ fn settings(options: &Options) -> Vec<(String, String)> {
 }
 
 struct VerifiableConsumer {
-    /// Number of records that the tool still reads.
+    /// Number of records left to consume.
     left: usize,
     is_verbose: bool,
     /// Whether the tool commits after each batch.

@@ -110,7 +110,7 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
     let mut create_time = plan.create_time;
     for number in 0..plan.count {
         if progress.is_stopped.load(Ordering::Relaxed) {
-            // The task that handles the signal ends the process.
+            // Stop producing and wait for the signal handler task to exit the process.
             std::future::pending::<()>().await;
         }
         let key = plan.keys.map(|keys| (number % keys.max(1)).to_string());
@@ -133,7 +133,7 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
     Ok(())
 }
 
-/// Prints an object for each record.
+/// Prints a JSON event for each record of a completed batch.
 fn print_batch(batch: &Completed<'_, Texts>, progress: &Progress) {
     let topic = Value::from(batch.topic);
     let mut lines = String::new();
@@ -170,7 +170,7 @@ fn print_batch(batch: &Completed<'_, Texts>, progress: &Progress) {
     let _ = stdout().lock().write_all(lines.as_bytes());
 }
 
-/// Returns the start of an object. Fields can follow, and the closing brace.
+/// Returns the start of a JSON event. The caller appends further fields and the closing brace.
 fn event(name: &str) -> String {
     format!("{{\"timestamp\":{},\"name\":\"{name}\"", now_ms())
 }

@@ -57,7 +57,7 @@ async fn topic_with_id(client: &Client, options: &Options, id: Uuid) -> Result<V
     Ok(topics)
 }
 
-/// Returns the reassignments in progress. Users without permission see the topics without them.
+/// Returns the reassignments in progress, or none if the user is not authorized to list them.
 async fn reassignments(client: &Client) -> Result<Reassignments, Stop> {
     match client.reassignments().await {
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(Reassignments::new()),
@@ -124,10 +124,11 @@ fn print(
     }
 }
 
-/// Number of replicas without those that a reassignment adds.
+/// Returns the number of replicas, excluding those that a reassignment is adding.
 fn replication_factor(partition: &Partition, reassignment: Option<&Reassignment>) -> usize {
     match reassignment {
-        // The reassignment can end between the two requests.
+        // Ignore a reassignment that does not match the replicas: they come from separate requests, and it may have
+        // ended in between.
         Some(change)
             if partition
                 .replicas

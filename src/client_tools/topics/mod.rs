@@ -45,7 +45,7 @@ const HEALTH: &[&str] = &[
     "at-min-isr-partitions",
 ];
 
-/// Options with the only actions that they can be used with.
+/// Options that are restricted to certain actions, with those actions.
 const ACTIONS_OF: &[(&str, &[&str])] = &[
     ("config", &["create", "alter"]),
     ("partitions", &["create", "alter"]),
@@ -66,7 +66,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(about, &[SERVER, OPTIONS], arguments)?;
     let action = check(&options)?;
     let result = block_on(async {
-        // An invalid argument does not need a connection.
+        // Parse the topic options before connecting, so that invalid arguments are reported even if no broker is reachable.
         let new = matches!(action, "create" | "alter")
             .then(|| new_topic(&options))
             .transpose()?;

@@ -1,4 +1,4 @@
-//! Tests of connections that are silent, lead to the wrong node, or end during their setup.
+//! Tests of connections that do not respond, lead to the wrong node, or close during their setup.
 
 use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};

@@ -50,7 +50,7 @@ impl Decoder {
 }
 
 impl Dump<'_> {
-    /// Returns the formatted key and value; `None` if one is not printed.
+    /// Returns the formatted key and value. Each is `None` if it is not to be printed.
     pub(super) fn contents(&self, record: &Record) -> (Option<String>, Option<String>) {
         let options = self.options;
         if options.offsets_decoder {

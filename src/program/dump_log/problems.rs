@@ -17,7 +17,7 @@ pub(super) struct Problems {
 }
 
 impl Problems {
-    /// The index entry for `index_offset` points to a batch with a different last offset.
+    /// Records that the index entry for `index_offset` points to a batch with a different last offset.
     pub fn index_mismatch(&mut self, file: &Path, index_offset: i64, log_offset: i64) {
         add(&mut self.index_mismatches, file, (index_offset, log_offset));
     }
@@ -30,8 +30,8 @@ impl Problems {
         add(&mut self.times_out_of_order, file, (index_time, previous));
     }
 
-    /// No batch ends with the offset of a time index entry. `found` is the last offset of the next batch, or −1 if
-    /// there is none.
+    /// Records that no batch ends at the offset of a time index entry. `found` is the last offset of the next batch, or
+    /// −1 if there is none.
     pub fn offset_not_found(&mut self, file: &Path, offset: i64, found: i64) {
         add(&mut self.offsets_not_found, file, (offset, found));
     }
@@ -46,7 +46,7 @@ fn add(to: &mut Pairs, file: &Path, pair: (i64, i64)) {
     to.entry(path).or_default().push(pair);
 }
 
-/// The latest problem of a file is printed first, as in Kafka's tool.
+/// Prints the problems of one kind. As in Kafka's tool, the problems of each file are listed in reverse order.
 fn section(
     f: &mut fmt::Formatter<'_>,
     pairs: &Pairs,

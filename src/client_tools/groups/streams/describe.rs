@@ -83,7 +83,7 @@ struct Offset {
     committed: Option<i64>,
     leader_epoch: Option<i32>,
     end: i64,
-    /// Without a committed offset, the number of all records.
+    /// If there is no committed offset, the lag is the number of records in the partition.
     lag: i64,
 }
 

@@ -49,7 +49,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     options.exactly_one(&ACTIONS)?;
     check_options(&options)?;
     let result = block_on(act(&options));
-    // Unlike the tools for other groups, this one fails then.
+    // Unlike the other group tools, this tool exits with code 1 if a request fails.
     let has_failed = matches!(result, Err(Stop::Failed(_)));
     report("streams", result)?;
     if has_failed { Err(Stop::Code(1)) } else { Ok(()) }
@@ -178,7 +178,7 @@ async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<()
     Ok(())
 }
 
-/// Returns the topics that Kafka Streams has created for the group, as far as their names show it.
+/// Returns the internal topics of the group whose names follow the naming scheme of Kafka Streams.
 fn internal_topics(group: &StreamsGroup) -> Vec<String> {
     let id = &group.description.group_id;
     let sources = group.source_topics();
@@ -220,7 +220,7 @@ pub fn is_internal(topic: &str, application: &str) -> bool {
     })
 }
 
-/// Deletes internal topics during a reset, which continues if this fails.
+/// Deletes internal topics during an offset reset. A failed deletion does not abort the reset.
 async fn delete_internal_topics(client: &Client, group: &str, topics: &[String]) -> Result<(), Stop> {
     if topics.is_empty() {
         return Ok(());
@@ -245,7 +245,7 @@ async fn delete_internal_topics(client: &Client, group: &str, topics: &[String])
 
 async fn delete_groups(client: &Client, options: &Options, groups: &[&str]) -> Result<(), Stop> {
     let undeletable = undeletable(client, GroupKind::Streams, groups).await?;
-    // The names of the internal topics are lost with the group.
+    // Look up the internal topics first, because a deleted group can no longer be described.
     let mut internal = BTreeMap::new();
     if options.has("delete-all-internal-topics") {
         for group in groups.iter().filter(|group| !undeletable.contains_key(**group)) {

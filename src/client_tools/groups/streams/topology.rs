@@ -68,7 +68,7 @@ fn subtopology_text(title: &str, nodes: &[&TopologyDescriptionNode]) -> Result<S
                 format!("    Processor: {name} (stores: [{stores}])\n{outputs}{inputs}")
             }
             SINK => {
-                // A sink that chooses the topic for each record has none here.
+                // A sink that chooses the topic per record has no `sink_topic`.
                 let topic = node.sink_topic.as_deref().unwrap_or("null");
                 format!("    Sink: {name} (topic: {topic})\n{inputs}")
             }
@@ -97,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    /// `uses` has the topics of a source or a sink, or the stores of a processor.
+    /// Builds a topology node. `uses` contains the topics of a source or sink, or the state stores of a processor.
     fn node(node_type: i8, name: &str, uses: &[&str], successors: &[&str]) -> TopologyDescriptionNode {
         let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
         TopologyDescriptionNode {

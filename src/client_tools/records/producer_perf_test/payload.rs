@@ -12,7 +12,7 @@ pub struct Payload {
     buffer: Vec<u8>,
 }
 
-/// Keys are decimal numbers below a limit.
+/// Key generation strategy. Keys are decimal numbers below the given limit.
 #[derive(Clone, Copy)]
 enum Keys {
     None,
@@ -64,7 +64,6 @@ impl Payload {
         })
     }
 
-    /// Returns the key of a record.
     pub fn key(&mut self, number: u64) -> Option<String> {
         let (number, count) = match self.keys {
             Keys::None => return None,
@@ -74,7 +73,6 @@ impl Payload {
         Some((number % u64::from(count.get())).to_string())
     }
 
-    /// Returns the value of a record.
     pub fn value(&mut self, number: u64) -> &[u8] {
         match &self.kind {
             Kind::Values(values) => {
@@ -98,7 +96,7 @@ impl Payload {
     }
 }
 
-/// SplitMix64.
+/// Returns the next number of the SplitMix64 pseudorandom generator.
 fn next_random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 /// Maximum number of latencies that are kept for the percentiles.
 const SAMPLES_MAX: u64 = 500_000;
 
-/// When a record was sent.
+/// Send time and size of a record in flight.
 #[derive(Clone, Copy)]
 pub struct Sent {
     at_ms: u32,
@@ -143,7 +143,7 @@ impl Sums {
 
 struct Stats {
     total: Sums,
-    /// Records since the last line about the progress.
+    /// Totals since the last progress line.
     window: Sums,
     /// Latency of every n-th record.
     latencies: Vec<u32>,
@@ -151,7 +151,7 @@ struct Stats {
     reporting_ms: u64,
     is_steady: bool,
     has_started: bool,
-    /// Whether the progress is not printed any more.
+    /// Whether progress lines are suppressed.
     is_silent: bool,
 }
 

@@ -86,7 +86,7 @@ fn a_paused_broker_handles_requests_only_after_it_is_resumed() {
     client.create_topic();
     broker.pause().unwrap();
     client.send(12, &produce_request("resumed"));
-    // Gives a broker that is not really paused the time to respond.
+    // Use the startup of another broker as a delay, during which the first broker would respond if the pause had no effect.
     Client::of(&Broker::start().unwrap()).create_topic();
     assert!(!client.has_response());
     broker.resume().unwrap();
