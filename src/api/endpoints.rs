@@ -69,7 +69,12 @@ fn has_fixed_address(ctx: &Ctx) -> bool {
 /// a broker. It does not depend on the metadata log, where a new controller is not registered yet.
 pub fn own_controller(ctx: &Ctx) -> (StrBytes, u16) {
     let (listener, at) = (&ctx.connection.listener, ctx.connection.local_addr);
-    let controller = ctx.node.controller.here().ok().filter(|_| has_fixed_address(ctx));
+    let controller = ctx
+        .node
+        .controller
+        .local_handle()
+        .ok()
+        .filter(|_| has_fixed_address(ctx));
     let (host, port) = match controller.and_then(|controller| controller.endpoint(&listener.name)) {
         Some(endpoint) => (endpoint.host.clone(), endpoint.port),
         None => (at.ip().to_canonical().to_string(), at.port()),

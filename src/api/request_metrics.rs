@@ -62,7 +62,7 @@ pub struct RequestMetrics {
     pub failures: RequestFailures,
     stripes: [Stripe; STRIPES],
     times: [OnceLock<Box<[Times; PARTS]>>; NAMES],
-    began: Instant,
+    started_at: Instant,
 }
 
 /// Counters shared by a subset of the threads. Aligned to avoid false sharing.
@@ -97,7 +97,7 @@ impl Default for RequestMetrics {
             failures: RequestFailures::default(),
             stripes: std::array::from_fn(|_| Stripe(std::array::from_fn(|_| AtomicU64::new(0)))),
             times: std::array::from_fn(|_| OnceLock::new()),
-            began: Instant::now(),
+            started_at: Instant::now(),
         }
     }
 }
@@ -178,7 +178,7 @@ impl RequestMetrics {
 
     fn timed(&self, name: usize, local: Duration, remote: Duration) {
         let parts = self.times[name].get_or_init(Box::default);
-        let since_start = self.began.elapsed();
+        let since_start = self.started_at.elapsed();
         for (part, took) in [
             (Part::Total, local + remote),
             (Part::Local, local),

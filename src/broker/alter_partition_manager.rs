@@ -53,7 +53,7 @@ impl AlterPartitionManager {
         let alter = move |c: &mut Controller, image: &Image, _| {
             c.alter_partition(image, broker_id, broker_epoch, &changes)
         };
-        let controller = self.controller.here().map_err(|problem| problem.code)?;
+        let controller = self.controller.local_handle().map_err(|problem| problem.code)?;
         let altered = controller.try_commit(alter).await;
         altered.map_err(|problem| problem.code)
     }

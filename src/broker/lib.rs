@@ -285,7 +285,7 @@ impl Broker {
         if let Some(role) = &mut self.broker_role {
             role.leave(&self.node).await;
         }
-        if let Ok(controller) = self.node.controller.here() {
+        if let Ok(controller) = self.node.controller.local_handle() {
             controller.resign().await;
         }
         self.server.shutdown().await;

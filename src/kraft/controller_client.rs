@@ -201,7 +201,7 @@ impl ControllerLink {
     }
 
     /// Returns the controller of this process, or NOT_CONTROLLER if it has none.
-    pub fn here(&self) -> Result<&ControllerHandle, Problem> {
+    pub fn local_handle(&self) -> Result<&ControllerHandle, Problem> {
         match self {
             Self::Local(controller) | Self::InQuorum(controller, _) => Ok(controller),
             Self::Remote(..) => Err(Problem::new(

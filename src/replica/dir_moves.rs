@@ -128,7 +128,7 @@ impl ReplicaManager {
 
 enum Step {
     Done,
-    GivenUp,
+    Aborted,
     Again,
 }
 
@@ -191,7 +191,7 @@ impl Move {
             match self.copy_and_replace(&current, truncations) {
                 Ok(Step::Again) => {}
                 Ok(Step::Done) => return Ok(true),
-                Ok(Step::GivenUp) => return Ok(false),
+                Ok(Step::Aborted) => return Ok(false),
                 // The original was truncated during the copy. Start again.
                 Err(_) if current.truncations() != truncations => {}
                 // Retention or DeleteRecords has advanced the log start offset past the read. Retry.
@@ -205,7 +205,7 @@ impl Move {
     fn copy_and_replace(&self, current: &Arc<Log>, truncations: u64) -> Result<Step, ReplicaError> {
         loop {
             if self.future.is_closed() || current.is_closed() {
-                return Ok(Step::GivenUp);
+                return Ok(Step::Aborted);
             }
             if self.is_almost_copied(current)? {
                 break;
@@ -223,7 +223,7 @@ impl Move {
         self.future.flush()?;
         let _no_changes = self.manager.changes.lock();
         if self.future.is_closed() || current.is_closed() {
-            return Ok(Step::GivenUp);
+            return Ok(Step::Aborted);
         }
         let take_over = || {
             if current.truncations() == truncations {

@@ -18,7 +18,7 @@ pub fn handle(ctx: &Ctx, request: BrokerHeartbeatRequest) -> MaybeReady<BrokerHe
         });
         match result.await {
             Ok(accepted) => {
-                if let Ok(controller) = ctx.node.controller.here() {
+                if let Ok(controller) = ctx.node.controller.local_handle() {
                     let state = &ctx.connection.state;
                     state.with(|c: &mut HeartbeatConnection| c.record(controller, broker_id, broker_epoch));
                 }

@@ -37,7 +37,11 @@ pub fn handle(ctx: &Ctx, request: EnvelopeRequest) -> MaybeReady<EnvelopeRespons
 
 /// The broker retries with another controller only if the envelope itself returns NOT_CONTROLLER.
 fn check_leads(ctx: &Ctx) -> Result<(), ErrorCode> {
-    let controller = ctx.node.controller.here().map_err(|problem| problem.code)?;
+    let controller = ctx
+        .node
+        .controller
+        .local_handle()
+        .map_err(|problem| problem.code)?;
     let known_leader = controller.known_leader();
     match known_leader.led {
         Some(log) if log.check_epoch(known_leader.epoch).is_ok() => Ok(()),

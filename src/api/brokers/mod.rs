@@ -22,5 +22,5 @@ pub(super) async fn run_on_controller<T: Send + 'static>(
     operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
     ctx.check_cluster(Operation::ClusterAction)?;
-    ctx.node.controller.here()?.try_commit(operation).await
+    ctx.node.controller.local_handle()?.try_commit(operation).await
 }

@@ -65,7 +65,7 @@ fn requests_only_metadata_log(request: &DescribeQuorumRequest) -> bool {
 
 fn metadata_partition(ctx: &Ctx, image: &Image) -> PartitionData {
     let quorum = ctx.node.controller.quorum();
-    let log = ctx.node.controller.here().ok();
+    let log = ctx.node.controller.local_handle().ok();
     let Some(log) = log.and_then(|controller| controller.known_leader().led) else {
         return PartitionData::default()
             .with_error_code(ErrorCode::NotLeaderOrFollower.code())
@@ -91,14 +91,14 @@ fn metadata_partition(ctx: &Ctx, image: &Image) -> PartitionData {
                 .with_last_caught_up_timestamp(now_ms)
         } else {
             // Followers are tracked by directory id, so a static voter whose disk was replaced has several entries.
-            let entries = followers.iter().filter(|(key, _)| voter.means(key));
+            let entries = followers.iter().filter(|(key, _)| voter.matches(key));
             let follower = entries.max_by_key(|(_, progress)| progress.last_fetch_ms);
             replica_state(voter, follower.map(|(_, progress)| progress))
         }
     });
     let observers = followers
         .iter()
-        .filter(|(key, _)| !voters.iter().any(|voter| voter.means(key)))
+        .filter(|(key, _)| !voters.iter().any(|voter| voter.matches(key)))
         .map(|(key, progress)| replica_state(key, Some(progress)));
     PartitionData::default()
         .with_leader_id(BrokerId(quorum.leader_id))

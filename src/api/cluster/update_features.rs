@@ -42,7 +42,7 @@ async fn update(ctx: &Ctx, updates: Vec<FeatureUpdate>, validate_only: bool) -> 
         let checked = updates.clone();
         let check = move |c: &mut Controller, image: &Image, _| c.update_features(image, &checked, true);
         if controller.try_write(check).await?.is_some() {
-            let upgraded = controller.here()?.upgrade_quorum(validate_only).await;
+            let upgraded = controller.local_handle()?.upgrade_quorum(validate_only).await;
             upgraded.map_err(failed_for_all)?;
         }
     }

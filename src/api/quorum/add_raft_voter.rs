@@ -34,6 +34,6 @@ async fn add(ctx: &Ctx, request: AddRaftVoterRequest) -> Result<(), Problem> {
         // Not known yet: the controller queries the new voter for its supported versions.
         kraft_versions: (0, 0),
     };
-    let controller = ctx.node.controller.here()?;
+    let controller = ctx.node.controller.local_handle()?;
     controller.add_voter(voter, request.ack_when_committed).await
 }

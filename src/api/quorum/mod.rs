@@ -49,7 +49,11 @@ impl Leader {
     /// Returns the leader for a response to `requester`. If the request is rejected, the response does not name `requester`
     /// itself as the leader, because it may have resigned in the meantime.
     fn of(ctx: &Ctx, requester: BrokerId, is_refused: bool) -> Self {
-        let known_leader = ctx.node.controller.here().map(ControllerHandle::known_leader);
+        let known_leader = ctx
+            .node
+            .controller
+            .local_handle()
+            .map(ControllerHandle::known_leader);
         let KnownLeader {
             epoch,
             leader_id,
@@ -103,7 +107,11 @@ fn address_for_listener(ctx: &Ctx, id: i32, followed: Option<Address>) -> Option
 
 /// Returns the log if this node is the leader in `epoch`.
 fn led(ctx: &Ctx, epoch: i32) -> Result<Arc<LeaderLog>, ErrorCode> {
-    let controller = ctx.node.controller.here().map_err(|problem| problem.code)?;
+    let controller = ctx
+        .node
+        .controller
+        .local_handle()
+        .map_err(|problem| problem.code)?;
     let known_leader = controller.known_leader();
     match (epoch.cmp(&known_leader.epoch), known_leader.led) {
         (Ordering::Less, _) => Err(ErrorCode::FencedLeaderEpoch),
@@ -178,7 +186,7 @@ macro_rules! respond {
                 }
                 _ => return refused(ErrorCode::InvalidRequest),
             };
-            let controller = match ctx.node.controller.here() {
+            let controller = match ctx.node.controller.local_handle() {
                 Ok(controller) => controller,
                 Err(problem) => return refused(problem.code),
             };

@@ -27,5 +27,5 @@ async fn remove(ctx: &Ctx, request: RemoveRaftVoterRequest) -> Result<(), Proble
         id: request.voter_id,
         directory_id: request.voter_directory_id,
     };
-    ctx.node.controller.here()?.remove_voter(voter).await
+    ctx.node.controller.local_handle()?.remove_voter(voter).await
 }

@@ -35,7 +35,11 @@ pub fn handle(ctx: &Ctx, request: UpdateRaftVoterRequest) -> MaybeReady<UpdateRa
 
 async fn update(ctx: &Ctx, request: UpdateRaftVoterRequest) -> Result<(ErrorCode, Leader), ErrorCode> {
     check(ctx, request.cluster_id.as_ref())?;
-    let controller = ctx.node.controller.here().map_err(|problem| problem.code)?;
+    let controller = ctx
+        .node
+        .controller
+        .local_handle()
+        .map_err(|problem| problem.code)?;
     let levels = &request.k_raft_version_feature;
     let (min, max) = (levels.min_supported_version, levels.max_supported_version);
     if min < 0 || max < min {

@@ -148,7 +148,7 @@ fn check_membership(
     controllers: &Result<PeerSettings, SettingError>,
 ) -> Result<(), OpenError> {
     let refuse = |why: String| Err(OpenError::Quorum(why));
-    let is_voter = voters.iter().any(|voter| voter.means(&own));
+    let is_voter = voters.iter().any(|voter| voter.matches(&own));
     match voters {
         [_] if is_voter => Ok(()),
         [voter] if voter.id == own.id => refuse(format!(

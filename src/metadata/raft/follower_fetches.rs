@@ -126,7 +126,7 @@ impl Quorum {
         match &mut self.state {
             State::Leader(leading) if leading.begin_epoch_due_ms <= now_ms => {
                 leading.begin_epoch_due_ms = now_ms.saturating_add(interval_ms);
-                let others = self.history.keys().filter(|voter| !voter.means(&self.me));
+                let others = self.history.keys().filter(|voter| !voter.matches(&self.me));
                 others.filter(|voter| is_silent(leading, voter)).collect()
             }
             _ => Vec::new(),
@@ -146,7 +146,7 @@ impl Quorum {
         let majority_by_ms = self.after_ms(self.majority_timeout_ms());
         if let State::Leader(leading) = &mut self.state
             && let Some(voter) = voter
-            && !voter.means(&self.me)
+            && !voter.matches(&self.me)
         {
             leading.record_voter(voter.id, &self.history, &self.me, majority_by_ms);
         }

@@ -86,7 +86,7 @@ impl Leading {
     pub fn record_voter(&mut self, id: i32, history: &QuorumHistory, me: &ReplicaKey, majority_by_ms: i64) {
         self.recently_seen.insert(id);
         self.recently_seen
-            .retain(|id| history.keys().any(|voter| voter.id == *id && !voter.means(me)));
+            .retain(|id| history.keys().any(|voter| voter.id == *id && !voter.matches(me)));
         let own = usize::from(history.voter(me).is_some());
         if self.recently_seen.len() + own > history.voters().len() / 2 {
             self.recently_seen.clear();
@@ -99,7 +99,7 @@ impl Leading {
     /// watermark has changed.
     pub fn raise_high_watermark(&mut self, history: &QuorumHistory, me: &ReplicaKey) -> bool {
         let end = |voter: ReplicaKey| {
-            if voter.means(me) {
+            if voter.matches(me) {
                 self.durable_end
             } else {
                 self.followers.get(&voter).map(|progress| progress.end_offset)
@@ -125,7 +125,7 @@ impl Leading {
 
     /// Returns the other voters, those with the longest log first.
     pub fn successors(&self, history: &QuorumHistory, me: &ReplicaKey) -> Vec<ReplicaKey> {
-        let mut others: Vec<ReplicaKey> = history.keys().filter(|voter| !voter.means(me)).collect();
+        let mut others: Vec<ReplicaKey> = history.keys().filter(|voter| !voter.matches(me)).collect();
         let end = |voter: &ReplicaKey| self.followers.get(voter).map(|progress| progress.end_offset);
         others.sort_by_key(|voter| std::cmp::Reverse(end(voter)));
         others

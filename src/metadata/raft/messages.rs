@@ -29,7 +29,7 @@ impl ReplicaKey {
     }
 
     /// Returns whether this key matches `other`. A key without a directory id matches all directories.
-    pub fn means(&self, other: &Self) -> bool {
+    pub fn matches(&self, other: &Self) -> bool {
         self.id == other.id && (self.directory_id.is_nil() || self.directory_id == other.directory_id)
     }
 }

@@ -46,7 +46,7 @@ impl Quorum {
         let response = self.partition_response_to(claim.leader_id, result.err().unwrap_or(ErrorCode::None));
         let follows = self.follows(Some(claim.leader_id));
         if result.is_ok() && follows {
-            let position = preferred.iter().position(|key| key.means(&self.me));
+            let position = preferred.iter().position(|key| key.matches(&self.me));
             let wait_ms = match position {
                 _ if preferred.is_empty() => 0,
                 Some(position) => self.wait_ms(position, preferred.len()),
@@ -143,7 +143,7 @@ impl Quorum {
             ) => request.pre_vote && !(*has_fetched && self.now.ms < *fetch_by_ms),
             _ if request.pre_vote => true,
             (State::Candidate { .. } | State::Resigned { .. }, _) => false,
-            (_, Some(voted)) => voted.means(&request.candidate),
+            (_, Some(voted)) => voted.matches(&request.candidate),
             (_, None) => self.term.leader.is_none() && request.candidate.id != self.me.id,
         };
         has_all && is_free
@@ -180,7 +180,7 @@ impl Quorum {
     /// Rejects a request that is addressed to another voter. A node with a new disk is not the same voter.
     fn check_is_meant(&self, voter: Option<ReplicaKey>) -> Result<(), ErrorCode> {
         match voter {
-            Some(voter) if !voter.means(&self.me) => Err(ErrorCode::InvalidVoterKey),
+            Some(voter) if !voter.matches(&self.me) => Err(ErrorCode::InvalidVoterKey),
             _ => Ok(()),
         }
     }

@@ -354,7 +354,7 @@ impl Quorum {
     }
 
     pub(super) fn has_other_voters(&self) -> bool {
-        self.history.keys().any(|voter| !voter.means(&self.me))
+        self.history.keys().any(|voter| !voter.matches(&self.me))
     }
 
     /// Returns how long the leader waits for fetches from a majority before it resigns. As in Kafka, this is slightly

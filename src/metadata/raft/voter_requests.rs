@@ -25,7 +25,7 @@ impl VoterRequests {
     /// Creates a request to these voters. If this node is one of them, it counts as a positive response.
     pub fn new(voters: impl Iterator<Item = ReplicaKey>, me: &ReplicaKey) -> Self {
         let progress = |voter: &ReplicaKey| {
-            if voter.means(me) {
+            if voter.matches(me) {
                 VoterProgress::Yes
             } else {
                 VoterProgress::Open { ask_ms: i64::MIN }

@@ -66,7 +66,7 @@ impl QuorumHistory {
     pub(super) fn voter(&self, key: &ReplicaKey) -> Option<&Voter> {
         self.voters()
             .iter()
-            .find(|voter| ReplicaKey::of(voter).means(key))
+            .find(|voter| ReplicaKey::of(voter).matches(key))
     }
 
     /// Returns whether `key` is in the latest set of voters, or in the previous set while the latest may still be
@@ -75,7 +75,7 @@ impl QuorumHistory {
         let newest = self.voters.iter().rev().take(2);
         newest
             .flat_map(|(_, voters)| voters)
-            .any(|voter| ReplicaKey::of(voter).means(key))
+            .any(|voter| ReplicaKey::of(voter).matches(key))
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = ReplicaKey> {

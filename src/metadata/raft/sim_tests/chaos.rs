@@ -103,7 +103,7 @@ impl SimulatedQuorum {
         let has_disk = |voter: &&Voter| {
             self.nodes
                 .iter()
-                .any(|node| ReplicaKey::of(voter).means(&node.key()))
+                .any(|node| ReplicaKey::of(voter).matches(&node.key()))
         };
         voters.is_empty() || voters.iter().filter(has_disk).count() > voters.len() / 2
     }
@@ -229,7 +229,7 @@ impl SimulatedQuorum {
         // elected again, but does not become a candidate in that case.
         let removes_itself = !voters
             .iter()
-            .any(|voter| ReplicaKey::of(voter).means(&self.nodes[index].key()));
+            .any(|voter| ReplicaKey::of(voter).matches(&self.nodes[index].key()));
         if removes_itself && !self.old.is_empty() {
             return Some(ErrorCode::InvalidRequest);
         }
