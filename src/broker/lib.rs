@@ -6,9 +6,9 @@
 //! close:  controlled shutdown -> clients redirected -> connections drained -> coordinators -> controller
 //!         -> logs flushed, markers, locks
 //! ```
-//! A controller in a quorum opens its listener before it has loaded the metadata, because it needs the other controllers for
-//! that. A node without the broker role has only the metadata log and no broker registration; `broker_role` contains the components
-//! of the broker role.
+//! A controller in a quorum opens its listener before it has loaded the metadata, because loading it requires the other
+//! controllers. A node without the broker role has only the metadata log and no broker registration. The components of
+//! the broker role are in `broker_role`.
 
 mod alter_partition_manager;
 mod assembly;

@@ -139,7 +139,7 @@ fn move_command_first(arguments: &mut [String]) {
     }
 }
 
-/// Removes destructive commands from the suggestions in clap's error for an unknown command.
+/// Removes the suggestions from clap's error for an unknown command if they include `delete`.
 fn without_deletion(mut error: clap::Error) -> clap::Error {
     let suggested = match error.get(ContextKind::SuggestedSubcommand) {
         Some(ContextValue::Strings(names)) => names.as_slice(),

@@ -220,7 +220,7 @@ pub fn is_internal(topic: &str, application: &str) -> bool {
     })
 }
 
-/// Deletes internal topics during an offset reset. A failed deletion does not abort the reset.
+/// Deletes internal topics during an offset reset. An error for a single topic does not abort the reset.
 async fn delete_internal_topics(client: &Client, group: &str, topics: &[String]) -> Result<(), Stop> {
     if topics.is_empty() {
         return Ok(());
