@@ -49,8 +49,8 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Loads the partitions of a broker, if [`check_known_to_cluster`] passes. Returns the broker epoch of the last clean shutdown, or -1 if
-/// records may have been lost since. Blocks.
+/// Loads the partitions of a broker, if [`check_known_to_cluster`] passes. Returns the broker epoch of the last clean
+/// shutdown, or -1 if records may have been lost since. Blocks.
 pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerError> {
     let (replicas, config) = (&node.replicas, &node.config);
     if !config.is_broker {
