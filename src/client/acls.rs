@@ -20,7 +20,7 @@ macro_rules! named_codes {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(i8)]
         pub enum $type {
-            /// A code of a later version of Kafka.
+            /// A code that this client does not know, such as one from a later version of Kafka.
             Unknown = 0,
             $($(#[$variant_doc])* $variant = $code,)*
         }
@@ -40,7 +40,7 @@ macro_rules! named_codes {
                 }
             }
 
-            /// Parses a name in any case and without underscores, such as `AlterConfigs`.
+            /// Parses a name without underscores, such as `AlterConfigs`. Case is ignored.
             pub fn parse(text: &str) -> Option<Self> {
                 let mut known = [$(Self::$variant),*].into_iter();
                 known.find(|value| value.name().replace('_', "").eq_ignore_ascii_case(text))
@@ -170,12 +170,12 @@ pub struct ResourcePattern {
     pub pattern_type: PatternType,
 }
 
-/// Permission of a principal to perform an operation, or its denial.
+/// Rule that allows or denies an operation for a principal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AclEntry {
     /// `User:NAME`; `User:*` stands for all users.
     pub principal: String,
-    /// Address from which the client connects; `*` stands for all.
+    /// Address from which the client connects; `*` matches all hosts.
     pub host: String,
     pub operation: Operation,
     pub permission: Permission,
@@ -236,7 +236,7 @@ impl AclFilter {
     }
 }
 
-// The texts are those of Kafka's classes, which its tools print.
+// The `Display` output matches `toString()` of Kafka's Java classes, which Kafka's tools print.
 
 impl fmt::Display for ResourcePattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -266,7 +266,7 @@ impl fmt::Display for Acl {
     }
 }
 
-/// Creates a message with the fields of an [`AclFilter`]. DescribeAcls and DeleteAcls have the same ones.
+/// Builds a message from an [`AclFilter`]. DescribeAcls and DeleteAcls have the same filter fields.
 macro_rules! filter_message {
     ($message:ty, $filter:expr) => {
         <$message>::default()
@@ -310,7 +310,7 @@ impl Client {
         Ok(acls)
     }
 
-    /// Adds ACLs. Those that exist already remain.
+    /// Creates ACLs. An ACL that already exists is not an error.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), ClientError> {
         let creations = acls.iter().map(|Acl { resource, entry }| {
             AclCreation::default()

@@ -1,4 +1,4 @@
-//! The nodes of a cluster, and how to reach the one that serves a request.
+//! Cluster metadata, and routing of requests to brokers, coordinators and the controller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Endpoint type of controllers in DescribeCluster (KIP-919).
 const CONTROLLER_ENDPOINT: i8 = 2;
 
-/// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     pub id: i32,
@@ -38,17 +37,17 @@ pub struct Node {
     pub rack: Option<String>,
 }
 
-/// Nodes of a cluster at one time.
+/// Snapshot of the cluster metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     /// `None` if the cluster is older than Kafka 0.10.1.
     pub id: Option<String>,
     pub nodes: BTreeMap<i32, Node>,
-    /// Node that serves requests for the controller. With KRaft, brokers name one of themselves and forward requests.
+    /// Node to which controller requests are sent. With KRaft, this is an arbitrary broker, which forwards them.
     pub controller: Option<i32>,
 }
 
-/// Type of a coordinator, with its number in FindCoordinator.
+/// Type of a coordinator. The discriminants are the key types of FindCoordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CoordinatorKind {
     Group = 0,
@@ -59,10 +58,10 @@ pub enum CoordinatorKind {
 pub struct Client {
     settings: ClientSettings,
     peers: BrokerPeers,
-    /// Connections for requests to the controller. Without an active controller, a broker holds such a request, and with it
-    /// all later requests of the connection.
+    /// Separate connections for controller requests. While there is no active controller, a broker cannot answer a
+    /// forwarded request, which blocks all later requests on the same connection.
     controller_peers: BrokerPeers,
-    /// Node that answered the last request that every node can serve.
+    /// Node that answered the last call of [`Self::any`]. The next call tries this node first.
     responsive: Mutex<Option<Arc<Peer>>>,
     cluster: Mutex<Arc<Cluster>>,
     /// Time of the last refresh of `cluster`. `None` if a node has been unreachable since then.
@@ -70,14 +69,13 @@ pub struct Client {
 }
 
 impl Client {
-    /// Finds the nodes of the cluster. Waits for a bootstrap server that responds, until the time for an operation is
-    /// up.
+    /// Connects to a bootstrap server and fetches the cluster metadata. Retries until the API timeout expires.
     pub async fn connect(settings: ClientSettings) -> Result<Self, ClientError> {
         let limit = settings.api_timeout;
         Self::connect_within(settings, limit, |_| {}).await
     }
 
-    /// Like [`Self::connect`], with another time limit for the attempts. Calls `on_failure` after each failed one.
+    /// Like [`Self::connect`], but retries for at most `limit`. Calls `on_failure` after each failed attempt.
     pub async fn connect_within(
         settings: ClientSettings,
         limit: Duration,
@@ -106,18 +104,18 @@ impl Client {
         &self.settings
     }
 
-    /// Time that a broker may take for a request.
+    /// Returns `request.timeout.ms`, for the timeout field of a request.
     pub(crate) fn request_timeout_ms(&self) -> i32 {
         millis(self.settings.request_timeout)
     }
 
-    /// Returns the nodes that were last seen.
+    /// Returns the cached cluster metadata.
     pub fn cluster(&self) -> Arc<Cluster> {
         self.cluster.lock().clone()
     }
 
-    /// Returns the nodes. Requests them again after `metadata.max.age.ms`, or if one has been unreachable. If that fails,
-    /// the result is that of [`Self::cluster`].
+    /// Returns the cluster metadata. Refreshes it first if it is older than `metadata.max.age.ms` or a node has been
+    /// unreachable. Falls back to the cached metadata if the refresh fails.
     pub async fn current_cluster(&self) -> Arc<Cluster> {
         let refreshed_at = *self.refreshed_at.lock();
         if refreshed_at.is_none_or(|at| at.elapsed() >= self.settings.metadata_age) {
@@ -126,7 +124,8 @@ impl Client {
         self.cluster()
     }
 
-    /// Converts the error of a request to a node. An unreachable node may have a new address, so the nodes expire.
+    /// Converts the error of a request to a node. If the node is unreachable, marks the cluster metadata as stale,
+    /// because the node may have a new address.
     pub(crate) fn node_failed(&self, error: PeerError) -> ClientError {
         if error.is_unreachable() {
             *self.refreshed_at.lock() = None;
@@ -134,7 +133,7 @@ impl Client {
         error.into()
     }
 
-    /// Requests the nodes again.
+    /// Fetches the cluster metadata and updates the cache.
     pub async fn refresh(&self) -> Result<Arc<Cluster>, ClientError> {
         let cluster = Arc::new(match self.settings.endpoints {
             Endpoints::Brokers => self.brokers().await?,
@@ -145,7 +144,7 @@ impl Client {
         Ok(cluster)
     }
 
-    /// Repeats an operation while its error is temporary and the time for an operation is not up.
+    /// Retries an operation after retriable errors, until the API timeout expires.
     ///
     /// Pass `|| async { .. }`. The compiler cannot prove that the future of an `async ||` closure is `Send`.
     pub async fn retry<T, F: Future<Output = Result<T, ClientError>>>(
@@ -155,7 +154,7 @@ impl Client {
         self.retry_for(self.settings.api_timeout, attempt).await
     }
 
-    /// Like [`Self::retry`], with another time limit.
+    /// Like [`Self::retry`], but retries for at most `limit`.
     pub async fn retry_for<T, F: Future<Output = Result<T, ClientError>>>(
         &self,
         limit: Duration,
@@ -183,7 +182,7 @@ impl Client {
         let cluster = self.cluster();
         let known = cluster.nodes.values().map(|node| self.peer(node));
         let bootstrap = self.settings.bootstrap.iter().enumerate();
-        // Negative ids cannot collide with those of brokers.
+        // Bootstrap servers get negative ids, which cannot collide with broker ids.
         let bootstrap = bootstrap.map(|(index, address)| self.peers.at(-1 - index as i32, address.clone()));
         let mut peers: Vec<Arc<Peer>> = bootstrap.chain(known).collect();
         if let Some(responsive) = &*self.responsive.lock() {
@@ -192,7 +191,7 @@ impl Client {
         peers
     }
 
-    /// Sends a request that every node can serve.
+    /// Sends a request to the first reachable node.
     pub async fn any<R: PeerRequest>(&self, request: &R) -> Result<R::Response, ClientError> {
         let mut last = None;
         for peer in self.all_peers() {
@@ -213,7 +212,7 @@ impl Client {
             .await
     }
 
-    /// Like [`Self::broker`], with another time limit for the response.
+    /// Like [`Self::broker`], with `limit` as the request timeout.
     pub async fn broker_within<R: PeerRequest>(
         &self,
         id: i32,
@@ -270,7 +269,8 @@ impl Client {
         Ok((id, self.controller_peers.at(id, self.node(id).await?.address)))
     }
 
-    /// Refreshes the nodes, so that the next attempt finds the new controller. Returns the cause of the failure.
+    /// Handles a failed controller request: refreshes the metadata, so that the next attempt finds the new controller,
+    /// and returns the error to report.
     async fn controller_failed(&self, id: i32, error: PeerError) -> ClientError {
         let is_forwarded = self.settings.endpoints == Endpoints::Brokers;
         let is_broker_running = is_forwarded
@@ -326,7 +326,7 @@ impl Client {
         })
     }
 
-    /// Returns the nodes, optionally with those that the controller has fenced, in the order of the response.
+    /// Returns each node and whether it is fenced, in response order. Fenced brokers are only included if `with_fenced` is set.
     pub async fn describe_nodes(&self, with_fenced: bool) -> Result<Vec<(Node, bool)>, ClientError> {
         let response = self.retry(|| self.describe_cluster(with_fenced)).await?;
         Ok(response
@@ -362,7 +362,7 @@ impl Client {
     }
 }
 
-/// Returns a request for the brokers alone.
+/// Returns a Metadata request without topics, whose response only lists the brokers.
 fn no_topics() -> MetadataRequest {
     MetadataRequest::default().with_topics(Some(Vec::new()))
 }
@@ -378,7 +378,7 @@ fn node(broker: &DescribeClusterBroker) -> Node {
     }
 }
 
-/// Time limit and backoff of an operation that is repeated.
+/// Timeout and exponential backoff for the retries of one operation.
 pub(crate) struct Retries {
     start: Instant,
     limit: Duration,
@@ -394,7 +394,7 @@ impl Retries {
         }
     }
 
-    /// Waits before the next attempt. Returns the error if it is not temporary or the time is up.
+    /// Sleeps for the backoff before the next attempt. Fails if `error` is not retriable or the timeout expires.
     pub async fn wait(&mut self, error: ClientError) -> Result<(), ClientError> {
         if !error.is_temporary() || self.limit.is_zero() {
             return Err(error);
@@ -412,7 +412,7 @@ impl Retries {
     }
 }
 
-/// Describes the cluster. Responses before version 2 never contain fenced brokers.
+/// DescribeCluster request. Fenced brokers can only be requested from version 2 on.
 struct DescribeCluster {
     request: DescribeClusterRequest,
     with_fenced: bool,
@@ -430,7 +430,7 @@ impl PeerRequest for DescribeCluster {
     }
 }
 
-/// Finds one coordinator. Since version 4, the request has a list of keys.
+/// FindCoordinator request for one key. From version 4 on, the key is sent in a list.
 struct FindCoordinator<'a> {
     kind: CoordinatorKind,
     key: &'a str,

@@ -1,4 +1,4 @@
-//! Configs of topics, brokers, loggers, groups and subscriptions to client metrics.
+//! Configs of topics, brokers, loggers, groups and client metrics subscriptions.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use ottla_wire::{PeerRequest, WireError};
 use crate::settings::Endpoints;
 use crate::{ApiError, Client, ClientError, check, text};
 
-/// Kind of a resource with configs. The numbers are those of the protocol.
+/// Type of a config resource. The discriminants are the protocol's resource type codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceKind {
     Topic = 2,
@@ -54,7 +54,6 @@ pub struct ConfigSynonym {
     pub source: ConfigSource,
 }
 
-/// Source of the value of a config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
     Unknown,
@@ -115,7 +114,8 @@ impl ConfigResource {
         }
     }
 
-    /// Explains the error of a broker that does not know the kind of the resource.
+    /// Replaces the generic INVALID_REQUEST error of a broker that does not support this resource type by an error that
+    /// names the required Kafka release.
     fn explain(&self, error: ApiError) -> ApiError {
         let (what, release) = match self.kind {
             ResourceKind::Group => ("groups", "4.0"),
@@ -147,8 +147,7 @@ impl Client {
         Ok(entries(result).map_err(|error| resource.explain(error))?)
     }
 
-    /// Returns the configs of each topic, or the reason why they cannot be described. With a name, only this config is
-    /// returned.
+    /// Returns the configs of each topic, or an error for that topic. If `name` is given, only that config is returned.
     pub async fn topic_configs(
         &self,
         topics: &[&str],
@@ -263,7 +262,7 @@ fn entry(config: DescribeConfigsResourceResult) -> ConfigEntry {
     }
 }
 
-/// Lists the resources of one kind. Version 0 only lists client metrics, and has no fields.
+/// ListConfigResources request for one resource type. Version 0 has no fields and only lists client metrics.
 struct ListConfigResources {
     kind: ResourceKind,
 }

@@ -31,7 +31,7 @@ pub struct Principal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelegationToken {
     pub id: String,
-    /// The secret, which is the password at a login.
+    /// The token's secret, which is the password for SCRAM authentication.
     pub hmac: Bytes,
     pub owner: Principal,
     pub requester: Principal,
@@ -165,7 +165,7 @@ impl Client {
     }
 }
 
-/// Like [`check`], with a message. Responses about tokens only have codes.
+/// Like [`check`], but adds an error message, because delegation token responses only contain error codes.
 fn check_token(code: i16) -> Result<(), ApiError> {
     let message = match ErrorCode::from_code(code) {
         Some(ErrorCode::DelegationTokenAuthDisabled) => {
@@ -188,7 +188,7 @@ fn check_token(code: i16) -> Result<(), ApiError> {
     check(code, Some(&text(message)))
 }
 
-/// Creates a token.
+/// CreateDelegationToken request that omits the owner in versions without that field.
 struct CreateToken<'a> {
     owner: Option<&'a Principal>,
     renewers: &'a [Principal],

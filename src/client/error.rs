@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use crate::versions;
 
-/// Reason why a request has no result.
+/// Error of a client operation.
 #[derive(Debug, Error)]
 pub enum ClientError {
     /// An invalid setting of the client.
@@ -27,7 +27,7 @@ pub enum ClientError {
     Peer(#[from] PeerError),
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// The last temporary error before the time was up.
+    /// The operation timed out while retrying. `last` is the error of the last attempt.
     #[error("no success within {:.1} s: {last}", .after.as_secs_f32())]
     TimedOut { after: Duration, last: Box<ClientError> },
     /// The cluster has no node with this id.
@@ -38,7 +38,7 @@ pub enum ClientError {
     /// The broker answers other requests, but not one that it forwards to the active controller.
     #[error("broker {0} is running, but has received no response from an active controller")]
     NotForwarded(i32),
-    /// It is unknown whether a topic matches the pattern of a subscription.
+    /// Matching a topic name against the subscription pattern failed.
     #[error(transparent)]
     Pattern(#[from] MatchError),
     /// Fetched records that cannot be decoded.
@@ -60,7 +60,7 @@ pub struct ApiError {
     pub message: String,
 }
 
-/// Exceptions that are not named after their error code.
+/// Java exception names that cannot be derived from the name of the error code.
 const IRREGULAR_EXCEPTIONS: &[(ErrorCode, &str)] = &[
     (ErrorCode::UnknownServerError, "UnknownServerException"),
     (ErrorCode::CorruptMessage, "CorruptRecordException"),
@@ -141,7 +141,7 @@ impl ClientError {
         }
     }
 
-    /// Returns whether the node is a controller, which does not serve the requests of clients for brokers.
+    /// Returns whether the error shows that the client has connected to a controller instead of a broker.
     pub fn is_from_controller(&self) -> bool {
         const METADATA: i16 = <MetadataRequest as PeerRequest>::KEY;
         matches!(
@@ -176,7 +176,7 @@ impl ClientError {
     }
 }
 
-/// Codes of Kafka's retriable exceptions.
+/// Returns whether the code corresponds to a `RetriableException` in Kafka's Java client.
 fn is_temporary(code: ErrorCode) -> bool {
     matches!(
         code,

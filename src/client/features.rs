@@ -14,11 +14,11 @@ pub struct Features {
     pub supported: BTreeMap<String, RangeInclusive<i16>>,
     /// Features that are not listed have level 0.
     pub finalized: BTreeMap<String, i16>,
-    /// Offset in the metadata log up to which the levels are known.
+    /// Finalized features epoch: the metadata log offset at which the levels were read.
     pub epoch: Option<i64>,
 }
 
-/// Direction in which a feature level may change, with Kafka's codes.
+/// Upgrade type of a feature update. The discriminants are the protocol's codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum FeatureChange {
@@ -29,7 +29,7 @@ pub enum FeatureChange {
 }
 
 impl Client {
-    /// Returns the API versions and features of a node, or of any one if there is no id.
+    /// Returns the API versions and features of a node, or of any node if `node` is `None`.
     pub async fn api_versions(&self, node: Option<i32>) -> Result<ApiVersionsResponse, ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text("ottla"))
@@ -42,7 +42,7 @@ impl Client {
         Ok(response)
     }
 
-    /// Returns the features of a node, or of any one if there is no id.
+    /// Returns the features of a node, or of any node if `node` is `None`.
     pub async fn features(&self, node: Option<i32>) -> Result<Features, ClientError> {
         let response = self.retry(|| self.api_versions(node)).await?;
         let supported = response.supported_features.iter();
@@ -63,7 +63,7 @@ impl Client {
         })
     }
 
-    /// Sets feature levels, or only checks whether that is possible. Returns the result of each feature.
+    /// Updates feature levels, or only validates the update if `dry_run` is set. Returns the result for each feature.
     pub async fn update_features(
         &self,
         levels: &BTreeMap<String, i16>,
@@ -88,7 +88,7 @@ impl Client {
             }
         });
         let (overall, results) = response.await?;
-        // Since version 2, the response has no results of single features.
+        // From version 2 on, the response has no per-feature results, so each feature gets the top-level result.
         let mut by_feature: BTreeMap<String, Result<(), ApiError>> = levels
             .keys()
             .map(|name| (name.clone(), overall.clone()))

@@ -62,7 +62,7 @@ use std::time::Duration;
 
 use kafka_protocol::protocol::StrBytes;
 
-/// Converts text for a request.
+/// Converts a string to the string type of protocol messages.
 pub fn text(text: impl Into<String>) -> StrBytes {
     StrBytes::from_string(text.into())
 }
@@ -72,7 +72,7 @@ pub(crate) fn millis(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// Formats a number of things, such as `1 partition` or `2 partitions`.
+/// Formats a count with its noun, such as `1 partition` or `2 partitions`.
 pub fn count(count: usize, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {what}{plural}")

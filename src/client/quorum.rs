@@ -30,7 +30,7 @@ pub struct Quorum {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumReplica {
     pub id: i32,
-    /// Nil if it is unknown.
+    /// Directory id of the replica. Nil if it is unknown.
     pub directory: Uuid,
     pub log_end_offset: i64,
     pub last_fetch_ms: Option<i64>,
@@ -126,7 +126,7 @@ impl Client {
         .await
     }
 
-    /// Removes a controller from the voters. The directory id distinguishes it from a later one with the same id.
+    /// Removes a controller from the voters. The directory id distinguishes controllers that have the same node id.
     pub async fn remove_voter(&self, id: i32, directory: Uuid) -> Result<(), ClientError> {
         let request = RemoveRaftVoterRequest::default()
             .with_cluster_id(None)

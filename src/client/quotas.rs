@@ -16,10 +16,10 @@ pub enum QuotaEntityKind {
     Ip,
 }
 
-/// A user, a client id, both, or an IP address. `None` is the default for those without a quota.
+/// A user, a client id, both, or an IP address. A name of `None` selects the default entity of its type.
 pub type QuotaEntity = BTreeMap<QuotaEntityKind, Option<String>>;
 
-/// Condition for one part of an entity. The numbers in the protocol are 0, 1 and 2.
+/// Filter for one component of a quota entity. The variants correspond to the match types 0, 1 and 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuotaMatch {
     Name(String),
@@ -37,7 +37,7 @@ pub struct Quota {
 impl QuotaEntityKind {
     const ALL: [Self; 3] = [Self::User, Self::ClientId, Self::Ip];
 
-    /// Name in the protocol.
+    /// Returns the name of the entity type in the protocol.
     fn name(self) -> &'static str {
         match self {
             Self::User => "user",
@@ -48,7 +48,7 @@ impl QuotaEntityKind {
 }
 
 impl Client {
-    /// Returns the quotas of all entities that consist of exactly these parts. Without a filter, returns all quotas.
+    /// Returns the quotas of the entities that have exactly the components in `filter`. An empty filter returns all quotas.
     pub async fn quotas(&self, filter: &[(QuotaEntityKind, QuotaMatch)]) -> Result<Vec<Quota>, ClientError> {
         let component = |(kind, condition): &(QuotaEntityKind, QuotaMatch)| {
             let (match_type, name) = match condition {

@@ -8,7 +8,7 @@ use ottla_peers::{PeerSettings, Security};
 
 use crate::ClientError;
 
-/// Maximum size of a response. Kafka's clients have no limit.
+/// Maximum size of a response. Kafka's Java clients have no such limit.
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
 const CLIENT_ID: &str = "ottla";
 
@@ -26,7 +26,7 @@ pub struct ClientSettings {
     pub endpoints: Endpoints,
     /// Time until a request without a response fails. `request.timeout.ms`
     pub request_timeout: Duration,
-    /// Time for an operation with all its retries. `default.api.timeout.ms`
+    /// Timeout of an operation, including its retries. `default.api.timeout.ms`
     pub api_timeout: Duration,
     /// Time after which the metadata is requested again. `metadata.max.age.ms`
     pub metadata_age: Duration,

@@ -11,10 +11,10 @@ use tokio::time::{Instant, sleep};
 /// Exit codes after SIGINT and SIGTERM.
 const INTERRUPTED: u8 = 130;
 const TERMINATED: u8 = 143;
-/// Signals within this time count as one. `timeout` signals the process and then its process group.
+/// Signals within this interval count as one, because `timeout(1)` signals both the process and its process group.
 const DUPLICATES_WITHIN: Duration = Duration::from_millis(100);
 
-/// SIGINT and SIGTERM. Once this exists, they no longer end the process.
+/// Listener for SIGINT and SIGTERM. Creating it disables their default action of terminating the process.
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -45,12 +45,12 @@ impl Signals {
     }
 }
 
-/// The first SIGINT or SIGTERM, after which the caller finishes its work. A task ends the process at the second one, so
-/// this also works while the caller is blocked by a full pipe.
+/// Graceful shutdown on SIGINT or SIGTERM. The first signal notifies the caller. On the second signal, a background task
+/// exits the process, which also works while the caller is blocked on a full pipe.
 pub struct StopSignal(watch::Receiver<Option<u8>>);
 
 impl StopSignal {
-    /// With `limit`, the process also ends this long after the first signal.
+    /// Starts listening for signals. If `limit` is set, the process exits at most that long after the first signal.
     pub fn listen(limit: Option<Duration>) -> io::Result<Self> {
         let mut signals = Signals::new()?;
         let (sender, received) = watch::channel(None);

@@ -1,4 +1,4 @@
-//! Escapes control characters in output for people.
+//! Escapes control characters in human-readable output.
 //!
 //! Clients choose group ids, client ids and the contents of records. A terminal executes the escape sequences in them,
 //! which can change its title, its clipboard or the lines on the screen.
@@ -30,7 +30,7 @@ pub fn escape_text(text: &str) -> Cow<'_, str> {
     escape_except(text, &['\n', '\t'])
 }
 
-/// Formats a name or a table cell for standard output. A line feed in it cannot forge another row.
+/// Formats a name or a table cell for standard output. Line feeds are escaped, so that a name cannot forge another row.
 pub fn name(name: impl ToString) -> String {
     let name = name.to_string();
     if IS_STDOUT_VERBATIM.load(Ordering::Relaxed) {
@@ -39,7 +39,7 @@ pub fn name(name: impl ToString) -> String {
     escape_line(&name).into_owned()
 }
 
-/// Formats text for standard output.
+/// Formats text for standard output, with control characters escaped unless [`escape_only_for_terminal`] has disabled that.
 pub fn for_stdout(text: fmt::Arguments<'_>) -> String {
     if IS_STDOUT_VERBATIM.load(Ordering::Relaxed) {
         return text.to_string();
@@ -47,7 +47,7 @@ pub fn for_stdout(text: fmt::Arguments<'_>) -> String {
     for_stderr(text)
 }
 
-/// Formats text for standard error.
+/// Formats text for standard error, with control characters escaped.
 pub fn for_stderr(text: fmt::Arguments<'_>) -> String {
     escape_text(&text.to_string()).into_owned()
 }

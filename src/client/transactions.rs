@@ -17,16 +17,16 @@ use crate::time::now_ms;
 use crate::versions::AtLeast;
 use crate::{ApiError, Client, ClientError, CoordinatorKind, Topic, check, text};
 
-/// Maximum number of partitions in a request for producers.
+/// Maximum number of partitions in a DescribeProducers request.
 const PARTITIONS_MAX: usize = 500;
 
 /// Selects transactions. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionFilter {
     pub producer_ids: Vec<i64>,
-    /// Only transactions that have been open for longer (Kafka 3.8).
+    /// Only transactions that have been open for longer than this. Requires Kafka 3.8.
     pub min_duration_ms: Option<i64>,
-    /// Regular expression for the complete transactional id (Kafka 4.1).
+    /// Regular expression that must match the whole transactional id. Requires Kafka 4.1.
     pub id_pattern: Option<String>,
 }
 
@@ -48,7 +48,7 @@ pub struct Transaction {
     pub timeout_ms: i32,
     /// `None` if no transaction has started.
     pub start_ms: Option<i64>,
-    /// Partitions that wait for the end of the transaction.
+    /// Partitions in the transaction that have no transaction marker yet.
     pub partitions: Vec<TopicPartition>,
 }
 
@@ -74,7 +74,7 @@ impl From<&OpenTransaction> for AbortTarget {
             partition: open.partition.clone(),
             producer_id: open.producer.producer_id.0,
             producer_epoch: open.producer.producer_epoch as i16,
-            // The epoch is -1 before the first marker of the producer. Every coordinator has at least epoch 0.
+            // The coordinator epoch is -1 until the producer's first marker is written. Use 0, the lowest valid epoch, instead.
             coordinator_epoch: open.producer.coordinator_epoch.max(0),
         }
     }
@@ -160,8 +160,7 @@ impl Client {
         .await
     }
 
-    /// Returns the producers that have recently written to a partition, from the state of the leader or of another
-    /// replica.
+    /// Returns the active producers of a partition, as reported by `broker`, or by the leader if `broker` is `None`.
     pub async fn producers(
         &self,
         partition: &TopicPartition,
@@ -223,9 +222,9 @@ impl Client {
         Ok(())
     }
 
-    /// Returns the transactions in the partitions of these topics that have been open for longer than `min_age` and
-    /// that no coordinator will end. They block consumers that read only committed records. With a broker, only its
-    /// replicas are searched.
+    /// Returns the hanging transactions in these topics: transactions that have been open for longer than `min_age` and
+    /// that no coordinator will end. They block `read_committed` consumers. If `broker` is given, only its replicas are
+    /// searched.
     pub async fn hanging_transactions(
         &self,
         topics: &[Topic],
@@ -246,7 +245,8 @@ impl Client {
                 Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => Vec::new(),
                 Err(error) => return Err(error),
             };
-            // The coordinator writes a marker to each partition that the transaction still contains.
+            // A transaction is not hanging if its coordinator still lists the partition, because the coordinator will
+            // write the marker.
             hanging.retain(|open| {
                 open.producer.producer_id.0 != listed.producer_id || !waiting.contains(&open.partition)
             });

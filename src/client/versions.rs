@@ -5,8 +5,8 @@ use ottla_config::Address;
 use ottla_peers::PeerError;
 use ottla_wire::{PeerRequest, WireError, schema};
 
-/// Releases of Apache Kafka in which brokers got an API (version 0) or a later version of it. Requests to Kafka 2.8 or
-/// later need no other entries.
+/// Kafka release that introduced each API version, as (API, version, release). Version 0 stands for the API itself. The
+/// table only lists requests that brokers from Kafka 2.8 on may lack.
 const RELEASES: &[(&str, i16, &str)] = &[
     ("ListOffsets", 7, "3.0"),
     ("ListOffsets", 8, "3.5"),
@@ -41,7 +41,7 @@ const RELEASES: &[(&str, i16, &str)] = &[
     ("UnregisterController", 0, "4.4"),
 ];
 
-/// A request that earlier versions of the API cannot express.
+/// Wraps a request that needs at least `version` of its API. Encoding fails for older versions.
 pub(crate) struct AtLeast<R> {
     pub version: i16,
     pub request: R,
@@ -83,7 +83,7 @@ pub(crate) fn describe(error: &PeerError) -> String {
         ))
     });
     known.unwrap_or_else(|| match error {
-        // The messages for nodes name a listener, which a client does not have.
+        // The `Display` output of these errors names a listener, which only brokers and controllers have.
         PeerError::Tls { address, source, .. } => format!("TLS handshake with {address} failed: {source}"),
         PeerError::Login {
             address,
@@ -95,7 +95,7 @@ pub(crate) fn describe(error: &PeerError) -> String {
     })
 }
 
-/// Returns the node with the API key and the version that it lacks.
+/// Returns the address, API key and version if the error means that a node does not support that API version.
 fn missing(error: &PeerError) -> Option<(&Address, i16, i16)> {
     match error {
         PeerError::UnsupportedVersion { address, key } => Some((address, *key, 0)),

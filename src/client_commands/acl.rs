@@ -231,7 +231,7 @@ async fn remove(
     Ok(())
 }
 
-/// Selects the ACLs that apply to a resource, including those for prefixes and for all names.
+/// Returns a filter for the ACLs that apply to a resource, including prefixed and wildcard ACLs.
 fn applying_to(resource: &ResourcePattern) -> AclFilter {
     let mut filter = AclFilter::of_resource(resource);
     if resource.pattern_type == PatternType::Literal {
@@ -240,7 +240,7 @@ fn applying_to(resource: &ResourcePattern) -> AclFilter {
     filter
 }
 
-/// Adds the type of users, unless the text has a type.
+/// Converts a user name to a principal by adding `User:`, unless it already has a principal type.
 fn principal(user: &str) -> String {
     match user.split_once(':') {
         Some((kind, name)) if kind.eq_ignore_ascii_case("user") => format!("User:{name}"),
@@ -277,7 +277,8 @@ fn wildcard_range(text: &str) -> Option<String> {
     Some(format!("{}/{bits}", join(octets, ".")))
 }
 
-/// Returns whether an ACL has this host. Other tools can have stored one that [`parse_host`] refuses or converts.
+/// Returns whether an ACL has this host, verbatim or normalized. Other tools may have stored a host that [`parse_host`]
+/// rejects or normalizes.
 fn is_host_of(acl: &Acl, host: &str) -> bool {
     acl.entry.host == host || parse_host(host).is_ok_and(|host| acl.entry.host == host)
 }
@@ -313,7 +314,7 @@ fn parse_resource(text: &str) -> Result<ResourcePattern, String> {
     })
 }
 
-/// Parses operations, and the roles `produce` and `consume`, which stand for several.
+/// Parses comma-separated operations. The roles `produce` and `consume` expand to the operations that such clients need.
 fn parse_operations(names: &str, resource: ResourceType) -> Result<Vec<Operation>, CommandError> {
     let mut operations = Vec::new();
     for name in names.split(',') {
@@ -353,7 +354,7 @@ fn impossible(name: &str, resource: ResourceType) -> CommandError {
     ))
 }
 
-/// Converts a name of Kafka to the form that the arguments have.
+/// Converts a Kafka name such as `ALTER_CONFIGS` to its command-line form, `alter-configs`.
 fn label(name: &str) -> String {
     name.to_lowercase().replace('_', "-")
 }

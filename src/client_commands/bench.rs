@@ -31,9 +31,9 @@ Examples:
 Without --topic, a topic is created and deleted afterwards. Without --rate, the latency includes the time that records wait
 in the memory of the producer.";
 
-/// Memory of the producer. More would only increase the latency.
+/// `buffer.memory` of the producer. A larger buffer would only increase the latency.
 const MEMORY_BYTES: usize = 4 << 20;
-/// Limit for `--size`, far above the batches that brokers accept.
+/// Limit for `--size`, far above the batch sizes that brokers accept.
 const VALUE_BYTES_MAX: u64 = 1 << 30;
 /// Pause of the sender if it is ahead of `--rate`.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -155,7 +155,7 @@ impl Produce {
         Ok(topic.name)
     }
 
-    /// Writes records until the time is up or a signal arrives. Also returns the exit code for the signal.
+    /// Writes records until the duration has elapsed or a signal arrives. Returns the summary and, after a signal, the exit code.
     async fn measure(
         &self,
         client: Arc<Client>,
@@ -168,7 +168,7 @@ impl Produce {
         let on_completed = move |batch: Completed<'_, Instant>| recorded.lock().add(&batch);
         let producer = Producer::open(client, settings, on_completed).await?;
         let topic = producer.topic(topic).await?;
-        // Letters and digits of random ids, which compress like usual texts.
+        // Values are slices of a string of random UUIDs, which compresses about as well as typical text.
         let mut text = String::new();
         while text.len() < 2 * self.size + 1 {
             text += &Uuid::new_v4().to_string();
@@ -179,7 +179,7 @@ impl Produce {
             code = signals.next() => Some(code),
             () = self.send(&topic, &text) => None,
         };
-        // Without a broker, this would wait for the delivery timeout.
+        // Let a signal interrupt the flush, which waits for the delivery timeout if the broker is down.
         tokio::select! {
             biased;
             code = signals.next() => interrupted = Some(code),
@@ -192,7 +192,7 @@ impl Produce {
         }
     }
 
-    /// Sends parts of the text until the time is up.
+    /// Sends slices of `text` as record values until the duration has elapsed.
     async fn send(&self, topic: &TopicWriter<Instant>, text: &str) {
         let start = Instant::now();
         let end = start + self.duration;
@@ -219,7 +219,7 @@ impl Produce {
     }
 }
 
-/// Deletes the topic of this command, unless another signal arrives.
+/// Deletes the temporary benchmark topic. A signal cancels the wait.
 async fn delete_topic(client: &Client, topic: &str, signals: &mut Signals) -> Result<(), CommandError> {
     let topics = [topic];
     tokio::select! {

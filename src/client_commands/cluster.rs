@@ -156,10 +156,10 @@ impl HealthCheck {
         }
     }
 
-    /// Fails for a mistyped id, on which no partition depends.
+    /// Fails if `--can-stop` names an unknown node. A mistyped id would otherwise pass, because no partition depends on it.
     fn check_node(&self, state: &State) -> Result<(), CommandError> {
         match self.can_stop {
-            // Without the quorum, the ids of the controllers are unknown, and the check fails for that reason.
+            // If the quorum cannot be described, the id may belong to a controller. The health check then fails anyway.
             Some(id) if !state.has_node(id) && !state.has_no_controller && !state.is_quorum_denied => {
                 Err(CommandError::Usage(format!(
                     "the cluster has no node {id}. List all with: ottla cluster quorum"
@@ -169,7 +169,7 @@ impl HealthCheck {
         }
     }
 
-    /// Returns why the check fails.
+    /// Returns the reason why the health check fails, or `None` if it passes.
     fn failure(&self, health: &Health) -> Option<String> {
         if let Some(id) = self.can_stop {
             if let Some(node) = health.required_nodes.iter().find(|node| node.id == id) {
@@ -215,7 +215,7 @@ async fn info(client: &Client, output: Output) -> Result<(), CommandError> {
         ids.sort_unstable();
         ids
     };
-    // The id of the cluster is also needed while there is no active controller.
+    // A failure to describe the quorum is only a warning, so that the cluster id is shown even without an active controller.
     let quorum = client.describe_quorum().await;
     let quorum = quorum
         .inspect_err(|error| eprintln!("warning: the controllers are not shown: {error}"))
@@ -322,7 +322,8 @@ async fn features(client: &Client, output: Output) -> Result<(), CommandError> {
     })
 }
 
-/// The controller would also unregister a broker that is in use, and remove it from all ISRs.
+/// Unregisters a broker if it is fenced and has no replicas. The controller does not check this: it would also unregister
+/// a broker that is in use, and remove it from all ISRs.
 async fn unregister(client: &Client, output: Output, id: i32) -> Result<(), CommandError> {
     let nodes = client.describe_nodes(true).await?;
     if nodes.iter().any(|(node, is_fenced)| node.id == id && !is_fenced) {

@@ -1,4 +1,4 @@
-//! `ottla config`: configs of topics, brokers, groups, loggers and subscriptions to client metrics.
+//! `ottla config`: configs of topics, brokers, groups, loggers and client metrics subscriptions.
 
 use std::str::FromStr;
 
@@ -225,7 +225,7 @@ async fn alter(
     })
 }
 
-/// Describes the value of a config that is reset.
+/// Describes the value that a config falls back to after a reset, given the source of that value.
 fn inherited(source: &str) -> String {
     match source {
         "default" => "its default value".to_owned(),
@@ -249,7 +249,7 @@ fn source_after_reset(configs: &[ConfigEntry], key: &str, own: ConfigSource) -> 
 }
 
 impl Resource {
-    /// Fails if the resource belongs to a broker that is not running. Otherwise, the client would wait for the broker.
+    /// Fails if the resource belongs to a broker that is not running, instead of retrying requests to it until the timeout.
     fn check_broker(&self, client: &Client) -> Result<(), CommandError> {
         let ConfigResource { kind, name } = &self.resource;
         match name.parse() {

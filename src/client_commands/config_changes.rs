@@ -1,4 +1,4 @@
-//! Checks before configs are changed: misspelled names, and values with which the brokers delete records.
+//! Checks config changes for misspelled names, and for values that would make the brokers delete records.
 
 use ottla_client::Client;
 use ottla_client::configs::{ConfigEntry, ConfigResource, ConfigSource, ResourceKind};
@@ -7,7 +7,7 @@ use ottla_config::{Scope, similar_key_in};
 use super::output::Output;
 use super::{CommandError, Confirm};
 
-/// Configs of topics that decide which records are kept, with Kafka's defaults. Those of brokers have the prefix `log.`.
+/// Topic configs that control retention, with Kafka's defaults. The corresponding broker configs have the prefix `log.`.
 const RETENTION: [(&str, &str); 3] = [
     ("retention.ms", "604800000"),
     ("retention.bytes", "-1"),
@@ -36,7 +36,8 @@ pub async fn check(
     for (key, value) in changes {
         let config = current.iter().find(|config| config.name == *key);
         if config.is_none() && !is_known(resource.kind, key) {
-            // Brokers reset any name without an error. They also set any name for themselves, because of plugins.
+            // Check unknown keys here, because brokers do not: they accept a reset of any key, and accept any key as a
+            // broker config, since a plugin might read it.
             match (value, &described) {
                 (None, Some(_)) => {
                     let message = format!("there is no config {key} to reset");
@@ -97,7 +98,7 @@ fn is_known(kind: ResourceKind, key: &str) -> bool {
     scope(kind, key).is_none_or(|scope| ottla_config::find(scope, key).is_some())
 }
 
-/// Returns the definitions that apply to a key, or `None` if only the brokers can check it.
+/// Returns the scope in which to look up the definition of a key, or `None` if only the brokers can validate the key.
 fn scope(kind: ResourceKind, key: &str) -> Option<Scope> {
     match kind {
         ResourceKind::Topic => Some(Scope::Topic),

@@ -26,8 +26,8 @@ impl Confirm {
         self.dry_run
     }
 
-    /// Shows the changes, which `lines` describe, and asks whether to make them. Returns false for a dry run, which
-    /// prints them as its result. Without a terminal, `--yes` is required.
+    /// Prints `lines`, which describe the changes, and asks for confirmation. A dry run prints the changes as the result
+    /// of the command and returns false. Without a terminal, `--yes` is required.
     pub fn ask<T: Serialize>(
         self,
         client: &Client,
@@ -47,7 +47,7 @@ impl Confirm {
             }
             return Ok(true);
         }
-        // Standard output may be redirected, and the question would not be visible.
+        // Print to standard error, so that the user sees the changes even if standard output is redirected.
         lines.iter().for_each(|line| eprintln!("{line}"));
         if !stdin().is_terminal() {
             let why = "confirm the changes with --yes, or only show them with --dry-run";

@@ -1,4 +1,4 @@
-//! Options that select the cluster, the connection to it, and the arguments that all nouns share.
+//! Connection options, the connection to the cluster, and the arguments shared by all `ottla NOUN VERB` commands.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use tokio::runtime::Builder;
 use super::output::Output;
 use super::{CommandError, profile};
 
-/// Time for an operation with all its retries, unless the configuration sets `default.api.timeout.ms`. Kafka's
+/// Timeout of an operation including its retries, unless the configuration sets `default.api.timeout.ms`. Kafka's
 /// tools wait for a minute, which is too long for interactive use.
 const API_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for repeated attempts to connect. A refused connection mostly means that the address is wrong.
+/// Time for which the first connection is retried. It is short, because a refused connection usually means a wrong address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 const DEFAULT_BROKERS: &str = "localhost:9092";
@@ -50,7 +50,7 @@ pub struct Connection {
         visible_alias = "command-config",
         value_name = "FILE",
         env = CONFIG_VARIABLE,
-        // The parser for paths refuses an empty variable.
+        // clap's default path parser would reject an empty environment variable, which should count as unset.
         value_parser = OsStringValueParser::new().map(PathBuf::from),
         global = true
     )]
@@ -86,7 +86,7 @@ impl Connection {
         self.connect_within(None).await
     }
 
-    /// Like [`Self::connect`], with another time limit for the attempts.
+    /// Like [`Self::connect`], but `limit` overrides how long the connection is retried.
     async fn connect_within(&self, limit: Option<Duration>) -> Result<Client, CommandError> {
         let config = self.client_config()?;
         for unknown in config.unknown_settings() {
@@ -105,7 +105,7 @@ impl Connection {
             .map_err(CommandError::Bootstrap)
     }
 
-    /// Fails if `--set` has a config of topics, for which rpk has that option.
+    /// Fails if `--set` is given a topic config. Users of rpk may try this, because rpk's `--set` sets topic configs.
     fn refuse_topic_config(&self, key: &str) -> Result<(), CommandError> {
         match self.settings.iter().find(|(name, _)| name == key) {
             Some((_, value)) if ottla_config::find(Scope::Topic, key).is_some() => {
@@ -140,7 +140,7 @@ impl Connection {
 
     fn brokers<'a>(&'a self, config: &'a ClientConfig) -> &'a str {
         let configured = config.get(BOOTSTRAP_SERVERS);
-        // An option that selects a file takes precedence over the environment.
+        // If `--config` or `--profile` is on the command line, `bootstrap.servers` in that file overrides `OTTLA_BROKERS`.
         let selected = configured.filter(|_| {
             let is_option = |brokers: &String| is_option(BROKERS_VARIABLE, brokers);
             (self.has_config_option() || self.has_profile_option())
@@ -197,7 +197,7 @@ pub struct Noun<V: Subcommand> {
     pub verb: V,
 }
 
-/// Verbs of a noun with their arguments.
+/// Subcommands of a noun, such as `list` and `create` for `ottla topic`.
 pub trait Verbs: Subcommand {
     /// Returns the time to wait for the first broker, if the verb waits for a cluster that is starting.
     fn connect_timeout(&self) -> Option<Duration> {
@@ -226,7 +226,7 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, CommandError>>) -> Resul
         .worker_threads(1)
         .enable_all()
         .build()?;
-    // With a trait object, the scheduler is not compiled again for each command.
+    // Pass the future as a trait object, so that `block_on` is not monomorphized for each command.
     let work: Pin<&mut dyn Future<Output = _>> = pin!(work);
     let result = runtime.block_on(work);
     // Do not wait for requests in flight.

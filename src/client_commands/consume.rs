@@ -25,7 +25,7 @@ use super::schema_registry::SchemaOptions;
 use super::times::{check_offset, parse_time};
 use super::{CommandError, Connection};
 
-/// Time for writing the buffered records after a signal, without a group.
+/// Time allowed for flushing the output after a signal, when consuming without a group.
 const FLUSH_LIMIT: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
@@ -93,7 +93,7 @@ pub struct Consume {
     connection: Connection,
 }
 
-/// Parses a position. Like in rpk, `@` can precede a time, also one in milliseconds.
+/// Parses a position. As in rpk, a time may have the prefix `@`, which is required for milliseconds since the epoch.
 fn position(text: &str) -> Result<Bound, String> {
     let at = match text {
         "start" | "beginning" | "earliest" | "oldest" => Position::Earliest,
@@ -122,13 +122,13 @@ impl Consume {
         if self.group.is_some() && self.count.is_some_and(|count| count < 0) {
             return Err(usage("with --group, --count cannot be negative"));
         }
-        // In kcat, -r selects the schema registry.
+        // Catch `-r URL`: in kcat, `-r` selects the schema registry, but here the URL would be parsed as a topic.
         if self
             .topics
             .iter()
             .any(|topic| topic.contains("://") || topic.contains('@'))
         {
-            // The URL can contain a password.
+            // The message omits the URL, because it may contain a password.
             return Err(usage(
                 "a URL is not a topic; select a schema registry with --schema-registry URL",
             ));
@@ -139,11 +139,11 @@ impl Consume {
                 Err(CommandError::Interrupted(_)) if !self.has_end() => Ok(()),
                 result => result,
             };
-            // This can block, and signals are only handled while the runtime exists.
+            // Flush inside `block_on`: the flush can block, and signals are only handled while the runtime exists.
             result.and(printer.flush().map_err(CommandError::from))
         });
         match result.and_then(|()| printer.check_decoded()) {
-            // The program that reads the output has ended, such as `head`.
+            // A broken pipe is not an error: the reader of the output, such as `head`, has exited.
             Err(CommandError::Io(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
             result => result,
         }
@@ -171,7 +171,7 @@ impl Consume {
         printer.decoder = self.schemas.decoder(&config)?;
         let client = Arc::new(self.connection.connect().await?);
         let mut settings = ConsumerSettings::new(&config)?;
-        // People do not expect records of aborted transactions.
+        // Default to `read_committed`, unlike the Java consumer, because users do not expect records of aborted transactions.
         if config.get("isolation.level").is_none() {
             settings.isolation = Isolation::ReadCommitted;
         }
@@ -236,7 +236,8 @@ impl Consume {
         } else {
             self.until
         };
-        // Found before the range, so that records written meanwhile are not taken for an open transaction.
+        // Look up the high watermarks before the range. In the opposite order, records written between the two lookups
+        // would be mistaken for an open transaction.
         let latest = Bound::At(Position::Latest);
         let watched = if self.exit { &partitions[..] } else { &[] };
         let ends = records::offsets(&client, watched, latest, Isolation::ReadUncommitted).await?;
@@ -259,7 +260,7 @@ impl Consume {
         Ok(())
     }
 
-    /// Waits until the only topic is deleted. Prints warnings of outages.
+    /// Prints warnings about outages. Returns only if the command reads a single topic and that topic is deleted.
     async fn deleted_topic(
         &self,
         client: &Client,
@@ -275,7 +276,7 @@ impl Consume {
         std::future::pending().await
     }
 
-    /// Prints records until the end or the limit.
+    /// Prints records until the range ends or `--count` is reached.
     async fn follow(
         &self,
         reader: &mut RangeReader,
@@ -332,13 +333,14 @@ impl Consume {
     }
 }
 
-/// Fails after a signal. Loops call this for each record, because they do not wait while fetched records are left.
+/// Fails if a signal has arrived. Loops must call this for each record, because they do not yield while records are buffered.
 fn check_stop(stop: &StopSignal) -> Result<(), CommandError> {
     stop.received()
         .map_or(Ok(()), |code| Err(CommandError::Interrupted(code)))
 }
 
-/// Explains why `--exit` has not printed the last records. `stops` are the ends without open transactions.
+/// Warns of partitions in which an open transaction made `--exit` stop early. `stops` are the last stable offsets, and
+/// `ends` are the high watermarks.
 fn warn_of_open_transactions(stops: &BTreeMap<TopicPartition, i64>, ends: &BTreeMap<TopicPartition, i64>) {
     for (partition, end) in ends {
         if let Some(stop) = stops.get(partition).filter(|stop| *stop < end) {
@@ -355,7 +357,7 @@ async fn warn_of_outages(
     client: &Client,
     outage: watch::Receiver<Option<TopicPartition>>,
 ) -> Result<String, watch::error::RecvError> {
-    // Standard error can be a full pipe, and the worker thread also sends the heartbeats of a group member.
+    // Use `block_in_place`: standard error may be a full pipe, and this worker thread also sends the group heartbeats.
     let warn = |partition: &TopicPartition| {
         block_in_place(|| eprintln!("warning: the leader of {partition} does not respond; retrying"));
     };

@@ -24,7 +24,7 @@ pub enum CommandError {
     /// The command ran, but its result is a failure.
     Failed(String),
     Declined,
-    /// A signal has ended the command, which has this exit code.
+    /// A signal has interrupted the command. The field is the exit code.
     Interrupted(u8),
 }
 
@@ -53,7 +53,7 @@ impl CommandError {
                         | ErrorCode::TransactionalIdAuthorizationFailed
                 )
             ),
-            // The failures of several resources are joined as text.
+            // Errors of several resources are joined into one message, so their error codes are no longer available.
             Self::Failed(message) => message.to_lowercase().contains("authorization failed"),
             _ => false,
         }
@@ -73,7 +73,7 @@ pub fn missing(noun: &str, name: &str) -> CommandError {
     ))
 }
 
-/// Fails if there are failures. They are printed on a line each.
+/// Fails with one line per failure, unless `failures` is empty.
 pub fn fail_if_any(failures: &[String]) -> Result<(), CommandError> {
     if failures.is_empty() {
         return Ok(());
@@ -106,7 +106,7 @@ fn is_unreachable(error: &ClientError) -> bool {
     }
 }
 
-/// Returns what to do about a failed connection or invalid records.
+/// Returns advice for the user about a failed connection or invalid records.
 fn advice(error: &ClientError, is_bootstrap: bool) -> Option<&'static str> {
     Some(match error {
         ClientError::TimedOut { last, .. } => return advice(last, is_bootstrap),
@@ -162,7 +162,7 @@ impl From<ClientError> for CommandError {
 }
 
 impl From<OperationError> for CommandError {
-    /// Adds the commands and options that help.
+    /// Converts the error, and adds a hint about the command or option that helps.
     fn from(error: OperationError) -> Self {
         match error {
             OperationError::Client(error) => Self::Client(error),

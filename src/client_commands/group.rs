@@ -146,7 +146,8 @@ async fn describe(client: &Client, output: Output, ids: &[String]) -> Result<(),
     })
 }
 
-/// Describes the lag of a group. Without a committed offset, it depends on the settings of the consumers.
+/// Formats the total lag of a group. Partitions without a committed offset are excluded, because their lag depends on the
+/// consumers' `auto.offset.reset`.
 fn total_lag(partitions: &[PartitionView]) -> String {
     let known: Vec<i64> = partitions.iter().filter_map(|partition| partition.lag).collect();
     let sum: i64 = known.iter().sum();

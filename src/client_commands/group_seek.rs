@@ -1,4 +1,4 @@
-//! `ottla group seek`: moves a group to other offsets.
+//! `ottla group seek`: resets the offsets of a group.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -94,7 +94,7 @@ impl Seek {
     }
 }
 
-/// Shows the old and the new offsets.
+/// Formats the old and the new offsets as table lines.
 fn table(moves: &[Move]) -> Vec<String> {
     let mut table = Table::new(moves)
         .column("TOPIC", |row| &row.topic)

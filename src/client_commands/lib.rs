@@ -1,8 +1,8 @@
-//! Commands for people: `ottla topic list`, `ottla produce`, `ottla group describe` and so on. They work with any Kafka
-//! cluster.
+//! Interactive client commands: `ottla topic list`, `ottla produce`, `ottla group describe` and so on. They work with any
+//! Kafka cluster.
 //!
-//! Each noun has its own file with its verbs. `connection` has the options that they share, `output` prints tables
-//! for terminals and JSON or YAML for scripts, `confirm` has the confirmation of changes that lose data.
+//! Most commands have the form `ottla NOUN VERB`, with one module per noun. `connection` contains the shared options,
+//! `output` prints tables, JSON or YAML, and `confirm` prompts before changes that lose data.
 
 // The print macros of the client escape control characters, and replace those of the standard library.
 #[macro_use]

@@ -1,4 +1,4 @@
-//! Names in the selected cluster, for shell completion.
+//! Topic, group and profile names for shell completion.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ pub enum NameKind {
     Profile,
 }
 
-/// Returns all names of a kind. `command` has the connection options of a command for clusters. Without a response in
-/// time, the result is empty.
+/// Returns all names of a kind. `command` supplies the connection options. The result is empty if the cluster does not
+/// respond in time.
 pub fn names(kind: NameKind, command: &ArgMatches) -> Vec<String> {
     if kind == NameKind::Profile {
         return profile::names();
@@ -29,10 +29,10 @@ pub fn names(kind: NameKind, command: &ArgMatches) -> Vec<String> {
         return Vec::new();
     };
     let names = runtime.block_on(async { timeout(TIME_LIMIT, read(kind, command)).await });
-    // Otherwise the runtime would wait for a slow name server.
+    // Dropping the runtime normally would wait for a slow DNS lookup.
     runtime.shutdown_background();
     let mut names = names.ok().and_then(Result::ok).unwrap_or_default();
-    // The shell would print control characters, and take a line feed for the end of a name.
+    // Skip names with control characters: the shell would print them raw, and split a name at a line feed.
     names.retain(|name| escape_line(name) == **name);
     names
 }

@@ -26,7 +26,7 @@ pub enum Format {
 }
 
 impl Output {
-    /// Prints a result: people get what `text` prints, and scripts get the fields of `value`.
+    /// Prints a result: calls `text` for the table format, and serializes `value` for JSON and YAML.
     pub fn print<T: Serialize + ?Sized>(self, value: &T, text: impl FnOnce()) -> Result<(), CommandError> {
         let value = || serde_json::to_value(value).map_err(|error| CommandError::Failed(error.to_string()));
         match self.format {
@@ -37,7 +37,6 @@ impl Output {
         Ok(())
     }
 
-    /// Returns whether the output is for people.
     pub fn is_table(self) -> bool {
         self.format == Format::Table
     }
@@ -55,7 +54,7 @@ impl Output {
 /// A table with a row for each item. Columns with only numbers are aligned to the right.
 pub struct Table<'a, T> {
     items: &'a [T],
-    /// Names and cells.
+    /// Heading and cells of each column.
     columns: Vec<(&'static str, Vec<String>)>,
 }
 
@@ -90,7 +89,7 @@ impl<'a, T> Table<'a, T> {
     /// Returns the heading and the rows.
     pub fn lines(&self) -> Vec<String> {
         let is_number = |cell: &String| {
-            // Sizes have a unit, such as KiB.
+            // Sizes with a unit, such as `1.5 KiB`, also count as numbers.
             let number = cell.strip_suffix('B').and_then(|size| size.split(' ').next());
             cell.is_empty() || cell == "-" || number.unwrap_or(cell).parse::<f64>().is_ok()
         };
@@ -122,7 +121,7 @@ pub fn ids(ids: &[i32]) -> String {
     join(ids, ",")
 }
 
-/// Formats a value as YAML. Texts are quoted as in JSON, which YAML includes, unless they are plain words.
+/// Formats a value as YAML. Strings other than plain words are quoted as in JSON, which is valid YAML.
 fn yaml(value: &Value) -> String {
     let mut text = String::new();
     write_yaml(&mut text, value, 0);

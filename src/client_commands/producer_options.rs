@@ -37,7 +37,7 @@ enum Acks {
 }
 
 impl ProducerOptions {
-    /// Changes the settings that are given as options.
+    /// Overrides the producer settings with the options given on the command line.
     pub fn apply(self, settings: &mut ProducerSettings) {
         if let Some(codec) = self.compression {
             settings.compression = Compression::of(match codec {

@@ -51,7 +51,7 @@ fn directory() -> Option<PathBuf> {
             .filter(|value| !value.is_empty())
             .map(PathBuf::from)
     };
-    // Relative paths are invalid in this variable.
+    // The XDG specification requires relative paths to be ignored.
     let config = path("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
     Some(
         config

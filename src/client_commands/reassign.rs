@@ -145,7 +145,7 @@ impl Apply {
                 println!("started. Show the progress with: ottla reassign status");
             });
         }
-        // Some moves can have started although others were refused. They keep the limit until they are complete.
+        // Wait even if `start` failed, because some moves may have started. They stay throttled until they are complete.
         let completed = wait(client, output, &change).await;
         if completed.is_ok() && self.throttle.is_some() {
             change.clear_throttles(client).await?;

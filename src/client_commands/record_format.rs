@@ -1,4 +1,4 @@
-//! Format strings for records: the letters of kcat, with the additions of rpk.
+//! Format strings for records, with kcat's format specifiers and rpk's additions.
 
 use std::fmt::Write as _;
 
@@ -66,7 +66,7 @@ impl Encoding {
         }
     }
 
-    /// Returns the encoding for a key or value, which can be JSON already.
+    /// Returns the encoding to use for a key or value. Data that was decoded to JSON is not JSON-encoded a second time.
     fn of(self, decoding: &Decoding) -> Self {
         match (self, decoding) {
             (Self::Json, Decoding::Json) => Self::Plain,
@@ -178,7 +178,7 @@ pub fn unescape(text: &str) -> Result<String, String> {
     String::from_utf8(bytes).map_err(|_| "the escape sequences are not UTF-8".to_owned())
 }
 
-/// Parses the rest of an escape sequence.
+/// Parses an escape sequence after its backslash. Returns the byte and the remaining text.
 fn escape(text: &str) -> Result<(u8, &str), String> {
     let byte = match text.chars().next() {
         Some('n') => b'\n',
@@ -220,7 +220,7 @@ fn braces(text: &str) -> Result<(Option<&str>, &str), String> {
 }
 
 impl RecordFormat {
-    /// Appends a record. `number` counts the printed records.
+    /// Appends the formatted record to `out`. `number` is the value of `%i`.
     pub fn write(&self, consumed: &DecodedRecord, number: u64, out: &mut Vec<u8>) {
         let record = &consumed.record;
         let batch = match &consumed.batch {
@@ -311,7 +311,7 @@ fn write_headers(consumed: &ConsumedRecord, out: &mut Vec<u8>) {
     }
 }
 
-/// Formats a timestamp in UTC, such as `2026-12-01T10:00:00.000Z`. A timestamp outside the calendar remains a number.
+/// Formats a timestamp in UTC, such as `2026-12-01T10:00:00.000Z`. An out-of-range timestamp is printed as a number.
 fn date(timestamp_ms: i64) -> String {
     Timestamp::from_millisecond(timestamp_ms)
         .map_or_else(|_| timestamp_ms.to_string(), |time| format!("{time:.3}"))

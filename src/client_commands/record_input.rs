@@ -56,8 +56,7 @@ pub enum InputError {
 /// Timestamp of records that have none, as in topics of Kafka before 0.10.
 const NO_TIMESTAMP: i64 = -1;
 
-/// Fields of a JSON object. Keys and values keep their text, because parsing would change numbers and the order of
-/// fields.
+/// A line of JSON input. Keys and values are kept as raw JSON, because parsing would reformat numbers and reorder fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct JsonRecord<'a> {
@@ -70,7 +69,7 @@ struct JsonRecord<'a> {
     #[serde(borrow, default, deserialize_with = "present")]
     value: Option<&'a RawValue>,
     value_base64: Option<String>,
-    /// An object, or a list of keys and values, which can repeat a key.
+    /// Either an object, or a list of key-value objects, which allows duplicate keys.
     #[serde(borrow)]
     headers: Option<&'a RawValue>,
     #[serde(default, rename = "topic")]

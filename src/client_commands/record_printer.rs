@@ -147,7 +147,7 @@ impl<W: Write> RecordPrinter<W> {
         self.filter.matches(&record.record, undecodable)
     }
 
-    /// Prints a record if it matches the filters. It is only written after [`Self::flush`].
+    /// Prints a record if it matches the filters. The output is buffered until [`Self::flush`].
     pub fn print(&mut self, record: &DecodedRecord) -> io::Result<()> {
         if !self.matches(record) {
             return Ok(());
@@ -205,16 +205,16 @@ fn not_written(error: io::Error) -> io::Error {
     )
 }
 
-/// Waits until the program that reads standard output has ended, so that a consumer without new records ends too.
+/// Waits until the reader of standard output closes the pipe, so that the command exits even if no new records arrive.
 pub async fn output_closed() {
-    // The descriptor stays blocking, because it is only watched for errors.
+    // The unchecked constructor leaves the descriptor in blocking mode. That is fine, because it is only polled for errors.
     if let Ok(output) = stdout().as_fd().try_clone_to_owned()
         && let Ok(output) = Sender::from_owned_fd_unchecked(output)
         && output.ready(Interest::ERROR).await.is_ok()
     {
         return;
     }
-    // Files cannot be watched, and need not be.
+    // Standard output cannot be polled, for example because it is a regular file, which has no reader that could close it.
     std::future::pending().await
 }
 
@@ -273,8 +273,8 @@ fn to_json(consumed: &DecodedRecord) -> Vec<u8> {
     serde_json::to_vec(&json).unwrap_or_default()
 }
 
-/// JSON, or the base64 encoding of bytes that are not UTF-8. It has a field of its own, because a value can be any
-/// text.
+/// A key or value as JSON, or as base64 if it is not UTF-8. Base64 goes in a separate field, because it could not be
+/// distinguished from ordinary text.
 type Part = (Option<Box<RawValue>>, Option<String>);
 
 fn part(bytes: Option<&[u8]>) -> Part {

@@ -60,7 +60,7 @@ fn kcat_parts(text: &str) -> Result<Parts, String> {
         Some((part, format)) => (single_part(part), format),
         None => (Some(ENCODED), text),
     };
-    // The registry knows the format.
+    // The format name is only validated. The schema type in the registry decides how the data is decoded.
     let parts = parts.filter(|_| ["avro", "protobuf", "json"].contains(&format));
     parts.ok_or_else(|| {
         "expected avro, protobuf or json, after key= or value= if only one is decoded".to_owned()

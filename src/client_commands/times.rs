@@ -1,4 +1,4 @@
-//! Times that people enter: `now`, `2h` for two hours ago, or `2026-12-01T10:00`.
+//! Parses times on the command line: `now`, `2h` for two hours ago, or `2026-12-01T10:00`.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use ottla_client::time::now_ms;
 
 use super::CommandError;
 
-/// Larger numbers can be times in seconds and in milliseconds: both are in September 2001.
+/// Smallest numbers that are suspected to be Unix timestamps in seconds and in milliseconds. Both are in September 2001.
 const SECONDS_MIN: i64 = 1_000_000_000;
 const MILLISECONDS_MIN: i64 = SECONDS_MIN * 1000;
 
@@ -45,14 +45,14 @@ pub fn offset_after_end(offset: i64) -> CommandError {
     CommandError::Usage(format!("all partitions end before offset {offset}. {advice}"))
 }
 
-/// Parses the duration of a measurement. A number is in seconds.
+/// Parses a duration between 100 ms and one hour. A number without a unit is in seconds.
 pub fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
     let range = Duration::from_millis(100)..=Duration::from_secs(3600);
     let duration = duration_or_number(text, "s").filter(|duration| range.contains(duration));
     duration.ok_or("expected a duration from 100ms to 1h, such as 3s")
 }
 
-/// Parses a duration. A number is in minutes.
+/// Parses a duration. A number without a unit is in minutes.
 pub fn parse_minutes(text: &str) -> Result<Duration, &'static str> {
     duration_or_number(text, "m").ok_or("expected a duration such as 90s or 15m")
 }
@@ -65,7 +65,7 @@ pub fn duration_or_number(text: &str, unit: &str) -> Option<Duration> {
 
 /// Parses a duration of days, hours, minutes and seconds, such as `1d12h`.
 pub fn duration_ms(text: &str) -> Option<i64> {
-    // jiff also accepts signs, and `10:00:00`, which looks like a time of day.
+    // Reject other formats that jiff accepts: signed durations, and `10:00:00`, which looks like a time of day.
     if !text.chars().all(|c| c.is_ascii_alphanumeric() || c == '.') {
         return None;
     }
@@ -80,7 +80,7 @@ pub fn duration_ms(text: &str) -> Option<i64> {
 /// Parses a date with an optional time and an optional time zone.
 fn date_ms(text: &str) -> Option<i64> {
     let pieces = Pieces::parse(text).ok()?;
-    // A time needs minutes.
+    // Reject an hour without minutes, such as `2026-12-01T10`.
     if pieces.time().is_some() && !text.contains(':') {
         return None;
     }

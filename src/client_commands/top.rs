@@ -19,8 +19,8 @@ use super::{CommandError, Connection};
 use screen::{Event, Screen};
 use view::{Order, View};
 
-/// Period over which the trend of the lag is measured. Most consumers commit offsets every 5 s, so the lag rises and
-/// falls in shorter ones.
+/// Period over which the trend of the lag is measured. Most consumers commit offsets every 5 s, so the lag fluctuates
+/// over shorter periods.
 const TREND_PERIOD: Duration = Duration::from_secs(15);
 
 #[derive(Args)]
@@ -114,7 +114,7 @@ fn draw(
     Ok(screen.draw(&lines)?)
 }
 
-/// The measurements of the last seconds.
+/// The measurements of the last [`TREND_PERIOD`].
 #[derive(Default)]
 struct History {
     measurements: VecDeque<Measurement>,
@@ -123,7 +123,7 @@ struct History {
 impl History {
     fn add(&mut self, measurement: Measurement) {
         let is_old = |first: &Measurement| measurement.time - first.time > TREND_PERIOD;
-        // Rates need the previous measurement, whatever its age.
+        // Always keep the previous measurement, however old it is, because the rates are computed from it.
         while self.measurements.len() > 1 && self.measurements.front().is_some_and(is_old) {
             self.measurements.pop_front();
         }

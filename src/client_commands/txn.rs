@@ -185,7 +185,7 @@ async fn describe(client: &Client, output: Output, id: &str) -> Result<(), Comma
 }
 
 async fn abort(client: &Client, output: Output, id: &str, confirm: Confirm) -> Result<(), CommandError> {
-    // An unknown id would be created.
+    // Describe the transaction first, which fails for an unknown id. `terminate_transaction` would create that id.
     let found = client.describe_transaction(id).await?;
     let partitions = count(found.partitions.len(), "partition");
     let change = format!(

@@ -16,8 +16,8 @@ const SIZES: [(&str, i64); 9] = [
     ("G", 1 << 30),
 ];
 
-/// Parses `KEY=VALUE`. Converts a value with a unit to the unit of the config, which its name contains. Values
-/// without a unit are left to the broker.
+/// Parses `KEY=VALUE`. If the key ends in `.ms` or `.bytes`, converts a value with a unit to milliseconds or bytes. Other
+/// values are passed to the broker unchanged.
 pub fn config(text: &str) -> Result<(String, String), String> {
     let (key, value) = key_value(text)?;
     let (converted, units) = match key.rsplit('.').next() {

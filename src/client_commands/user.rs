@@ -168,7 +168,7 @@ async fn set_password(
             iterations,
             password: password.clone(),
         };
-        // Kafka accepts only one change of a user in a request.
+        // Send one request per mechanism, because Kafka accepts only one change per user in a request.
         client.alter_scram_user(name, &[change]).await?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Finds the controllers that are down while there is no active controller that could describe the quorum.
+//! Finds unreachable controllers when there is no active controller to describe the quorum.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use tokio::time::timeout;
 const KEYS: [&str; 2] = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"];
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the controllers in the settings of a broker that accept no connection from this machine, as `HOST:PORT` or
-/// `ID@HOST:PORT`. Returns none if the settings cannot be described.
+/// Returns the controllers in a broker's configuration that this machine cannot connect to, as `HOST:PORT` or
+/// `ID@HOST:PORT`. The result is empty if the configuration cannot be described.
 pub async fn unreachable(client: &Client, broker: i32) -> Vec<String> {
     let resource = ConfigResource::new(ResourceKind::Broker, broker.to_string());
     let Ok(Ok(configs)) = timeout(TIMEOUT, client.describe_configs(&resource)).await else {

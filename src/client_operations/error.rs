@@ -8,7 +8,7 @@ use thiserror::Error;
 pub enum OperationError {
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// Arguments that contradict each other or the cluster.
+    /// The arguments contradict each other or the state of the cluster.
     #[error("{0}")]
     Invalid(String),
     /// The cluster cannot apply the change. Each line of the message is one failure.

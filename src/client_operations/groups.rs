@@ -18,7 +18,7 @@ pub struct ListedGroup {
     pub state: &'static str,
 }
 
-/// A described group. Its partitions have the member that reads them.
+/// Description of a group, with the offsets, lag and assigned member of each partition.
 #[derive(Debug, Serialize)]
 pub struct GroupView {
     pub group: String,
@@ -49,7 +49,7 @@ pub struct PartitionView {
     pub offset: Option<i64>,
     pub end: Option<i64>,
     pub lag: Option<i64>,
-    /// Id of the member.
+    /// Id of the member that is assigned the partition. `None` unless there is exactly one.
     pub member: Option<String>,
 }
 
@@ -84,7 +84,7 @@ pub async fn find(client: &Client, id: &str) -> Result<Group, OperationError> {
         Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => return Err(error.into()),
         _ => {}
     }
-    // Brokers without share groups and streams groups refuse these requests.
+    // Errors are ignored, because brokers without support for share groups or streams groups reject these requests.
     if let Ok(mut groups) = client.describe_share_groups(&[id]).await
         && let Some(Ok(group)) = groups.remove(id)
     {
@@ -124,7 +124,7 @@ pub async fn offsets(client: &Client, group: &str, is_share: bool) -> Result<Com
     Ok(offsets.collect())
 }
 
-/// Committed offsets and lag of a partition.
+/// Committed offset and lag of each partition.
 type Positions = BTreeMap<TopicPartition, (Option<i64>, Option<i64>)>;
 
 /// Describes a group of any type with its members and its lag.

@@ -1,4 +1,4 @@
-//! Health of a cluster: what is wrong with it, and which nodes have to keep running.
+//! Cluster health check: finds problems, and the nodes that cannot be stopped safely.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,16 +13,16 @@ use tokio::time::{sleep, timeout};
 use super::controller_addresses;
 
 const MIN_INSYNC: &str = "min.insync.replicas";
-/// A voter lags if it last had the whole metadata log more than this time before the leader.
+/// A voter is lagging if its last caught-up time is more than this far behind the leader's.
 const LAG_MAX_MS: i64 = 10_000;
-/// Time in which a running voter sends its next Fetch request, and time between two checks for it.
+/// Maximum time to wait for the next Fetch request of a voter, and the polling interval meanwhile.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 const FETCH_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A log directory with less free space is reported as full, because a batch of the default maximum size does not fit.
 const FULL_BELOW_BYTES: i64 = 1 << 20;
 /// Timeout for the responses of the active controller and of each broker.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of partitions that a message names.
+/// Maximum number of partitions that a message lists by name.
 const NAMED_MAX: usize = 3;
 
 #[derive(Debug, Default, Serialize)]
@@ -33,11 +33,11 @@ pub struct Health {
     pub controller: Option<i32>,
     pub problems: Vec<String>,
     pub required_nodes: Vec<RequiredNode>,
-    /// Parts of the cluster that could not be checked. With these, `required_nodes` can be incomplete.
+    /// Parts of the cluster that could not be checked. If there are any, `required_nodes` may be incomplete.
     pub unchecked: Vec<String>,
 }
 
-/// A node that cannot be stopped now without an interruption.
+/// A node that cannot be stopped now without making partitions or the controller quorum unavailable.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct RequiredNode {
     pub id: i32,
@@ -97,7 +97,7 @@ impl State {
             error.and_then(ClientError::code) == Some(ErrorCode::ClusterAuthorizationFailed);
         let quorum = quorum.ok().and_then(Result::ok);
         let brokers = with_state(false);
-        // This request is forwarded as well.
+        // Brokers also forward ListPartitionReassignments, so skip it if there is no active controller.
         let reassignments = (!has_no_controller).then(|| timeout(RESPONSE_TIMEOUT, client.reassignments()));
         let (unresponsive, silent_voters, reassignments, dirs) = tokio::join!(
             unresponsive_brokers(client, &brokers),
@@ -136,7 +136,7 @@ impl State {
         self.brokers.contains(&id) || self.fenced.contains(&id) || replicas.any(|replica| replica.id == id)
     }
 
-    /// Returns the size of the ISR that writes with `acks=all` require. Brokers limit it to the number of replicas.
+    /// Returns the effective `min.insync.replicas`, which brokers cap at the number of replicas.
     fn min_isr(&self, topic: &Topic, partition: &Partition) -> usize {
         let configured = self.min_insync.get(&topic.name).copied().unwrap_or(1);
         configured.min(partition.replicas.len()).max(1)
@@ -192,10 +192,10 @@ async fn unresponsive_brokers(client: &Client, brokers: &[i32]) -> Vec<i32> {
     results.into_iter().flatten().collect()
 }
 
-/// Waits for the next Fetch request of each voter, and returns the voters that send none. The state of a voter that has
-/// just stopped cannot be told from that of a running one.
+/// Waits for the next Fetch request of each voter, and returns the voters that send none. A single DescribeQuorum
+/// response does not distinguish a voter that has just stopped from a running one.
 async fn silent_voters(client: &Client, quorum: Option<&Quorum>) -> BTreeSet<i32> {
-    // The leader reports its current time. Before Kafka 3.3 the times are unknown.
+    // The leader reports its current time as its own last fetch time. Kafka before 3.3 reports no fetch times.
     let start_ms = quorum.and_then(|quorum| quorum.leader()?.last_fetch_ms);
     let (Some(quorum), Some(start_ms)) = (quorum, start_ms) else {
         return BTreeSet::new();
@@ -216,8 +216,8 @@ async fn silent_voters(client: &Client, quorum: Option<&Quorum>) -> BTreeSet<i32
     silent
 }
 
-/// Returns the log directories of a broker that have failed or are full, and its damaged replicas. Returns none if the broker does
-/// not answer, or if the user may not describe the cluster.
+/// Returns the log directories of a broker that have failed or are full, and its damaged replicas. Both lists are empty
+/// if the broker does not answer, or if the user may not describe the cluster.
 async fn check_log_dirs(client: &Client, broker: i32) -> (Vec<(i32, String)>, Vec<String>) {
     let Ok(Ok(dirs)) = timeout(RESPONSE_TIMEOUT, client.log_dirs(broker)).await else {
         return Default::default();
@@ -341,7 +341,7 @@ fn required_brokers(state: &State) -> BTreeMap<i32, String> {
     let mut required: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     for topic in &state.topics {
         for partition in &topic.partitions {
-            // Below the minimum, the partition still serves reads.
+            // A partition that is already under min ISR still serves reads, so its in-sync replicas are required too.
             if partition.leader.is_some() && partition.isr.len() <= state.min_isr(topic, partition) {
                 for id in &partition.isr {
                     let name = format!("{}-{}", topic.name, partition.index);
@@ -378,7 +378,8 @@ fn check_quorum(
         .collect();
     for voter in quorum.voters.iter().filter(|voter| lagging.contains(&voter.id)) {
         let (id, mut observers) = (voter.id, quorum.observers.iter());
-        // After the voter has been replaced, the observer with the same id has the old directory id.
+        // A controller with a new disk fetches as an observer with the voter's node id. Compare the fetch times, because
+        // an observer entry with the old directory id remains after the voter has been replaced.
         let has_new_disk = observers.any(|other| other.id == id && other.last_fetch_ms > voter.last_fetch_ms);
         problems.push(if has_new_disk {
             format!(
@@ -409,7 +410,7 @@ fn is_lagging(voter: &QuorumReplica, leader: &QuorumReplica) -> bool {
     }
     match (leader.last_caught_up_ms, voter.last_caught_up_ms) {
         (Some(leader), Some(voter)) => leader - voter > LAG_MAX_MS,
-        // Before Kafka 3.3 the times are unknown.
+        // Kafka before 3.3 reports no caught-up times.
         (None, _) => false,
         (Some(_), None) => true,
     }

@@ -16,7 +16,7 @@ pub struct Directory {
     pub state: String,
     pub replicas: usize,
     pub used_bytes: i64,
-    /// Of the disk. `None` before Kafka 3.3.
+    /// Free space on the disk. `None` before Kafka 3.3.
     pub free_bytes: Option<i64>,
     pub total_bytes: Option<i64>,
 }

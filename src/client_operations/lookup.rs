@@ -1,4 +1,4 @@
-//! Checks of the topics and brokers that a caller names.
+//! Validates topic names and broker ids that the user has entered.
 
 use ottla_base::ErrorCode;
 use ottla_client::{Client, ClientError, Cluster, Topic};
@@ -28,7 +28,7 @@ pub async fn missing_topic(client: &Client, name: &str) -> OperationError {
     }
 }
 
-/// Fails if a broker is not running. Otherwise, the client would wait for it.
+/// Fails if the broker is not running, so that the caller does not retry requests to it until the timeout.
 pub fn check_broker(cluster: &Cluster, id: i32) -> Result<(), OperationError> {
     if cluster.nodes.contains_key(&id) {
         return Ok(());

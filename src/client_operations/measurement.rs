@@ -1,4 +1,4 @@
-//! State of a cluster at one time.
+//! Snapshot of the offsets, log sizes and group lags of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -24,7 +24,7 @@ pub struct Broker {
 
 #[derive(Clone, Copy)]
 pub struct Partition {
-    /// `None` without a leader.
+    /// End offset. `None` if the partition has no leader.
     pub end: Option<i64>,
     /// Size of the leader's log.
     pub size: i64,
@@ -122,10 +122,11 @@ async fn replica_sizes(client: &Client) -> BTreeMap<(i32, TopicPartition), i64> 
     sizes
 }
 
-/// What the lag of groups is computed from.
+/// Inputs for computing the lag of groups.
 struct Lags {
     committed: BTreeMap<String, ottla_client::CommittedOffsets>,
-    /// Brokers know the lag of share groups, which can acknowledge records in any order.
+    /// Lag of each share group as reported by the brokers. It cannot be computed from offsets, because share groups
+    /// acknowledge records in any order.
     share: BTreeMap<String, i64>,
 }
 

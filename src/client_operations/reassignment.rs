@@ -30,8 +30,8 @@ pub struct Moving {
     pub removing: Vec<i32>,
 }
 
-/// Spreads topics evenly over the brokers `to` and their racks. An empty list selects all topics or all running brokers.
-/// Internal topics are then only included if they have replicas on other brokers.
+/// Plans an even distribution of the topics `names` over the brokers `to` and their racks. An empty `to` selects all
+/// running brokers. An empty `names` selects all topics, but internal topics only if they have replicas on other brokers.
 pub async fn plan(client: &Client, names: &[String], to: &[i32]) -> Result<Plan, OperationError> {
     let mut topics = client.all_topics().await?;
     let unknown = names
@@ -107,7 +107,7 @@ impl Change {
             .await
     }
 
-    /// Starts the moves. After an error, some of them can have started.
+    /// Starts the moves. Some moves may have started even if this returns an error.
     pub async fn start(&self, client: &Client) -> Result<(), OperationError> {
         let targets = self.targets.clone().into_iter();
         let requested = targets
@@ -142,7 +142,7 @@ fn moves(
             failures.push(format!("partition {partition} does not exist"));
             continue;
         };
-        // A broker that is down can keep its replicas.
+        // Only brokers that receive a new replica must be running.
         let is_missing = |id: &&i32| !from.contains(id) && !cluster.nodes.contains_key(id);
         if let Some(id) = to.iter().find(is_missing) {
             failures.push(format!("{partition}: broker {id} is not running"));

@@ -1,4 +1,4 @@
-//! Moves a group to other offsets.
+//! Resets the offsets of a group.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ impl SeekPlan {
     pub async fn new(client: &Client, id: &str, target: &Target) -> Result<Self, OperationError> {
         let is_share = match groups::find(client, id).await {
             Ok(group) => groups::check_empty(&group).map(|()| group.kind == GroupKind::Share)?,
-            // A group that does not exist is created with its first offsets.
+            // The group need not exist: committing offsets creates it.
             Err(OperationError::UnknownGroup(_)) => false,
             Err(error) => return Err(error),
         };

@@ -1,6 +1,6 @@
-//! Reads the encodings that the formats share.
+//! Input reader and helpers shared by the Avro and Protobuf decoders.
 
-/// Names are repeated in memory for each use, so their length is limited.
+/// Maximum length of a full name. The limit bounds the memory, because each use of a name stores a copy.
 const NAME_LENGTH_MAX: usize = 500;
 
 /// Reason why data or a schema cannot be decoded.

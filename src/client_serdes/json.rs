@@ -1,4 +1,4 @@
-//! Writes decoded values as JSON text, with limits for size and depth: a few bytes can stand for much text.
+//! Writes decoded values as JSON. Size and depth are limited, because a few input bytes can expand to a lot of text.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -8,13 +8,13 @@ use serde::Serialize;
 
 use super::input::Invalid;
 
-/// Maximum size of the text: this, and a multiple of the size of the data.
+/// The size limit of the JSON text is `GROWTH_MAX` times the input size, clamped to `SIZE_MIN..=SIZE_MAX`.
 const SIZE_MIN: usize = 1 << 20;
 const GROWTH_MAX: usize = 1000;
 const SIZE_MAX: usize = 64 << 20;
-/// Protobuf's own limit is 100.
+/// Maximum nesting depth of a value. It exceeds Protobuf's default recursion limit of 100.
 const DEPTH_MAX: usize = 128;
-/// Decimals are converted in quadratic time.
+/// Maximum size of a decimal, because formatting it takes quadratic time.
 const DECIMAL_BYTES_MAX: usize = 1 << 10;
 pub const DECIMAL_SCALE_MAX: usize = 1 << 10;
 
@@ -38,7 +38,7 @@ impl JsonWriter {
         self.text
     }
 
-    /// Calls `write` for a value that can contain others.
+    /// Calls `write` one nesting level deeper. Fails if that exceeds the depth limit.
     pub fn nested(&mut self, write: impl FnOnce(&mut Self) -> Result<(), Invalid>) -> Result<(), Invalid> {
         if self.depth == DEPTH_MAX {
             return Err(format!("the value has more than {DEPTH_MAX} levels").into());
@@ -60,7 +60,7 @@ impl JsonWriter {
 
     /// Writes the comma before an element, unless it is the first one.
     pub fn separate(&mut self) -> Result<(), Invalid> {
-        // No value ends with an opening bracket.
+        // A complete value never ends with an opening bracket, so a bracket means that this is the first element.
         match self.text.last() {
             Some(b'{' | b'[') => Ok(()),
             _ => self.raw(","),
@@ -80,7 +80,7 @@ impl JsonWriter {
         self.raw(&text)
     }
 
-    /// JSON has no infinite numbers. Like in Protobuf's JSON, they are strings.
+    /// Writes a float. NaN and the infinities, which JSON lacks, are written as strings, as in Protobuf's JSON mapping.
     pub fn float(&mut self, value: f64, number: impl Serialize) -> Result<(), Invalid> {
         if value.is_finite() {
             self.value(number)
@@ -98,11 +98,11 @@ impl JsonWriter {
     }
 }
 
-/// Converts a time since 1970 that has `digits` decimal places of a second. Returns `None` beyond the year 9999.
+/// Converts a time since 1970 in units of 10^-`digits` seconds. Returns `None` beyond the year 9999.
 pub fn date_time(units: i64, digits: u32) -> Option<DateTime> {
     const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
     let nanos = i128::from(units) * 10_i128.pow(9 - digits);
-    // `jiff::Timestamp` ends before 9999-12-31, which databases use for "never".
+    // Avoid `jiff::Timestamp`: its range ends before 9999-12-31, which databases use for "never".
     EPOCH
         .checked_add(SignedDuration::try_from_nanos_i128(nanos)?)
         .ok()

@@ -28,10 +28,10 @@ use protobuf::ProtobufSchema;
 pub use registry::{OpenError, Registry, RegistryUnavailable};
 use registry::{RegistryError, SchemaId, SchemaText};
 
-/// The cache is cleared if it has more schemas, or if they occupy more memory.
+/// Limits of the schema cache. The cache is cleared when it reaches either one.
 const CACHED_SCHEMAS_MAX: usize = 1000;
 const CACHED_BYTES_MAX: usize = 256 << 20;
-/// Maximum number of message indexes, which is the depth of a Protobuf message inside others.
+/// Maximum number of message indexes, which is the nesting depth of the Protobuf message definition.
 const INDEXES_MAX: i64 = 100;
 
 /// Which keys or values are decoded.
@@ -39,7 +39,7 @@ const INDEXES_MAX: i64 = 100;
 pub enum Mode {
     #[default]
     Never,
-    /// Those that begin like the data of a serializer.
+    /// Only data that has a schema id, as a prefix or in a record header.
     IfEncoded,
     Always,
 }
@@ -54,7 +54,7 @@ pub struct Parts {
 /// Whether a key or value has been decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decoding {
-    /// It is printed as it is.
+    /// Decoding was not attempted; the bytes are unchanged.
     None,
     Json,
     Failed(Invalid),
@@ -118,7 +118,7 @@ impl Schema {
         }
     }
 
-    /// Estimated size in memory. It can be a thousand times that of the text.
+    /// Returns the estimated size in memory, which can be a thousand times the size of the schema text.
     fn memory_bytes(&self) -> usize {
         match self {
             Self::Avro(schema) => schema.memory_bytes,
@@ -128,7 +128,7 @@ impl Schema {
     }
 }
 
-/// Data of a serializer.
+/// A key or value in the wire format of Confluent's serializers.
 struct Encoded<'a> {
     id: SchemaId,
     /// Data after the id. For Protobuf, it begins with the indexes of the message.
@@ -170,7 +170,7 @@ impl<'a> Encoded<'a> {
     }
 }
 
-/// Reads the indexes of a Protobuf message. None stand for the first message.
+/// Reads the message indexes that select a Protobuf message in its schema. An empty list is short for `[0]`.
 fn message_indexes(input: &mut Input<'_>) -> Result<Vec<i64>, Invalid> {
     match input.zigzag()? {
         0 => Ok(vec![0]),
@@ -201,7 +201,7 @@ impl SchemaDecoder {
         }
     }
 
-    /// Decodes the key and the value. Fails only if the registry is not available: later records would fail, too.
+    /// Decodes the key and the value. Fails only if the registry is unavailable, because later records would then fail too.
     pub async fn decode(&mut self, record: ConsumedRecord) -> Result<DecodedRecord, RegistryUnavailable> {
         let mut decoded = DecodedRecord::from(record);
         if self.registry.is_none() {
@@ -243,7 +243,8 @@ impl SchemaDecoder {
                 Decoding::None
             });
         };
-        // Numbers in binary form also begin with a zero byte, and are common as keys. No schema has the id 0.
+        // A big-endian integer, a common key type, can also begin with the magic byte 0. No schema has the id 0, so such
+        // data is left undecoded.
         let may_be_number = mode == Mode::IfEncoded && header.is_none();
         if may_be_number && encoded.id == SchemaId::Number(0) {
             return Ok(Decoding::None);
@@ -291,7 +292,7 @@ impl SchemaDecoder {
         Ok(schema)
     }
 
-    /// Adds a schema to the cache. `text_bytes` accounts for long names, which the estimates leave out.
+    /// Adds a schema to the cache. The size of its text, `text_bytes`, is added to the memory estimate to account for long names.
     fn cache(&mut self, id: SchemaId, schema: Lookup, text_bytes: usize) {
         let bytes = match &schema {
             Ok(Some(schema)) => text_bytes + schema.memory_bytes(),

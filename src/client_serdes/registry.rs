@@ -15,7 +15,7 @@ use crate::input::Invalid;
 
 const URL: &str = "schema.registry.url";
 const PREFIX: &str = "schema.registry.";
-/// Maximum size of a schema with its references, and their number.
+/// Maximum total size of a schema and its references, and maximum number of references.
 const SCHEMA_BYTES_MAX: usize = 8 << 20;
 const REFERENCES_MAX: usize = 1000;
 
@@ -39,7 +39,7 @@ impl std::fmt::Display for SchemaId {
 pub struct SchemaText {
     pub kind: String,
     pub text: String,
-    /// Each schema follows those that it refers to.
+    /// Referenced schemas in dependency order: each comes after the schemas that it references.
     pub references: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ pub enum RegistryError {
 pub enum OpenError {
     #[error("schema.registry.url is not set")]
     MissingUrl,
-    /// The message does not repeat the URL, in which a password could be anywhere.
+    /// The error message omits the URL, because a malformed URL could contain a password anywhere.
     #[error(
         "invalid URL of the schema registry: expected http[s]://[USER:PASSWORD@]HOST[:PORT], with %2C for a comma"
     )]
@@ -94,13 +94,13 @@ pub struct Registry {
 }
 
 struct Node {
-    /// Its URL has no credentials.
+    /// Client for the URL of the node, with the credentials removed from the URL.
     client: HttpClient,
     authorization: Option<String>,
 }
 
 impl Registry {
-    /// Reads the settings of Confluent's clients. `url` takes precedence over that of the configuration.
+    /// Creates a client from the settings of Confluent's clients. `url` overrides `schema.registry.url`.
     pub fn open(url: Option<&str>, config: &ClientConfig) -> Result<Self, OpenError> {
         let urls = url.or_else(|| config.get(URL)).ok_or(OpenError::MissingUrl)?;
         let tls = config.tls_with_prefix(PREFIX)?;
@@ -137,7 +137,7 @@ impl Registry {
         let kind = found.kind.unwrap_or_else(|| "AVRO".to_owned());
         let mut references = Vec::new();
         let mut size = found.schema.len();
-        // The payload of JSON Schema is JSON, so its references are not needed.
+        // Records with a JSON Schema are plain JSON, so decoding them does not need the referenced schemas.
         let direct = found.references.filter(|_| kind != "JSON").unwrap_or_default();
         // Depth-first search: the schemas on the current path, each with the references that remain to be read.
         let mut stack = vec![(found.schema, direct)];
@@ -171,7 +171,7 @@ impl Registry {
         }))
     }
 
-    /// Sends a request to the first node that responds. `what` describes the schema. Returns `None` if it is not found.
+    /// Sends a GET request to the first node that responds. `what` names the schema in errors. Returns `None` for status 404.
     async fn get(&self, path: &str, what: &str) -> Result<Option<Response>, RegistryError> {
         let mut failures = Vec::new();
         for Node {
@@ -214,7 +214,7 @@ fn split_credentials(url: &str) -> Option<(String, Option<String>)> {
         Some((user, rest)) => (Some(decoded(user)), rest),
         None => (None, rest),
     };
-    // An IPv6 address is in brackets.
+    // Look for the port after the closing bracket, because an IPv6 address also contains colons.
     let port = rest.split('/').next()?.rsplit(']').next()?.split_once(':');
     let is_valid = ["http", "https"].contains(&scheme.as_str())
         && port.is_none_or(|(_, port)| port.parse::<u16>().is_ok());
@@ -234,7 +234,7 @@ fn decoded(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Returns the value of the `Authorization` header. `url_user` is the user with the password from the URL.
+/// Returns the value of the `Authorization` header. `url_user` is the `USER:PASSWORD` part of the URL.
 fn authorization(config: &ClientConfig, url_user: Option<String>) -> Result<Option<String>, StartError> {
     // Confluent's clients accept these keys with and without the prefix.
     let get = |key: &str| config.get(&format!("{PREFIX}{key}")).or_else(|| config.get(key));

@@ -56,7 +56,7 @@ impl Fetch {
         Ok(response)
     }
 
-    /// Latest version that can be used: brokers without topic ids need the names.
+    /// Returns the highest usable Fetch version. If a topic has no id, the version must identify topics by name.
     fn version_max(&self) -> i16 {
         if self.0.topics.iter().any(|topic| topic.topic_id.is_nil()) {
             TOPIC_IDS_SINCE - 1
@@ -89,7 +89,7 @@ pub(super) struct FetchedRecords {
     /// Broker that has sent the batches.
     broker: i32,
     pub partition: TopicPartition,
-    /// Offset after the last record that was returned. At the end, the offset after the last batch.
+    /// Offset after the last returned record, or after the last batch once all records are read.
     pub position: i64,
     leader_epoch: i32,
     /// Records from this offset on are not returned.
@@ -217,7 +217,7 @@ fn complete_batch(batches: &[u8]) -> Result<Option<AnyBatch>, BatchError> {
 
 /// Skips control batches and, for `read_committed`, the batches of aborted transactions.
 struct TransactionFilter {
-    /// Aborted transactions that begin later, in order of their first offsets.
+    /// Aborted transactions whose first offset has not been reached yet, sorted by first offset.
     later: VecDeque<AbortedTransaction>,
     /// Producers whose current transaction is aborted.
     aborted: HashSet<i64>,

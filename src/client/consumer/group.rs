@@ -18,7 +18,7 @@ use crate::{ApiError, Client, ClientError, CommittedOffsets, OffsetAndEpoch, Pos
 pub enum ConsumerEvent {
     Record(ConsumedRecord),
     Assigned(BTreeSet<TopicPartition>),
-    /// The partitions belong to other members now, or the member was removed from the group.
+    /// The partitions were reassigned to other members, or this member was removed from the group.
     Revoked(BTreeSet<TopicPartition>),
 }
 
@@ -29,12 +29,12 @@ pub struct GroupConsumer {
     auto_commit: Option<Duration>,
     commit_at: Instant,
     committed: CommittedOffsets,
-    /// Time for a commit with all its retries.
+    /// Timeout of a commit, including its retries.
     api_timeout: Duration,
 }
 
 impl GroupConsumer {
-    /// Without a group, the consumer reads all partitions from `auto.offset.reset` on.
+    /// Creates a consumer. If `group` is `None`, it reads all partitions, starting at `auto.offset.reset`.
     pub fn new(
         client: Arc<Client>,
         settings: ConsumerSettings,
@@ -64,7 +64,7 @@ impl GroupConsumer {
         })
     }
 
-    /// Returns the next record, or a change of the assignment. Can be cancelled.
+    /// Returns the next record, or a change of the assignment. This method is cancel safe.
     pub async fn next(&mut self) -> Result<ConsumerEvent, ClientError> {
         loop {
             if let Some(event) = self.next_until(&BTreeMap::new()).await? {
@@ -73,7 +73,8 @@ impl GroupConsumer {
         }
     }
 
-    /// Like [`Self::next`], but returns `None` when the positions have reached `ends`, unless that is empty.
+    /// Like [`Self::next`], but returns `None` once the positions have reached the offsets in `ends`. An empty `ends`
+    /// sets no limit.
     pub async fn next_until(
         &mut self,
         ends: &BTreeMap<TopicPartition, i64>,
@@ -97,8 +98,9 @@ impl GroupConsumer {
         }
     }
 
-    /// Returns the next record if it has already been fetched. Returns `None` if the assignment has changed: the other
-    /// members wait for revoked partitions, and a slow caller could need hours for the fetched records.
+    /// Returns the next record if it has already been fetched. Returns `None` while an assignment change is pending, so
+    /// that the caller handles the change first: other members wait for the revoked partitions, and a slow caller could
+    /// take hours to process the fetched records.
     pub fn next_ready(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         if self.membership.has_change() {
             return Ok(None);
@@ -106,7 +108,7 @@ impl GroupConsumer {
         self.consumer.next_ready()
     }
 
-    /// Watches for a partition whose leader does not respond.
+    /// Returns a receiver that holds a partition whose leader does not respond, or `None` while all leaders respond.
     pub fn outage(&self) -> watch::Receiver<Option<TopicPartition>> {
         self.consumer.outage()
     }
@@ -176,8 +178,8 @@ impl GroupConsumer {
         if Instant::now() < self.commit_at {
             return;
         }
-        // Without retries, because the caller waits for records. After an error, such as a rebalance that has begun, the
-        // next commit contains the offsets.
+        // An auto-commit is not retried, because the caller is waiting for records. If it fails, for example during a
+        // rebalance, the next commit includes these offsets.
         if let Err(error) = self.commit_within(Duration::ZERO, self.uncommitted()).await {
             tracing::debug!(%error, "failed to commit offsets");
         }
@@ -189,14 +191,14 @@ impl GroupConsumer {
         self.commit_within(self.api_timeout, offsets).await
     }
 
-    /// Commits offsets. Repeats the request after temporary errors until `limit` is over.
+    /// Commits offsets. Retries after retriable errors for at most `limit`.
     async fn commit_within(&mut self, limit: Duration, offsets: CommittedOffsets) -> Result<(), ClientError> {
         self.membership.commit(&offsets, limit).await?;
         self.committed.extend(offsets);
         Ok(())
     }
 
-    /// Commits the positions if `enable.auto.commit` is set, and leaves the group, also if the commit fails.
+    /// Commits the positions if `enable.auto.commit` is set. Then leaves the group, even if the commit failed.
     pub async fn close(mut self) -> Result<(), ClientError> {
         let result = match self.auto_commit {
             Some(_) => self.commit(self.uncommitted()).await,
@@ -206,7 +208,7 @@ impl GroupConsumer {
         result
     }
 
-    /// Leaves the group without a commit, because the caller has not processed all records.
+    /// Leaves the group without committing offsets. For callers that have not processed all returned records.
     pub async fn leave(self) {
         self.membership.leave().await;
     }

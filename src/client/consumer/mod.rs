@@ -43,7 +43,7 @@ pub use membership::{GroupSettings, Membership};
 pub use settings::ConsumerSettings;
 pub use subscription::Subscription;
 
-/// No requests are sent while more records than this are waiting.
+/// No Fetch requests are sent while this many bytes of fetched records are buffered.
 const READ_AHEAD_BYTES: usize = 32 << 20;
 /// Initial and maximum time between attempts to find a leader.
 const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -67,11 +67,11 @@ impl ConsumedRecord {
     }
 }
 
-/// An assigned partition.
+/// Fetch state of an assigned partition.
 struct Assigned {
-    /// Position that is not known as an offset yet.
+    /// Requested position that has not been resolved to an offset yet.
     seek: Option<Position>,
-    /// Next offset to fetch. Records before it may still be waiting.
+    /// Next offset to fetch. Earlier records may still be buffered.
     fetch_offset: i64,
     /// Leader epoch of the batch before `fetch_offset`, or -1. The leader uses it to detect a truncation (KIP-320).
     last_fetched_epoch: i32,
@@ -81,7 +81,8 @@ struct Assigned {
     stop: Option<i64>,
     topic_id: Uuid,
     leader: Option<(i32, i32)>,
-    /// Identifies the request in flight. Responses to requests before a new assignment are ignored.
+    /// Sequence number of the in-flight Fetch request. A response with another number predates a reassignment or seek and
+    /// is ignored.
     in_flight: Option<u64>,
     /// Number of the last request that returned records. The size of a response is limited and the leader fills it in
     /// request order, so partitions that have waited longest come first.
@@ -91,7 +92,7 @@ struct Assigned {
 }
 
 impl Assigned {
-    /// Returns whether the leader or the offset must be found before the next request.
+    /// Returns whether the leader or the offset must be looked up before the partition can be fetched.
     fn needs_search(&self) -> bool {
         self.leader.is_none() || self.seek.is_some()
     }
@@ -100,8 +101,8 @@ impl Assigned {
         self.seek.is_none() && self.stop.is_some_and(|stop| self.fetch_offset >= stop)
     }
 
-    /// Sets the id of the topic. If the topic was deleted and created again, the offsets belong to the old one, and the
-    /// consumer reads the new one from its start. That is an error if the consumer has not reached its stop offset.
+    /// Sets the topic id. A changed id means that the topic was recreated and the offsets are invalid, so the consumer
+    /// restarts at the earliest offset. Fails instead if the partition has a stop offset that it has not reached.
     fn set_topic_id(&mut self, name: &str, id: Uuid) -> Result<(), ApiError> {
         let is_recreated = !self.topic_id.is_nil() && !id.is_nil() && self.topic_id != id;
         if is_recreated && !self.is_at_stop() {
@@ -120,7 +121,7 @@ impl Assigned {
         (self.fetch_offset, self.last_fetched_epoch) = (position.offset, position.leader_epoch.unwrap_or(-1));
     }
 
-    /// Searches for the leader again after a failed request.
+    /// Forgets the leader after a failed request, so that it is looked up again.
     fn lose_leader(&mut self) {
         self.leader = None;
         self.is_unavailable = true;
@@ -142,11 +143,11 @@ pub struct Consumer {
     fetches: JoinSet<Fetched>,
     busy_leaders: BTreeSet<i32>,
     requests: u64,
-    /// Whether a leader may have no request in flight, because it has responded or partitions were added.
+    /// Whether `start_fetches` may have work to do, because a response has arrived or a leader lookup has finished.
     is_fetch_due: bool,
     ready: VecDeque<FetchedRecords>,
     current: Option<FetchedRecords>,
-    /// Earliest time for the next search for leaders.
+    /// Earliest time for the next leader lookup.
     search_at: Instant,
     retry_backoff: Duration,
     outage: watch::Sender<Option<TopicPartition>>,
@@ -176,7 +177,8 @@ impl Consumer {
         &self.settings
     }
 
-    /// Watches for a partition whose leader does not respond. The consumer retries until it does.
+    /// Returns a receiver that holds a partition whose leader does not respond, or `None` while all leaders respond. The
+    /// consumer keeps retrying during an outage.
     pub fn outage(&self) -> watch::Receiver<Option<TopicPartition>> {
         self.outage.subscribe()
     }
@@ -241,7 +243,7 @@ impl Consumer {
         positions
     }
 
-    /// Returns the next record, or `None` if all partitions have reached their stop offsets. Can be cancelled.
+    /// Returns the next record, or `None` if all partitions have reached their stop offsets. This method is cancel safe.
     pub async fn next(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         self.next_until(&BTreeMap::new()).await
     }
@@ -298,7 +300,7 @@ impl Consumer {
         }
     }
 
-    /// Waits for a response, or searches for leaders.
+    /// Waits for a Fetch response, or looks up the leaders if a lookup is due.
     async fn wait(&mut self) -> Result<(), ClientError> {
         let mut partitions = self.partitions.values();
         let is_search_due = partitions.any(|assigned| assigned.needs_search() && !assigned.is_at_stop());
@@ -312,12 +314,13 @@ impl Consumer {
                 Err(_) => Ok(()),
             },
             () = sleep_until(search_at), if is_search_due => Ok(()),
-            // Without partitions, a group consumer waits for its assignment at the same time.
+            // Keeps `select!` from panicking if no partition is assigned. A group consumer cancels this wait when its
+            // assignment arrives.
             () = std::future::pending() => Ok(()),
         }
     }
 
-    /// Finds the leaders and the missing offsets.
+    /// Looks up the unknown leaders, and resolves the pending seeks to offsets.
     async fn find_leaders(&mut self) -> Result<(), ClientError> {
         self.search_at = Instant::now() + self.retry_backoff;
         self.retry_backoff = (self.retry_backoff * 2).min(RETRY_BACKOFF_MAX);
@@ -485,7 +488,7 @@ impl Consumer {
         match check(data.error_code, None).map_err(ClientError::from) {
             Ok(()) => assigned.is_unavailable = false,
             Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-                // The records before this position can still be read.
+                // Apply `auto.offset.reset`. Records that are already buffered can still be read.
                 assigned.seek = Some(self.settings.reset.ok_or(error)?);
                 return Ok(());
             }

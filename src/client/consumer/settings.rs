@@ -1,16 +1,16 @@
-//! Settings of a consumer, read from the keys of Kafka's consumer.
+//! Consumer settings.
 
 use ottla_config::{ClientConfig, SettingError, ShareOffsetReset, StartError};
 
 use crate::{ClientError, Isolation, Position};
 
-/// Settings of Kafka's consumer, with its defaults.
+/// Consumer settings, with the keys and defaults of Kafka's Java consumer.
 #[derive(Clone, Debug)]
 pub struct ConsumerSettings {
     /// `isolation.level`
     pub isolation: Isolation,
-    /// Position if there is no committed offset, or if records have been deleted. `None` is an error.
-    /// `auto.offset.reset`
+    /// Start position if there is no committed offset or the offset is out of range. With `None`, the consumer fails
+    /// instead. `auto.offset.reset`
     pub reset: Option<Position>,
     /// `fetch.max.wait.ms`
     pub max_wait_ms: i32,
@@ -37,7 +37,7 @@ impl ConsumerSettings {
             }
         };
         let strategy = config.get("auto.offset.reset").map_or("latest", str::trim);
-        // Share groups have the same strategies, except for `none` (KIP-1106).
+        // Reuse the parser for share groups, which have the same strategies except for `none` (KIP-1106).
         let reset = match ShareOffsetReset::parse(strategy) {
             Some(ShareOffsetReset::Earliest) => Some(Position::Earliest),
             Some(ShareOffsetReset::Latest) => Some(Position::Latest),

@@ -32,7 +32,7 @@ use crate::{ApiError, Client, ClientError, Isolation, check, millis, text};
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Maximum number of records in a response.
 const RECORDS_MAX: i32 = 500;
-/// Epochs with a special meaning in heartbeats and share sessions.
+/// Member epochs that join and leave the group. As share session epochs, they open and close the session.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 
@@ -44,7 +44,7 @@ pub enum Acknowledgement {
     Accept = 1,
     /// The broker delivers the record again.
     Release = 2,
-    /// The record is not delivered any more.
+    /// The broker does not deliver the record again.
     Reject = 3,
 }
 
@@ -55,14 +55,14 @@ pub struct SharedRecord {
     pub delivery_count: i16,
 }
 
-/// Partitions that a leader has in its share session with this consumer.
+/// Share session with one leader.
 #[derive(Default)]
 struct Session {
     epoch: i32,
     partitions: BTreeSet<i32>,
 }
 
-/// Acknowledged offsets of a partition: the first and the last one of each range.
+/// Pending acknowledgements of a partition, as (first offset, last offset, type).
 type Acknowledged = Vec<(i64, i64, Acknowledgement)>;
 
 pub struct ShareConsumer {
@@ -74,7 +74,7 @@ pub struct ShareConsumer {
     member_epoch: i32,
     heartbeat_at: Instant,
     assigned: Vec<i32>,
-    /// Assigned partitions with their leaders.
+    /// Leader id of each assigned partition.
     partitions: BTreeMap<i32, i32>,
     /// Share session with each leader.
     sessions: BTreeMap<i32, Session>,
@@ -111,7 +111,7 @@ impl ShareConsumer {
         self.response_bytes = bytes;
     }
 
-    /// Returns the next record, or `None` if the broker has none within `wait`. Must not be cancelled.
+    /// Returns the next record, or `None` if the broker has none within `wait`. This method is not cancel safe.
     pub async fn poll(&mut self, wait: Duration) -> Result<Option<SharedRecord>, ClientError> {
         if self.ready.is_empty() {
             let polled = async {
@@ -138,7 +138,7 @@ impl ShareConsumer {
         !self.ready.is_empty()
     }
 
-    /// Acknowledges a record with the next request.
+    /// Queues an acknowledgement, which is sent with the next request.
     pub fn acknowledge(&mut self, record: &SharedRecord, how: Acknowledgement) {
         let (partition, offset) = (record.record.partition.partition, record.record.record.offset);
         self.add(partition, offset, offset, how);
@@ -166,8 +166,8 @@ impl ShareConsumer {
         self.acknowledgement_errors.entry(partition).or_insert(error);
     }
 
-    /// Sends the last acknowledgements and leaves the group. Records without an acknowledgement are released. Also
-    /// fails for acknowledgement errors that the caller has not taken.
+    /// Sends the last acknowledgements and leaves the group. Records without an acknowledgement are released. Also fails
+    /// if there are errors that [`Self::take_acknowledgement_errors`] has not returned yet.
     pub async fn close(mut self) -> Result<(), ClientError> {
         let mut result = Ok(());
         for leader in std::mem::take(&mut self.sessions).into_keys() {
@@ -232,7 +232,7 @@ impl ShareConsumer {
         }
         self.member_epoch = response.member_epoch;
         let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
-        // The first assignment may follow soon.
+        // Send heartbeats more often while waiting for the first assignment.
         let is_waiting = self.assigned.is_empty() && response.assignment.is_none();
         self.heartbeat_at = Instant::now()
             + if is_waiting {
@@ -247,7 +247,7 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Finds the leaders of the assigned partitions. The broker does not repeat the assignment when they change.
+    /// Looks up the leaders of the assigned partitions. Heartbeat responses do not report leader changes.
     async fn find_leaders(&mut self) -> Result<(), ClientError> {
         self.partitions.clear();
         if !self.assigned.is_empty() {
@@ -292,7 +292,7 @@ impl ShareConsumer {
             calls.push(client.broker_within(*leader, request, limit));
         }
         let responses = join_all(calls).await;
-        // After an error, the other responses are still accepted.
+        // Process all responses even if one has an error, because the brokers have already acquired their records.
         let mut result = Ok(());
         for (&(leader, ref request), response) in requests.iter().zip(responses) {
             let checked = response.and_then(|response| {
@@ -306,7 +306,7 @@ impl ShareConsumer {
                         result = result.and(self.accept_partition(leader, data));
                     }
                 }
-                // The next request opens a new session.
+                // Drop the share session, so that the next request opens a new one.
                 Err(error) => {
                     self.sessions.remove(&leader);
                     let sent = request.topics.iter().flat_map(|topic| &topic.partitions);
@@ -372,8 +372,8 @@ impl ShareConsumer {
             .with_forgotten_topics_data(forgotten.into_iter().collect())
     }
 
-    /// Takes the acquired records out of the batches, which may contain others. Acquired offsets without a record, such
-    /// as transaction markers, are acknowledged at once.
+    /// Queues the acquired records of a partition; the batches may also contain records that were not acquired. Acquired
+    /// offsets without a record, such as transaction markers, are acknowledged as gaps.
     fn accept_partition(&mut self, leader: i32, data: PartitionData) -> Result<(), ClientError> {
         if let Err(error) = check(
             data.acknowledge_error_code,

@@ -12,7 +12,7 @@ pub enum Subscription {
         /// Lets the brokers create missing topics if they are configured to. `allow.auto.create.topics`
         create: bool,
     },
-    /// Topics whose whole name matches, without internal topics.
+    /// All non-internal topics whose whole name matches the pattern.
     Pattern(JavaPattern),
 }
 
@@ -22,7 +22,7 @@ impl Subscription {
         JavaPattern::whole(pattern, Limits::NAMES).map(Self::Pattern)
     }
 
-    /// Returns the topics that exist, in order of their names.
+    /// Returns the subscribed topics that exist, sorted by name.
     pub async fn topics(&self, client: &Client) -> Result<Vec<Topic>, ClientError> {
         let (names, create) = match self {
             Self::Topics { names, create } => (names, *create),
@@ -44,7 +44,7 @@ impl Subscription {
                 Ok(topic) => topics.push(topic),
                 Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {
                     if create {
-                        // The response is an error, because the new topic has no leaders yet.
+                        // Only triggers the auto-creation. The response is an error, because the new topic has no leaders yet.
                         let _ = client.topic_or_create(&name).await;
                     }
                 }

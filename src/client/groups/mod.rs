@@ -1,7 +1,7 @@
-//! Groups of all types: their list, description and deletion, and the removal of members.
+//! Lists, describes and deletes groups of all types, and removes their members.
 //!
-//! `offsets` has the committed offsets, `reset` finds new ones for `--reset-offsets`, and `share` and [`streams`]
-//! have the requests for groups of these types.
+//! `offsets` reads and writes committed offsets, and `reset` computes new offsets for `--reset-offsets`. `share` and
+//! [`streams`] contain the requests for share groups and streams groups.
 
 mod offsets;
 mod reset;
@@ -29,7 +29,6 @@ pub use share::ShareOffset;
 /// Result for each group of a request.
 pub type GroupResults<T> = BTreeMap<String, Result<T, ApiError>>;
 
-/// Type of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupKind {
     Classic,
@@ -53,7 +52,7 @@ pub enum GroupState {
     NotReady,
 }
 
-/// An entry of the list of groups.
+/// A group in a ListGroups response.
 #[derive(Clone, Debug)]
 pub struct ListedGroup {
     pub id: String,
@@ -107,7 +106,7 @@ impl GroupKind {
         }
     }
 
-    /// Finds the type with this name in any case.
+    /// Parses a type name, ignoring case.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -133,14 +132,14 @@ impl GroupState {
         row.map_or("Unknown", |(_, name)| name)
     }
 
-    /// Finds the state with this name in any case. Unknown names are [`GroupState::Unknown`].
+    /// Parses a state name, ignoring case. Unknown names become [`GroupState::Unknown`].
     pub fn parse(name: &str) -> Self {
         let mut rows = Self::NAMES.iter();
         let row = rows.find(|(_, known)| known.eq_ignore_ascii_case(name));
         row.map_or(Self::Unknown, |(state, _)| *state)
     }
 
-    /// Returns whether offsets of the group can be changed.
+    /// Returns whether the group has no members, so that its offsets can be changed.
     pub fn is_inactive(self) -> bool {
         matches!(self, Self::Empty | Self::Dead)
     }
@@ -153,7 +152,7 @@ impl Client {
             let cluster = self.refresh().await?;
             let request = ListGroupsRequest::default();
             let responses = try_join_all(cluster.nodes.keys().map(|id| self.broker(*id, &request))).await?;
-            // A group is listed twice if its coordinator has just changed.
+            // Deduplicate by id: two brokers can list the same group if its coordinator has just changed.
             let mut groups = BTreeMap::new();
             for response in responses {
                 check(response.error_code, None)?;
@@ -185,7 +184,7 @@ impl Client {
                 };
                 let (_, rest): (Vec<String>, Vec<String>) = ids.iter().cloned().partition(is_found);
                 for (id, group) in self.describe_classic_groups(&node, &rest).await? {
-                    // The reason in the first response is more specific.
+                    // If neither API finds the group, keep the error of ConsumerGroupDescribe, which is more specific.
                     let is_missing = group.as_ref().is_err_and(is_other_type);
                     if !(is_missing && described.contains_key(&id)) {
                         described.insert(id, group);
@@ -314,7 +313,7 @@ impl Client {
     }
 }
 
-/// Returns whether there is no group of the requested type with this id.
+/// Returns whether the error means that the group is missing or has another type than the API describes.
 fn is_other_type(error: &ApiError) -> bool {
     matches!(
         error.code,
@@ -322,7 +321,8 @@ fn is_other_type(error: &ApiError) -> bool {
     )
 }
 
-/// Keeps a permanent error as the result of one group. A temporary error fails the attempt, so that it is repeated.
+/// Separates the errors of one group: a retriable error becomes the outer error, so that the request is retried. Any
+/// other error remains the result of the group.
 fn keep_permanent<T>(result: Result<T, ApiError>) -> Result<Result<T, ApiError>, ClientError> {
     match result {
         Err(error) if ClientError::from(error.clone()).is_temporary() => Err(error.into()),
@@ -334,15 +334,14 @@ fn group_ids(ids: &[String]) -> Vec<GroupId> {
     ids.iter().map(|id| GroupId(text(id.as_str()))).collect()
 }
 
-/// Groups of the consumer protocol (KIP-848).
+/// Converts ConsumerGroupDescribe responses (KIP-848).
 mod consumer {
     use kafka_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup, Member};
 
     use super::{Group, GroupKind, GroupMember, GroupState, Node, TopicPartition};
     use crate::partitions::topic_partitions;
 
-    /// Value of the member type for members that use the consumer protocol. Older brokers do not send it, which results
-    /// in -1.
+    /// `member_type` of members that use the consumer protocol. The field is -1 if the broker is too old to send it.
     const CONSUMER_MEMBER: i8 = 1;
 
     pub fn group(group: DescribedGroup, node: &Node) -> Group {
@@ -379,7 +378,7 @@ mod consumer {
     }
 }
 
-/// Groups of the classic protocol. The coordinator does not know the format of their assignments.
+/// Converts DescribeGroups responses. Assignments are opaque bytes to the coordinator, so the client decodes them.
 mod classic {
     use bytes::Bytes;
     use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -402,7 +401,7 @@ mod classic {
     }
 
     pub fn group(group: DescribedGroup, node: &Node) -> Group {
-        // Other protocols, such as that of Kafka Connect, have other assignments.
+        // Other protocol types, such as Kafka Connect's, use different assignment formats.
         let is_consumer = &*group.protocol_type == "consumer";
         let members = group.members.into_iter();
         Group {
@@ -433,7 +432,7 @@ mod classic {
 
     fn partitions(bytes: &[u8]) -> Result<Vec<TopicPartition>, SchemaError> {
         let mut reader = Reader::new(bytes);
-        // Newer versions only add fields.
+        // Newer versions only append fields, so they can be decoded as the latest known version.
         let version = reader.i16()?.min(Assignment::VERSION_MAX);
         let assignment = Assignment::decode(&mut reader, version)?;
         let topics = assignment.assigned_partitions.iter();

@@ -23,9 +23,9 @@ use super::group_ids;
 use crate::partitions::{by_topic, in_topic, indexes_by_topic};
 use crate::{Client, ClientError, PartitionResults, check, text};
 
-/// First version of OffsetFetch with several groups.
+/// First version of OffsetFetch that accepts several groups.
 const GROUPS_SINCE: i16 = 8;
-/// First version of OffsetFetch with the epoch of the member.
+/// First version of OffsetFetch that carries the member id and epoch.
 const MEMBERS_SINCE: i16 = 9;
 
 /// Offset of the next record to read, with the leader epoch of the record before it if it is known (KIP-320).
@@ -36,14 +36,13 @@ pub struct OffsetAndEpoch {
 }
 
 impl OffsetAndEpoch {
-    /// A negative epoch is unknown.
+    /// A negative `leader_epoch` means that the epoch is unknown.
     pub fn new(offset: i64, leader_epoch: i32) -> Self {
         let leader_epoch = Some(leader_epoch).filter(|epoch| *epoch >= 0);
         Self { offset, leader_epoch }
     }
 }
 
-/// Committed offsets of a group.
 pub type CommittedOffsets = BTreeMap<TopicPartition, OffsetAndEpoch>;
 
 impl Client {
@@ -139,7 +138,7 @@ impl Client {
     }
 }
 
-/// Creates an OffsetCommit request. Members add their id and epoch.
+/// Creates an OffsetCommit request without member id and epoch. A group member must add both.
 pub(crate) fn commit_request<'a>(
     group: &str,
     offsets: impl Iterator<Item = (&'a TopicPartition, OffsetAndEpoch)>,
@@ -162,10 +161,10 @@ pub(crate) fn commit_request<'a>(
         .with_topics(topics.collect())
 }
 
-/// Fetches committed offsets. Before version 8, a request can only contain one group.
+/// OffsetFetch request. Before version 8, it can only contain one group.
 pub(crate) struct FetchOffsets<'a> {
     pub groups: &'a [String],
-    /// Partitions that a consumer starts to read, or `None` for all with a committed offset.
+    /// Partitions whose offsets are fetched, or `None` for all partitions with a committed offset.
     pub partitions: Option<&'a [TopicPartition]>,
     /// Id and epoch of a member that uses the consumer protocol (KIP-848).
     pub member: Option<(String, i32)>,
@@ -189,7 +188,7 @@ impl PeerRequest for FetchOffsets<'_> {
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let groups = group_ids(self.groups);
         let topics = self.partitions.map(indexes_by_topic);
-        // A consumer has to wait until the transactions that commit its offsets have ended (KIP-447).
+        // A consumer requires stable offsets: it must wait for pending transactional offset commits (KIP-447).
         let request = OffsetFetchRequest::default().with_require_stable(topics.is_some());
         if version < GROUPS_SINCE {
             let [group] = &groups[..] else {
@@ -225,7 +224,7 @@ impl PeerRequest for FetchOffsets<'_> {
 /// Offsets of a group; `None` for partitions without a committed offset.
 type FetchedOffsets = PartitionResults<Option<OffsetAndEpoch>>;
 
-/// Converts a response for these groups. Before version 8, it does not contain their names.
+/// Converts an OffsetFetch response. `groups` supplies the group id, which responses before version 8 do not contain.
 pub(crate) fn fetched_offsets(
     response: OffsetFetchResponse,
     groups: &[String],

@@ -1,4 +1,4 @@
-//! New offsets for groups, as for `ottla group seek` and `kafka-consumer-groups --reset-offsets`.
+//! Computes new group offsets for `ottla group seek` and `kafka-consumer-groups --reset-offsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ pub struct NewOffset {
     pub adjustment: Option<Adjustment>,
 }
 
-/// Reason why the new offset is not the requested one, which is the value.
+/// Reason why the new offset differs from the requested one. The fields hold the requested offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Adjustment {
     BeforeStart(i64),
@@ -40,8 +40,8 @@ pub enum Adjustment {
 pub type NewOffsets = BTreeMap<TopicPartition, NewOffset>;
 
 impl Client {
-    /// Finds the offsets for a position. With [`GroupPosition::ShiftBy`], the result does not contain partitions
-    /// without a committed offset.
+    /// Resolves a position to an offset in each partition. With [`GroupPosition::ShiftBy`], the result does not contain
+    /// partitions without a committed offset.
     pub async fn group_position(
         &self,
         position: GroupPosition,
@@ -83,7 +83,7 @@ impl Client {
         Ok(found.chain(ends.into_iter().map(new(adjustment))).collect())
     }
 
-    /// Moves offsets that are outside of the log to its start or end.
+    /// Clamps each offset to the range between the start and the end offset of its partition.
     pub async fn within_log(
         &self,
         requested: &BTreeMap<TopicPartition, i64>,
@@ -105,7 +105,7 @@ impl Client {
         Ok(offsets.collect())
     }
 
-    /// Returns the ends of logs, except for partitions without a leader.
+    /// Returns the end offsets of the partitions. Partitions without a leader are omitted.
     pub async fn end_offsets(
         &self,
         partitions: &BTreeSet<TopicPartition>,
@@ -124,7 +124,7 @@ impl Client {
         self.log_offsets(&partitions, OffsetSpec::Latest).await
     }
 
-    /// Looks up one offset for each partition, and leaves out partitions without such a record.
+    /// Looks up one offset for each partition. Partitions in which no record matches `spec` are omitted.
     async fn log_offsets(
         &self,
         partitions: &[TopicPartition],

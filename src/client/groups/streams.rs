@@ -20,7 +20,7 @@ use crate::{ApiError, Client, ClientError, CoordinatorKind, Node, check, text};
 /// Value of `TopologyDescriptionStatus` if the broker's plugin has failed.
 const TOPOLOGY_ERROR: i8 = 2;
 
-/// Result of a request for the processors of an application (KIP-1331).
+/// Result of a request for the topology description of a streams group (KIP-1331).
 #[derive(Clone, Debug)]
 pub enum StoredTopology {
     Available(TopologyDescription),
@@ -37,7 +37,6 @@ pub struct StreamsGroup {
 }
 
 impl Client {
-    /// Describes a streams group.
     pub async fn describe_streams_group(&self, id: &str) -> Result<StreamsGroup, ClientError> {
         self.streams_group(id, false).await
     }
@@ -130,7 +129,7 @@ impl StreamsGroup {
         partitions
     }
 
-    /// Converts the tasks of the members to partitions.
+    /// Converts the streams group to a generic [`Group`], in which members are assigned partitions instead of tasks.
     pub fn as_group(&self) -> Group {
         let group = &self.description;
         let member = |member: &Member| GroupMember {

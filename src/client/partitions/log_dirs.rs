@@ -14,7 +14,7 @@ use super::indexes_by_topic;
 use super::reassignment_plan::Replica;
 use crate::{ApiError, Client, ClientError, check, text};
 
-/// Log directory of a replica, and the one to which it is being moved.
+/// Current log directory of a replica, and the directory of its future replica during a move.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaDirs {
     pub current: Option<String>,

@@ -22,7 +22,7 @@ use crate::{ApiError, Client, ClientError, check, text};
 /// Result for each partition of a request.
 pub type PartitionResults<T> = BTreeMap<TopicPartition, Result<T, ApiError>>;
 
-/// Groups values for partitions by topic, as requests contain them.
+/// Groups per-partition values by topic, which is the layout of requests.
 pub(crate) fn by_topic<'a, T>(
     partitions: impl IntoIterator<Item = (&'a TopicPartition, T)>,
 ) -> impl Iterator<Item = (TopicName, Vec<T>)> {
@@ -46,7 +46,7 @@ pub(crate) fn indexes_by_topic<'a>(
     )
 }
 
-/// Converts the partitions of a topic in a response. `entry` returns the index and the value of each.
+/// Flattens one topic of a response into (partition, value) pairs. `entry` extracts the partition index and the value.
 pub(crate) fn in_topic<P, T>(
     topic: &str,
     partitions: Vec<P>,
@@ -67,7 +67,7 @@ pub(crate) fn topic_partitions(topic: &str, indexes: &[i32]) -> Vec<TopicPartiti
     partitions.collect()
 }
 
-/// Returns the names of the topics that the partitions belong to, each once.
+/// Returns the distinct topic names of the partitions.
 pub fn topic_names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> Vec<&'a str> {
     let names: BTreeSet<&str> = partitions
         .into_iter()
@@ -77,9 +77,9 @@ pub fn topic_names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>)
 }
 
 impl Client {
-    /// Sends a request to the leaders of the partitions. Repeats it for partitions with a temporary error, such as a
-    /// leader that has changed, until the time for an operation is up. `results` returns the error code and the value
-    /// of each partition in a response.
+    /// Sends a request to the leader of each partition. Retries partitions with a retriable error, such as a leader
+    /// change, until the API timeout expires. `results` extracts the error code and the value of each partition from a
+    /// response.
     pub async fn send_to_leaders<R: PeerRequest, T>(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -154,7 +154,7 @@ impl Client {
         Ok(all)
     }
 
-    /// Groups the partitions by leader. The others are returned with the reason why they have none.
+    /// Groups the partitions by leader. Partitions without a leader are returned separately, each with its error.
     async fn leaders(
         &self,
         partitions: &BTreeSet<TopicPartition>,
@@ -184,7 +184,8 @@ impl Client {
     }
 }
 
-/// Converts the error code of a leader. The broker may not have the partition yet if it has just become the leader.
+/// Converts an error code from a leader. UNKNOWN_TOPIC_OR_PARTITION becomes the retriable NOT_LEADER_OR_FOLLOWER, because
+/// a newly elected leader may not have created the partition yet.
 fn check_leader(code: i16) -> Result<(), ApiError> {
     check(code, None).map_err(|error| match error.code {
         ErrorCode::UnknownTopicOrPartition => ApiError::new(ErrorCode::NotLeaderOrFollower, None),
@@ -192,12 +193,12 @@ fn check_leader(code: i16) -> Result<(), ApiError> {
     })
 }
 
-/// Returns whether another attempt can succeed. Waiting does not make a topic appear that the metadata lacks.
+/// Returns whether the error is retriable. A topic that is missing from the metadata is treated as a permanent error.
 fn is_temporary(error: &ApiError) -> bool {
     error.code != ErrorCode::UnknownTopicOrPartition && ClientError::from(error.clone()).is_temporary()
 }
 
-/// Converts an error that concerns all partitions of a request to one of a single partition.
+/// Converts the error of a whole request to an error that can be reported for each of its partitions.
 pub(crate) fn api_error(error: &ClientError) -> ApiError {
     match error {
         ClientError::Api(error) => error.clone(),

@@ -14,7 +14,7 @@ use crate::time::now_ms;
 use crate::versions::AtLeast;
 use crate::{Client, ClientError};
 
-/// Replica id of clients.
+/// Replica id that identifies a consumer in ListOffsets.
 const CLIENT: BrokerId = BrokerId(-1);
 
 /// The offset to look up.
@@ -32,7 +32,7 @@ pub enum OffsetSpec {
     LatestTiered,
     /// First offset that is not yet in tiered storage (KIP-1023).
     EarliestPendingUpload,
-    /// First record whose timestamp is not lower, in milliseconds since the epoch.
+    /// First record whose timestamp is at least this value, in milliseconds since the epoch.
     Timestamp(i64),
 }
 
@@ -42,14 +42,14 @@ pub enum Position {
     Offset(i64),
     Earliest,
     Latest,
-    /// First record whose timestamp is not lower, in milliseconds since the epoch. Without such a record, the end.
+    /// First record whose timestamp is at least this value, in milliseconds since the epoch, or the end offset if there is none.
     Time(i64),
-    /// Like [`Self::Time`], this number of milliseconds before the lookup.
+    /// Like [`Self::Time`], for the time this many milliseconds before the lookup.
     Age(i64),
 }
 
 impl OffsetSpec {
-    /// Converts a timestamp of ListOffsets, in which negative numbers stand for offsets.
+    /// Converts a ListOffsets timestamp, in which negative values select special offsets.
     pub fn from_timestamp(timestamp: i64) -> Self {
         match timestamp {
             -1 => Self::Latest,
@@ -62,8 +62,8 @@ impl OffsetSpec {
         }
     }
 
-    /// Selects the first record at or after a time. All records are after a time before 1970, which ListOffsets cannot
-    /// express.
+    /// Selects the first record at or after a time. A time before 1970 selects the earliest offset, because negative
+    /// timestamps have special meanings in ListOffsets.
     pub fn at_time(time_ms: i64) -> Self {
         if time_ms < 0 {
             Self::Earliest
@@ -84,7 +84,7 @@ impl OffsetSpec {
         }
     }
 
-    /// First version of ListOffsets that knows this kind of offset. Older ones would look up a negative timestamp.
+    /// Returns the first ListOffsets version that supports this spec. Older versions would treat it as an ordinary timestamp.
     fn version_min(self) -> i16 {
         match self {
             Self::Earliest | Self::Latest | Self::Timestamp(_) => 1,
@@ -96,7 +96,7 @@ impl OffsetSpec {
     }
 }
 
-/// Whether records of open transactions count.
+/// Isolation level of reads (`isolation.level`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
     #[default]
@@ -104,10 +104,10 @@ pub enum Isolation {
     ReadCommitted = 1,
 }
 
-/// Result of a lookup.
+/// Result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
-    /// `None` if there is no such record.
+    /// `None` if no record matches the [`OffsetSpec`].
     pub offset: Option<i64>,
     /// Timestamp of the record, if one was looked up by its timestamp.
     pub timestamp: Option<i64>,

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Node, Topic};
 
-/// Log directory of replicas that can be in any.
+/// Value in `log_dirs` that lets the broker choose the log directory.
 const ANY: &str = "any";
 
-/// Assignment of partitions to replicas.
+/// Target replica assignment of a set of partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Plan {
     version: i32,
@@ -28,7 +28,7 @@ pub struct Assignment {
     pub log_dirs: Vec<String>,
 }
 
-/// One replica of a partition. The order is that in which Kafka's tools print replicas.
+/// One replica of a partition. Sorts by broker and then by partition, like the output of Kafka's tools.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replica {
     pub broker: i32,
@@ -69,8 +69,8 @@ impl Plan {
         }
     }
 
-    /// Places the partitions of topics on brokers: leaders in turn, and replicas on as many racks as possible. Returns
-    /// `None` if there are fewer brokers than replicas.
+    /// Assigns the partitions of the topics to the brokers. Leaders are assigned round-robin, and the replicas of a
+    /// partition span as many racks as possible. Returns `None` if there are fewer brokers than replicas.
     pub fn spread(topics: &[Topic], brokers: &[Node]) -> Option<Self> {
         let ring = alternate_racks(brokers);
         let mut assignment = BTreeMap::new();
@@ -87,7 +87,7 @@ impl Plan {
         Some(Self::new(&assignment, &BTreeMap::new()))
     }
 
-    /// Returns what is wrong with the plan.
+    /// Validates the plan. Returns a message for the first problem, or `None` if the plan is valid.
     pub fn problem(&self) -> Option<String> {
         if self.partitions.is_empty() {
             return Some("Partition reassignment list cannot be empty".to_owned());
@@ -121,7 +121,7 @@ impl Plan {
             .collect()
     }
 
-    /// Returns the replicas that have to be in a certain log directory.
+    /// Returns the target log directory of each replica for which the plan specifies one.
     pub fn log_dirs(&self) -> BTreeMap<Replica, String> {
         let replicas = self.partitions.iter().flat_map(|assignment| {
             let partition = assignment.topic_partition();
@@ -163,8 +163,8 @@ fn alternate_racks(brokers: &[Node]) -> Vec<&Node> {
     ordered.into_iter().map(|(_, broker)| broker).collect()
 }
 
-/// Returns the replicas of the partition with this number. In each round, the followers are one broker further from
-/// their leader, so that the partitions of a failed leader get different new ones.
+/// Chooses the replicas of the `turn`-th partition. After each full pass over `ring`, the followers shift by one broker
+/// relative to the leader, so that the partitions of a failed broker fail over to different brokers.
 fn place(ring: &[&Node], turn: usize, factor: usize) -> Vec<i32> {
     let mut rest: Vec<&Node> = ring.to_vec();
     rest.rotate_left(turn % ring.len().max(1));

@@ -46,7 +46,7 @@ impl Client {
         Ok(reassignments.collect())
     }
 
-    /// Starts to move partitions to the given replicas, or cancels the reassignments of partitions without replicas.
+    /// Starts reassignments to the given replicas. A target of `None` cancels the reassignment of that partition.
     pub async fn reassign(
         &self,
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,

@@ -1,4 +1,4 @@
-//! Fetch requests to single replicas, to compare them.
+//! Fetches from a specific replica, leader or follower, so that tools can compare replicas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::{Client, ClientError, check, millis};
 
 /// Replica id of tools that read from any replica.
 const DEBUGGING: BrokerId = BrokerId(-2);
-/// First versions that identify topics by id, and that have the replica id in its own structure.
+/// First Fetch version that identifies topics by id, and first version that carries the replica id in `ReplicaState`.
 const TOPIC_IDS_SINCE: i16 = 13;
 const REPLICA_STATE_SINCE: i16 = 15;
 
@@ -26,7 +26,7 @@ pub struct ReplicaRecords {
     pub batches: Bytes,
 }
 
-/// Sizes and times of a request.
+/// Size and wait limits of a Fetch request.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
     pub partition_bytes: i32,

@@ -14,7 +14,7 @@ const REPLICATION_RATES: [&str; 2] = [
     "follower.replication.throttled.rate",
 ];
 const LOG_DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
-/// Replicas of a topic that the rates apply to.
+/// Topic configs that list the throttled replicas.
 const LEADERS: &str = "leader.replication.throttled.replicas";
 const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 
@@ -28,8 +28,8 @@ struct Move {
 type Moves = BTreeMap<TopicPartition, Move>;
 
 impl Client {
-    /// Limits the traffic between brokers that a reassignment causes, together with those in progress. `current` are
-    /// the replicas of the partitions in `targets`.
+    /// Throttles the replication traffic of the reassignments in `targets` and `in_progress`. `current` holds the current
+    /// replicas of the partitions in `targets`.
     pub async fn throttle_reassignment(
         &self,
         in_progress: &BTreeMap<TopicPartition, Reassignment>,
@@ -67,7 +67,7 @@ impl Client {
             .await
     }
 
-    /// Removes all limits from brokers.
+    /// Removes the replication and log directory throttles from the brokers.
     pub async fn clear_broker_throttles(&self, brokers: BTreeSet<i32>) -> Result<(), ClientError> {
         let [leader, follower] = REPLICATION_RATES;
         self.set_rates(brokers, &[leader, follower, LOG_DIR_RATE], None)
@@ -97,7 +97,7 @@ impl Client {
     }
 }
 
-/// Returns which brokers send and receive each partition that is being moved or will be.
+/// Returns the source and destination brokers of each running or planned reassignment.
 fn moves(
     in_progress: &BTreeMap<TopicPartition, Reassignment>,
     current: &BTreeMap<TopicPartition, Vec<i32>>,

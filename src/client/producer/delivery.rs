@@ -1,8 +1,8 @@
-//! Sends the batches of one partition in order, until the leader has acknowledged each or its time is up.
+//! Sends the batches of one partition in order, until each is acknowledged or its delivery timeout expires.
 //!
-//! The first batch is sent alone, because a leader without state for the producer accepts any sequence. After that, the
-//! leader rejects gaps, so several batches can be in flight. If one of them fails, the task waits for the other responses
-//! and repeats the unacknowledged batches one at a time.
+//! The first batch is sent alone, because a leader without state for the producer accepts any sequence number. After
+//! that, the leader rejects sequence gaps, so several batches can be in flight. If one of them fails, the task waits for
+//! the other responses and retries the unacknowledged batches one at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::{ApiError, ClientError};
 /// Number of batches of a producer that a partition leader keeps to detect duplicates.
 const BATCHES_IN_FLIGHT_MAX: usize = 5;
 
-/// Sequence of the next batch of a partition.
+/// Producer id, epoch and next sequence number of a partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Progress {
     producer: ProducerIdentity,
@@ -41,9 +41,11 @@ impl Progress {
         }
     }
 
-    /// Prepares for the next batch after an error. The failed batch may have been written, so the next sequence is
-    /// uncertain, and the partition gets a new producer id. A transaction keeps its producer and the sequence: it only
-    /// continues if the leader has rejected the batch because of its size. The next transaction has another epoch.
+    /// Updates the state after a batch has failed. The batch may have been written, so the next sequence number is
+    /// unknown, and the partition needs a new producer id.
+    ///
+    /// A transactional producer keeps its id and sequence number. Its transaction only continues if the leader rejected
+    /// the batch as too large, and the next transaction has a new epoch.
     fn fail(&mut self, is_transactional: bool) {
         if !is_transactional {
             self.producer = ProducerIdentity::NONE;
@@ -51,7 +53,7 @@ impl Progress {
     }
 
     fn advance(&mut self, records: usize) {
-        // Sequences continue with 0 after the largest number.
+        // Sequence numbers wrap around to 0 after `i32::MAX`.
         self.next_sequence = ((i64::from(self.next_sequence) + records as i64) & 0x7fff_ffff) as i32;
     }
 }
@@ -105,7 +107,7 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Sends a batch alone, and then the following ones while they are acknowledged.
+    /// Sends one batch and waits for its acknowledgement, then pipelines the following batches.
     async fn deliver(&self, batch: Batch<T>, progress: &mut Progress) {
         let identified = match self.check_sendable(batch.created) {
             Ok(()) => self.identify(progress).await,
@@ -133,7 +135,8 @@ impl<T: Send + 'static> Delivery<T> {
         let mut in_flight = InFlight::new();
         loop {
             progress.advance(acknowledged.contexts.len());
-            // The transaction cannot end before the batch is completed, so the next batches have the same epoch.
+            // Send before completing: the transaction cannot end while this batch is incomplete, so the next batches are
+            // sure to have the same producer epoch.
             self.send_ready(&mut in_flight, *progress).await;
             self.complete(acknowledged.contexts, acknowledged.memory_bytes, Ok(offset));
             let Some((batch, response)) = in_flight.pop_front() else {
@@ -170,8 +173,8 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Retries a failed batch and the later ones in flight with their sequences. The leader acknowledges those that it has
-    /// already written. Once the records of a batch have to be sent in a new batch, so do all later ones, to keep their order.
+    /// Retries a failed batch and the later in-flight batches with their original sequence numbers, so that the leader
+    /// can detect duplicates. If one batch has to be rebuilt, all later batches are rebuilt too, to preserve the order.
     ///
     /// The acknowledgement of a later batch does not prove that an earlier one is written, because a leader without state
     /// for the producer accepts a gap. As with the Java producer, records may therefore be written twice after
@@ -204,7 +207,7 @@ impl<T: Send + 'static> Delivery<T> {
         self.partition.push_front(repeated);
     }
 
-    /// Fails a batch, or adds its records to `repeated` if new batches can succeed.
+    /// Handles a failed batch: rebuilds it into `repeated` if a retry can succeed, and otherwise completes it with the error.
     fn reject(
         &self,
         batch: Built<T>,
@@ -215,7 +218,7 @@ impl<T: Send + 'static> Delivery<T> {
         let core = &self.core;
         let error = core.transactions.explain(error);
         progress.fail(core.is_transactional());
-        // In a transaction, only the division of an earlier batch is a harmless reason for a gap in the sequences.
+        // In a transaction, a sequence gap is only safe to retry if it was caused by splitting an earlier batch.
         let may_repeat = (!core.is_transactional() || !repeated.is_empty())
             && batch.created.elapsed() < core.settings.delivery_timeout;
         let parts = recovery(error.code(), batch.contexts.len());
@@ -280,7 +283,7 @@ impl<T: Send + 'static> Delivery<T> {
         let records = if options.codec == Codec::None {
             builder.build()
         } else {
-            // Compression would delay the other tasks of this thread.
+            // Compress on a blocking thread, so that the other tasks of this worker thread are not delayed.
             spawn_blocking(move || builder.build()).await.unwrap_or_default()
         };
         Built {
@@ -327,7 +330,7 @@ impl<T: Send + 'static> Delivery<T> {
         let current = if core.is_transactional() {
             core.transactions.identity_for_batch()?
         } else if progress.producer == ProducerIdentity::NONE {
-            // A new producer id only for this partition. The sequences of the others continue.
+            // Only this partition gets a new producer id. The other partitions keep their id and sequence numbers.
             core.init_producer_id(ProducerIdentity::NONE).await?
         } else {
             progress.producer
@@ -382,7 +385,7 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Creates batches with the same records, which are sent again.
+    /// Distributes the records of a rejected batch over `parts` new batches for a retry.
     fn rebuild(
         &self,
         records: &[batch::Record],
@@ -392,7 +395,7 @@ impl<T: Send + 'static> Delivery<T> {
     ) -> Vec<Batch<T>> {
         let mut contexts = contexts.into_iter();
         let chunks = records.chunks(records.len().div_ceil(parts).max(1));
-        // Each part has a share of the memory, so that a flush waits for it even if a later part fails first.
+        // Each part accounts for its share of the buffer memory, so that a flush waits for all parts even if one fails early.
         let record_bytes = memory_bytes / records.len().max(1);
         let mut batches: Vec<Batch<T>> = chunks
             .map(|chunk| {
@@ -418,7 +421,7 @@ impl<T: Send + 'static> Delivery<T> {
     }
 }
 
-/// Returns into how many batches a rejected batch is divided before it is sent again. `None` if that does not help.
+/// Returns the number of batches into which a rejected batch is split for a retry, or `None` if a retry cannot succeed.
 fn recovery(code: Option<ErrorCode>, records: usize) -> Option<usize> {
     match code? {
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if records > 1 => Some(2),
@@ -504,7 +507,7 @@ mod tests {
         assert_eq!(progress.producer, ProducerIdentity::NONE);
     }
 
-    /// A flush returns when no memory is occupied.
+    /// A flush returns as soon as no buffer memory is in use, so it would not wait for a part without memory.
     #[tokio::test]
     async fn each_part_of_a_divided_batch_occupies_memory() {
         let cluster = Cluster::start(1).expect("started");
@@ -516,7 +519,7 @@ mod tests {
         assert_eq!(memory, [66, 34]);
     }
 
-    /// The leader rejects a batch that begins with another sequence, or takes it for a duplicate of an earlier one.
+    /// With a different sequence number, the leader would reject the batch or treat it as a duplicate.
     #[test]
     fn a_transaction_keeps_its_sequence_when_a_batch_is_divided() {
         let producer = ProducerIdentity { id: 7, epoch: 1 };

@@ -1,4 +1,4 @@
-//! The partitions of a topic that a producer writes to. They follow the metadata of the topic.
+//! Partition queues of a topic that a producer writes to, kept up to date with the topic's metadata.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -26,8 +26,8 @@ struct State<T> {
     topic_id: Uuid,
     /// Number of partitions of the topic.
     count: usize,
-    /// Can be longer than `count` after the topic was created again. Queues are never dropped, because each has the
-    /// sequence of its partition.
+    /// Can be longer than `count` if the topic was recreated with fewer partitions. Queues are never removed, because
+    /// they hold the sequence numbers of their partitions.
     queues: Vec<Arc<Partition<T>>>,
 }
 
@@ -60,7 +60,7 @@ impl<T> Destination<T> {
         let progress = Progress::new(core.transactions.identity());
         let mut state = self.state.write();
         let count = topic.partitions.len();
-        // A topic never loses partitions, but the metadata of a broker can be out of date.
+        // Ignore a lower partition count for the same topic id: topics never shrink, so that metadata is stale.
         if count > state.count || (count > 0 && topic.id != state.topic_id) {
             (state.topic_id, state.count) = (topic.id, count);
         }

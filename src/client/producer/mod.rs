@@ -40,7 +40,7 @@ use sender::Senders;
 pub use settings::ProducerSettings;
 use transactions::Transactions;
 
-/// Maximum size of the fields of a record besides key, value and headers, and of the lengths of a header.
+/// Maximum encoding overhead of a record, and of each of its headers.
 const RECORD_BYTES: usize = 32;
 const HEADER_LENGTHS_BYTES: usize = 10;
 
@@ -79,8 +79,8 @@ pub struct Completed<'a, T> {
 
 type OnCompleted<T> = dyn Fn(Completed<'_, T>) + Send + Sync;
 
-/// Writes records. `T` is a value that the caller passes with each record, and gets back when the record is written or
-/// has failed. A producer with `T = ()` needs no memory for that.
+/// Writes records. `T` is a context value that the caller passes with each record and gets back when the record is
+/// written or has failed. Use `T = ()` if no context is needed.
 pub struct Producer<T> {
     core: Arc<Core<T>>,
 }
@@ -92,7 +92,7 @@ struct Core<T> {
     transactions: Transactions,
     senders: Senders,
     on_completed: Box<OnCompleted<T>>,
-    /// Size of all records that are not completed.
+    /// Total size of the records that have been neither acknowledged nor failed.
     buffered_bytes: AtomicUsize,
     /// Notified when `buffered_bytes` decreases.
     freed: Notify,
@@ -104,7 +104,7 @@ struct Core<T> {
     retry_reason: Mutex<Option<ApiError>>,
 }
 
-/// Counts a caller in [`Core::waiting`], also if it is cancelled.
+/// Guard that counts a caller in [`Core::waiting`], so that the count is also decremented if its future is dropped.
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl<'a> Waiting<'a> {
@@ -194,7 +194,7 @@ impl<T> Core<T> {
         self.waiting.load(Ordering::SeqCst) > 0
     }
 
-    /// Sends all batches until the size of the buffered records meets the condition.
+    /// Waits until `is_reached` accepts the number of buffered bytes. Meanwhile, batches are sent without lingering.
     async fn until_buffered(&self, is_reached: impl Fn(usize) -> bool) {
         let _waiting = Waiting::new(&self.waiting);
         self.woken.notify_waiters();
@@ -238,7 +238,7 @@ impl<T: Send + 'static> TopicWriter<T> {
             Ok(partition) => partition,
             Err(error) => {
                 let error = ClientError::from(error);
-                // Otherwise, the transaction could be committed without the record.
+                // Fail the transaction, so that it cannot be committed without this record.
                 self.core.transactions.fail(&error);
                 let completed = Completed {
                     topic: &self.topic.name,
@@ -277,7 +277,7 @@ impl<T: Send + 'static> TopicWriter<T> {
             let problem = "The timestamp is negative.";
             return Err(ApiError::new(ErrorCode::InvalidTimestamp, Some(problem)));
         }
-        // A single record is accepted even if it is larger than all of the memory.
+        // An empty buffer accepts any record, even one that is larger than `buffer.memory`.
         let has_capacity = |used: usize| used == 0 || used + bytes <= settings.memory_bytes;
         if !has_capacity(self.core.buffered_bytes.load(Ordering::SeqCst)) {
             let waiting = timeout(settings.max_block, self.core.until_buffered(has_capacity));

@@ -44,7 +44,7 @@ pub(super) struct Partition<T> {
 struct Queue<T> {
     batches: VecDeque<Batch<T>>,
     batch_bytes_max: usize,
-    /// State of the task that sends the batches, while it does not run.
+    /// Saved state of the delivery task. `None` while the task is running.
     idle: Option<Progress>,
 }
 
@@ -69,7 +69,7 @@ impl<T> Partition<T> {
         self.leader.store(id.unwrap_or(NO_LEADER), Ordering::Relaxed);
     }
 
-    /// Adds a record. Returns the state of the sending task if the caller must start it.
+    /// Appends a record. If no delivery task is running, returns the state with which the caller must start one.
     pub fn push(
         &self,
         options: BatchOptions,
@@ -94,7 +94,7 @@ impl<T> Partition<T> {
         queue.idle.take()
     }
 
-    /// Removes the first batch. If there is none, the sending task has to end, and its state is kept for the next one.
+    /// Removes the first batch. If the queue is empty, saves `progress` for the next delivery task; the current task must end.
     pub fn pop_or_idle(&self, progress: Progress) -> Option<(Batch<T>, Progress)> {
         let mut queue = self.queue.lock();
         let batch = queue.batches.pop_front();
@@ -104,7 +104,6 @@ impl<T> Partition<T> {
         batch.map(|batch| (batch, progress))
     }
 
-    /// Removes the first batch.
     pub fn pop(&self) -> Option<Batch<T>> {
         self.queue.lock().batches.pop_front()
     }

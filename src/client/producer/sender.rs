@@ -23,16 +23,16 @@ use super::{Core, ProducerSettings};
 use crate::partitions::{api_error, by_topic};
 use crate::{ApiError, ClientError, check, millis, text};
 
-/// Latest Produce version that names topics, and the latest one before KIP-890, which adds partitions to transactions
-/// implicitly.
+/// Highest Produce version that identifies topics by name, and highest version with which the producer adds partitions to
+/// transactions explicitly (before KIP-890).
 const VERSION_MAX: i16 = 12;
 const VERSION_MAX_EXPLICIT: i16 = 11;
-/// Space for the fields of a Produce request besides its batches, and for those of each batch besides topic and records.
+/// Bytes reserved for the encoding overhead of a Produce request, and of each partition in it.
 const REQUEST_BYTES: usize = 512;
 
 const PARTITION_BYTES: usize = 32;
 
-/// Channels to the tasks by broker id. The tasks end when this is dropped.
+/// Channel to the sender task of each broker, by broker id. The tasks end when the channels are dropped.
 pub(super) type Senders = Mutex<HashMap<i32, mpsc::UnboundedSender<Submitted>>>;
 
 /// One attempt to write a batch.
@@ -130,7 +130,7 @@ impl Sender {
                     None => return,
                 },
             }
-            // The tasks of other partitions may be about to submit their batches.
+            // Yield, so that the tasks of other partitions can submit their batches in time for the same request.
             yield_now().await;
         }
     }
@@ -183,7 +183,8 @@ impl Sender {
     }
 }
 
-/// Removes the oldest batch of each partition, as far as they fit into `bytes_max`. The first batch always fits.
+/// Takes the batches for the next request from the queue: the oldest batch of each partition, up to `bytes_max` in total.
+/// The first batch is taken regardless of its size.
 fn next_request(queue: &mut Vec<Submitted>, bytes_max: usize) -> Vec<Submitted> {
     let (mut partitions, mut bytes) = (BTreeSet::new(), 0);
     let taken = queue.extract_if(.., |batch| {
@@ -218,9 +219,9 @@ fn complete_batches(peer: &Peer, batches: Vec<Submitted>, response: &ProduceResp
 }
 
 fn base_offset(partition: &PartitionProduceResponse) -> Result<i64, ClientError> {
-    // An earlier attempt has written the batch.
+    // DUPLICATE_SEQUENCE_NUMBER counts as success: an earlier attempt has written the batch.
     if partition.error_code != ErrorCode::DuplicateSequenceNumber.code() {
-        // The message of the partition only counts the record errors (KIP-467).
+        // Prefer the message of a record error. The partition's message only gives their number (KIP-467).
         let mut record_errors = partition.record_errors.iter();
         let reason = record_errors.find_map(|error| error.batch_index_error_message.as_ref());
         check(partition.error_code, reason.or(partition.error_message.as_ref()))?;
@@ -240,7 +241,7 @@ fn fail(batches: Vec<Submitted>, error: ClientError) {
     }
 }
 
-/// Copies the error of a request. Errors of TLS, SASL and the encoding cannot be cloned, and keep only their message.
+/// Clones the error of a request. TLS, SASL and encoding errors cannot be cloned, so only their message is kept.
 fn copy(error: &ClientError) -> ClientError {
     ClientError::Peer(match error {
         ClientError::Peer(PeerError::Connect { address, source }) => PeerError::Connect {
@@ -258,7 +259,7 @@ fn copy(error: &ClientError) -> ClientError {
     })
 }
 
-/// Produce request that is encoded into a buffer of the right size.
+/// Produce request with its estimated size, so that the frame buffer is allocated once.
 struct Produce {
     request: ProduceRequest,
     size_bytes: usize,

@@ -1,4 +1,4 @@
-//! Settings of a producer, read from the keys of Kafka's producer.
+//! Producer settings, read from the config keys of Kafka's Java producer.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const BATCH_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug)]
 pub struct ProducerSettings {
-    /// Replicas that must have the records before the response: 0, 1, or −1 for all in the ISR. `acks`
+    /// Required acknowledgements: 0 for none, 1 for the leader, or −1 for all in-sync replicas. `acks`
     pub acks: i16,
     pub compression: Compression,
     /// Maximum size of a batch before compression, unless a single record is larger. `batch.size`
@@ -26,7 +26,7 @@ pub struct ProducerSettings {
     pub record_bytes_max: usize,
     /// Maximum size of all records that are not acknowledged. `buffer.memory`
     pub memory_bytes: usize,
-    /// Time after which a record fails that could not be written. `delivery.timeout.ms`
+    /// Time after which an unacknowledged record fails. `delivery.timeout.ms`
     pub delivery_timeout: Duration,
     /// Time to wait for metadata or memory. `max.block.ms`
     pub max_block: Duration,
@@ -58,7 +58,8 @@ impl ProducerSettings {
             }
         };
         let transactional_id = config.get("transactional.id").map(str::to_owned);
-        // Zero retries disable idempotence. Otherwise, `delivery.timeout.ms` limits the retries (KIP-91).
+        // `retries=0` turns idempotence off by default. Any other count is ignored, because `delivery.timeout.ms` limits
+        // the retries (KIP-91).
         let has_retries = config.number("retries", 1u32)? > 0;
         let is_idempotent = config.flag(
             "enable.idempotence",

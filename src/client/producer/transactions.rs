@@ -20,7 +20,7 @@ use crate::{ApiError, ClientError, CoordinatorKind, check, text};
 /// implicitly, and each transaction has its own producer epoch.
 const FEATURE: &str = "transaction.version";
 const IMPLICIT_LEVEL: i16 = 2;
-/// Latest version that clients may use of AddPartitionsToTxn. Later ones are for brokers.
+/// Highest AddPartitionsToTxn version for clients. Later versions are only for brokers.
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,9 +45,9 @@ struct State {
     /// Number of transactions that have begun.
     number: u64,
     is_open: bool,
-    /// Time at which the first batch was sent. Without one, the coordinator has no transaction to end.
+    /// Time at which the first batch was sent. While this is `None`, the coordinator has no transaction to end.
     started: Option<Instant>,
-    /// First error in the transaction. It can only be aborted then.
+    /// First error in the transaction. After an error, the transaction can only be aborted.
     error: Option<ApiError>,
 }
 
@@ -79,7 +79,8 @@ impl Transactions {
         self.is_implicit.load(Ordering::Relaxed)
     }
 
-    /// Returns the producer for a batch in the current transaction, unless the transaction has failed.
+    /// Returns the producer id and epoch for a batch in the current transaction. Fails if no transaction is open or it
+    /// has failed.
     pub fn identity_for_batch(&self) -> Result<ProducerIdentity, ApiError> {
         let mut state = self.state.lock();
         if !state.is_open {
@@ -110,7 +111,7 @@ impl Transactions {
         is_fenced && started.is_some_and(|started| started.elapsed() >= timeout)
     }
 
-    /// Adds the reason to an error after a timeout. Brokers only report an invalid epoch or state.
+    /// Rewrites the error message if the transaction has timed out, which brokers only report as an invalid epoch or state.
     pub fn explain(&self, error: ClientError) -> ClientError {
         let Some(code) = error.code().filter(|_| self.has_timed_out(&error)) else {
             return error;
@@ -145,7 +146,7 @@ impl<T> Core<T> {
         self.settings.transactional_id.is_some()
     }
 
-    /// Obtains the producer id. With a transactional id, this ends the previous producer with the same id.
+    /// Obtains the producer id. With a transactional id, this fences the previous producer with the same id.
     pub async fn open(&self) -> Result<(), ClientError> {
         if self.is_transactional() {
             let levels = self.client.features(None).await?.finalized;
@@ -202,7 +203,7 @@ impl<T> Core<T> {
             ErrorCode::TransactionAbortable,
             Some("the transaction was aborted"),
         );
-        // Batches that wait in a queue are not sent.
+        // Mark the transaction as failed, so that the flush fails the queued batches instead of sending them.
         self.transactions.fail(&aborted.into());
         self.flush().await;
         match self.end(false).await {
@@ -235,7 +236,7 @@ impl<T> Core<T> {
                     epoch: response.producer_epoch,
                 };
             } else if !is_commit {
-                // Batches of the aborted transaction that are still in flight are rejected because of their epoch.
+                // Bump the producer epoch, so that the leaders reject in-flight batches of the aborted transaction.
                 next = self.init_producer_id(producer).await?;
             }
         }
@@ -273,7 +274,8 @@ impl<T> Core<T> {
         ))
     }
 
-    /// Sends a request to the coordinator of the transactional id, or to any broker without one, until it succeeds.
+    /// Sends a request to the transaction coordinator, or to any broker if the producer is not transactional. Retries
+    /// after retriable errors.
     async fn call<R: PeerRequest>(
         &self,
         version_max: i16,

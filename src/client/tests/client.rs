@@ -1,4 +1,4 @@
-//! The client against brokers with injected faults.
+//! Tests of the client against brokers with injected faults.
 #![cfg(test)]
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 const PARTITIONS: i32 = 4;
 const RECORDS: i64 = 200;
 
-/// Fails to compile if a future cannot be used in a task.
+/// Fails to compile if a future of the client is not `Send`.
 #[test]
 fn futures_are_send() {
     fn send(_: impl Send) {}
@@ -145,7 +145,7 @@ async fn an_unreachable_broker_expires_the_known_nodes() {
     assert!(!client.current_cluster().await.nodes.contains_key(&2));
 }
 
-/// The broker that gets a Metadata request may not respond within the session timeout.
+/// A Metadata request to an unresponsive broker could otherwise delay heartbeats beyond the session timeout.
 #[tokio::test]
 async fn requests_to_a_known_coordinator_do_not_wait_for_metadata() {
     let cluster = Cluster::start(1).unwrap();

@@ -1,4 +1,4 @@
-//! Changes of topics: creation, deletion, more partitions.
+//! Creates and deletes topics, and adds partitions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::{Topic, TopicResults, broker_ids};
 use crate::{ApiError, Client, ClientError, check, text};
 
-/// Time between two requests for the metadata of a broker.
+/// Polling interval while waiting for a change to appear in the metadata.
 const METADATA_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A topic to create.
@@ -46,7 +46,7 @@ pub struct NewPartitions {
 }
 
 impl Client {
-    /// Creates a topic. With `validate_only`, the controller only checks whether it could.
+    /// Creates a topic. With `validate_only`, the controller only validates the request.
     pub async fn create_topic(&self, topic: &NewTopic, validate_only: bool) -> Result<(), ClientError> {
         let assignments = topic.assignment.iter().enumerate().map(|(index, replicas)| {
             CreatableReplicaAssignment::default()
@@ -156,8 +156,8 @@ impl Client {
         }
     }
 
-    /// Sends a request to the controller. It is only repeated if the controller has changed, because the other errors
-    /// concern the topics.
+    /// Sends a request to the controller. Of the per-topic errors, only NOT_CONTROLLER is retried; all others are
+    /// returned as the result of their topic.
     async fn change_topics<R: PeerRequest>(
         &self,
         request: &R,

@@ -42,7 +42,7 @@ pub struct Partition {
     pub replicas: Vec<i32>,
     pub isr: Vec<i32>,
     pub offline: Vec<i32>,
-    /// Eligible leader replicas (KIP-966). `None` if they were not requested, or the brokers do not know them.
+    /// Eligible leader replicas (KIP-966). `None` if they were not requested, or the brokers do not support them.
     pub elr: Option<Vec<i32>>,
     pub last_known_elr: Option<Vec<i32>>,
 }
@@ -66,7 +66,7 @@ impl Topic {
         self.partitions.first().map_or(0, |first| first.replicas.len())
     }
 
-    /// Returns the partitions with their full names.
+    /// Returns each partition together with its [`TopicPartition`].
     pub fn named_partitions(&self) -> impl Iterator<Item = (TopicPartition, &Partition)> {
         let name: Arc<str> = self.name.as_str().into();
         let partitions = self.partitions.iter();
@@ -82,7 +82,7 @@ impl Client {
     /// Returns all topics that the user may describe, in order of their names.
     pub async fn all_topics(&self) -> Result<Vec<Topic>, ClientError> {
         let topics = self.retry(|| self.metadata(None, false)).await?;
-        // Topics that are being deleted can have an error.
+        // Skip topics with an error, such as topics that are being deleted.
         let mut topics: Vec<Topic> = topics.into_iter().filter_map(|(_, topic)| topic.ok()).collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
@@ -93,7 +93,7 @@ impl Client {
         let unknown = || ApiError::new(ErrorCode::UnknownTopicOrPartition, None);
         let result = self.retry(|| async {
             match self.topics(&[name]).await?.pop() {
-                // Waiting does not make a topic appear.
+                // Return an unknown topic as the inner error, so that it is not retried.
                 Some((_, Err(error))) if error.code == ErrorCode::UnknownTopicOrPartition => Ok(Err(error)),
                 Some((_, topic)) => Ok(Ok(topic?)),
                 None => Ok(Err(unknown())),
@@ -115,8 +115,8 @@ impl Client {
         Ok(topic.unwrap_or_else(unknown)?)
     }
 
-    /// Like [`Self::topics`], with the eligible leader replicas. Old brokers do not return them. A response contains at
-    /// most `partitions_max` partitions.
+    /// Like [`Self::topics`], but includes the eligible leader replicas if the brokers support them. `partitions_max` is
+    /// the page size of the responses.
     pub async fn topics_with_elr(
         &self,
         names: &[&str],

@@ -35,7 +35,7 @@ impl Consume {
         };
         settings.reset = Some(position);
         if self.exit {
-            // Fails for missing topics. Without --exit, the member waits until they are created.
+            // With --exit, fail if a topic does not exist. Otherwise, the member waits until it is created.
             self.partitions(&client).await?;
         }
         let stop = StopSignal::listen(None)?;
@@ -55,7 +55,7 @@ impl Consume {
         let result = self.follow_group(&client, &mut consumer, printer, &stop).await;
         let result = printer.flush().map_err(CommandError::from).and(result);
         if let Err(CommandError::Io(_)) = result {
-            // Records that were not written are delivered again.
+            // The output has failed. Leave without committing, so that the group reads the unprinted records again.
             consumer.leave().await;
             return result;
         }
@@ -71,8 +71,8 @@ impl Consume {
         result
     }
 
-    /// Prints records until the end, the limit or a signal. [`GroupConsumer::next`] can commit the offsets of all records
-    /// that it has returned, so they are written before each call.
+    /// Prints records until the end offsets or `--count` are reached, or a signal arrives. [`GroupConsumer::next`] may
+    /// commit the offsets of all records that it has returned, so the output is flushed before each call.
     async fn follow_group(
         &self,
         client: &Client,
@@ -126,7 +126,7 @@ impl Consume {
     }
 }
 
-/// Prints a record. If the schema registry is not available, the group continues with this record the next time.
+/// Prints a record. If the schema registry is unavailable, seeks back to the record, so that it is not committed as consumed.
 async fn print(
     record: ConsumedRecord,
     consumer: &mut GroupConsumer,

@@ -1,4 +1,4 @@
-//! Runs a command without the broker, which builds much faster than the whole program:
+//! Runs a client command. This example omits the broker, so it builds much faster than the `ottla` binary:
 //!
 //! ```text
 //! cargo run -p ottla-client-commands --example command -- topic list

@@ -97,7 +97,8 @@ fn header(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Fails if the topic does not exist: a misspelled one would be created. `option` is another way to create it.
+/// Fails if the topic does not exist, so that a misspelled name is not auto-created. `option` is appended to the advice
+/// in the error message.
 pub async fn check_topic(client: &Client, topic: &str, option: &str) -> Result<(), CommandError> {
     match client.topic(topic).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
@@ -114,11 +115,11 @@ struct Writer {
     producer: Arc<Producer<()>>,
     topic: TopicWriter<()>,
     progress: Arc<Progress>,
-    /// Held while a record is sent. After a signal, it is not released.
+    /// Held while a record is sent. After a signal, `finish_after_signal` holds it until the process exits.
     sending: Mutex<()>,
     is_transactional: bool,
-    /// Set by the signal handler itself. Ctrl-C also ends the program that writes the input, and the end of the input can
-    /// arrive before a task sees the signal.
+    /// Set directly in the signal handler. Ctrl-C also ends the process that writes to the input pipe, so the end of the
+    /// input can arrive before any task sees the signal.
     is_interrupted: Arc<AtomicBool>,
 }
 
@@ -155,10 +156,10 @@ impl Produce {
         let read = self.write_all(&writer).await;
         writer.producer.flush().await;
         if writer.is_interrupted.load(Ordering::SeqCst) {
-            // The task ends the process.
+            // `finish_after_signal` exits the process.
             return std::future::pending().await;
         }
-        // A signal does not abort a transaction that is being committed.
+        // Hold the lock, so that a signal cannot abort the transaction while it is being committed.
         let _finishing = writer.sending.lock().await;
         let result = writer.finish(read).await;
         interrupted.abort();
@@ -248,7 +249,7 @@ impl Produce {
         for number in 1.. {
             line.clear();
             let read = input.read_until(b'\n', &mut line)?;
-            // After a signal, the last line can be incomplete.
+            // After a signal, stop without sending the line, because it may be truncated.
             let is_interrupted = writer.is_interrupted.load(Ordering::SeqCst);
             if read == 0 || is_interrupted || (self.transactional && writer.progress.has_failed()) {
                 break;
@@ -309,7 +310,8 @@ impl Writer {
             let fenced = [ErrorCode::ProducerFenced, ErrorCode::InvalidProducerEpoch];
             error.code().is_some_and(|code| fenced.contains(&code))
         };
-        // A new producer with the same id, or `ottla txn abort`, has aborted the transaction.
+        // A fencing error counts as success: a new producer with the same id, or `ottla txn abort`, has already aborted
+        // the transaction.
         let result = self.producer.abort().await;
         if let Err(error) = result.or_else(|error| if is_fenced(&error) { Ok(()) } else { Err(error) }) {
             eprintln!("failed to abort the transaction; the broker aborts it after its timeout: {error}");
@@ -318,8 +320,8 @@ impl Writer {
     }
 }
 
-/// Writes the records that were read before a signal, or aborts the transaction, and ends the process. It waits for the
-/// broker until [`FINISH_TIMEOUT`] or a second signal.
+/// Waits for a signal, then flushes the records read so far or aborts the transaction, and exits the process. Gives up on
+/// the broker after [`FINISH_TIMEOUT`] or a second signal.
 async fn finish_after_signal(writer: Arc<Writer>, output: Output, mut signals: Signals) {
     let code = signals.next().await;
     let finish = async {

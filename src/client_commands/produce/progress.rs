@@ -20,7 +20,7 @@ const SHOW_EVERY: Duration = Duration::from_millis(250);
 /// Time without an acknowledgement after which a warning is printed.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
-/// Counts of a command, updated by the tasks that write records.
+/// Progress counters, updated by the tasks that write records.
 pub struct Progress {
     topic: String,
     start: Instant,
@@ -38,7 +38,7 @@ struct Summary<'a> {
     topic: &'a str,
     written: u64,
     failed: u64,
-    /// Only for a single record.
+    /// Partition and offset are only set if exactly one record was written.
     partition: Option<i32>,
     offset: Option<i64>,
 }
@@ -65,13 +65,13 @@ impl Progress {
         self.sent.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the number of records that are neither written nor have failed.
+    /// Returns the number of sent records that have been neither acknowledged nor failed.
     fn pending(&self) -> u64 {
         let completed = self.written.load(Ordering::Relaxed) + self.failed.load(Ordering::Relaxed);
         self.sent.load(Ordering::Relaxed).saturating_sub(completed)
     }
 
-    /// Counts records as failed that the command does not wait for.
+    /// Counts all pending records as failed, because the command exits without waiting for them.
     pub fn give_up(&self) {
         self.fail(self.pending(), "the broker has not acknowledged them");
     }
@@ -98,7 +98,7 @@ impl Progress {
         self.failed.load(Ordering::Relaxed) > 0
     }
 
-    /// Records that an aborted transaction does not write after all.
+    /// Counts all written records as failed, because their transaction was aborted.
     pub fn discard(&self) {
         let written = self.written.swap(0, Ordering::Relaxed);
         self.fail(written, "the transaction was aborted");
@@ -115,7 +115,7 @@ impl Progress {
         }
     }
 
-    /// Prints how many records were written, and where if it was only one.
+    /// Prints the number of written records. For a single record, also prints its partition and offset.
     pub fn print_summary(&self, output: Output) -> Result<(), CommandError> {
         let written = self.written.load(Ordering::Relaxed);
         let last = self.last.lock().filter(|_| written == 1);
@@ -143,7 +143,7 @@ fn records(number: u64) -> String {
     count(number as usize, "record")
 }
 
-/// Shows the progress on the terminal, with the part of the input that is read if its size is known.
+/// Shows a progress line on the terminal. It includes a percentage if the size of the input is known.
 pub async fn show(progress: Arc<Progress>, input_bytes: Option<u64>) {
     sleep(SHOW_AFTER).await;
     loop {
@@ -162,8 +162,7 @@ pub async fn show(progress: Arc<Progress>, input_bytes: Option<u64>) {
     }
 }
 
-/// Prints a warning if the brokers acknowledge nothing for some time, in addition to the time that batches wait for more
-/// records.
+/// Prints a warning if records are pending and none completes for [`STALLED_AFTER`] plus `linger`.
 pub async fn warn_if_stalled(progress: Arc<Progress>, producer: Arc<Producer<()>>, linger: Duration) {
     let completed = || progress.written.load(Ordering::Relaxed) + progress.failed.load(Ordering::Relaxed);
     let (mut last, mut since) = (completed(), Instant::now());

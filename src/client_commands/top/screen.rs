@@ -1,4 +1,4 @@
-//! The terminal as a screen that is redrawn, and its keys.
+//! Full-screen terminal output and keyboard input.
 
 use std::io::{self, Read as _, Write as _, stdin, stdout};
 use std::thread;
@@ -8,10 +8,10 @@ use ottla_client::terminal::escape_line;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-/// Switches to the alternate screen, without a cursor.
+/// Escape sequences that switch to the alternate screen and hide the cursor, and that undo both.
 const OPEN: &str = "\x1b[?1049h\x1b[?25l";
 const CLOSE: &str = "\x1b[?25h\x1b[?1049l";
-/// The terminal shows everything between these at once.
+/// Escape sequences for a synchronized update: the terminal renders the output between them at once.
 const BEGIN_UPDATE: &str = "\x1b[?2026h\x1b[H";
 const END_UPDATE: &str = "\x1b[J\x1b[?2026l";
 const CLEAR_REST_OF_LINE: &str = "\x1b[K";
@@ -19,7 +19,7 @@ const CTRL_C: u8 = 3;
 /// Size of terminals that do not report one.
 const DEFAULT_SIZE: (usize, usize) = (80, 24);
 
-/// The settings of the terminal are restored when this is dropped.
+/// Terminal in raw mode on the alternate screen. Dropping it restores the terminal.
 pub struct Screen {
     keys: Receiver<Event>,
     resized: Signal,
@@ -46,7 +46,7 @@ impl Screen {
         };
         enable_raw_mode()?;
         write(OPEN)?;
-        // Ends with the process, because a read from the terminal cannot be cancelled.
+        // The thread is detached and runs until the process exits, because a read from the terminal cannot be cancelled.
         thread::spawn(move || read_keys(&sender));
         Ok(screen)
     }
@@ -77,7 +77,7 @@ impl Drop for Screen {
     }
 }
 
-/// Sends the keys until the terminal is closed.
+/// Reads key presses and sends them as events, until the terminal is closed.
 fn read_keys(events: &Sender<Event>) {
     let mut bytes = [0; 32];
     while let Ok(length @ 1..) = stdin().read(&mut bytes) {

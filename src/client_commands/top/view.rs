@@ -93,7 +93,7 @@ impl View {
                 address: broker.address.clone(),
                 leaders: broker.leaders,
                 size_bytes: broker.size,
-                // Logs also shrink, when segments are deleted.
+                // Clamp at 0, because logs shrink when segments are deleted.
                 written_bytes_per_second: rate((broker.size - before).max(0), previous),
             }
         });
@@ -179,7 +179,7 @@ impl View {
             count(self.groups.len(), "group"),
         ];
         let mut lines = vec![fit(&format!("{}   {KEYS}", counts.join(", ")), width)];
-        // Each table has an empty line and the names of the columns.
+        // Reserve the title line, and a blank line and a heading for each table.
         let rows = height.saturating_sub(1 + 2 * TABLES);
         let shown = share([self.brokers.len(), self.topics.len(), self.groups.len()], rows);
         let sorted = [

@@ -145,7 +145,7 @@ struct Altered {
 struct Deleted {
     topic: String,
     partitions: usize,
-    /// Also counts records that compaction has removed.
+    /// Upper bound for the number of records. It includes offsets whose records compaction has removed.
     records_max: i64,
 }
 
@@ -270,7 +270,7 @@ impl Alter {
         selection::find(client, std::slice::from_ref(&self.name)).await?;
         let resource = ConfigResource::new(ResourceKind::Topic, &self.name);
         if !configs.is_empty() {
-            // Partitions cannot be removed again if the controller rejects a config.
+            // Validate the configs before adding partitions, which could not be undone if a config were rejected.
             config_changes::check(client, output, &resource, &configs, self.confirm).await?;
         }
         if let Some(total) = self.partitions {

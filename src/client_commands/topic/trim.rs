@@ -99,7 +99,7 @@ impl Trim {
         fail_if_any(&failures)
     }
 
-    /// Returns the partitions that have such records.
+    /// Returns the selected partitions that have records before `--before`.
     async fn find(&self, client: &Client) -> Result<Vec<Trimmed>, CommandError> {
         let topics = selection::find(client, std::slice::from_ref(&self.name)).await?;
         let mut trimmed = Vec::new();

@@ -30,7 +30,7 @@ pub struct HeaderFilter {
     pub value: Option<JavaPattern>,
 }
 
-/// Parts of a record that could not be decoded.
+/// Whether the key or the value of a record could not be decoded.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Undecodable {
     pub key: bool,
@@ -42,7 +42,7 @@ impl RecordFilter {
         let is_match = |pattern: &JavaPattern, bytes: &Option<bytes::Bytes>| {
             bytes.as_ref().is_some_and(|bytes| may_match(pattern, bytes))
         };
-        // Data that cannot be decoded could match.
+        // Treat a key or value that cannot be decoded as a match, so that the filter does not hide the record.
         let is_key_match = |pattern| undecodable.key || is_match(pattern, &record.key);
         let is_value_match = |pattern| undecodable.value || is_match(pattern, &record.value);
         let has_header = |filter: &HeaderFilter| {
@@ -77,7 +77,7 @@ impl RecordMatcher for RecordFilter {
     }
 }
 
-/// Returns false only if the bytes certainly do not match, so that an aborted match hides no record.
+/// Returns whether the pattern matches. A match that exceeds the regex limits counts as a match, so that no record is hidden.
 fn may_match(pattern: &JavaPattern, bytes: &[u8]) -> bool {
     pattern.is_match(&String::from_utf8_lossy(bytes)) != Ok(false)
 }

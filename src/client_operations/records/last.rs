@@ -9,11 +9,11 @@ use ottla_client::{Client, ConsumedRecord, Consumer, ConsumerSettings, Position}
 use super::{Bound, RecordMatcher, offsets};
 use crate::OperationError;
 
-/// Returns the `last` records with the latest timestamps among the last records of each partition, oldest first. They
-/// are accepted by the matcher. They are not decoded, because decoded records can be much larger.
+/// Returns the `last` newest records that the matcher accepts, oldest first. Timestamps decide among the last records of
+/// all partitions. The records are returned undecoded, because decoded records can be much larger.
 ///
-/// Transaction markers, aborted records, compaction and filters leave fewer records than offsets. So each partition is
-/// read backwards in growing ranges, until it has yielded enough records or its start is reached.
+/// Transaction markers, aborted records, compaction and filters leave fewer records than offsets. Each partition is
+/// therefore read backwards in growing ranges, until it has yielded enough records or its start is reached.
 pub async fn last<M: RecordMatcher>(
     client: &Arc<Client>,
     settings: &ConsumerSettings,

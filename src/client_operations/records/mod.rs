@@ -37,7 +37,7 @@ pub struct RecordRange {
     pub starts: BTreeMap<TopicPartition, i64>,
     /// Offsets after the last records. Empty if the range has no end, or ends in the future.
     pub stops: BTreeMap<TopicPartition, i64>,
-    /// End of a range that ends in the future.
+    /// Time at which reading stops, if the range ends in the future.
     deadline: Option<Instant>,
 }
 
@@ -62,7 +62,8 @@ impl RecordRange {
         let is_reversed = match (from, until) {
             (Bound::At(Position::Offset(start)), Some(Bound::At(Position::Offset(stop))))
             | (Bound::At(Position::Time(start)), Some(Bound::At(Position::Time(stop)))) => start > stop,
-            // Bounds of different kinds can be in order for some partitions only.
+            // With bounds of different kinds, the order can differ between partitions. Reject the range only if it is
+            // empty in all of them and reversed in at least one.
             _ => {
                 !stops.is_empty()
                     && starts != stops
@@ -93,7 +94,8 @@ pub struct RangeReader {
 }
 
 impl RangeReader {
-    /// If the range has no stop offsets, new partitions of the subscription `growing` are read from their start.
+    /// Creates a reader. If the range has no stop offsets, the reader also reads partitions that are later added to the
+    /// subscription `growing`, from their start.
     pub fn new(
         client: Arc<Client>,
         settings: ConsumerSettings,
@@ -125,7 +127,7 @@ impl RangeReader {
         }
     }
 
-    /// Watches for a partition whose leader does not respond. See [`watch_outages`].
+    /// Returns a receiver that holds a partition whose leader does not respond. See [`watch_outages`].
     pub fn outage(&self) -> tokio::sync::watch::Receiver<Option<TopicPartition>> {
         self.consumer.outage()
     }
@@ -138,7 +140,7 @@ impl RangeReader {
         self.consumer.next_ready()
     }
 
-    /// Returns the next record, or `None` at the end of the range. Can be cancelled.
+    /// Returns the next record, or `None` at the end of the range. This method is cancel safe.
     pub async fn next(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         let deadline = self.deadline;
         loop {
@@ -176,7 +178,7 @@ pub struct OutOfRange {
 }
 
 impl OutOfRange {
-    /// Returns `None` if the offset is within the offsets of the partitions.
+    /// Returns `None` if `offset` is between the lowest start offset and the highest end offset of the partitions.
     pub async fn check(
         client: &Client,
         partitions: &[TopicPartition],
@@ -228,7 +230,7 @@ pub fn select_partitions(topics: &[Topic], indexes: &[i32]) -> Result<Vec<TopicP
     }
 }
 
-/// Converts a position to offsets that exist.
+/// Resolves a bound to an offset in each partition, clamped to the partition's start and end offsets.
 pub async fn offsets(
     client: &Client,
     partitions: &[TopicPartition],

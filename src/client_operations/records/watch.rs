@@ -34,8 +34,8 @@ pub(super) async fn find_new_partitions(
     }
 }
 
-/// Calls `on_outage` for each outage that is longer than a usual change of the leader. Returns the topic if it has been
-/// deleted.
+/// Calls `on_outage` for each outage that lasts longer than a normal leader change. Returns the name of a topic once it
+/// turns out to be deleted.
 pub async fn watch_outages(
     client: &Client,
     mut outage: watch::Receiver<Option<TopicPartition>>,

@@ -1,4 +1,4 @@
-//! Operations against a broker.
+//! Tests of the operations against a broker.
 #![cfg(test)]
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use ottla_client_operations::{OperationError, groups, health, log_dirs, measurem
 use ottla_config::ClientConfig;
 use ottla_testing::Cluster;
 
-/// Fails to compile if a future cannot be used in a task.
+/// Fails to compile if a future of an operation is not `Send`.
 #[test]
 fn futures_are_send() {
     fn send(_: impl Send) {}

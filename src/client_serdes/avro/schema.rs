@@ -1,7 +1,8 @@
 //! Parses Avro schemas with apache-avro.
 //!
-//! The library refuses schemas that registries accept, such as those with invalid defaults, and it copies a type for
-//! each alias and each enclosing record. So it gets a schema of limited size with only the attributes that values need.
+//! The library rejects some schemas that registries accept, such as those with invalid defaults. It also copies a type
+//! for each alias and each enclosing record. Schemas are therefore limited in size and stripped to the attributes needed
+//! for decoding before the library parses them.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Once;
@@ -12,9 +13,9 @@ use serde_json::{Map, Value, json};
 
 use crate::input::{Invalid, full_name};
 
-/// Maximum depth of types inside others. The library's parser is recursive.
+/// Maximum nesting depth of types. It protects the stack, because the library's parser is recursive.
 const DEPTH_MAX: usize = 64;
-/// Maximum for the estimated memory of a parsed schema, and the estimate for a type, field or symbol without its name.
+/// Limit for the estimated memory of a parsed schema, and the estimated size of one type, field or symbol without its name.
 const MEMORY_MAX: usize = 128 << 20;
 const ELEMENT_BYTES: usize = 200;
 
@@ -27,17 +28,18 @@ pub struct AvroSchema {
 }
 
 impl AvroSchema {
-    /// Parses a schema with the schemas that it refers to. Each of those must follow its own references.
+    /// Parses a schema with the schemas that it references. `references` must be in dependency order.
     pub fn parse(text: &str, references: &[String]) -> Result<Self, Invalid> {
         accept_all_names();
         let mut reducer = Reducer::default();
         let mut fields = Vec::new();
         for (index, text) in references.iter().map(String::as_str).chain([text]).enumerate() {
-            // The text of a primitive type can be without quotes.
+            // A schema that is just a primitive type may be unquoted, and thus not valid JSON.
             let json = serde_json::from_str(text).unwrap_or_else(|_| Value::from(text.trim()));
             fields.push(json!({"name": index.to_string(), "type": reducer.reduce(&json, "", 1)?}));
         }
-        // As the fields of one record, the schemas can use all types that earlier ones define, also nested types.
+        // Parse all schemas as the fields of one record, so that each can use the types that earlier ones define,
+        // including nested types.
         let all = Schema::parse(json!({"type": "record", "name": "all schemas", "fields": fields}));
         let fields = match all.map_err(|error| format!("the Avro schema is invalid: {error}"))? {
             Schema::Record(all) => all.fields,
@@ -80,7 +82,7 @@ fn collect_names(schema: &Schema, names: &mut HashMap<Name, Schema>) {
     }
 }
 
-/// Reduces schemas to the attributes that values need, and replaces names by full names.
+/// Strips schemas to the attributes needed for decoding, and replaces names by full names.
 #[derive(Default)]
 struct Reducer {
     defined: HashSet<String>,
@@ -109,7 +111,7 @@ impl Reducer {
                 scalar(kind, json).into()
             }
             name => {
-                // Like in Java, a name that is not defined in the namespace is that of a type without a namespace.
+                // As in Avro's Java library, a name that is not defined in the enclosing namespace refers to the null namespace.
                 let full_name = avro_name(name, namespace)?;
                 let name = if self.defined.contains(&full_name) {
                     full_name
@@ -163,7 +165,8 @@ impl Reducer {
         }
     }
 
-    /// Counts the memory of an element, of which each enclosing type can have a copy.
+    /// Adds an element to the memory estimate and enforces the limits. It counts `depth` times, because each enclosing
+    /// type can hold a copy.
     fn count(&mut self, name: &str, depth: usize) -> Result<(), Invalid> {
         self.memory += (ELEMENT_BYTES + name.len()) * depth;
         if depth > DEPTH_MAX || self.memory > MEMORY_MAX {
@@ -183,13 +186,14 @@ fn scalar(kind: &str, json: &Value) -> Map<String, Value> {
                 .map(|number| (key.to_owned(), Value::from(number))),
         );
     }
-    // The library keeps the names of unknown logical types. All known ones are short.
+    // Drop long names, because the library would store them. All known logical types have short names.
     let logical_type = json["logicalType"].as_str().filter(|name| name.len() < 32);
     reduced.extend(logical_type.map(|name| ("logicalType".to_owned(), Value::from(name))));
     reduced
 }
 
-/// Returns the full name of a type. A name with a dot is one already. Without a namespace, it begins with a dot.
+/// Returns the full name of a type. A name that contains a dot is already qualified. Names in the null namespace get a
+/// leading dot.
 fn avro_name(name: &str, namespace: &str) -> Result<String, Invalid> {
     let name = full_name(if name.contains('.') { "" } else { namespace }, name)?;
     Ok(if name.contains('.') {

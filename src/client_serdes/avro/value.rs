@@ -1,6 +1,7 @@
 //! Converts Avro values to JSON. Unions are written without the name of the type.
 //!
-//! The decoder of apache-avro allocates the lengths that the data announces, and loses the order of maps (decision 21).
+//! The decoder of apache-avro is not used: it allocates whatever length the data claims, and loses the order of map
+//! entries (see docs/decisions/0021-use-libraries-outside-the-core.md).
 
 use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Schema, UuidSchema};
 use uuid::Uuid;
@@ -114,13 +115,13 @@ fn is_bytes(schema: &Schema) -> bool {
     )
 }
 
-/// Reads bytes after their length.
+/// Reads length-prefixed bytes.
 fn sized<'a>(input: &mut Input<'a>) -> Result<&'a [u8], Invalid> {
     let length = u64::try_from(input.zigzag()?);
     input.take_long(length.map_err(|_| "a length is negative")?)
 }
 
-/// Reads the index of an element.
+/// Reads the index of a union branch or an enum symbol, and returns that element.
 fn choice<'a, T>(input: &mut Input<'_>, elements: &'a [T]) -> Result<&'a T, Invalid> {
     let index = input.zigzag()?;
     let element = usize::try_from(index).ok().and_then(|index| elements.get(index));

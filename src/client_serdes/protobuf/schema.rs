@@ -1,7 +1,7 @@
 //! Parses Protobuf schemas with protox, and links them with prost-reflect.
 //!
-//! Registries accept files that `protoc` refuses, and do not have the files that only options use. So files are reduced
-//! to their messages and enums, and each file can use the types of all others.
+//! Registries accept files that `protoc` rejects, and lack imports that are only used by options. Files are therefore
+//! stripped to their messages and enums, and each file can use the types of all other files.
 
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -17,18 +17,18 @@ use regex::Regex;
 
 use crate::input::{Invalid, full_name};
 
-/// Maximum size of a file. In memory, it can be a hundred times larger.
+/// Maximum size of a schema file. The parsed file can be a hundred times larger.
 const FILE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of messages, fields and enum values in all files.
 const DEFINITIONS_MAX: usize = 100_000;
 /// Estimated memory of a definition.
 const DEFINITION_BYTES: usize = 1 << 10;
-/// Replaces the types that no file defines. They are an error only when a value has them.
+/// Placeholder for types that no file defines. Decoding only fails if a value contains a field of such a type.
 pub const UNDEFINED: &str = "ottla.Undefined";
 /// Name of the file that imports all others publicly.
 const ALL_FILES: &str = "all";
 
-/// Files that every program with Protobuf has, and that therefore are in no registry.
+/// Well-known types. They ship with the Protobuf libraries, so registries do not store them.
 const WELL_KNOWN: &[&str] = &[
     "syntax = 'proto3'; package google.protobuf;
     message Any { string type_url = 1; bytes value = 2; }
@@ -99,7 +99,7 @@ impl ProtobufSchema {
         })
     }
 
-    /// Finds a message by its indexes: that of the outermost message in the file, and then of the one inside it.
+    /// Finds a message by its index path: the first index selects a top-level message, and each further index a nested message.
     pub fn message_at(&self, indexes: &[i64]) -> Result<MessageDescriptor, Invalid> {
         let mut positions = indexes
             .iter()
@@ -123,13 +123,13 @@ fn parse_file(text: &str) -> Result<FileDescriptorProto, Invalid> {
     if text.len() > FILE_BYTES_MAX {
         return Err(format!("the Protobuf schema has a file with more than {FILE_BYTES_MAX} bytes").into());
     }
-    // Some registries return what the serializer has registered, which can be a descriptor in base64.
+    // Some registries return the schema as the serializer registered it, which can be a base64-encoded file descriptor.
     if let Ok(descriptor) = BASE64.decode(text.trim()) {
         return FileDescriptorProto::decode(descriptor.as_slice()).map_err(invalid);
     }
     let text = without_range_lists(text)?;
     let mut file = protox_parse::parse("", &text).or_else(|error| {
-        // protox has no editions. Their fields have no labels, like those of proto3.
+        // protox does not support editions. Retry as proto3, whose fields also need no labels.
         let edition = text
             .trim_start()
             .strip_prefix("edition")
@@ -168,7 +168,7 @@ fn move_map_entries_last(messages: &mut [DescriptorProto]) {
     }
 }
 
-/// Reduces files to the parts that values need. The parsers have limited the depth of the messages.
+/// Strips files to the parts needed for decoding. The recursion is bounded, because the parsers limit the nesting depth.
 #[derive(Default)]
 struct Reducer {
     /// Full names of the types at the top level of the previous files.
@@ -179,7 +179,7 @@ struct Reducer {
 }
 
 impl Reducer {
-    /// The result has the syntax proto2, so a value has exactly the fields that are in the data.
+    /// Strips one file. The result uses proto2 syntax, so a decoded message has exactly the fields that are present in the data.
     fn file(&mut self, name: String, mut file: FileDescriptorProto) -> Result<FileDescriptorProto, Invalid> {
         let package = full_name("", file.package())?;
         // Skip types that are already defined: a schema registry may hold its own copy of a well-known file, or several versions
@@ -212,8 +212,8 @@ impl Reducer {
         for message in messages {
             let scope = self.define(scope, message.name())?;
             self.type_names.insert(scope.clone());
-            // Without its options, a map is a list of entries. It keeps its order, and prost-reflect cannot panic on
-            // an entry with invalid fields.
+            // Dropping the message options turns a map into a list of entries. This preserves the order of the entries,
+            // and keeps prost-reflect from panicking on a map entry with invalid fields.
             *message = DescriptorProto {
                 name: message.name.take(),
                 field: std::mem::take(&mut message.field),
@@ -225,7 +225,7 @@ impl Reducer {
                 self.define(&scope, field.name())?;
                 let json_name = field.json_name.take().unwrap_or_else(|| camel_case(field.name()));
                 *field = FieldDescriptorProto {
-                    // Unlike proto2, prost-reflect refuses two fields with the same JSON name.
+                    // Prefix the JSON name with the field number: proto2 allows duplicate JSON names, but prost-reflect does not.
                     json_name: Some(format!("{} {json_name}", field.number())),
                     extendee: None,
                     default_value: None,
@@ -248,12 +248,13 @@ impl Reducer {
         enumeration.options = None;
         enumeration.reserved_range.clear();
         enumeration.reserved_name.clear();
-        // Further names of the same number are aliases.
+        // Keep only the first name of each number; the others are aliases.
         let mut numbers = HashSet::new();
         enumeration.value.retain(|value| numbers.insert(value.number()));
         for value in &mut enumeration.value {
             self.define(&scope, value.name())?;
-            // Unlike `protoc`, some registries allow the same value name in two enums of a scope.
+            // Prefix the value with the enum name: unlike `protoc`, some registries allow the same value name in two
+            // enums of a scope.
             value.name = Some(format!("{name}.{}", value.name()));
             value.options = None;
         }

@@ -1,7 +1,8 @@
 //! Converts Protobuf messages to JSON, with Protobuf's own mapping: names in lower camel case, 64-bit integers as
 //! strings, and short forms of well-known types such as `Timestamp`.
 //!
-//! prost-reflect decodes the messages. Its JSON serializer has no limit for the depth of `Any` (decision 21).
+//! prost-reflect decodes the messages. Its JSON serializer is not used, because it does not limit the nesting depth of
+//! `Any` (see docs/decisions/0021-use-libraries-outside-the-core.md).
 
 use bytes::Bytes;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage as _, Value};
@@ -10,7 +11,7 @@ use super::schema::{ProtobufSchema, UNDEFINED, camel_case};
 use crate::input::{Invalid, text};
 use crate::json::{JsonWriter, date_time, decimal};
 
-/// Maximum size of a message. In memory, many small messages are more than a hundred times larger.
+/// Maximum size of an encoded message. Decoding many small nested messages takes over a hundred times as much memory.
 const DATA_BYTES_MAX: usize = 4 << 20;
 
 impl ProtobufSchema {
@@ -47,7 +48,7 @@ fn write_fields(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), In
     let mut fields: Vec<_> = message.fields().collect();
     fields.sort_by_key(|(field, _)| field.path().last().copied());
     for (field, value) in fields {
-        // The name begins with the number of the field.
+        // Strip the field number that the schema parser has put in front of the JSON name.
         out.name(field.json_name().split_once(' ').unwrap_or_default().1)?;
         write_value(&field, value, out)?;
     }
@@ -78,7 +79,7 @@ fn write_value(field: &FieldDescriptor, value: &Value, out: &mut JsonWriter) -> 
             .as_enum()
             .and_then(|values| values.get_value(*number))
         {
-            // The name begins with that of the enum.
+            // Strip the enum name that the schema parser has put in front of the value name.
             Some(value) => out.value(value.full_name().rsplit('.').next()),
             None => out.value(number),
         },
@@ -92,12 +93,13 @@ fn write_value(field: &FieldDescriptor, value: &Value, out: &mut JsonWriter) -> 
             }
             out.raw("]")
         }
-        // The descriptors have no map options.
+        // Not expected: the schema parser removes the map options, so maps are decoded as lists.
         Value::Map(_) => Err("the data does not match the schema".into()),
     }
 }
 
-/// Recognizes a map by the name and the fields that Protobuf gives its entries. Karapace keeps nothing else of it.
+/// Returns whether a field is a map, judging by the name and fields of its entry type. The Karapace registry does not
+/// preserve the `map_entry` option.
 fn is_map(field: &FieldDescriptor) -> bool {
     let Kind::Message(entry) = field.kind() else {
         return false;
@@ -123,7 +125,7 @@ fn write_map(entries: &[Value], out: &mut JsonWriter) -> Result<(), Invalid> {
         let key = key.into_text();
         let key = text(&key)?;
         out.separate()?;
-        // Names are strings in JSON.
+        // JSON object keys must be strings, so quote numeric and boolean keys.
         let quote = if key.starts_with('"') { "" } else { "\"" };
         out.raw(&format!("{quote}{key}{quote}:"))?;
         write_field(entry, 2, out)?;
@@ -169,7 +171,7 @@ fn write_short_form(name: &str, message: &DynamicMessage, out: &mut JsonWriter) 
     }
 }
 
-/// Writes a message with the name of its type.
+/// Writes a `google.protobuf.Any`: its type URL as `@type`, followed by the packed message.
 fn write_any(any: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
     let url = any.get_field_by_number(1);
     let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
@@ -201,7 +203,7 @@ fn bytes_field(message: &DynamicMessage, number: u32) -> Bytes {
         .unwrap_or_default()
 }
 
-/// Returns whether the JSON of a message is not an object with its fields.
+/// Returns whether the message type has a special JSON form instead of an object with its fields.
 fn has_short_form(name: &str) -> bool {
     if name == "confluent.type.Decimal" {
         return true;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::TopicPartition;
 
-/// A partition assignor. Members send the names of those that they support, and the broker selects one.
+/// A partition assignor. Each member lists the assignors that it supports in JoinGroup, and the coordinator selects one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Assignor {
     Range,
@@ -24,7 +24,7 @@ const ALL: [(Assignor, &str, &str); 4] = [
     ),
 ];
 
-/// A member of the group, as the leader sees it.
+/// Subscription of a group member, as the group leader receives it in the JoinGroup response.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subscriber {
     pub instance_id: Option<String>,
@@ -50,7 +50,7 @@ impl Assignor {
             .map_or("", |(_, name, _)| name)
     }
 
-    /// Assigns all partitions of the subscribed topics. `topics` has their numbers of partitions.
+    /// Assigns all partitions of the subscribed topics. `topics` maps each topic to its partition count.
     pub fn assign(
         self,
         members: &BTreeMap<String, Subscriber>,
@@ -108,7 +108,7 @@ fn round_robin(order: &[(&String, &Subscriber)], topics: &BTreeMap<String, i32>,
     }
 }
 
-/// Members keep their partitions as long as the numbers of partitions are balanced.
+/// Sticky assignment: each member keeps the partitions that it owns, up to its even share.
 fn sticky(order: &[(&String, &Subscriber)], topics: &BTreeMap<String, i32>, to: &mut Assignments) {
     let total: usize = topics.values().map(|count| *count as usize).sum();
     let share = total / order.len().max(1);
@@ -145,8 +145,8 @@ fn sticky(order: &[(&String, &Subscriber)], topics: &BTreeMap<String, i32>, to: 
     }
 }
 
-/// Removes partitions that another member still owns. That member revokes them and joins again, and the next
-/// assignment contains them.
+/// Removes from each assignment the partitions that another member still owns. The owner revokes them and rejoins, and
+/// the following rebalance assigns them (KIP-429).
 fn withhold_owned(members: &BTreeMap<String, Subscriber>, assignments: &mut Assignments) {
     for (id, assigned) in assignments {
         let is_owned = |partition: &TopicPartition| {

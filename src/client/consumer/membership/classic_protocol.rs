@@ -28,7 +28,7 @@ use crate::{ApiError, ClientError, millis, text};
 const PROTOCOL_TYPE: &str = "consumer";
 /// Generation of a member that has not joined.
 const NO_GENERATION: i32 = -1;
-/// Version of subscriptions and assignments.
+/// Schema version of the encoded subscriptions and assignments.
 const METADATA_VERSION: i16 = 3;
 
 struct ClassicMember<'a> {
@@ -144,7 +144,7 @@ impl ClassicMember<'_> {
         let topics = self.member.subscription.topics(&self.member.client).await?;
         self.watch.has_changed(&topics);
         let names: Vec<&str> = match &self.member.subscription {
-            // Missing topics are part of the subscription, so that the leader can assign them later.
+            // Subscribe to topics that do not exist yet as well, so that the group leader can assign them once they do.
             crate::Subscription::Topics { names, .. } => names.iter().map(String::as_str).collect(),
             crate::Subscription::Pattern(_) => topics.iter().map(|topic| &*topic.name).collect(),
         };
@@ -191,7 +191,7 @@ impl ClassicMember<'_> {
         Ok(response)
     }
 
-    /// Returns the assignment of this member. The leader sends those of all members.
+    /// Sends SyncGroup and returns the assignment of this member. The group leader first computes all assignments.
     async fn sync(&mut self, joined: JoinGroupResponse) -> Result<BTreeSet<TopicPartition>, ClientError> {
         let assignments = if joined.leader == joined.member_id && !joined.skip_assignment {
             self.assign_all(&joined).await?
@@ -303,7 +303,7 @@ impl ClassicMember<'_> {
     }
 }
 
-/// Encodes a subscription or an assignment, which begins with its version.
+/// Encodes a subscription or an assignment, prefixed with its schema version.
 fn encode(message: &impl Encodable) -> Result<Bytes, ClientError> {
     let mut bytes = BytesMut::new();
     bytes.put_i16(METADATA_VERSION);

@@ -17,10 +17,10 @@ use super::{Change, Changes, Member, Protocol, RETRY_BACKOFF, TopicWatch, may_co
 use crate::partitions::indexes_by_topic;
 use crate::{ApiError, ClientError, Subscription, millis, text};
 
-/// Epochs with a special meaning in a heartbeat.
+/// Member epochs that signal joining and leaving the group in a heartbeat.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
-/// A static member that restarts.
+/// Member epoch with which a static member leaves the group but keeps its assignment for a restart.
 const LEAVE_TEMPORARILY: i32 = -2;
 /// Heartbeat interval until the first response.
 const HEARTBEAT: Duration = Duration::from_secs(5);
@@ -32,11 +32,11 @@ struct ConsumerMember<'a> {
     changes: &'a Changes,
     heartbeat: Duration,
     owned: BTreeSet<TopicPartition>,
-    /// Assignment of the broker that the member has not applied yet.
+    /// Target assignment from the coordinator that the member has not fully applied yet.
     target: Option<Assignment>,
     /// Whether the broker has sent an assignment since the member joined.
     has_assignment: bool,
-    /// Whether the next heartbeat contains the partitions or the topics, because they have changed.
+    /// Whether the owned partitions or the subscribed topics have changed and must be sent in the next heartbeat.
     send_owned: bool,
     send_topics: bool,
     watch: TopicWatch,
@@ -109,7 +109,7 @@ impl ConsumerMember<'_> {
         Ok(())
     }
 
-    /// Waits until the next heartbeat is due. Refreshes the topics if `metadata.max.age.ms` is over.
+    /// Waits until the next heartbeat is due. For a pattern subscription, refreshes the topics after `metadata.max.age.ms`.
     async fn wait_for_heartbeat(&mut self) -> Result<(), ClientError> {
         let is_new = self.owned.is_empty() && !self.has_assignment;
         sleep(if is_new {
@@ -172,7 +172,7 @@ impl ConsumerMember<'_> {
         Ok(())
     }
 
-    /// Revokes and adds partitions. Returns whether the broker has to be informed.
+    /// Revokes and adds partitions to reach the target assignment. Returns whether a heartbeat must acknowledge the change.
     async fn apply_assignment(&mut self) -> Result<bool, ClientError> {
         // The target is kept until all of it is applied, because the broker sends it only once.
         let Some(target) = self.target.clone() else {
@@ -199,7 +199,7 @@ impl ConsumerMember<'_> {
         let has_changed = is_complete || !revoked.is_empty() || !added.is_empty();
         let member = self.member;
         let heartbeat = || async {
-            // Without partitions, the broker only notes that the member is alive.
+            // This heartbeat omits the owned partitions, so it keeps the session alive without acknowledging the revocation.
             let _ = member.call(&request(member), Duration::ZERO).await;
         };
         member

@@ -29,12 +29,12 @@ use crate::{
 };
 use assignor::Assignor;
 
-/// Time before a request is repeated after a temporary error.
+/// Backoff after a retriable error.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// Time between two checks whether a member without partitions will get any.
+/// Interval at which [`Membership::unassigned`] describes the group.
 const DESCRIBE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Settings of Kafka's consumer for groups, with its defaults.
+/// Group settings, with the keys and defaults of Kafka's Java consumer.
 #[derive(Clone, Debug)]
 pub struct GroupSettings {
     pub id: String,
@@ -44,7 +44,7 @@ pub struct GroupSettings {
     protocol: Protocol,
     /// `max.poll.interval.ms`
     rebalance_timeout: Duration,
-    /// Time until new topics and partitions are noticed. `metadata.max.age.ms`
+    /// Interval of the metadata refreshes that discover new topics and partitions. `metadata.max.age.ms`
     metadata_age: Duration,
 }
 
@@ -55,7 +55,7 @@ enum Protocol {
         session_timeout: Duration,
         heartbeat: Duration,
     },
-    /// KIP-848
+    /// The consumer protocol (KIP-848).
     Consumer { assignor: Option<String> },
 }
 
@@ -103,13 +103,13 @@ impl GroupSettings {
     }
 }
 
-/// A change of the partitions to read.
+/// A change of the member's assignment.
 #[derive(Debug)]
 pub enum Change {
     /// New partitions with their committed offsets.
     Assigned(BTreeMap<TopicPartition, Option<i64>>),
-    /// The partitions are assigned to other members as soon as the member has committed the offsets that are sent to
-    /// `release`.
+    /// Partitions that the member must give up. The receiver sends their final offsets to `release`. The background task
+    /// commits these offsets before the partitions move to other members.
     Revoked {
         partitions: BTreeSet<TopicPartition>,
         release: oneshot::Sender<CommittedOffsets>,
@@ -126,14 +126,14 @@ struct Identity {
     epoch: i32,
 }
 
-/// State that the background task and the owner of the membership share.
+/// State shared by the background task and the [`Membership`] handle.
 struct Member {
     client: Arc<Client>,
     settings: GroupSettings,
     subscription: Subscription,
-    /// Own connections, because JoinGroup waits for the other members.
+    /// Dedicated connections, because JoinGroup blocks its connection until the other members have joined.
     peers: BrokerPeers,
-    /// Includes the address, so that heartbeats do not wait for metadata from a broker that does not respond.
+    /// Cached coordinator. The address is cached too, so that a heartbeat never waits for a slow Metadata request.
     coordinator: Mutex<Option<Node>>,
     identity: Mutex<Identity>,
 }
@@ -167,7 +167,7 @@ impl Membership {
         })
     }
 
-    /// Reports all partitions of the subscription, without a group.
+    /// Creates a membership without a group, which is assigned all partitions of the subscription.
     pub fn standalone(client: Arc<Client>, metadata_age: Duration, subscription: Subscription) -> Self {
         Self::start(None, move |changes, stop| async move {
             let result = tokio::select! {
@@ -194,11 +194,11 @@ impl Membership {
         }
     }
 
-    /// Waits for the next change. Can be cancelled.
+    /// Waits for the next assignment change. This method is cancel safe.
     pub async fn change(&mut self) -> Result<Change, ClientError> {
         match self.changes.recv().await {
             Some(change) => change,
-            // After an error, there are no more changes.
+            // The background task has reported an error and ended, so no more changes arrive.
             None => std::future::pending().await,
         }
     }
@@ -208,7 +208,7 @@ impl Membership {
         !self.changes.is_empty()
     }
 
-    /// Commits offsets as this member, with retries until `limit` is over. Without a group, there is nothing to commit.
+    /// Commits offsets as this member, and retries for at most `limit`. Does nothing without a group.
     pub async fn commit(&self, offsets: &CommittedOffsets, limit: Duration) -> Result<(), ClientError> {
         match &self.member {
             Some(member) => member.commit(offsets, limit).await,
@@ -216,8 +216,8 @@ impl Membership {
         }
     }
 
-    /// Waits until the group is stable and has assigned no partitions to this member. An empty assignment does not show
-    /// that: in an incremental rebalance, partitions follow when other members have revoked them.
+    /// Waits until the group is stable and has assigned no partitions to this member. Receiving an empty assignment is
+    /// not enough: in an incremental rebalance, partitions arrive only after other members have revoked them.
     pub fn unassigned(&self) -> impl Future<Output = ()> + use<> {
         let member = self.member.clone();
         async move {
@@ -244,7 +244,7 @@ impl Membership {
     }
 }
 
-/// Returns whether the member continues after an error. It outlasts an outage of the cluster, as Kafka's consumer does.
+/// Returns whether the member retries after this error. Like the Java consumer, it keeps retrying during a cluster outage.
 fn may_continue(error: &ClientError) -> bool {
     error.is_temporary() || matches!(error, ClientError::TimedOut { .. })
 }
@@ -264,7 +264,7 @@ impl Member {
     }
 
     async fn leave(&self) {
-        // A JoinGroup request in flight would delay the next request on the same connection.
+        // Disconnect first, because an in-flight JoinGroup request would block the request to leave.
         let coordinator = self.coordinator.lock().clone();
         if let Some(node) = coordinator {
             self.peers.at(node.id, node.address).disconnect();
@@ -295,8 +295,8 @@ impl Member {
         self.identity.lock().clone()
     }
 
-    /// Sends a request to the coordinator of the group. `wait` is the time that the coordinator may wait for other
-    /// members.
+    /// Sends a request to the group coordinator. `wait` extends the request timeout by the time that the coordinator may
+    /// wait for other members.
     async fn call<R: PeerRequest>(&self, request: &R, wait: Duration) -> Result<R::Response, ClientError> {
         let known = self.coordinator.lock().clone();
         let node = match known {
@@ -319,7 +319,7 @@ impl Member {
         response.map_err(|error| self.client.node_failed(error))
     }
 
-    /// Checks an error code of the coordinator. The next request searches for the coordinator again if it has moved.
+    /// Checks an error code from the coordinator. If the coordinator has moved, the next request looks it up again.
     fn check(&self, code: i16) -> Result<(), ClientError> {
         let coordinator = self.coordinator.lock().clone();
         if let Some(node) = coordinator {
@@ -351,7 +351,7 @@ impl Member {
         self.client.retry_for(limit, commit).await
     }
 
-    /// Reports new partitions with their committed offsets.
+    /// Fetches the committed offsets of newly assigned partitions, and sends [`Change::Assigned`] to the consumer.
     async fn assign(
         &self,
         partitions: BTreeSet<TopicPartition>,
@@ -391,7 +391,7 @@ impl Member {
         Ok(())
     }
 
-    /// Reports revoked partitions, and commits their offsets. The member sends heartbeats while it waits.
+    /// Sends [`Change::Revoked`] to the consumer and commits the offsets that it returns. Keeps sending heartbeats meanwhile.
     async fn revoke<F: Future<Output = ()>>(
         &self,
         partitions: BTreeSet<TopicPartition>,
@@ -416,11 +416,11 @@ impl Member {
     }
 }
 
-/// Watches the topics of a subscription.
+/// Detects changes in the subscribed topics and their partition counts.
 struct TopicWatch {
     age: Duration,
     due: Instant,
-    /// Names and numbers of partitions.
+    /// Partition count of each topic at the last check.
     seen: BTreeMap<String, usize>,
 }
 
@@ -435,9 +435,9 @@ impl TopicWatch {
         watch
     }
 
-    /// Compares the topics with those that were seen before.
+    /// Returns whether the topics or their partition counts have changed since the last call, and schedules the next check.
     fn has_changed(&mut self, topics: &[Topic]) -> bool {
-        // A missing topic may be created soon.
+        // While none of the topics exists, check every second, because they may be created soon.
         let age = if topics.is_empty() {
             Duration::from_secs(1)
         } else {
