@@ -3,6 +3,9 @@
 
 set positional-arguments
 
+# `.ci/install-tools` installs ruff there.
+export PATH := justfile_directory() / "target/tools/bin:" + env("PATH")
+
 # List the recipes.
 help:
     @just --list --unsorted

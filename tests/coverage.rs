@@ -1,6 +1,6 @@
 //! Compares `docs/compatibility.md` with the API table, and the tests named in `docs/traps.md` with the existing tests.
 //!
-//! `OTTLA_UPDATE=1 cargo test coverage` updates the API table in `docs/compatibility.md`.
+//! `OTTLA_WRITE_DOCS=1 cargo test -p ottla --test coverage` updates the API table in `docs/compatibility.md`.
 
 // This whole file is test code, so helper functions may panic too.
 #![allow(clippy::expect_used)]
@@ -22,13 +22,13 @@ fn compatibility_page_matches_the_api_table() {
         .expect("the page marks the start of the table");
     let (old, tail) = rest.split_once(END).expect("the page marks the end of the table");
     let new = coverage();
-    if std::env::var_os("OTTLA_UPDATE").is_some() {
+    if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
         fs::write(&path, format!("{head}{BEGIN}{new}{END}{tail}"))
             .expect("docs/compatibility.md is writable");
     } else {
         assert_eq!(
             old, new,
-            "the table is out of date: run `OTTLA_UPDATE=1 cargo test coverage`"
+            "the table is out of date: run `OTTLA_WRITE_DOCS=1 cargo test -p ottla --test coverage`"
         );
     }
 }

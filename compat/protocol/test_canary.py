@@ -15,7 +15,7 @@ from _canary import Canary, produce
 from batches import batch, record, with_header
 from harness import eventually, expect
 
-pytestmark = [pytest.mark.ottla, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.ottla, pytest.mark.alone, pytest.mark.timeout(900)]
 
 CPU_MAX_S = 4
 GZIP = 1
@@ -184,7 +184,6 @@ def test_offsets_of_all_groups(ctx):
     canary.attack("20 OffsetFetch of 200,000 offsets", lambda: _pipeline(canary, "OffsetFetch", 8, request, 1, connections=20))
 
 
-@pytest.mark.alone
 def test_segments_of_a_request(ctx):
     """Produce requests that create many segments do not delay other clients."""
     canary = Canary(ctx)

@@ -29,6 +29,7 @@ LARGE = 400_000
 # Retriable errors: the coordinator is not available, is loading, or is still writing the markers of the previous
 # transaction.
 NOT_YET = (14, 15, 16, 51)
+NOT_ENOUGH_REPLICAS = 19
 UNSTABLE_OFFSET_COMMIT = 88
 PATIENCE_MS = 20_000
 VERIFIED = {"transaction.state.log.num.partitions": 1, "offsets.topic.num.partitions": 1}
@@ -298,7 +299,8 @@ def old_producer(partition):
     yield "offsets", [partition.commit_offset(producer, epoch, 5, version, "old") for version in (0, 3, 4)]
     yield "ends", partition.finish("old", producer, epoch, COMMIT, 4)
     partition.wait_stable()
-    yield "late", [settled(lambda version=version: send[version](3))[0] for version in send]
+    # Old versions of Produce get NOT_ENOUGH_REPLICAS instead of CONCURRENT_TRANSACTIONS.
+    yield "late", [settled(lambda version=version: send[version](3), (*NOT_YET, NOT_ENOUGH_REPLICAS))[0] for version in send]
     error, again, next_epoch = settled(lambda: partition.begin("old"))
     yield "again", error, again == producer, next_epoch > epoch, [send[version](3)[0] for version in send]
 

@@ -15,9 +15,11 @@ STEP_MS = 10
 # Partitions, cleanup policy and other configs of the most common internal topics.
 REPARTITION = f"{PARTITIONS} delete retention.ms=-1 segment.bytes=52428800"
 CHANGELOG = f"{PARTITIONS} compact"
+# Short enough to detect a killed instance soon. A session that expires on a busy machine makes the application repeat records.
+SESSION_MS = 15_000
 CONFIG = {
     "num.stream.threads": 2, "commit.interval.ms": 200, "poll.ms": 50,
-    "session.timeout.ms": 3000, "heartbeat.interval.ms": 300, "repartition.purge.interval.ms": 500,
+    "session.timeout.ms": SESSION_MS, "heartbeat.interval.ms": 300, "repartition.purge.interval.ms": 500,
 }
 
 

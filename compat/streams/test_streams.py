@@ -6,14 +6,14 @@ import re
 import shutil
 
 import pytest
-from _app import CHANGELOG, PARTITIONS, REPARTITION, STEP_MS, App, Topics, older
+from _app import CHANGELOG, PARTITIONS, REPARTITION, SESSION_MS, STEP_MS, App, Topics, older
 
 from harness import eventually, expect, expect_eq, expect_in, expect_not_in, table
 
 # Allow short sessions, so that a killed instance is detected soon. For groups of the streams protocol, the broker sets
 # the timeouts.
 SETTINGS = {
-    "group.min.session.timeout.ms": 1000, "group.streams.min.session.timeout.ms": 1000, "group.streams.session.timeout.ms": 3000,
+    "group.min.session.timeout.ms": 1000, "group.streams.min.session.timeout.ms": 1000, "group.streams.session.timeout.ms": SESSION_MS,
     "group.streams.min.heartbeat.interval.ms": 100, "group.streams.heartbeat.interval.ms": 300,
     "group.streams.assignment.interval.ms": 100, "group.streams.initial.rebalance.delay.ms": 500,
 }

@@ -157,7 +157,7 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
         ready = broker.serve_clients() => ready.map_err(explain),
         () = startup_limit => Err(too_slow()),
         name = stop.next() => {
-            info!(signal = name, "shutting down; SIGINT stops immediately");
+            info!(signal = name, "shutting down; a further SIGINT stops immediately");
             close(broker, &mut stop).await;
             std::process::exit(EXIT_STOPPED_AT_ONCE);
         }
@@ -180,7 +180,7 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
     systemd::notify(systemd::READY);
     let failed = tokio::select! {
         name = stop.next() => {
-            info!(signal = name, "shutting down; SIGINT stops immediately");
+            info!(signal = name, "shutting down; a further SIGINT stops immediately");
             false
         }
         () = broker.failed() => {

@@ -292,7 +292,7 @@ mod tests {
         } else {
             assert!(
                 old == table(),
-                "docs/metrics.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla --lib families"
+                "docs/metrics.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-console families"
             );
         }
     }
