@@ -1,20 +1,31 @@
 //! `ottla group`: lists, describes, moves and deletes groups of all types.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
-use ottla_client::{Client, GroupKind, GroupState, terminal};
-use ottla_client_operations::groups::{self, GroupView, MemberView, PartitionView};
+use ottla_client::{Client, GroupKind, GroupState, join, terminal};
+use ottla_client_operations::groups::{
+    self, BrokerFacts, Diagnosis, GroupView, MemberView, PartitionView, Sample, duration_text,
+};
 use serde::Serialize;
+use tokio::time::{Instant, sleep_until};
 
 use super::connection::Verbs;
 use super::error::{fail_if_any, permission, split_results};
 use super::group_seek::Seek;
 use super::output::{Output, Table, count, or_dash};
+use super::times::parse_seconds;
 use super::{CommandError, Confirm, group_offsets};
+
+/// Time between two samples of `--observe`.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub const EXAMPLES: &str = "\
 Examples:
   ottla group list --state empty
   ottla group describe billing
+  ottla group describe billing --observe 1m
   ottla group seek billing --to start
   ottla group seek billing --to 2h --topic orders
   ottla group delete billing --topic orders
@@ -25,12 +36,15 @@ pub enum Verb {
     /// List groups with their type and state.
     #[command(visible_alias = "ls")]
     List(Filter),
-    /// Show the lag, the members and the state of groups.
+    /// Show the lag, the members and the state of groups, and why they are behind.
     #[command(alias = "lag")]
     Describe {
         /// Names of the groups.
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
+        /// Observe the offsets for this long first. Rates need 15s, and detecting a stuck group needs 1m.
+        #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
+        observe: Option<Duration>,
     },
     /// Move a group to other offsets.
     ///
@@ -78,6 +92,13 @@ fn state(name: &str) -> Result<GroupState, &'static str> {
 }
 
 #[derive(Serialize)]
+struct Described {
+    #[serde(flatten)]
+    view: GroupView,
+    diagnosis: Diagnosis,
+}
+
+#[derive(Serialize)]
 struct Deleted {
     group: String,
 }
@@ -86,7 +107,9 @@ impl Verb {
     pub fn permissions(&self) -> String {
         match self {
             Self::List(_) => "describe on the groups".to_owned(),
-            Self::Describe { groups } => permission("describe", "group", groups) + "; describe on the topics",
+            Self::Describe { groups, .. } => {
+                permission("describe", "group", groups) + "; describe on the topics"
+            }
             Self::Seek(seek) => permission("read", "group", [&seek.group]) + "; read on the topics",
             Self::Delete { groups, topics, .. } if topics.is_empty() => permission("delete", "group", groups),
             Self::Delete { groups, topics, .. } => {
@@ -104,7 +127,7 @@ impl Verbs for Verb {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         match self {
             Self::List(filter) => list(client, output, &filter).await,
-            Self::Describe { groups } => describe(client, output, &groups).await,
+            Self::Describe { groups, observe } => describe(client, output, &groups, observe).await,
             Self::Seek(seek) => seek.run(client, output).await,
             Self::Delete {
                 groups,
@@ -131,38 +154,112 @@ async fn list(client: &Client, output: Output, filter: &Filter) -> Result<(), Co
     })
 }
 
-async fn describe(client: &Client, output: Output, ids: &[String]) -> Result<(), CommandError> {
-    let mut views = Vec::new();
-    for id in ids {
-        views.push(groups::describe(client, id).await?);
+async fn describe(
+    client: &Client,
+    output: Output,
+    ids: &[String],
+    observe: Option<Duration>,
+) -> Result<(), CommandError> {
+    let mut views = describe_each(client, ids).await?;
+    let mut samples: Vec<Vec<Sample>> = vec![Vec::new(); ids.len()];
+    let end = Instant::now() + observe.unwrap_or_default();
+    while Instant::now() < end {
+        for (samples, view) in samples.iter_mut().zip(&views) {
+            samples.push(Sample::of(view));
+        }
+        sleep_until(end.min(Instant::now() + SAMPLE_INTERVAL)).await;
+        views = describe_each(client, ids).await?;
     }
-    output.print(&views, || {
-        for (index, view) in views.iter().enumerate() {
+    groups::add_time_lag(client, &mut views, groups::RESPONSE_TIMEOUT, |_| true).await;
+    let described = views.into_iter().zip(samples).map(|(view, samples)| Described {
+        diagnosis: groups::diagnose(&view, &samples, &BrokerFacts::default()),
+        view,
+    });
+    let described: Vec<Described> = described.collect();
+    output.print(&described, || {
+        for (index, group) in described.iter().enumerate() {
             if index > 0 {
                 println!();
             }
-            print(view);
+            print_summary(&group.view, &group.diagnosis);
+            println!();
+            print_partitions(&group.view);
         }
     })
 }
 
+async fn describe_each(client: &Client, ids: &[String]) -> Result<Vec<GroupView>, CommandError> {
+    let mut views = Vec::new();
+    for id in ids {
+        views.push(groups::describe(client, id).await?);
+    }
+    Ok(views)
+}
+
 /// Formats the total lag of a group. Partitions without a committed offset are excluded, because their lag depends on the
 /// consumers' `auto.offset.reset`.
-fn total_lag(partitions: &[PartitionView]) -> String {
-    let known: Vec<i64> = partitions.iter().filter_map(|partition| partition.lag).collect();
-    let sum: i64 = known.iter().sum();
-    match partitions.len() - known.len() {
-        _ if known.is_empty() => "unknown, because the group has no committed offsets".to_owned(),
-        0 => sum.to_string(),
-        unknown => format!(
-            "{sum}, without {} that have no committed offset",
-            count(unknown, "partition")
-        ),
+fn total_lag(view: &GroupView) -> String {
+    let errors = view
+        .partitions
+        .iter()
+        .filter_map(|partition| partition.lag_error.as_deref());
+    let errors: Vec<&str> = errors.collect();
+    let has_offsets = view.partitions.iter().any(|partition| partition.offset.is_some());
+    match view.known_lag() {
+        None if !has_offsets => "unknown, because the group has no committed offsets".to_owned(),
+        None => format!("unknown ({})", reasons(errors)),
+        Some(lag) if errors.is_empty() => lag.to_string(),
+        Some(lag) => {
+            let unknown = count(errors.len(), "partition");
+            format!("{lag}, without {unknown} ({})", reasons(errors))
+        }
     }
 }
 
-/// Prints the partitions with their members, and then the members without a partition of their own.
-fn print(view: &GroupView) {
+/// Formats the largest lag in time of a group.
+fn total_time_lag(view: &GroupView) -> String {
+    if let Some(time_lag_ms) = view.time_lag_ms {
+        return duration_text(time_lag_ms);
+    }
+    let largest = view
+        .partitions
+        .iter()
+        .filter_map(|partition| partition.time_lag_ms)
+        .max();
+    let text = match largest {
+        Some(time_lag_ms @ 1..) => format!("at least {}", duration_text(time_lag_ms)),
+        _ => "unknown".to_owned(),
+    };
+    let errors = view
+        .partitions
+        .iter()
+        .filter_map(|partition| partition.time_lag_error.as_deref());
+    match reasons(errors) {
+        reasons if reasons.is_empty() => text,
+        reasons => format!("{text} ({reasons})"),
+    }
+}
+
+/// Formats the effect of retention on the unread records, if there is one.
+fn retention(view: &GroupView) -> Option<String> {
+    let deleted = view.partitions.iter().filter_map(|partition| partition.deleted);
+    match (deleted.fold(0, i64::saturating_add), view.expires_in_ms) {
+        (deleted @ 1.., _) => Some(format!(
+            "has deleted {}",
+            count(deleted as usize, "unread record")
+        )),
+        (_, Some(0)) => Some("may delete unread records at any time".to_owned()),
+        (_, Some(time_ms)) => Some(format!("may delete unread records in {}", duration_text(time_ms))),
+        (_, None) => None,
+    }
+}
+
+/// Joins the first three distinct reasons.
+fn reasons<'a>(reasons: impl IntoIterator<Item = &'a str>) -> String {
+    terminal::name(join(BTreeSet::from_iter(reasons).into_iter().take(3), "; "))
+}
+
+fn print_summary(view: &GroupView, diagnosis: &Diagnosis) {
     println!("Group        {}", terminal::name(&view.group));
     println!("Type         {}", view.r#type);
     println!(
@@ -171,7 +268,24 @@ fn print(view: &GroupView) {
         count(view.members.len(), "member")
     );
     println!("Coordinator  {}", view.coordinator);
-    println!("Lag          {}\n", total_lag(&view.partitions));
+    println!("Lag          {}", total_lag(view));
+    println!("Time lag     {}", total_time_lag(view));
+    if let Some(trend) = &diagnosis.trend {
+        let period = duration_text(trend.period_ms);
+        println!(
+            "Trend        {:+.1} records/s over {period}",
+            trend.lag_change_per_second
+        );
+    }
+    if let Some(retention) = retention(view) {
+        println!("Retention    {retention}");
+    }
+    let explanation = terminal::name(&diagnosis.explanation);
+    println!("Verdict      {}. {explanation}", diagnosis.verdict.name());
+}
+
+/// Prints the partitions with their members, and then the members without a partition of their own.
+fn print_partitions(view: &GroupView) {
     let find = |partition: &PartitionView| {
         let id = partition.member.as_ref()?;
         view.members.iter().find(|member| member.id == *id)
@@ -205,6 +319,13 @@ fn print(view: &GroupView) {
         })
         .column("LAG", |(partition, _)| {
             or_dash(partition.and_then(|partition| partition.lag))
+        })
+        .column("TIME-LAG", |(partition, _)| {
+            or_dash(
+                partition
+                    .and_then(|partition| partition.time_lag_ms)
+                    .map(duration_text),
+            )
         })
         .column("CLIENT", |(_, member)| {
             or_dash(member.map(|member| &member.client_id))

@@ -5,8 +5,10 @@ use std::time::Instant;
 
 use futures::future::join_all;
 use ottla_base::TopicPartition;
-use ottla_client::{Client, ClientError, GroupKind, GroupState, ListedGroup};
+use ottla_client::{Client, ClientError, GroupState};
 use tokio::try_join;
+
+use crate::groups::{self, Overview};
 
 pub struct Measurement {
     pub time: Instant,
@@ -38,7 +40,8 @@ pub struct Group {
 
 impl Measurement {
     pub async fn read(client: &Client) -> Result<Self, ClientError> {
-        let (topics, groups) = try_join!(client.all_topics(), client.list_groups())?;
+        let limit = client.settings().request_timeout;
+        let (topics, overview) = try_join!(client.all_topics(), groups::overview(client, limit))?;
         let partitions = topics.iter().flat_map(|topic| {
             let partition = |partition: &ottla_client::Partition| {
                 (
@@ -51,11 +54,7 @@ impl Measurement {
         let leaders: BTreeMap<TopicPartition, Option<i32>> = partitions.collect();
         let partitions: BTreeSet<TopicPartition> = leaders.keys().cloned().collect();
         let sizes = async { Ok(replica_sizes(client).await) };
-        let (ends, sizes, lags) = try_join!(
-            client.end_offsets(&partitions),
-            sizes,
-            Lags::read(client, &groups)
-        )?;
+        let (ends, sizes) = try_join!(client.end_offsets(&partitions), sizes)?;
         let partition = |(partition, leader): (&TopicPartition, &Option<i32>)| {
             let size = leader.and_then(|leader| sizes.get(&(leader, partition.clone())));
             let measured = Partition {
@@ -78,21 +77,11 @@ impl Measurement {
                 broker.size += size;
             }
         }
-        let groups = groups.into_iter().map(|group| {
-            let lag = lags.of(&group.id, &ends);
-            (
-                group.id,
-                Group {
-                    state: group.state,
-                    lag,
-                },
-            )
-        });
         Ok(Self {
             time: Instant::now(),
             partitions: leaders.iter().map(partition).collect(),
             brokers,
-            groups: groups.collect(),
+            groups: group_lags(overview),
         })
     }
 }
@@ -122,41 +111,18 @@ async fn replica_sizes(client: &Client) -> BTreeMap<(i32, TopicPartition), i64> 
     sizes
 }
 
-/// Inputs for computing the lag of groups.
-struct Lags {
-    committed: BTreeMap<String, ottla_client::CommittedOffsets>,
-    /// Lag of each share group as reported by the brokers. It cannot be computed from offsets, because share groups
-    /// acknowledge records in any order.
-    share: BTreeMap<String, i64>,
-}
-
-impl Lags {
-    async fn read(client: &Client, groups: &[ListedGroup]) -> Result<Self, ClientError> {
-        let (share, others): (Vec<&ListedGroup>, Vec<&ListedGroup>) = groups
-            .iter()
-            .partition(|group| group.kind == Some(GroupKind::Share));
-        let others: Vec<&str> = others.iter().map(|group| &*group.id).collect();
-        let committed = client.committed_offsets(&others).await?;
-        let share = join_all(share.iter().map(|group| group.id.clone()).map(|id| async move {
-            let offsets = client.share_offsets(&id).await.ok()?;
-            let lags = offsets.into_values().filter_map(|offset| offset.ok()?.lag);
-            Some((id, lags.reduce(|a, b| a + b)?))
-        }));
-        Ok(Self {
-            committed,
-            share: share.await.into_iter().flatten().collect(),
-        })
+fn group_lags(overview: Overview) -> BTreeMap<String, Group> {
+    let group = |state: &str, lag| Group {
+        state: Some(GroupState::parse(state)),
+        lag,
+    };
+    let mut groups = BTreeMap::new();
+    for view in overview.groups {
+        let lag = view.known_lag();
+        groups.insert(view.group, group(view.state, lag));
     }
-
-    fn of(&self, group: &str, ends: &BTreeMap<TopicPartition, i64>) -> Option<i64> {
-        let committed = self.committed.get(group).into_iter().flatten();
-        let lags = committed.filter_map(|(partition, committed)| {
-            let lag = ends.get(partition)? - committed.offset;
-            Some(lag.max(0))
-        });
-        self.share
-            .get(group)
-            .copied()
-            .or_else(|| lags.reduce(|a, b| a + b))
+    for failed in overview.failed_groups {
+        groups.insert(failed.listed.group, group(failed.listed.state, None));
     }
+    groups
 }

@@ -1,6 +1,7 @@
 //! Resets the offsets of a group.
 
 use std::collections::BTreeMap;
+use std::slice;
 
 use ottla_base::TopicPartition;
 use ottla_client::{
@@ -20,6 +21,9 @@ pub enum Target {
         topics: Vec<String>,
     },
     Offsets(BTreeMap<TopicPartition, i64>),
+    /// The offset after the first unread record of a partition. Unlike a shift by one, this also passes the transaction
+    /// markers and the aborted or deleted records before that record.
+    SkipRecord(TopicPartition),
 }
 
 /// Changes that bring a group to a [`Target`].
@@ -40,6 +44,11 @@ pub struct Move {
     pub partition: i32,
     pub old_offset: Option<i64>,
     pub new_offset: i64,
+    /// Number of unread records that the group skips. `None` without an old offset. This and `read_again` are upper bounds,
+    /// because they include transaction markers and records that compaction has removed.
+    pub skipped: Option<i64>,
+    /// Number of records that the group reads again. `None` without an old offset.
+    pub read_again: Option<i64>,
     /// Reason why this is not the requested offset.
     pub note: Option<String>,
 }
@@ -59,14 +68,33 @@ impl SeekPlan {
                 new_offsets(client, id, *position, topics, &committed).await?
             }
             Target::Offsets(requested) => client.within_log(requested).await?,
+            Target::SkipRecord(partition) => after_first_unread(client, id, partition).await?,
         };
-        let moves = offsets.iter().map(|offset| Move::new(offset, &committed));
+        let old = old_offsets(client, &offsets, &committed).await?;
+        let mut moves = Vec::new();
+        for (partition, new) in &offsets {
+            let old_offset = committed.get(partition).map(|committed| committed.offset);
+            if old_offset == Some(new.offset) {
+                continue;
+            }
+            let distance = match target {
+                Target::SkipRecord(_) => Some(1),
+                _ => old.get(partition).map(|old| new.offset - old.offset),
+            };
+            moves.push(Move {
+                topic: partition.topic.to_string(),
+                partition: partition.partition,
+                old_offset,
+                new_offset: new.offset,
+                skipped: distance.map(|distance| distance.max(0)),
+                read_again: distance.map(|distance| (-distance).max(0)),
+                note: new.adjustment.as_ref().map(note),
+            });
+        }
         Ok(Self {
             group: id.to_owned(),
             is_share,
-            moves: moves
-                .filter(|change| change.old_offset != Some(change.new_offset))
-                .collect(),
+            moves,
             largest_offset: offsets.values().map(|new| new.offset).max(),
         })
     }
@@ -139,16 +167,54 @@ async fn new_offsets(
     }
 }
 
-impl Move {
-    fn new((partition, new): (&TopicPartition, &NewOffset), committed: &CommittedOffsets) -> Self {
-        Self {
-            topic: partition.topic.to_string(),
-            partition: partition.partition,
-            old_offset: committed.get(partition).map(|committed| committed.offset),
-            new_offset: new.offset,
-            note: new.adjustment.as_ref().map(note),
+async fn after_first_unread(
+    client: &Client,
+    group: &str,
+    partition: &TopicPartition,
+) -> Result<NewOffsets, OperationError> {
+    let mut view = groups::describe(client, group).await?;
+    view.retain_partitions(|other| other.offset.is_some() && other.name() == *partition);
+    groups::add_time_lag(
+        client,
+        slice::from_mut(&mut view),
+        groups::RESPONSE_TIMEOUT,
+        |_| true,
+    )
+    .await;
+    let Some(found) = view.partitions.pop() else {
+        let problem = format!("group {group} has no committed offset in {partition}");
+        return Err(OperationError::Invalid(problem));
+    };
+    match (found.first_unread, found.lag_error.or(found.time_lag_error)) {
+        (Some(offset), _) => {
+            let new = NewOffset {
+                offset: offset + 1,
+                adjustment: None,
+            };
+            Ok(NewOffsets::from([(partition.clone(), new)]))
+        }
+        (None, Some(reason)) => Err(OperationError::Failed(format!(
+            "failed to find the first unread record of group {group} in {partition}: {reason}"
+        ))),
+        (None, None) => Err(OperationError::Invalid(format!(
+            "group {group} has no unread record in {partition}"
+        ))),
+    }
+}
+
+/// Returns the committed offsets of the selected partitions, limited to the log so that deleted records are not counted.
+async fn old_offsets(
+    client: &Client,
+    selected: &NewOffsets,
+    committed: &CommittedOffsets,
+) -> Result<NewOffsets, ClientError> {
+    let mut offsets = BTreeMap::new();
+    for (partition, old) in committed {
+        if selected.contains_key(partition) {
+            offsets.insert(partition.clone(), old.offset);
         }
     }
+    client.within_log(&offsets).await
 }
 
 fn note(adjustment: &Adjustment) -> String {

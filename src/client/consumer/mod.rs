@@ -14,6 +14,7 @@
 //! consumer for share groups.
 
 mod fetch;
+mod first_record;
 mod group;
 mod membership;
 mod settings;
@@ -38,6 +39,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::partitions::topic_names;
 use crate::{ApiError, Client, ClientError, CommittedOffsets, OffsetAndEpoch, Position, check};
 use fetch::{Fetch, FetchedRecords};
+pub use first_record::FirstRecord;
 pub use group::{ConsumerEvent, GroupConsumer};
 pub use membership::{GroupSettings, Membership};
 pub use settings::ConsumerSettings;

@@ -1,8 +1,9 @@
 //! Lists, describes and deletes groups of all types, and removes their members.
 //!
 //! `offsets` reads and writes committed offsets, and `reset` computes new offsets for `--reset-offsets`. `share` and
-//! [`streams`] contain the requests for share groups and streams groups.
+//! [`streams`] contain the requests for share groups and streams groups. `coordinator` reads all groups of a broker.
 
+mod coordinator;
 mod offsets;
 mod reset;
 mod share;
@@ -14,13 +15,14 @@ use futures::future::try_join_all;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, GroupId, LeaveGroupRequest,
-    ListGroupsRequest,
+    ListGroupsRequest, list_groups_response,
 };
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_peers::PeerError;
 use ottla_wire::PeerRequest;
 
 use crate::{ApiError, Client, ClientError, CoordinatorKind, Node, check, text};
+pub use coordinator::{CoordinatedGroup, GroupOffsets};
 pub use offsets::{CommittedOffsets, OffsetAndEpoch};
 pub(crate) use offsets::{FetchOffsets, commit_request, fetched_offsets};
 pub use reset::{Adjustment, GroupPosition, NewOffset, NewOffsets};
@@ -156,14 +158,7 @@ impl Client {
             let mut groups = BTreeMap::new();
             for response in responses {
                 check(response.error_code, None)?;
-                for group in response.groups {
-                    let state = Some(group.group_state).filter(|state| !state.is_empty());
-                    let listed = ListedGroup {
-                        id: group.group_id.to_string(),
-                        kind: GroupKind::parse(&group.group_type),
-                        protocol: group.protocol_type.to_string(),
-                        state: state.map(|state| GroupState::parse(&state)),
-                    };
+                for listed in response.groups.into_iter().map(listed_group) {
                     groups.insert(listed.id.clone(), listed);
                 }
             }
@@ -310,6 +305,16 @@ impl Client {
             nodes.push((self.node(id).await?, ids));
         }
         Ok(nodes)
+    }
+}
+
+fn listed_group(group: list_groups_response::ListedGroup) -> ListedGroup {
+    let state = Some(group.group_state).filter(|state| !state.is_empty());
+    ListedGroup {
+        id: group.group_id.to_string(),
+        kind: GroupKind::parse(&group.group_type),
+        protocol: group.protocol_type.to_string(),
+        state: state.map(|state| GroupState::parse(&state)),
     }
 }
 

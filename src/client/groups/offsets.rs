@@ -58,28 +58,42 @@ impl Client {
         groups: &[&str],
     ) -> Result<BTreeMap<String, CommittedOffsets>, ClientError> {
         self.retry(|| async {
-            let mut fetched = Vec::new();
+            let mut offsets = BTreeMap::new();
             for (node, ids) in self.coordinators(groups).await? {
-                match self.broker(node.id, &FetchOffsets::all(&ids)).await {
-                    Ok(response) => fetched.extend(fetched_offsets(response, &ids)?),
-                    Err(ClientError::Peer(PeerError::Wire { .. })) if ids.len() > 1 => {
-                        for id in &ids {
-                            let group = std::slice::from_ref(id);
-                            let response = self.broker(node.id, &FetchOffsets::all(group)).await?;
-                            fetched.extend(fetched_offsets(response, group)?);
-                        }
-                    }
-                    Err(error) => return Err(error),
-                }
+                offsets.extend(self.committed_offsets_on(node.id, &ids).await?);
             }
-            let offsets = fetched.into_iter().map(|(group, offsets)| {
-                let known = offsets.into_iter();
-                let known = known.filter_map(|(partition, offset)| Some((partition, offset.ok()??)));
-                (group, known.collect())
-            });
-            Ok(offsets.collect())
+            Ok(offsets)
         })
         .await
+    }
+
+    /// Returns all committed offsets of groups that have the same coordinator.
+    pub(super) async fn committed_offsets_on(
+        &self,
+        coordinator: i32,
+        ids: &[String],
+    ) -> Result<BTreeMap<String, CommittedOffsets>, ClientError> {
+        if ids.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let mut fetched = Vec::new();
+        match self.broker(coordinator, &FetchOffsets::all(ids)).await {
+            Ok(response) => fetched.extend(fetched_offsets(response, ids)?),
+            Err(ClientError::Peer(PeerError::Wire { .. })) if ids.len() > 1 => {
+                for id in ids {
+                    let group = std::slice::from_ref(id);
+                    let response = self.broker(coordinator, &FetchOffsets::all(group)).await?;
+                    fetched.extend(fetched_offsets(response, group)?);
+                }
+            }
+            Err(error) => return Err(error),
+        }
+        let offsets = fetched.into_iter().map(|(group, offsets)| {
+            let known = offsets.into_iter();
+            let known = known.filter_map(|(partition, offset)| Some((partition, offset.ok()??)));
+            (group, known.collect())
+        });
+        Ok(offsets.collect())
     }
 
     /// Sets committed offsets. The coordinator only accepts them while the group has no members.

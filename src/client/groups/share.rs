@@ -19,7 +19,7 @@ use ottla_wire::{PeerRequest, WireError};
 
 use super::{Group, GroupKind, GroupMember, GroupResults, GroupState, group_ids, keep_permanent};
 use crate::partitions::{by_topic, in_topic, topic_partitions};
-use crate::{Client, ClientError, Node, PartitionResults, TopicResults, check, text};
+use crate::{Client, ClientError, CoordinatorKind, Node, PartitionResults, TopicResults, check, text};
 
 /// Position of a share group in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,40 +37,67 @@ impl Client {
         self.retry(|| async {
             let mut groups = BTreeMap::new();
             for (node, ids) in self.coordinators(ids).await? {
-                let request = ShareGroupDescribeRequest::default().with_group_ids(group_ids(&ids));
-                for group in self.broker(node.id, &request).await?.groups {
-                    let result = keep_permanent(check(group.error_code, group.error_message.as_ref()))?;
-                    let id = group.group_id.to_string();
-                    groups.insert(id, result.map(|()| described(group, &node)));
-                }
+                groups.extend(self.describe_share_groups_on(&node, &ids).await?);
             }
             Ok(groups)
         })
         .await
     }
 
+    pub(super) async fn describe_share_groups_on(
+        &self,
+        node: &Node,
+        ids: &[String],
+    ) -> Result<GroupResults<Group>, ClientError> {
+        let request = ShareGroupDescribeRequest::default().with_group_ids(group_ids(ids));
+        let mut groups = BTreeMap::new();
+        for group in self.broker(node.id, &request).await?.groups {
+            let result = keep_permanent(check(group.error_code, group.error_message.as_ref()))?;
+            let id = group.group_id.to_string();
+            groups.insert(id, result.map(|()| described(group, node)));
+        }
+        Ok(groups)
+    }
+
     /// Returns the positions of a share group in all its partitions.
     pub async fn share_offsets(&self, group: &str) -> Result<PartitionResults<ShareOffset>, ClientError> {
+        let ids = [group.to_owned()];
         self.retry(|| async {
-            let response = self.group_coordinator(group, &DescribeOffsets { group }).await?;
-            let mut offsets = BTreeMap::new();
-            for group in response.groups {
-                check(group.error_code, group.error_message.map(text).as_ref())?;
-                for topic in group.topics {
-                    offsets.extend(in_topic(&topic.topic_name, topic.partitions, |partition| {
-                        let offset = ShareOffset {
-                            start: Some(partition.start_offset).filter(|offset| *offset >= 0),
-                            leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
-                            lag: Some(partition.lag).filter(|lag| *lag >= 0),
-                        };
-                        let outcome = check(partition.error_code, partition.error_message.map(text).as_ref());
-                        (partition.partition_index, outcome.map(|()| offset))
-                    }));
-                }
-            }
-            Ok(offsets)
+            let coordinator = self.coordinator(CoordinatorKind::Group, group).await?;
+            let mut groups = self.share_offsets_on(coordinator, &ids).await?;
+            Ok(groups.remove(group).transpose()?.unwrap_or_default())
         })
         .await
+    }
+
+    /// Returns the positions of share groups that have the same coordinator.
+    pub(super) async fn share_offsets_on(
+        &self,
+        coordinator: i32,
+        ids: &[String],
+    ) -> Result<GroupResults<PartitionResults<ShareOffset>>, ClientError> {
+        let mut groups = BTreeMap::new();
+        if ids.is_empty() {
+            return Ok(groups);
+        }
+        let request = DescribeOffsets { groups: ids };
+        for group in self.broker(coordinator, &request).await?.groups {
+            let result = check(group.error_code, group.error_message.map(text).as_ref());
+            let mut offsets = BTreeMap::new();
+            for topic in group.topics {
+                offsets.extend(in_topic(&topic.topic_name, topic.partitions, |partition| {
+                    let offset = ShareOffset {
+                        start: Some(partition.start_offset).filter(|offset| *offset >= 0),
+                        leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
+                        lag: Some(partition.lag).filter(|lag| *lag >= 0),
+                    };
+                    let outcome = check(partition.error_code, partition.error_message.map(text).as_ref());
+                    (partition.partition_index, outcome.map(|()| offset))
+                }));
+            }
+            groups.insert(group.group_id, result.map(|()| offsets));
+        }
+        Ok(groups)
     }
 
     /// Sets the start offsets of a share group without members.
@@ -162,7 +189,7 @@ fn partitions(assignment: Assignment) -> Vec<TopicPartition> {
 
 /// DescribeShareGroupOffsets for all partitions, with a response that contains the lag (version 1).
 struct DescribeOffsets<'a> {
-    group: &'a str,
+    groups: &'a [String],
 }
 
 impl PeerRequest for DescribeOffsets<'_> {
@@ -171,10 +198,12 @@ impl PeerRequest for DescribeOffsets<'_> {
     type Response = DescribeShareGroupOffsetsResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
-        let group = DescribeShareGroupOffsetsRequestGroup::default()
-            .with_group_id(GroupId(text(self.group)))
-            .with_topics(None);
-        let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
+        let groups = group_ids(self.groups).into_iter().map(|id| {
+            DescribeShareGroupOffsetsRequestGroup::default()
+                .with_group_id(id)
+                .with_topics(None)
+        });
+        let request = DescribeShareGroupOffsetsRequest::default().with_groups(groups.collect());
         request.write_body(version, frame)
     }
 }

@@ -12,7 +12,7 @@ use ottla_wire::messages::streams_group_describe::{
 };
 pub use ottla_wire::messages::streams_group_heartbeat::TaskIds;
 
-use super::{Group, GroupKind, GroupMember, GroupState};
+use super::{Group, GroupKind, GroupMember, GroupResults, GroupState, keep_permanent};
 use crate::partitions::topic_partitions;
 use crate::versions::AtLeast;
 use crate::{ApiError, Client, ClientError, CoordinatorKind, Node, check, text};
@@ -49,6 +49,29 @@ impl Client {
             None if group.topology_description_status == TOPOLOGY_ERROR => StoredTopology::PluginFailed,
             None => StoredTopology::NotStored,
         })
+    }
+
+    pub(super) async fn describe_streams_groups_on(
+        &self,
+        node: &Node,
+        ids: &[String],
+    ) -> Result<GroupResults<Group>, ClientError> {
+        let request = StreamsGroupDescribeRequest {
+            group_ids: ids.to_vec(),
+            ..Default::default()
+        };
+        let mut groups = GroupResults::new();
+        for description in self.broker(node.id, &request).await?.groups {
+            let message = description.error_message.clone().map(text);
+            let result = keep_permanent(check(description.error_code, message.as_ref()))?;
+            let id = description.group_id.clone();
+            let group = StreamsGroup {
+                coordinator: node.clone(),
+                description,
+            };
+            groups.insert(id, result.map(|()| group.as_group()));
+        }
+        Ok(groups)
     }
 
     async fn streams_group(&self, id: &str, with_topology: bool) -> Result<StreamsGroup, ClientError> {

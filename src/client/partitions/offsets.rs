@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
 };
 use ottla_base::TopicPartition;
 
-use super::{PartitionResults, by_topic, in_topic};
+use super::{PartitionResults, by_topic, check_leader, in_topic};
 use crate::time::now_ms;
 use crate::versions::AtLeast;
 use crate::{Client, ClientError};
@@ -125,30 +125,56 @@ impl Client {
             let specs = partitions
                 .iter()
                 .filter_map(|partition| specs.get_key_value(partition));
-            let version_min = specs.clone().map(|(_, spec)| spec.version_min()).max();
-            let topics = by_topic(specs.map(|(partition, spec)| {
-                let query = ListOffsetsPartition::default()
-                    .with_partition_index(partition.partition)
-                    .with_timestamp(spec.timestamp());
-                (partition, query)
-            }));
-            let topics = topics.map(|(name, partitions)| {
-                ListOffsetsTopic::default()
-                    .with_name(name)
-                    .with_partitions(partitions)
-            });
-            let request = ListOffsetsRequest::default()
-                .with_replica_id(CLIENT)
-                .with_isolation_level(isolation as i8)
-                .with_topics(topics.collect())
-                .with_timeout_ms(self.request_timeout_ms());
-            AtLeast {
-                version: version_min.unwrap_or(0),
-                request,
-            }
+            let specs = specs.map(|(partition, spec)| (partition, *spec));
+            self.list_offsets_request(specs.collect(), isolation)
         };
         self.send_to_leaders(specs.keys().cloned(), request, found_offsets)
             .await
+    }
+
+    /// Looks up the same offset for partitions that have the same leader, with one request. Does not retry.
+    pub async fn lookup_offsets_on(
+        &self,
+        leader: i32,
+        partitions: &[TopicPartition],
+        spec: OffsetSpec,
+        isolation: Isolation,
+    ) -> Result<PartitionResults<FoundOffset>, ClientError> {
+        let specs = partitions.iter().map(|partition| (partition, spec)).collect();
+        let request = self.list_offsets_request(specs, isolation);
+        let response = self.broker(leader, &request).await?;
+        let results = found_offsets(response).into_iter();
+        Ok(results
+            .map(|(partition, (code, found))| (partition, check_leader(code).map(|()| found)))
+            .collect())
+    }
+
+    fn list_offsets_request(
+        &self,
+        specs: Vec<(&TopicPartition, OffsetSpec)>,
+        isolation: Isolation,
+    ) -> AtLeast<ListOffsetsRequest> {
+        let version_min = specs.iter().map(|(_, spec)| spec.version_min()).max();
+        let topics = by_topic(specs.into_iter().map(|(partition, spec)| {
+            let query = ListOffsetsPartition::default()
+                .with_partition_index(partition.partition)
+                .with_timestamp(spec.timestamp());
+            (partition, query)
+        }));
+        let topics = topics.map(|(name, partitions)| {
+            ListOffsetsTopic::default()
+                .with_name(name)
+                .with_partitions(partitions)
+        });
+        let request = ListOffsetsRequest::default()
+            .with_replica_id(CLIENT)
+            .with_isolation_level(isolation as i8)
+            .with_topics(topics.collect())
+            .with_timeout_ms(self.request_timeout_ms());
+        AtLeast {
+            version: version_min.unwrap_or(0),
+            request,
+        }
     }
 
     /// Converts positions to offsets.

@@ -1,0 +1,97 @@
+//! Reads all groups of one coordinator with one request per API.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::ListGroupsRequest;
+use ottla_base::ErrorCode;
+
+use super::{CommittedOffsets, Group, GroupKind, GroupResults, ListedGroup, ShareOffset, listed_group};
+use crate::{ApiError, Client, ClientError, Node, PartitionResults, check};
+
+/// Position of a group in its partitions.
+#[derive(Clone, Debug)]
+pub enum GroupOffsets {
+    Committed(CommittedOffsets),
+    Share(PartitionResults<ShareOffset>),
+}
+
+/// A group in the result of [`Client::groups_of_coordinator`].
+#[derive(Clone, Debug)]
+pub struct CoordinatedGroup {
+    pub listed: ListedGroup,
+    /// An error if the user may list the group but not describe it, or if the group has just been deleted.
+    pub details: Result<(Group, GroupOffsets), ApiError>,
+}
+
+impl Client {
+    /// Returns the groups of all types that a broker coordinates, with their members and offsets.
+    ///
+    /// Retries while the coordinator is loading, but not if the broker is unreachable.
+    pub async fn groups_of_coordinator(&self, node: &Node) -> Result<Vec<CoordinatedGroup>, ClientError> {
+        self.retry(|| async {
+            match self.groups_of_coordinator_once(node).await {
+                Err(error) if error.code().is_none() => Ok(Err(error)),
+                result => result.map(Ok),
+            }
+        })
+        .await?
+    }
+
+    async fn groups_of_coordinator_once(&self, node: &Node) -> Result<Vec<CoordinatedGroup>, ClientError> {
+        let response = self.broker(node.id, &ListGroupsRequest::default()).await?;
+        check(response.error_code, None)?;
+        let listed: Vec<ListedGroup> = response.groups.into_iter().map(listed_group).collect();
+        let mut described = self.describe_listed_groups(node, &listed).await?;
+        // Only groups that the user may describe are requested, because one denied group fails the whole OffsetFetch call.
+        let (mut share_ids, mut other_ids) = (Vec::new(), Vec::new());
+        for group in described.values().flatten() {
+            match group.kind {
+                GroupKind::Share => share_ids.push(group.id.clone()),
+                _ => other_ids.push(group.id.clone()),
+            }
+        }
+        let (mut share, mut committed) = tokio::try_join!(
+            self.share_offsets_on(node.id, &share_ids),
+            self.committed_offsets_on(node.id, &other_ids),
+        )?;
+        let mut details = |id: &str| -> Result<(Group, GroupOffsets), ApiError> {
+            let missing = || ApiError::new(ErrorCode::GroupIdNotFound, None);
+            let group = described.remove(id).ok_or_else(missing)??;
+            let offsets = match group.kind {
+                GroupKind::Share => GroupOffsets::Share(share.remove(id).ok_or_else(missing)??),
+                _ => GroupOffsets::Committed(committed.remove(id).ok_or_else(missing)?),
+            };
+            Ok((group, offsets))
+        };
+        let groups = listed.into_iter().map(|listed| CoordinatedGroup {
+            details: details(&listed.id),
+            listed,
+        });
+        Ok(groups.collect())
+    }
+
+    /// Describes each group with the API for its type.
+    async fn describe_listed_groups(
+        &self,
+        node: &Node,
+        listed: &[ListedGroup],
+    ) -> Result<GroupResults<Group>, ClientError> {
+        let mut ids_by_kind: BTreeMap<GroupKind, Vec<String>> = BTreeMap::new();
+        for group in listed {
+            // Brokers that do not report the type only have classic groups.
+            let kind = group.kind.unwrap_or(GroupKind::Classic);
+            ids_by_kind.entry(kind).or_default().push(group.id.clone());
+        }
+        let mut described = GroupResults::new();
+        for (kind, ids) in ids_by_kind {
+            let groups = match kind {
+                GroupKind::Classic => self.describe_classic_groups(node, &ids).await?,
+                GroupKind::Consumer => self.describe_consumer_groups(node, &ids).await?,
+                GroupKind::Share => self.describe_share_groups_on(node, &ids).await?,
+                GroupKind::Streams => self.describe_streams_groups_on(node, &ids).await?,
+            };
+            described.extend(groups);
+        }
+        Ok(described)
+    }
+}

@@ -1,0 +1,113 @@
+//! Lists and descriptions of groups of all types, with their lag and a verdict.
+//!
+//! ```text
+//! describe (one group) | overview (all groups) -> add_time_lag -> diagnose, with earlier samples
+//!          offsets and members                    reads records    sends no requests
+//! ```
+
+mod all;
+mod leaders;
+mod samples;
+mod time_lag;
+mod verdict;
+mod view;
+
+use std::time::Duration;
+
+use ottla_base::ErrorCode;
+use ottla_client::{Client, ClientError, CommittedOffsets, Group, GroupKind, GroupState, OffsetAndEpoch};
+use serde::Serialize;
+
+use crate::OperationError;
+pub use all::{FailedBroker, FailedGroup, Overview, overview};
+pub use samples::{Offsets, Sample, Trend};
+pub use time_lag::add_time_lag;
+pub use verdict::{BrokerFacts, Diagnosis, Rebalances, Throttle, Verdict, diagnose, duration_text};
+pub use view::{Expiry, GroupView, MemberView, OpenTransaction, PartitionView, describe};
+
+/// Default time for a broker to respond, after which its part of a result is reported as unknown.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Serialize)]
+pub struct ListedGroup {
+    pub group: String,
+    pub r#type: String,
+    pub protocol: String,
+    pub state: &'static str,
+}
+
+impl From<ottla_client::ListedGroup> for ListedGroup {
+    fn from(group: ottla_client::ListedGroup) -> Self {
+        Self {
+            group: group.id,
+            r#type: kind_name(group.kind.unwrap_or(GroupKind::Classic)),
+            protocol: group.protocol,
+            state: group.state.map_or("Unknown", GroupState::name),
+        }
+    }
+}
+
+/// Lists the groups, optionally only those of a type or in a state.
+pub async fn list(
+    client: &Client,
+    kind: Option<GroupKind>,
+    state: Option<GroupState>,
+) -> Result<Vec<ListedGroup>, ClientError> {
+    let groups = client.list_groups().await?.into_iter().filter(|group| {
+        // Brokers that do not report the type only have classic groups.
+        let found = group.kind.unwrap_or(GroupKind::Classic);
+        kind.is_none_or(|expected| found == expected) && state.is_none_or(|state| group.state == Some(state))
+    });
+    Ok(groups.map(ListedGroup::from).collect())
+}
+
+fn kind_name(kind: GroupKind) -> String {
+    kind.name().to_lowercase()
+}
+
+/// Finds a group of any type.
+pub async fn find(client: &Client, id: &str) -> Result<Group, OperationError> {
+    match client.describe_groups(&[id]).await?.remove(id) {
+        Some(Ok(group)) if group.state != GroupState::Dead => return Ok(group),
+        Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => return Err(error.into()),
+        _ => {}
+    }
+    // Errors are ignored, because brokers without support for share groups or streams groups reject these requests.
+    if let Ok(mut groups) = client.describe_share_groups(&[id]).await
+        && let Some(Ok(group)) = groups.remove(id)
+    {
+        return Ok(group);
+    }
+    if let Ok(group) = client.describe_streams_group(id).await {
+        return Ok(group.as_group());
+    }
+    Err(OperationError::UnknownGroup(id.to_owned()))
+}
+
+/// Fails if a group has members, because its offsets cannot be changed then.
+pub fn check_empty(group: &Group) -> Result<(), OperationError> {
+    match group.members.len() {
+        0 => Ok(()),
+        members => Err(OperationError::GroupHasMembers {
+            id: group.id.clone(),
+            members,
+        }),
+    }
+}
+
+/// Returns the committed offsets of a group, or the start offsets of a share group.
+pub async fn offsets(client: &Client, group: &str, is_share: bool) -> Result<CommittedOffsets, ClientError> {
+    if !is_share {
+        return client.group_offsets(group).await;
+    }
+    let offsets = client.share_offsets(group).await?.into_iter();
+    let offsets = offsets.filter_map(|(partition, offset)| {
+        let offset = offset.ok()?;
+        let committed = OffsetAndEpoch {
+            offset: offset.start?,
+            leader_epoch: offset.leader_epoch,
+        };
+        Some((partition, committed))
+    });
+    Ok(offsets.collect())
+}

@@ -1,0 +1,278 @@
+//! Description of a group with its members, offsets and lag.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_base::{ErrorCode, TopicPartition};
+use ottla_client::groups::GroupOffsets;
+use ottla_client::time::now_ms;
+use ottla_client::{Client, ClientError, Group, GroupKind, GroupMember, Topic, topic_names};
+use serde::Serialize;
+use tokio::time::sleep;
+
+use super::leaders::{self, Ends, FailedBrokers};
+use super::{RESPONSE_TIMEOUT, find, kind_name};
+use crate::OperationError;
+
+/// Number of retries while the leader of a partition changes, and the time between them.
+const LEADER_RETRIES: usize = 10;
+const LEADER_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Description of a group, with the offsets, lag and assigned member of each partition.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct GroupView {
+    pub group: String,
+    pub r#type: String,
+    /// Protocol type, such as `consumer` or `connect`. Empty if the group only stores offsets.
+    pub protocol: String,
+    pub state: &'static str,
+    pub coordinator: String,
+    pub assignor: String,
+    /// Time of this description, in milliseconds since the epoch.
+    pub time_ms: i64,
+    /// Sum over all partitions. `None` if the lag of a partition is unknown; see [`Self::known_lag`].
+    pub lag: Option<i64>,
+    /// Largest lag in time of the partitions with a committed offset. `None` if one of them is unknown.
+    pub time_lag_ms: Option<i64>,
+    /// Shortest known time until retention may delete an unread record.
+    pub expires_in_ms: Option<i64>,
+    pub members: Vec<MemberView>,
+    /// In order of topic and index.
+    pub partitions: Vec<PartitionView>,
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct MemberView {
+    pub id: String,
+    pub instance_id: Option<String>,
+    pub client_id: String,
+    pub host: String,
+    pub partitions: usize,
+}
+
+/// Position of a group in a partition. [`add_time_lag`](super::add_time_lag) sets the fields from `time_lag_ms` on for
+/// the partitions with lag.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct PartitionView {
+    pub topic: String,
+    pub partition: i32,
+    pub leader: Option<i32>,
+    /// Offset of the next record that the group reads.
+    pub offset: Option<i64>,
+    pub end: Option<i64>,
+    /// Number of offsets from `offset` to `end`, or the unacknowledged records of a share group.
+    pub lag: Option<i64>,
+    /// Reason why `lag` is `None`.
+    pub lag_error: Option<String>,
+    /// Id of the member that is assigned the partition. `None` unless there is exactly one.
+    pub member: Option<String>,
+    /// Age of the first unread record according to its timestamp. 0 if the group has read everything.
+    pub time_lag_ms: Option<i64>,
+    /// Reason why `time_lag_ms` is `None` although the lag is known.
+    pub time_lag_error: Option<String>,
+    /// Offset of the first unread record. It is after `offset` if transaction markers or deleted records are in between.
+    pub first_unread: Option<i64>,
+    /// Number of unread offsets that are before the log start offset.
+    pub deleted: Option<i64>,
+    /// When retention may delete the first unread record.
+    pub expiry: Option<Expiry>,
+    /// Reason why `expiry` is `None` although the first unread record has a known age.
+    pub expiry_error: Option<String>,
+    /// Set if the group has read everything before this transaction, and nothing of it.
+    pub open_transaction: Option<OpenTransaction>,
+}
+
+/// Effect of `retention.ms` on a record. `retention.bytes` and compaction can delete the record earlier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Expiry {
+    /// Time until the record is older than `retention.ms`, or 0 if it already is. The broker deletes it once that is
+    /// true for its whole segment.
+    InMs(i64),
+    NoTimeLimit,
+}
+
+/// The open transaction at the last stable offset of a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct OpenTransaction {
+    pub first_offset: i64,
+    /// `None` if the user may not read the topic.
+    pub producer_id: Option<i64>,
+    /// `None` if the user may not describe the id, a broker does not respond, or no coordinator knows the producer.
+    pub transactional_id: Option<String>,
+}
+
+/// Describes a group of any type with its members and its lag in offsets. Reads no records.
+///
+/// A leader that does not respond within [`RESPONSE_TIMEOUT`] is not an error; the lag of its partitions is unknown.
+pub async fn describe(client: &Client, id: &str) -> Result<GroupView, OperationError> {
+    let group = find(client, id).await?;
+    let offsets = match group.kind {
+        GroupKind::Share => GroupOffsets::Share(client.share_offsets(id).await?),
+        _ => GroupOffsets::Committed(client.group_offsets(id).await?),
+    };
+    let partitions = partitions_of(&group, &offsets);
+    let mut failed = FailedBrokers::new();
+    let mut retries = 0;
+    loop {
+        let topics = topics_of(client, &partitions).await?;
+        let ends = leaders::ends(client, &topics, partitions.clone(), RESPONSE_TIMEOUT, &mut failed).await;
+        if retries == LEADER_RETRIES || !has_changing_leader(&ends) {
+            return Ok(GroupView::new(group, &offsets, &ends, now_ms()));
+        }
+        retries += 1;
+        sleep(LEADER_BACKOFF).await;
+    }
+}
+
+async fn topics_of(
+    client: &Client,
+    partitions: &BTreeSet<TopicPartition>,
+) -> Result<Vec<Topic>, ClientError> {
+    let names = topic_names(partitions);
+    let topics = client.retry(|| client.topics(&names)).await?;
+    Ok(topics.into_iter().filter_map(|(_, topic)| topic.ok()).collect())
+}
+
+fn has_changing_leader(ends: &Ends) -> bool {
+    let mut errors = ends.values().filter_map(|end| end.offset.as_ref().err());
+    errors.any(|error| {
+        matches!(
+            error.code,
+            ErrorCode::NotLeaderOrFollower | ErrorCode::OffsetNotAvailable
+        )
+    })
+}
+
+/// Returns the partitions that are assigned to a member or have an offset.
+pub(super) fn partitions_of(group: &Group, offsets: &GroupOffsets) -> BTreeSet<TopicPartition> {
+    let assigned = group.members.iter().flat_map(|member| &member.assignment);
+    match offsets {
+        GroupOffsets::Committed(offsets) => assigned.chain(offsets.keys()).cloned().collect(),
+        GroupOffsets::Share(offsets) => assigned.chain(offsets.keys()).cloned().collect(),
+    }
+}
+
+impl GroupView {
+    pub(super) fn new(group: Group, offsets: &GroupOffsets, ends: &Ends, time_ms: i64) -> Self {
+        let mut readers: BTreeMap<&TopicPartition, Option<&String>> = BTreeMap::new();
+        for member in &group.members {
+            for partition in &member.assignment {
+                // Several members of a share group can read the same partition.
+                readers
+                    .entry(partition)
+                    .and_modify(|id| *id = None)
+                    .or_insert(Some(&member.id));
+            }
+        }
+        let mut partitions = Vec::new();
+        for partition in partitions_of(&group, offsets) {
+            let member = readers.get(&partition).copied().flatten().cloned();
+            partitions.push(PartitionView::new(&partition, offsets, ends, member));
+        }
+        let mut view = Self {
+            group: group.id,
+            r#type: kind_name(group.kind),
+            protocol: group.protocol,
+            state: group.state.name(),
+            coordinator: format!("{} (broker {})", group.coordinator.address, group.coordinator.id),
+            assignor: group.assignor,
+            time_ms,
+            members: group.members.into_iter().map(member_view).collect(),
+            partitions,
+            ..Self::default()
+        };
+        view.update_totals();
+        view
+    }
+
+    /// Returns the topics that are assigned to a member or have an offset.
+    pub fn topics(&self) -> BTreeSet<&str> {
+        self.partitions
+            .iter()
+            .map(|partition| &*partition.topic)
+            .collect()
+    }
+
+    /// Returns the sum over the partitions whose lag is known, or `None` if there are none.
+    pub fn known_lag(&self) -> Option<i64> {
+        let lags = self.partitions.iter().filter_map(|partition| partition.lag);
+        lags.reduce(i64::saturating_add)
+    }
+
+    /// Removes partitions, such as those of topics that the user may not describe, and corrects the totals.
+    pub fn retain_partitions(&mut self, keep: impl FnMut(&PartitionView) -> bool) {
+        self.partitions.retain(keep);
+        self.update_totals();
+    }
+
+    pub(super) fn update_totals(&mut self) {
+        let is_complete = self.partitions.iter().all(|partition| partition.lag.is_some());
+        self.lag = self.known_lag().filter(|_| is_complete);
+        let committed = self
+            .partitions
+            .iter()
+            .filter(|partition| partition.offset.is_some());
+        let time_lags: Option<Vec<i64>> = committed.map(|partition| partition.time_lag_ms).collect();
+        self.time_lag_ms = time_lags.and_then(|time_lags| time_lags.into_iter().max());
+        let expiries = self
+            .partitions
+            .iter()
+            .filter_map(|partition| match partition.expiry? {
+                Expiry::InMs(time_ms) => Some(time_ms),
+                Expiry::NoTimeLimit => None,
+            });
+        self.expires_in_ms = expiries.min();
+    }
+}
+
+impl PartitionView {
+    fn new(name: &TopicPartition, offsets: &GroupOffsets, ends: &Ends, member: Option<String>) -> Self {
+        let (offset, share_lag, offset_error) = match offsets {
+            GroupOffsets::Committed(offsets) => (offsets.get(name).map(|found| found.offset), None, None),
+            GroupOffsets::Share(offsets) => match offsets.get(name) {
+                Some(Ok(found)) => (found.start, found.lag, None),
+                Some(Err(error)) => (None, None, Some(error)),
+                None => (None, None, None),
+            },
+        };
+        let found = ends.get(name);
+        let end = found.and_then(|found| found.offset.as_ref().ok().copied());
+        // Clients can commit offsets after the end.
+        let lag = share_lag.or_else(|| Some((end? - offset?).max(0)));
+        let lag_error = lag.is_none().then(|| {
+            let error = offset_error.or_else(|| found?.offset.as_ref().err());
+            error.map_or_else(|| "no committed offset".to_owned(), ToString::to_string)
+        });
+        Self {
+            topic: name.topic.to_string(),
+            partition: name.partition,
+            leader: found.and_then(|found| found.leader),
+            offset,
+            end,
+            lag,
+            lag_error,
+            member,
+            time_lag_ms: (lag == Some(0)).then_some(0),
+            ..Self::default()
+        }
+    }
+
+    pub fn name(&self) -> TopicPartition {
+        TopicPartition::new(self.topic.as_str(), self.partition)
+    }
+
+    pub(super) fn has_lag(&self) -> bool {
+        self.lag.is_some_and(|lag| lag > 0)
+    }
+}
+
+fn member_view(member: GroupMember) -> MemberView {
+    MemberView {
+        partitions: member.assignment.len(),
+        id: member.id,
+        instance_id: member.instance_id,
+        client_id: member.client_id,
+        host: member.host.trim_start_matches('/').to_owned(),
+    }
+}
