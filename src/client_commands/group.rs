@@ -320,7 +320,7 @@ fn print_partitions(view: &GroupView) {
         .column("LAG", |(partition, _)| {
             or_dash(partition.and_then(|partition| partition.lag))
         })
-        .column("TIME-LAG", |(partition, _)| {
+        .column("TIME LAG", |(partition, _)| {
             or_dash(
                 partition
                     .and_then(|partition| partition.time_lag_ms)

@@ -359,6 +359,27 @@ fn a_member_without_partitions_exits() {
 }
 
 #[test]
+fn a_group_is_described_with_its_time_lag_and_verdict() {
+    let (_node, ottla) = start();
+    ottla.create("-p 1 --topic-config retention.ms=-1");
+    ottla.produce_json("", "{\"value\":\"a\",\"timestamp\":1000}\n");
+    ottla.ok("group seek g --to start --topic t -y");
+    let text = ottla.ok("group describe g --observe 100ms");
+    let verdict =
+        "Verdict      no members. No consumer has joined the group, and it has a lag of 1 record and ";
+    assert!(text.contains(verdict) && text.contains(" d\nVerdict"), "{text}");
+    let groups: serde_json::Value =
+        serde_json::from_str(&ottla.ok("group describe g -o json")).expect("JSON");
+    let group = &groups[0];
+    assert_eq!(
+        group["time_lag_ms"].as_i64(),
+        group["time_ms"].as_i64().map(|now_ms| now_ms - 1000)
+    );
+    assert_eq!(group["partitions"][0]["expiry"], "no_time_limit");
+    assert_eq!(group["diagnosis"]["verdict"], "no_members");
+}
+
+#[test]
 fn a_failed_final_commit_is_an_error() {
     let (_node, ottla) = start();
     ottla.create("-p 1");

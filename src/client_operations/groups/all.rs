@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
+use ottla_client::groups::CoordinatedGroup;
 use ottla_client::time::now_ms;
 use ottla_client::{Client, ClientError, Topic};
 use serde::Serialize;
@@ -57,7 +58,7 @@ pub async fn overview(client: &Client, limit: Duration) -> Result<Overview, Clie
     let topics = topics?;
     let mut failed = FailedBrokers::new();
     // Two brokers can list the same group if its coordinator has just changed.
-    let mut by_id = BTreeMap::new();
+    let mut by_id: BTreeMap<String, CoordinatedGroup> = BTreeMap::new();
     for (id, response) in responses {
         match response {
             Ok(groups) => by_id.extend(groups.into_iter().map(|group| (group.listed.id.clone(), group))),

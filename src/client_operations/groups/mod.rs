@@ -10,6 +10,8 @@ mod leaders;
 mod samples;
 mod time_lag;
 mod verdict;
+#[cfg(test)]
+mod verdict_tests;
 mod view;
 
 use std::time::Duration;

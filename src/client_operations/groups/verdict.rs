@@ -259,13 +259,7 @@ fn skewed(group: &GroupView) -> Option<Verdict> {
 
 fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
     let lag = lag_text(group);
-    let rates = diagnosis.trend.map_or_else(String::new, |trend| {
-        let (read, written) = (
-            rate_text(trend.read_per_second),
-            rate_text(trend.written_per_second),
-        );
-        format!("The group reads {read} records/s while {written} are written")
-    });
+    let rates = diagnosis.trend.map(rates_text).unwrap_or_default();
     let sentence = match &diagnosis.verdict {
         Verdict::NoMembers => format!("No consumer has joined the group, and it has {lag}"),
         Verdict::Rebalancing { rebalances } => rebalances_text(rebalances.as_ref()),
@@ -315,21 +309,7 @@ fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
             format!("{rates}, and catches up in about {time}")
         }
         Verdict::Behind => format!("The group has {lag}"),
-        Verdict::Unknown => match group
-            .partitions
-            .iter()
-            .find(|partition| has_unknown_end(partition))
-        {
-            Some(partition) => {
-                let reason = partition.lag_error.as_deref().unwrap_or("no end offset");
-                format!(
-                    "The lag of {} is unknown: {}",
-                    partition.name(),
-                    reason.trim_end_matches('.')
-                )
-            }
-            None => "The group has no committed offsets".to_owned(),
-        },
+        Verdict::Unknown => unknown_text(group),
         Verdict::Current if diagnosis.known_lag == Some(0) => format!("The group has {lag}"),
         Verdict::Current => format!("The group is at most {} behind", duration_text(CURRENT_MS)),
     };
@@ -382,9 +362,25 @@ fn transaction_text(transaction: &OpenTransaction) -> String {
     }
 }
 
-fn rate_text(per_second: f64) -> String {
-    let decimals = if per_second < 10.0 { 2 } else { 0 };
-    format!("{per_second:.decimals$}")
+fn unknown_text(group: &GroupView) -> String {
+    let Some(partition) = group
+        .partitions
+        .iter()
+        .find(|partition| has_unknown_end(partition))
+    else {
+        return "The group has no committed offsets".to_owned();
+    };
+    let reason = partition.lag_error.as_deref().unwrap_or("no end offset");
+    let (name, reason) = (partition.name(), reason.trim_end_matches('.'));
+    format!("The lag of {name} is unknown: {reason}")
+}
+
+fn rates_text(trend: Trend) -> String {
+    let [read, written] = [trend.read_per_second, trend.written_per_second].map(|rate| {
+        let decimals = if rate > 0.0 && rate < 10.0 { 2 } else { 0 };
+        format!("{rate:.decimals$}")
+    });
+    format!("The group reads {read} records/s while {written} are written")
 }
 
 /// Formats a duration in one unit, rounded down: `90 s`, `12 min`, `5 h` or `3 d`.
