@@ -141,10 +141,10 @@ def kcat():
 
 
 @cache
-def promtool():
-    """Returns the system's promtool, or extracts it from the package of Prometheus, whose installation would start a server."""
-    if shutil.which("promtool"):
-        return ["promtool"]
+def prometheus(program):
+    """Returns the system's "prometheus" or "promtool", or extracts it from the package, whose installation would start a server."""
+    if shutil.which(program):
+        return [program]
     home = TARGET / "prometheus"
 
     def install():
@@ -157,7 +157,7 @@ def promtool():
         run(["dpkg-deb", "--extract", *home.glob("*.deb"), home])
 
     once("prometheus", [], install)
-    return [str(home / "usr" / "bin" / "promtool")]
+    return [str(home / "usr" / "bin" / program)]
 
 
 @cache
