@@ -1,5 +1,5 @@
 //! HTTP client for services that are not part of the cluster: OAuth providers, which supply verification keys and
-//! tokens, and schema registries.
+//! tokens, schema registries, and Kafka Connect.
 //!
 //! These services are not trusted: their responses are limited in size and time, and redirects are not followed,
 //! because only the configured URLs are allowed.
@@ -17,7 +17,7 @@ use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::http::request::Builder;
 use hyper::http::uri::Scheme;
-use hyper::{Request, StatusCode, Uri};
+use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use ottla_config::SettingError;
 use ottla_config::sasl::oauth::WebLocation;
@@ -50,6 +50,16 @@ impl HttpError {
     pub fn invalid(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::Invalid(error.into())
     }
+}
+
+/// Responses whose body is read.
+#[derive(Clone, Copy)]
+enum Bodies {
+    /// Any other status is an [`HttpError::Status`].
+    Successful,
+    All {
+        bytes_max: usize,
+    },
 }
 
 pub struct HttpClient {
@@ -97,6 +107,28 @@ impl HttpClient {
         self.send(request, Bytes::new()).await
     }
 
+    /// Sends a request for `path`, relative to the configured URL, with a JSON body that may be empty. Returns the status and
+    /// the body of the response, also if the status is an error. A body of more than `response_bytes_max` is invalid.
+    pub async fn send_json(
+        &self,
+        method: Method,
+        path: &str,
+        authorization: Option<&str>,
+        json: Bytes,
+        response_bytes_max: usize,
+    ) -> Result<(StatusCode, Bytes), HttpError> {
+        let base = self.url.path().trim_end_matches('/');
+        let mut request = Request::builder()
+            .method(method)
+            .uri(format!("{base}/{path}"))
+            .header(CONTENT_TYPE, "application/json");
+        if let Some(authorization) = authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let bytes_max = response_bytes_max;
+        self.send_and_read(request, json, Bodies::All { bytes_max }).await
+    }
+
     /// Sends a POST request with form data.
     pub(super) async fn post(&self, authorization: &str, form: String) -> Result<Bytes, HttpError> {
         let request = Request::post(self.path())
@@ -120,13 +152,23 @@ impl HttpClient {
     }
 
     async fn send(&self, request: Builder, body: Bytes) -> Result<Bytes, HttpError> {
+        let (_, body) = self.send_and_read(request, body, Bodies::Successful).await?;
+        Ok(body)
+    }
+
+    async fn send_and_read(
+        &self,
+        request: Builder,
+        body: Bytes,
+        bodies: Bodies,
+    ) -> Result<(StatusCode, Bytes), HttpError> {
         let request = request
             .header(HOST, self.host().1)
             .header(ACCEPT, "application/json");
         let request = request.body(Full::new(body)).map_err(HttpError::invalid)?;
         let connected = timeout(self.connect_max, self.connect()).await;
         let stream = connected.map_err(|_| HttpError::TimedOut("connection"))??;
-        let response = timeout(self.response_time_max, exchange(stream, request)).await;
+        let response = timeout(self.response_time_max, exchange(stream, request, bodies)).await;
         response.map_err(|_| HttpError::TimedOut("response"))?
     }
 
@@ -142,19 +184,25 @@ impl HttpClient {
     }
 }
 
-async fn exchange(stream: Stream, request: Request<Full<Bytes>>) -> Result<Bytes, HttpError> {
+async fn exchange(
+    stream: Stream,
+    request: Request<Full<Bytes>>,
+    bodies: Bodies,
+) -> Result<(StatusCode, Bytes), HttpError> {
     let opened = http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = opened.map_err(HttpError::invalid)?;
     let response_body = async move {
         let response = sender.send_request(request).await;
         let response = response.map_err(HttpError::invalid)?;
-        if !response.status().is_success() {
-            return Err(HttpError::Status(response.status()));
-        }
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
-            .collect()
-            .await;
-        body.map(|body| body.to_bytes()).map_err(HttpError::invalid)
+        let status = response.status();
+        let bytes_max = match bodies {
+            Bodies::All { bytes_max } => bytes_max,
+            Bodies::Successful if status.is_success() => RESPONSE_BYTES_MAX,
+            Bodies::Successful => return Err(HttpError::Status(status)),
+        };
+        let body = Limited::new(response.into_body(), bytes_max).collect().await;
+        body.map(|body| (status, body.to_bytes()))
+            .map_err(HttpError::invalid)
     };
     // The connection future performs the I/O. It can complete before the response has been read completely.
     match select(pin!(response_body), pin!(connection)).await {

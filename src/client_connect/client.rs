@@ -1,0 +1,233 @@
+//! Calls that read and operate connectors. The calls that change settings are in `edit`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hyper::Method;
+use ottla_config::SettingError;
+use ottla_config::sasl::oauth::WebLocation;
+use ottla_peers::http_client::{HttpClient, HttpError};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout_at};
+
+use crate::connector::{RawConnector, RawInfo};
+use crate::plugin::classes_by_prefix;
+use crate::rest::{Rest, connector_path, plugin_config_path};
+use crate::secrets::{PasswordKeys, Secrets};
+use crate::{ConnectError, Connector, Definition, MASK, Offset, Plugin, Settings};
+
+/// Time limit for reading the definitions of all plugins that one call needs.
+const DEFINITIONS_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// Client for one Kafka Connect cluster.
+///
+/// Each request has the time limits of the [`WebLocation`], by default 10 s to connect and 10 s for the response. A response
+/// may have 8 MiB. A request is retried for about 3 s during a rebalance. Redirects are not followed.
+pub struct Connect {
+    pub(crate) rest: Rest,
+}
+
+/// An operation on a connector. Connect applies most of them after it has responded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Pause,
+    Resume,
+    /// Shuts down the tasks. Only the offsets of a stopped connector can be changed.
+    Stop,
+    /// Restarts the connector instance and all tasks.
+    Restart,
+    /// Restarts the connector instance if it has failed, and the failed tasks.
+    RestartFailed,
+    RestartTask(u32),
+    /// Deletes the offsets of a stopped connector.
+    ResetOffsets,
+    Delete,
+}
+
+#[derive(Deserialize)]
+struct Topics {
+    topics: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Offsets {
+    offsets: Vec<Offset>,
+}
+
+impl Connect {
+    /// Creates a client without connecting. `key` is the setting that contains the URL, and `authorization` is the value of
+    /// the `Authorization` header. Blocks on file I/O, and fails if the URL or the TLS stores are invalid.
+    pub fn open(
+        key: &str,
+        location: WebLocation,
+        authorization: Option<String>,
+    ) -> Result<Self, SettingError> {
+        let http = HttpClient::open(key, location)?;
+        Ok(Self {
+            rest: Rest { http, authorization },
+        })
+    }
+
+    /// Succeeds if the worker has started and can handle requests. Workers before Apache Kafka 3.9 return status 404.
+    pub async fn health(&self) -> Result<(), ConnectError> {
+        self.rest
+            .send(Method::GET, "health", None, &Secrets::default())
+            .await?;
+        Ok(())
+    }
+
+    /// Returns all connectors, sorted by name.
+    pub async fn connectors(&self) -> Result<Vec<Connector>, ConnectError> {
+        let path = "connectors?expand=status&expand=info";
+        let connectors: BTreeMap<String, RawConnector> = self.rest.get(path, &Secrets::default()).await?;
+        let settings: Vec<&Settings> = connectors.values().map(|raw| &raw.info.config).collect();
+        let password_keys = self.password_keys(&settings).await;
+        off_reactor(move || {
+            let connectors = connectors.into_iter();
+            connectors
+                .map(|(name, raw)| raw.mask(name, &password_keys))
+                .collect()
+        })
+        .await
+    }
+
+    /// Returns one connector.
+    pub async fn connector(&self, name: &str) -> Result<Connector, ConnectError> {
+        let path = connector_path(name)?;
+        let info: RawInfo = self.rest.get(&path, &Secrets::default()).await?;
+        let password_keys = self.password_keys(&[&info.config]).await;
+        let mut secrets = Secrets::default();
+        secrets.add_settings(&info.config, &password_keys);
+        let status = match self.rest.get(&format!("{path}/status"), &secrets).await {
+            Err(ConnectError::Refused { status: 404, .. }) => None,
+            status => Some(status?),
+        };
+        let name = name.to_owned();
+        off_reactor(move || RawConnector { info, status }.mask(name, &password_keys)).await
+    }
+
+    /// Returns the sorted names of the topics that the connector has used. Fails with status 403 if the worker has
+    /// `topic.tracking.enable=false`.
+    pub async fn topics(&self, name: &str) -> Result<Vec<String>, ConnectError> {
+        let path = format!("{}/topics", connector_path(name)?);
+        // The worker responds from the status topic, without using the settings of the connector.
+        let response: BTreeMap<String, Topics> = self.rest.get(&path, &Secrets::default()).await?;
+        let mut topics: Vec<String> = response.into_values().flat_map(|used| used.topics).collect();
+        topics.sort();
+        Ok(topics)
+    }
+
+    /// Returns the committed offsets of the connector.
+    pub async fn offsets(&self, name: &str) -> Result<Vec<Offset>, ConnectError> {
+        let path = format!("{}/offsets", connector_path(name)?);
+        let (_, secrets) = self.stored_settings(name).await?;
+        let Offsets { mut offsets } = self.rest.get(&path, &secrets).await?;
+        off_reactor(move || {
+            for Offset { partition, offset } in &mut offsets {
+                let values = partition
+                    .iter_mut()
+                    .chain(offset)
+                    .flat_map(|fields| fields.values_mut());
+                values.for_each(|value| secrets.mask_json(value));
+            }
+            offsets
+        })
+        .await
+    }
+
+    /// Changes the offsets of a stopped connector in the given partitions.
+    pub async fn alter_offsets(&self, name: &str, offsets: &[Offset]) -> Result<(), ConnectError> {
+        let path = format!("{}/offsets", connector_path(name)?);
+        let request = json!({ "offsets": offsets });
+        if request.to_string().contains(MASK) {
+            return Err(ConnectError::ContainsMask("an offset".to_owned()));
+        }
+        let (_, secrets) = self.stored_settings(name).await?;
+        self.rest
+            .send(Method::PATCH, &path, Some(request), &secrets)
+            .await?;
+        Ok(())
+    }
+
+    /// Pauses, resumes, stops, restarts, resets or deletes a connector.
+    pub async fn apply(&self, name: &str, action: Action) -> Result<(), ConnectError> {
+        let path = connector_path(name)?;
+        let (method, path) = match action {
+            Action::Pause => (Method::PUT, format!("{path}/pause")),
+            Action::Resume => (Method::PUT, format!("{path}/resume")),
+            Action::Stop => (Method::PUT, format!("{path}/stop")),
+            Action::Restart => (Method::POST, format!("{path}/restart?includeTasks=true")),
+            Action::RestartFailed => (
+                Method::POST,
+                format!("{path}/restart?includeTasks=true&onlyFailed=true"),
+            ),
+            Action::RestartTask(task) => (Method::POST, format!("{path}/tasks/{task}/restart")),
+            Action::ResetOffsets => (Method::DELETE, format!("{path}/offsets")),
+            Action::Delete => (Method::DELETE, path),
+        };
+        // The error response can contain the message of an exception that the connector has thrown.
+        let (_, secrets) = self.stored_settings(name).await?;
+        self.rest.send(method, &path, None, &secrets).await?;
+        Ok(())
+    }
+
+    /// Returns the installed connectors, converters, transformations and predicates.
+    pub async fn plugins(&self) -> Result<Vec<Plugin>, ConnectError> {
+        self.rest
+            .get("connector-plugins?connectorsOnly=false", &Secrets::default())
+            .await
+    }
+
+    /// Returns the definitions of the settings of a plugin.
+    pub async fn definitions(&self, class: &str) -> Result<Vec<Definition>, ConnectError> {
+        let secrets = Secrets::default();
+        let definitions: Vec<Definition> = self.rest.get(&plugin_config_path(class)?, &secrets).await?;
+        Ok(definitions
+            .into_iter()
+            .map(|definition| definition.mask(&secrets))
+            .collect())
+    }
+
+    /// Returns the unmasked settings of a connector, and the secrets in them.
+    pub(crate) async fn stored_settings(&self, name: &str) -> Result<(Settings, Secrets), ConnectError> {
+        let mut secrets = Secrets::default();
+        let RawInfo { config, .. } = self.rest.get(&connector_path(name)?, &secrets).await?;
+        let password_keys = self.password_keys(&[&config]).await;
+        secrets.add_settings(&config, &password_keys);
+        Ok((config, secrets))
+    }
+
+    /// Reads the definitions of the plugins that the connectors use. They are not cached, because an upgrade of a plugin
+    /// can add a password.
+    pub(crate) async fn password_keys(&self, connectors: &[&Settings]) -> PasswordKeys {
+        let mut password_keys = PasswordKeys::new();
+        for settings in connectors {
+            let classes = classes_by_prefix(settings).into_values();
+            password_keys.extend(classes.map(|class| (class.to_owned(), None)));
+        }
+        let deadline = Instant::now() + DEFINITIONS_TIME_MAX;
+        for (class, keys) in &mut password_keys {
+            match timeout_at(deadline, self.definitions(class)).await {
+                Ok(Ok(definitions)) => {
+                    let passwords = definitions.into_iter().filter(Definition::is_password);
+                    *keys = Some(passwords.map(|definition| definition.name).collect());
+                }
+                // All settings of the plugin are masked instead.
+                Ok(Err(_)) => {}
+                Err(_) => break,
+            }
+        }
+        password_keys
+    }
+}
+
+/// Runs `mask` on a blocking thread, because the response can have several megabytes.
+pub(crate) async fn off_reactor<T: Send + 'static>(
+    mask: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ConnectError> {
+    // The message of a panic could quote the unmasked text.
+    let failed = |_| HttpError::invalid("failed to mask the response").into();
+    spawn_blocking(mask).await.map_err(failed)
+}

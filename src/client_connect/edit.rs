@@ -1,0 +1,195 @@
+//! Calls that validate, create and update the settings of a connector.
+
+use hyper::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::client::off_reactor;
+use crate::connector::CLASS;
+use crate::rest::{connector_path, parse, plugin_config_path};
+use crate::secrets::Secrets;
+use crate::{Connect, ConnectError, Definition, MASK, Patch, Settings};
+
+/// Change of one setting with masked values, for previews and audit lines. `None` means that the setting is absent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Change {
+    pub key: String,
+    pub old: Option<String>,
+    pub new: Option<String>,
+}
+
+/// Result of a validation. The settings are valid if no field has errors.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Validation {
+    /// Changes that saving the settings would make.
+    pub changes: Vec<Change>,
+    pub fields: Vec<Field>,
+}
+
+/// Validation result of one setting. It omits the value, because the worker returns it with references resolved.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Field {
+    pub name: String,
+    /// `None` if the plugin reports an error for a setting that it does not define.
+    pub definition: Option<Definition>,
+    pub errors: Vec<String>,
+    pub recommended_values: Vec<String>,
+    /// Whether the setting applies, given the values of the other settings.
+    pub visible: bool,
+}
+
+#[derive(Deserialize)]
+struct RawValidation {
+    configs: Vec<RawField>,
+}
+
+#[derive(Deserialize)]
+struct RawField {
+    definition: Option<Definition>,
+    value: Option<RawValue>,
+}
+
+#[derive(Deserialize)]
+struct RawValue {
+    name: String,
+    value: Option<String>,
+    errors: Vec<String>,
+    recommended_values: Vec<Option<String>>,
+    visible: bool,
+}
+
+/// A change of a connector that has not been sent yet.
+struct Edit {
+    /// Unmasked values of the changed settings.
+    patch: Patch,
+    /// All unmasked settings after the change.
+    settings: Settings,
+    /// Secrets of the old and the new settings.
+    secrets: Secrets,
+    changes: Vec<Change>,
+}
+
+impl Connect {
+    /// Validates the arguments of [`create`](Self::create) without saving them.
+    pub async fn validate_create(&self, name: &str, settings: &Settings) -> Result<Validation, ConnectError> {
+        self.validate(self.plan_create(name, settings).await?).await
+    }
+
+    /// Creates and starts a connector, and returns its masked settings as changes. Fails if a value contains [`MASK`].
+    pub async fn create(&self, name: &str, settings: &Settings) -> Result<Vec<Change>, ConnectError> {
+        let edit = self.plan_create(name, settings).await?;
+        let request = json!({ "name": name, "config": edit.settings });
+        self.rest
+            .send(Method::POST, "connectors", Some(request), &edit.secrets)
+            .await?;
+        Ok(edit.changes)
+    }
+
+    /// Validates the settings that [`update`](Self::update) would produce, including the stored secrets, without saving them.
+    pub async fn validate_update(&self, name: &str, patch: &Patch) -> Result<Validation, ConnectError> {
+        let (stored, secrets) = self.stored_settings(name).await?;
+        self.validate(self.plan(stored, secrets, patch).await?).await
+    }
+
+    /// Changes settings of a connector, and returns the changes. Requires workers of Apache Kafka 3.8 or later.
+    ///
+    /// Values that equal those in [`Connector::settings`](crate::Connector::settings) are not sent, so `patch` may contain
+    /// all fields of a form. Fails if any other value contains [`MASK`].
+    pub async fn update(&self, name: &str, patch: &Patch) -> Result<Vec<Change>, ConnectError> {
+        let path = format!("{}/config", connector_path(name)?);
+        let (stored, secrets) = self.stored_settings(name).await?;
+        let edit = self.plan(stored, secrets, patch).await?;
+        if !edit.patch.is_empty() {
+            self.rest
+                .send(Method::PATCH, &path, Some(json!(edit.patch)), &edit.secrets)
+                .await?;
+        }
+        Ok(edit.changes)
+    }
+
+    async fn plan_create(&self, name: &str, settings: &Settings) -> Result<Edit, ConnectError> {
+        // No later request could address a connector with an invalid name.
+        connector_path(name)?;
+        let mut patch: Patch = settings
+            .iter()
+            .map(|(key, value)| (key.clone(), Some(value.clone())))
+            .collect();
+        patch.insert("name".to_owned(), Some(name.to_owned()));
+        self.plan(Settings::new(), Secrets::default(), &patch).await
+    }
+
+    /// Applies `requested` to the stored `settings`, whose secrets are `secrets`.
+    async fn plan(
+        &self,
+        mut settings: Settings,
+        mut secrets: Secrets,
+        requested: &Patch,
+    ) -> Result<Edit, ConnectError> {
+        let mut patch = Patch::new();
+        let mut changes = Vec::new();
+        for (key, new) in requested {
+            // A comparison with the unmasked value would reveal whether a guessed password is correct.
+            let old = settings.get(key).map(|old| secrets.mask_setting(key, old));
+            if old == *new {
+                continue;
+            }
+            match new {
+                Some(new) if new.contains(MASK) => return Err(ConnectError::ContainsMask(key.clone())),
+                Some(new) => settings.insert(key.clone(), new.clone()),
+                None => settings.remove(key),
+            };
+            patch.insert(key.clone(), new.clone());
+            changes.push(Change {
+                key: key.clone(),
+                old,
+                new: None,
+            });
+        }
+        let password_keys = self.password_keys(&[&settings]).await;
+        secrets.add_settings(&settings, &password_keys);
+        for Change { key, new, .. } in &mut changes {
+            *new = settings.get(key).map(|new| secrets.mask_setting(key, new));
+        }
+        Ok(Edit {
+            patch,
+            settings,
+            secrets,
+            changes,
+        })
+    }
+
+    async fn validate(&self, edit: Edit) -> Result<Validation, ConnectError> {
+        let class = edit.settings.get(CLASS).map_or("", |class| class.trim());
+        let path = format!("{}/validate", plugin_config_path(class)?);
+        let response = self
+            .rest
+            .send(Method::PUT, &path, Some(json!(edit.settings)), &edit.secrets)
+            .await?;
+        off_reactor(move || Ok(parse::<RawValidation>(&response)?.mask(edit))).await?
+    }
+}
+
+impl RawValidation {
+    fn mask(self, edit: Edit) -> Validation {
+        let Edit {
+            mut secrets, changes, ..
+        } = edit;
+        for raw in self.configs.iter().filter_map(|field| field.value.as_ref()) {
+            secrets.add_resolved_value(&raw.name, raw.value.as_deref().unwrap_or_default());
+        }
+        let field = |RawField { definition, value }| {
+            let raw = value?;
+            let is_password = definition.as_ref().is_some_and(Definition::is_password);
+            let recommended = raw.recommended_values.iter().flatten().filter(|_| !is_password);
+            Some(Field {
+                definition: definition.map(|definition| definition.mask(&secrets)),
+                errors: raw.errors.iter().map(|error| secrets.mask(error)).collect(),
+                recommended_values: recommended.map(|value| secrets.mask(value)).collect(),
+                name: raw.name,
+                visible: raw.visible,
+            })
+        };
+        let fields = self.configs.into_iter().filter_map(field).collect();
+        Validation { changes, fields }
+    }
+}

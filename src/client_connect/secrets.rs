@@ -1,0 +1,290 @@
+//! Finds the secrets in the settings of a connector, and masks them in any text.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::once;
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
+use regex::{Captures, Regex};
+use serde_json::Value;
+
+use crate::Settings;
+use crate::connector::{CLASS, DEAD_LETTER_TOPIC, GROUP};
+use crate::plugin::classes_by_prefix;
+use crate::rest::ENCODED;
+
+/// Replacement for a secret of any length.
+pub const MASK: &str = "********";
+
+/// Limits the time for masking. If a connector has more secret values, its texts are masked completely.
+const VALUES_MAX: usize = 500;
+/// Shorter secrets occur in other words by chance, so they are masked only as whole words.
+const SUBSTRING_BYTES_MIN: usize = 6;
+
+/// Settings of Connect itself that are never secret.
+const PUBLIC_KEYS: &[&str] = &[
+    "name",
+    CLASS,
+    "tasks.max",
+    "topic",
+    "topics",
+    "topics.regex",
+    "key.converter",
+    "value.converter",
+    "header.converter",
+    "transforms",
+    "predicates",
+    GROUP,
+    DEAD_LETTER_TOPIC,
+];
+/// Parts of the names of secret settings, in lower case and without separators.
+const SECRET_NAMES: &[&str] = &[
+    "accesskey",
+    "accountkey",
+    "apikey",
+    "authorization",
+    "connectionstring",
+    "credential",
+    "jaasconfig",
+    "keyfile",
+    "keystorekey",
+    "licensekey",
+    "passphrase",
+    "passwd",
+    "password",
+    "privatekey",
+    "pwd",
+    "secret",
+    "token",
+    "userinfo",
+];
+/// Last words of settings that only describe a secret, such as `token.endpoint.url`.
+const PUBLIC_SUFFIXES: &[&str] = &[
+    "class", "enable", "enabled", "endpoint", "location", "ms", "path", "provider", "seconds", "source",
+    "type", "url",
+];
+
+/// A reference to a config provider.
+static REFERENCE: LazyLock<Regex> = LazyLock::new(|| regex(r"\$\{[\w.-]+:[^{}]*\}"));
+/// The message of Kafka's `ConfigException`, with the value and the key.
+static INVALID_VALUE: LazyLock<Regex> =
+    LazyLock::new(|| regex(r"(?s)Invalid value (.*?) for configuration ([\w.-]+)"));
+/// Secrets inside a text. Each capture group is a secret.
+static EMBEDDED: LazyLock<[Regex; 5]> = LazyLock::new(|| {
+    [
+        // The password of a URL may contain a comma or an @, and a comma may also separate URLs.
+        r"://[^\s:/@]*:([^\s@]+)@",
+        r"://[^\s:/@]*:([^\s,]+)@",
+        r"(?i)jdbc:oracle:\w+:[^\s/@]+/(\S+)@",
+        r#"(?i)authorization\W{1,5}(?:basic|bearer) ([^\s"',]+)"#,
+        // Options in JAAS text, query strings, connection strings and JSON.
+        r#"(?ix)
+            (?: pass(?:word|wd|phrase) | pwd | secret | token | (?:access|account|api|private|secret)[._-]?key | [?&]sig )
+            (?: \s*= | "\s*: ) \s*
+            (?: "((?:[^"\\]|\\.)*)" | '([^']*)' | \{([^}]*)\} | ([^\s&;]+) )
+            | user_\w+ = "([^"]*)"
+        "#,
+    ]
+    .map(regex)
+});
+
+#[allow(clippy::expect_used, reason = "the patterns are constants")]
+fn regex(pattern: &str) -> Regex {
+    Regex::new(pattern).expect("valid pattern")
+}
+
+/// Names of the settings with the type `PASSWORD`, by plugin class. `None` if the worker does not describe the plugin.
+pub(crate) type PasswordKeys = BTreeMap<String, Option<BTreeSet<String>>>;
+
+/// The secrets of one connector. The default masks only secrets that are recognizable by their context.
+#[derive(Default)]
+pub(crate) struct Secrets {
+    /// Settings whose whole value is secret.
+    keys: BTreeSet<String>,
+    /// Settings that contain a reference. The worker quotes the resolved value if it is invalid.
+    reference_keys: BTreeSet<String>,
+    values: BTreeSet<String>,
+}
+
+impl Secrets {
+    pub(crate) fn add_settings(&mut self, settings: &Settings, password_keys: &PasswordKeys) {
+        let classes = classes_by_prefix(settings);
+        let may_be_password = |key: &str| {
+            let prefix_ends = once(0).chain(key.match_indices('.').map(|(dot, _)| dot + 1));
+            prefix_ends.map(|end| key.split_at(end)).any(|(prefix, name)| {
+                classes
+                    .get(prefix)
+                    .is_some_and(|class| match password_keys.get(*class) {
+                        Some(Some(names)) => names.contains(name),
+                        _ => true,
+                    })
+            })
+        };
+        for (key, value) in settings {
+            let names_plugin = key
+                .strip_suffix("type")
+                .is_some_and(|prefix| !prefix.is_empty() && classes.contains_key(prefix));
+            let is_public = names_plugin || PUBLIC_KEYS.contains(&key.as_str());
+            if !is_public && (has_secret_name(key) || may_be_password(key)) {
+                self.add_secret_setting(key, value);
+            }
+            if REFERENCE.is_match(value) {
+                self.reference_keys.insert(key.clone());
+            }
+            for secret in embedded(&blank_references(value)) {
+                self.add_value(value.get(secret).unwrap_or_default());
+            }
+        }
+    }
+
+    fn add_secret_setting(&mut self, key: &str, value: &str) {
+        self.keys.insert(key.to_owned());
+        if has_literal_secret(value) {
+            self.add_value(value);
+            if key.ends_with("user.info") {
+                self.add_value(value.split_once(':').map_or("", |(_, password)| password));
+            }
+        }
+    }
+
+    /// Adds the value that the worker reports for a setting, if it is the result of a reference.
+    pub(crate) fn add_resolved_value(&mut self, key: &str, value: &str) {
+        if self.reference_keys.contains(key) {
+            self.add_value(value);
+        }
+    }
+
+    /// Adds a secret in the forms in which a message may quote it.
+    fn add_value(&mut self, value: &str) {
+        let value = value.trim();
+        let json = Value::from(value).to_string();
+        let forms = [
+            value,
+            &percent_decode_str(value).decode_utf8_lossy(),
+            &utf8_percent_encode(value, ENCODED).to_string(),
+            json.get(1..json.len() - 1).unwrap_or_default(),
+            &value.replace("\\\"", "\"").replace("\\\\", "\\"),
+        ]
+        .map(str::to_owned);
+        // A parser may quote one line of a PEM key, and the worker replaces the references in a value.
+        let parts = value
+            .lines()
+            .flat_map(|line| REFERENCE.split(line))
+            .map(str::trim);
+        let parts = parts.filter(|part| part.len() >= SUBSTRING_BYTES_MIN);
+        for form in forms.into_iter().chain(parts.map(str::to_owned)) {
+            if !form.is_empty() && self.values.len() <= VALUES_MAX {
+                self.values.insert(form);
+            }
+        }
+    }
+
+    pub(crate) fn mask_setting(&self, key: &str, value: &str) -> String {
+        if PUBLIC_KEYS.contains(&key) {
+            value.to_owned()
+        } else if self.keys.contains(key) && has_literal_secret(value) {
+            MASK.to_owned()
+        } else {
+            self.mask(value)
+        }
+    }
+
+    pub(crate) fn mask(&self, text: &str) -> String {
+        if self.values.len() > VALUES_MAX && !text.is_empty() {
+            return MASK.to_owned();
+        }
+        let blanked = blank_references(text);
+        // All secrets are located before any is replaced, because they can overlap.
+        let mut is_secret = vec![false; text.len()];
+        let mut mark = |range: Range<usize>| {
+            if !blanked.get(range.clone()).is_some_and(is_blank) {
+                is_secret[range].fill(true);
+            }
+        };
+        embedded(&blanked).for_each(&mut mark);
+        for value in &self.values {
+            let ranges = text
+                .match_indices(value)
+                .map(|(start, _)| start..start + value.len());
+            ranges
+                .filter(|range| range.len() >= SUBSTRING_BYTES_MIN || is_whole_word(text, range))
+                .for_each(&mut mark);
+        }
+        for found in INVALID_VALUE.captures_iter(text) {
+            if let (Some(value), Some(key)) = (found.get(1), found.get(2))
+                && self.reference_keys.contains(key.as_str())
+            {
+                mark(value.range());
+            }
+        }
+        let mut masked = String::with_capacity(text.len());
+        for (at, c) in text.char_indices() {
+            if !is_secret[at] {
+                masked.push(c);
+            } else if at == 0 || !is_secret[at - 1] {
+                masked.push_str(MASK);
+            }
+        }
+        masked
+    }
+
+    /// Masks all strings in `json`. The JSON parser has limited the depth.
+    pub(crate) fn mask_json(&self, json: &mut Value) {
+        match json {
+            Value::String(text) => *text = self.mask(text),
+            Value::Array(values) => values.iter_mut().for_each(|value| self.mask_json(value)),
+            Value::Object(fields) => fields.values_mut().for_each(|value| self.mask_json(value)),
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+    }
+}
+
+fn has_secret_name(key: &str) -> bool {
+    let key = key.to_lowercase();
+    let words: Vec<&str> = key.split(['.', '_', '-']).collect();
+    let last = words.last().copied().unwrap_or_default();
+    let joined = words.concat();
+    last == "pass"
+        || (!PUBLIC_SUFFIXES.contains(&last) && SECRET_NAMES.iter().any(|name| joined.contains(name)))
+}
+
+/// Whether the value of a secret setting must be masked. It need not if config providers supply the whole value, or all
+/// passwords of a JAAS text.
+fn has_literal_secret(value: &str) -> bool {
+    let blanked = blank_references(value);
+    if value.contains("LoginModule") && REFERENCE.is_match(value) {
+        embedded(&blanked).next().is_some()
+    } else {
+        !is_blank(&blanked)
+    }
+}
+
+/// Overwrites references with NUL bytes, so that their colons do not look like those of a URL. Positions stay the same.
+fn blank_references(text: &str) -> String {
+    let blank = |found: &Captures<'_>| "\0".repeat(found[0].len());
+    REFERENCE.replace_all(text, blank).into_owned()
+}
+
+/// Whether a result of [`blank_references`] contains only references and separators.
+fn is_blank(blanked: &str) -> bool {
+    blanked
+        .chars()
+        .all(|c| c == '\0' || c == ':' || c.is_whitespace())
+}
+
+/// Returns the positions of the secrets in a result of [`blank_references`].
+fn embedded(blanked: &str) -> impl Iterator<Item = Range<usize>> {
+    let matches = EMBEDDED
+        .iter()
+        .flat_map(move |pattern| pattern.captures_iter(blanked));
+    matches
+        .filter_map(|found| found.iter().skip(1).flatten().next())
+        .filter(|secret| !is_blank(secret.as_str()))
+        .map(|secret| secret.range())
+}
+
+fn is_whole_word(text: &str, range: &Range<usize>) -> bool {
+    !text[..range.start].ends_with(char::is_alphanumeric)
+        && !text[range.end..].starts_with(char::is_alphanumeric)
+}

@@ -1,0 +1,55 @@
+//! Splits a Java stack trace into its chain of causes.
+
+use serde::Serialize;
+
+/// Maximum number of exceptions of a stack trace. The outermost ones are dropped.
+const CAUSES_MAX: usize = 32;
+
+/// One exception of a stack trace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Cause {
+    /// Class of the exception, or `None` if the text does not start with a class name.
+    pub exception: Option<String>,
+    /// Message of the exception. It can have several lines.
+    pub message: Option<String>,
+    /// Stack frames and suppressed exceptions, one per line.
+    pub frames: String,
+}
+
+/// Returns the exceptions of a stack trace with the root cause first. Java prints it last.
+pub(crate) fn causes(trace: &str) -> Vec<Cause> {
+    let sections = trace.rsplit("\nCaused by: ").map(str::trim);
+    sections
+        .filter(|text| !text.is_empty())
+        .take(CAUSES_MAX)
+        .map(Cause::parse)
+        .collect()
+}
+
+impl Cause {
+    fn parse(text: &str) -> Self {
+        // If all frames equal those of the enclosing exception, Java prints only "... 10 more".
+        let frames_start = text.find("\n\tat ").or_else(|| text.find("\n\t... "));
+        let (heading, frames) = text.split_at(frames_start.unwrap_or(text.len()));
+        let (class, message) = heading.split_once(':').unwrap_or((heading, ""));
+        let class = class.trim_end();
+        let is_class = class.contains('.') && class.chars().all(|c| c.is_alphanumeric() || "._$".contains(c));
+        let message = if is_class { message } else { heading }.trim();
+        Self {
+            exception: is_class.then(|| class.to_owned()),
+            message: (!message.is_empty()).then(|| message.to_owned()),
+            frames: frames.trim().replace("\n\t", "\n"),
+        }
+    }
+
+    /// Removes the message, and the messages of suppressed exceptions.
+    pub(crate) fn remove_messages(&mut self) {
+        self.message = None;
+        let frames: Vec<&str> = self
+            .frames
+            .lines()
+            .take_while(|line| line.starts_with("at "))
+            .collect();
+        self.frames = frames.join("\n");
+    }
+}
