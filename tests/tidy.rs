@@ -24,6 +24,7 @@ const PURE_CRATES: &[&str] = &[
     "coordinator",
     "security",
     "quota",
+    "client_filter",
 ];
 
 struct Source {

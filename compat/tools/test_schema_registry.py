@@ -122,6 +122,8 @@ def test_formats(ctx):
         same(printed(consume(ctx, topic, *url, "-o", "json")), records)
     text = consume(ctx, topic, *url, "-p", 2, "--grep", "green tea")
     assert text.out == '{"items":[{"name":"green tea, \\"loose\\""}],"total":1.5}\n', "text"
+    selected = consume(ctx, topic, *url, "-p", 2, "--where", 'value.items[0].name.startsWith("green") && value.total == 1.5')
+    assert selected.out == text.out, "expression"
     formatted = consume(ctx, topic, *url, "-p", 2, "-f", r"%k %v{json}\n")
     assert formatted.lines[1:] == ["plain key null"], "format string"
     assert '{"id":0} {"items":' in formatted.lines[0]

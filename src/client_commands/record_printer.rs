@@ -11,6 +11,7 @@ use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Args, Command, ValueEnum};
 use ottla_client::{ConsumedRecord, terminal};
+use ottla_client_filter::Expression;
 use ottla_client_operations::records::{HeaderFilter, RecordFilter, RecordMatcher, Undecodable};
 use ottla_client_serdes::{DecodedRecord, Decoding, SchemaDecoder};
 use ottla_pattern::{JavaPattern, Limits, PatternError};
@@ -40,6 +41,10 @@ pub struct RecordOptions {
     /// Only print records that have this header, optionally with a value that matches. Can be repeated.
     #[arg(long, value_name = "NAME[=REGEX]", value_parser = header_filter)]
     header: Vec<HeaderFilter>,
+    /// Only print records for which this expression is true, such as 'value.customer.id == 17 && key != null'. It is a
+    /// subset of CEL over key, value, headers, partition, offset and timestamp.
+    #[arg(long = "where", value_name = "EXPRESSION")]
+    expression: Option<Expression>,
     /// Format of the records.
     #[arg(short = 'o', long, value_parser = OutputParser, default_value = "text", allow_negative_numbers = true)]
     output: RecordOutput,
@@ -129,6 +134,7 @@ impl<W: Write> RecordPrinter<W> {
                 key: options.key.clone(),
                 value: options.value.clone(),
                 headers: options.header.clone(),
+                expression: options.expression.clone(),
             },
             options,
             out,
@@ -144,7 +150,7 @@ impl<W: Write> RecordPrinter<W> {
             key: matches!(record.key, Decoding::Failed(_)),
             value: matches!(record.value, Decoding::Failed(_)),
         };
-        self.filter.matches(&record.record, undecodable)
+        self.filter.matches(record, undecodable)
     }
 
     /// Prints a record if it matches the filters. The output is buffered until [`Self::flush`].

@@ -1,6 +1,7 @@
 //! Tests of the commands for clusters, such as `ottla consume`, against a broker in the test process.
 
 mod administration;
+mod expressions;
 mod hints;
 mod metadata;
 mod terminal;

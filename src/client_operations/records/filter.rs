@@ -1,8 +1,8 @@
 //! Filters for the keys, values and headers of records.
 
 use ottla_client::ConsumedRecord;
+use ottla_client_filter::Expression;
 use ottla_pattern::JavaPattern;
-use ottla_storage::batch::Record;
 
 use crate::OperationError;
 
@@ -21,6 +21,7 @@ pub struct RecordFilter {
     pub key: Option<JavaPattern>,
     pub value: Option<JavaPattern>,
     pub headers: Vec<HeaderFilter>,
+    pub expression: Option<Expression>,
 }
 
 /// A header that a record must have, optionally with a pattern for its value.
@@ -38,7 +39,8 @@ pub struct Undecodable {
 }
 
 impl RecordFilter {
-    pub fn matches(&self, record: &Record, undecodable: Undecodable) -> bool {
+    pub fn matches(&self, consumed: &ConsumedRecord, undecodable: Undecodable) -> bool {
+        let record = &consumed.record;
         let is_match = |pattern: &JavaPattern, bytes: &Option<bytes::Bytes>| {
             bytes.as_ref().is_some_and(|bytes| may_match(pattern, bytes))
         };
@@ -58,6 +60,11 @@ impl RecordFilter {
         self.key.as_ref().is_none_or(is_key_match)
             && self.value.as_ref().is_none_or(is_value_match)
             && self.headers.iter().all(has_header)
+            && self.expression.as_ref().is_none_or(|expression| {
+                (undecodable.key && expression.reads_key())
+                    || (undecodable.value && expression.reads_value())
+                    || expression.matches(consumed.partition.partition, record)
+            })
             && self.anywhere.as_ref().is_none_or(|pattern| {
                 is_key_match(pattern)
                     || is_value_match(pattern)
@@ -73,7 +80,7 @@ impl RecordMatcher for RecordFilter {
     type Error = OperationError;
 
     async fn accepts(&mut self, record: &ConsumedRecord) -> Result<bool, OperationError> {
-        Ok(self.matches(&record.record, Undecodable::default()))
+        Ok(self.matches(record, Undecodable::default()))
     }
 }
 

@@ -26,12 +26,15 @@ pub struct RecordHeaders {
 impl RecordHeaders {
     /// Iterates over the headers. Decoding cannot fail, because `encoded` was validated when the record was parsed.
     pub fn iter(&self) -> impl Iterator<Item = RecordHeader> {
+        let part = |part| self.encoded.slice_ref(part);
+        self.slices()
+            .map(move |(key, value)| (part(key), value.map(part)))
+    }
+
+    /// Like [`Self::iter`], but borrows the keys and values.
+    pub fn slices(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let mut rest = Cursor::new(&self.encoded);
-        std::iter::from_fn(move || {
-            let (key, value) = next_header(&mut rest).ok()?;
-            let part = |part| self.encoded.slice_ref(part);
-            Some((part(key), value.map(part)))
-        })
+        std::iter::from_fn(move || next_header(&mut rest).ok())
     }
 }
 
