@@ -42,8 +42,8 @@ mod versions;
 
 pub use cluster::{Client, Cluster, CoordinatorKind, Node};
 pub use consumer::{
-    ConsumedRecord, Consumer, ConsumerEvent, ConsumerSettings, GroupConsumer, GroupSettings, Membership,
-    Subscription,
+    ConsumedRecord, Consumer, ConsumerEvent, ConsumerSettings, FetchedBatch, FetchedBatches, GroupConsumer,
+    GroupSettings, Membership, Subscription, TransactionOutcome,
 };
 pub use error::{ApiError, ClientError, check};
 pub use groups::{

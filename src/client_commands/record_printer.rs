@@ -12,7 +12,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Args, Command, ValueEnum};
 use ottla_client::{ConsumedRecord, terminal};
 use ottla_client_filter::Expression;
-use ottla_client_operations::records::{HeaderFilter, RecordFilter, RecordMatcher, Undecodable};
+use ottla_client_operations::records::{HeaderFilter, RecordFilter, RecordMatcher, Undecodable, Verdict};
 use ottla_client_serdes::{DecodedRecord, Decoding, SchemaDecoder};
 use ottla_pattern::{JavaPattern, Limits, PatternError};
 use serde::Serialize;
@@ -198,9 +198,12 @@ impl<W: Write> RecordPrinter<W> {
 impl RecordMatcher for RecordPrinter {
     type Error = CommandError;
 
-    async fn accepts(&mut self, record: &ConsumedRecord) -> Result<bool, CommandError> {
+    async fn check(&mut self, record: &ConsumedRecord) -> Result<Verdict, CommandError> {
         let decoded = self.decoder.decode(record.clone()).await?;
-        Ok(self.matches(&decoded))
+        Ok(Verdict {
+            is_match: self.matches(&decoded),
+            is_undecodable: !decoded.problems().is_empty(),
+        })
     }
 }
 

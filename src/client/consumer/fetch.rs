@@ -207,7 +207,7 @@ impl FetchedRecords {
 }
 
 /// Returns the header of the first batch. The last batch of a response can be incomplete.
-fn complete_batch(batches: &[u8]) -> Result<Option<AnyBatch>, BatchError> {
+pub(super) fn complete_batch(batches: &[u8]) -> Result<Option<AnyBatch>, BatchError> {
     match AnyBatch::parse(batches) {
         Ok(header) if header.size_bytes() <= batches.len() => Ok(Some(header)),
         Ok(_) | Err(BatchError::Truncated) => Ok(None),
@@ -216,7 +216,7 @@ fn complete_batch(batches: &[u8]) -> Result<Option<AnyBatch>, BatchError> {
 }
 
 /// Skips control batches and, for `read_committed`, the batches of aborted transactions.
-struct TransactionFilter {
+pub(super) struct TransactionFilter {
     /// Aborted transactions whose first offset has not been reached yet, sorted by first offset.
     later: VecDeque<AbortedTransaction>,
     /// Producers whose current transaction is aborted.
@@ -224,7 +224,7 @@ struct TransactionFilter {
 }
 
 impl TransactionFilter {
-    fn new(mut transactions: Vec<AbortedTransaction>) -> Self {
+    pub fn new(mut transactions: Vec<AbortedTransaction>) -> Self {
         transactions.sort_by_key(|transaction| transaction.first_offset);
         Self {
             later: transactions.into(),
@@ -232,7 +232,7 @@ impl TransactionFilter {
         }
     }
 
-    fn allows(&mut self, header: &AnyBatch, batch: &Bytes) -> Result<bool, BatchError> {
+    pub fn allows(&mut self, header: &AnyBatch, batch: &Bytes) -> Result<bool, BatchError> {
         let AnyBatch::Current(header) = header else {
             return Ok(true);
         };

@@ -1,7 +1,7 @@
 //! Filters for the keys, values and headers of records.
 
 use ottla_client::ConsumedRecord;
-use ottla_client_filter::Expression;
+use ottla_client_filter::{Expression, Filter};
 use ottla_pattern::JavaPattern;
 
 use crate::OperationError;
@@ -10,7 +10,36 @@ use crate::OperationError;
 pub trait RecordMatcher {
     type Error: From<OperationError>;
 
-    fn accepts(&mut self, record: &ConsumedRecord) -> impl Future<Output = Result<bool, Self::Error>>;
+    /// Tests a record, possibly more than once. An error, such as an unavailable schema registry, ends the search.
+    fn check(&mut self, record: &ConsumedRecord) -> impl Future<Output = Result<Verdict, Self::Error>>;
+}
+
+/// Result of a [`RecordMatcher`] for one record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    pub is_match: bool,
+    /// Whether the key or the value could not be decoded. A search counts these records, whether they match or not.
+    pub is_undecodable: bool,
+}
+
+impl From<bool> for Verdict {
+    fn from(is_match: bool) -> Self {
+        Self {
+            is_match,
+            is_undecodable: false,
+        }
+    }
+}
+
+/// Matches records without decoding them.
+impl RecordMatcher for Filter {
+    type Error = OperationError;
+
+    async fn check(&mut self, consumed: &ConsumedRecord) -> Result<Verdict, OperationError> {
+        Ok(self
+            .matches(consumed.partition.partition, &consumed.record)
+            .into())
+    }
 }
 
 /// Conditions that a record must all meet.
@@ -79,8 +108,8 @@ impl RecordFilter {
 impl RecordMatcher for RecordFilter {
     type Error = OperationError;
 
-    async fn accepts(&mut self, record: &ConsumedRecord) -> Result<bool, OperationError> {
-        Ok(self.matches(record, Undecodable::default()))
+    async fn check(&mut self, record: &ConsumedRecord) -> Result<Verdict, OperationError> {
+        Ok(self.matches(record, Undecodable::default()).into())
     }
 }
 

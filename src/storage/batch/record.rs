@@ -53,6 +53,27 @@ pub struct Record {
     pub headers: RecordHeaders,
 }
 
+impl Record {
+    /// Returns a copy that shares no memory with the batch.
+    pub fn detached(&self) -> Self {
+        Self {
+            key: self.key.as_deref().map(Bytes::copy_from_slice),
+            value: self.value.as_deref().map(Bytes::copy_from_slice),
+            headers: RecordHeaders {
+                count: self.headers.count,
+                encoded: Bytes::copy_from_slice(&self.headers.encoded),
+            },
+            ..*self
+        }
+    }
+
+    /// Returns the total size of the key, the value and the encoded headers.
+    pub fn data_bytes(&self) -> usize {
+        let size = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
+        size(&self.key) + size(&self.value) + self.headers.encoded.len()
+    }
+}
+
 /// Fields of a record relative to its batch.
 pub(crate) struct RawRecord {
     pub timestamp_delta: i64,
