@@ -12,6 +12,9 @@ mod input;
 mod json;
 mod protobuf;
 mod registry;
+mod subjects;
+#[cfg(test)]
+mod test_registry;
 
 use std::collections::HashMap;
 use std::ops::Deref;
@@ -25,8 +28,9 @@ use avro::AvroSchema;
 use input::Input;
 pub use input::Invalid;
 use protobuf::ProtobufSchema;
-pub use registry::{OpenError, Registry, RegistryUnavailable};
-use registry::{RegistryError, SchemaId, SchemaText};
+pub use registry::{OpenError, Reference, Registry, RegistryError, RegistryUnavailable, StoredSchema};
+use registry::{SchemaId, SchemaText};
+pub use subjects::{Compatibility, SubjectVersion};
 
 /// Limits of the schema cache. The cache is cleared when it reaches either one.
 const CACHED_SCHEMAS_MAX: usize = 1000;
@@ -276,17 +280,25 @@ impl SchemaDecoder {
             return Ok(Err("there is no schema registry".into()));
         };
         let mut text_bytes = 0;
-        let schema = match registry.schema(id).await {
-            Ok(None) => Ok(None),
-            Ok(Some(text)) => {
+        let read = async {
+            let mut schema = registry.schema(id).await?;
+            // Records with a JSON Schema are plain JSON, so decoding them does not need the referenced schemas.
+            if schema.kind == "JSON" {
+                schema.references.clear();
+            }
+            registry.with_references(id, schema).await
+        };
+        let schema = match read.await {
+            Err(RegistryError::NotFound(_)) => Ok(None),
+            Ok(text) => {
                 text_bytes = text.text.len() + text.references.iter().map(String::len).sum::<usize>();
                 let schema = Schema::parse(&text);
                 schema
                     .map(|schema| Some(Arc::new(schema)))
                     .map_err(|Invalid(reason)| format!("schema {id}: {reason}").into())
             }
-            Err(RegistryError::Schema(reason)) => Err(reason),
             Err(RegistryError::Unavailable(error)) => return Err(error),
+            Err(error) => Err(error.to_string().into()),
         };
         self.cache(id.clone(), schema.clone(), text_bytes);
         Ok(schema)
@@ -346,6 +358,7 @@ mod tests {
                 kind: kind.to_owned(),
                 text: String::from_utf8_lossy(&text).into_owned(),
                 references: Vec::new(),
+                reference_names: Vec::new(),
             };
             if let Ok(schema) = Schema::parse(&schema) {
                 let encoded = Encoded::parse(&data, None).expect("an id");
