@@ -1,4 +1,4 @@
-//! Decodes keys and values that were written with a schema registry, in the format of Confluent's serializers.
+//! Decodes and encodes keys and values with a schema registry, in the format of Confluent's serializers.
 //!
 //! ```text
 //! record -> id of the schema, in front of the data or in a header -> registry (cached)
@@ -8,8 +8,11 @@
 //! Schemas and records are not trusted: their sizes, their nesting and the number of references are limited.
 
 mod avro;
+mod encoder;
 mod input;
 mod json;
+mod json_input;
+mod json_schema;
 mod protobuf;
 mod registry;
 mod subjects;
@@ -25,8 +28,10 @@ use ottla_client::ConsumedRecord;
 use serde::de::IgnoredAny;
 
 use avro::AvroSchema;
+pub use encoder::{Encoder, SchemaSelector};
 use input::Input;
 pub use input::Invalid;
+pub use json_input::EncodeError;
 use protobuf::ProtobufSchema;
 pub use registry::{OpenError, Reference, Registry, RegistryError, RegistryUnavailable, StoredSchema};
 use registry::{SchemaId, SchemaText};
@@ -130,6 +135,14 @@ impl Schema {
             Self::Json => 0,
         }
     }
+}
+
+/// Parses a schema on a blocking thread, because a large one would delay the other tasks of the runtime.
+async fn parse_in_background<T: Send + 'static>(
+    parse: impl FnOnce() -> Result<T, Invalid> + Send + 'static,
+) -> Result<T, Invalid> {
+    let parsed = tokio::task::spawn_blocking(parse).await;
+    parsed.unwrap_or_else(|error| Err(format!("the parser failed: {error}").into()))
 }
 
 /// A key or value in the wire format of Confluent's serializers.

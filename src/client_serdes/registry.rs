@@ -311,7 +311,7 @@ fn split_credentials(url: &str) -> Option<(String, Option<String>)> {
 }
 
 /// Decodes the percent-encoding of a URL. A percent sign without two hexadecimal digits is kept.
-fn decoded(text: &str) -> String {
+pub(crate) fn decoded(text: &str) -> String {
     let mut parts = text.split('%');
     let mut bytes = Vec::from(parts.next().unwrap_or_default());
     for part in parts {

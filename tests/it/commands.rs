@@ -3,6 +3,7 @@
 mod administration;
 mod hints;
 mod metadata;
+mod schemas;
 mod terminal;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

@@ -1,5 +1,6 @@
 //! Protobuf: schemas as text or as a serialized descriptor, and values in the binary encoding.
 
+mod encode;
 mod schema;
 mod value;
 

@@ -100,7 +100,7 @@ fn write_value(field: &FieldDescriptor, value: &Value, out: &mut JsonWriter) -> 
 
 /// Returns whether a field is a map, judging by the name and fields of its entry type. The Karapace registry does not
 /// preserve the `map_entry` option.
-fn is_map(field: &FieldDescriptor) -> bool {
+pub(super) fn is_map(field: &FieldDescriptor) -> bool {
     let Kind::Message(entry) = field.kind() else {
         return false;
     };
@@ -204,7 +204,7 @@ fn bytes_field(message: &DynamicMessage, number: u32) -> Bytes {
 }
 
 /// Returns whether the message type has a special JSON form instead of an object with its fields.
-fn has_short_form(name: &str) -> bool {
+pub(super) fn has_short_form(name: &str) -> bool {
     if name == "confluent.type.Decimal" {
         return true;
     }
