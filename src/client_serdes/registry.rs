@@ -25,7 +25,7 @@ const REFERENCES_MAX: usize = 1000;
 /// Time for which a node is skipped after a failed connection or a timeout.
 const RETRY_BACKOFF: Duration = Duration::from_secs(15);
 
-/// Identifies a schema in the registry.
+/// Identifies a schema in the registry. It is serialized as a string: the number, or the GUID with hyphens.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum SchemaId {
     Number(u32),
@@ -38,6 +38,12 @@ impl std::fmt::Display for SchemaId {
             Self::Number(id) => write!(f, "{id}"),
             Self::Guid(guid) => write!(f, "{}", Uuid::from_bytes(*guid)),
         }
+    }
+}
+
+impl Serialize for SchemaId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 

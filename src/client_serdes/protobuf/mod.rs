@@ -4,4 +4,4 @@ mod encode;
 mod schema;
 mod value;
 
-pub use schema::ProtobufSchema;
+pub use schema::{ProtobufMessage, ProtobufSchema};

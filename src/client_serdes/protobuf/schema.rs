@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use prost_reflect::prost::Message as _;
 use prost_reflect::prost_types::{
-    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet,
 };
 use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 use regex::Regex;
@@ -21,6 +21,8 @@ use crate::input::{Invalid, full_name};
 const FILE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of messages, fields and enum values in all files.
 const DEFINITIONS_MAX: usize = 100_000;
+/// Maximum number of files in a descriptor set.
+const FILES_MAX: usize = 1000;
 /// Estimated memory of a definition.
 const DEFINITION_BYTES: usize = 1 << 10;
 /// Placeholder for types that no file defines. Decoding only fails if a value contains a field of such a type.
@@ -102,14 +104,17 @@ impl FieldRules {
 impl ProtobufSchema {
     /// Parses a schema with the files that it imports.
     pub fn parse(text: &str, references: &[String]) -> Result<Self, Invalid> {
-        let imports = references
-            .iter()
-            .map(String::as_str)
-            .chain(WELL_KNOWN.iter().copied());
+        let imports = references.iter().map(String::as_str);
+        Self::link([text].into_iter().chain(imports).map(parse_file))
+    }
+
+    /// Links files with each other and with the well-known types. The first file is the schema itself.
+    fn link(parsed: impl Iterator<Item = Result<FileDescriptorProto, Invalid>>) -> Result<Self, Invalid> {
+        let well_known = WELL_KNOWN.iter().copied().map(parse_file);
         let mut reducer = Reducer::default();
         let mut files = Vec::new();
-        for (index, text) in [text].into_iter().chain(imports).enumerate() {
-            files.push(reducer.file(index.to_string(), parse_file(text)?)?);
+        for (index, file) in parsed.chain(well_known).enumerate() {
+            files.push(reducer.file(index.to_string(), file?)?);
         }
         for file in &mut files {
             let package = file.package().to_owned();
@@ -155,6 +160,31 @@ impl ProtobufSchema {
             found = outer.child_messages().nth(position);
         }
         found.ok_or_else(|| format!("the schema has no message with the indexes {indexes:?}").into())
+    }
+}
+
+/// A message type from a descriptor set, for data without a schema id. Clones share the parsed schema.
+#[derive(Clone, Debug)]
+pub struct ProtobufMessage(pub(super) MessageDescriptor);
+
+impl ProtobufMessage {
+    /// Finds a message by its full name in the output of `protoc --include_imports --descriptor_set_out`.
+    ///
+    /// Fails if the set is invalid, has more than 1 MiB or 1,000 files, or lacks the message. A large set can take a second,
+    /// so a server calls this on a blocking thread.
+    pub fn from_descriptor_set(set: &[u8], name: &str) -> Result<Self, Invalid> {
+        if set.len() > FILE_BYTES_MAX {
+            return Err(format!("the descriptor set has more than {FILE_BYTES_MAX} bytes").into());
+        }
+        let files = FileDescriptorSet::decode(set).map_err(invalid)?.file;
+        if files.len() > FILES_MAX {
+            return Err(format!("the descriptor set has more than {FILES_MAX} files").into());
+        }
+        let schema = ProtobufSchema::link(files.into_iter().map(Ok))?;
+        let message = schema.file.parent_pool().get_message_by_name(name);
+        Ok(Self(message.ok_or_else(|| {
+            format!("the descriptor set has no message {name}")
+        })?))
     }
 }
 
