@@ -1,0 +1,52 @@
+// @ts-check
+/** Screens, tabs and search results of the console. A new one needs one line here and one module. */
+
+import { href } from "./lib/route.js";
+
+/** @typedef {import("./lib/session.js").Session} Session */
+/** @typedef {() => Promise<{default: import("preact").ComponentType<any>}>} Loader */
+
+/**
+ * @typedef {object} Screen
+ * @property {string} path Segments after `#/`. `:name` becomes a prop of the screen; `:name?` is optional.
+ * @property {Loader} load
+ * @property {string} [label] Text of the sidebar entry. A screen without it has no entry.
+ * @property {import("./ui/icon.js").IconName} [icon]
+ * @property {string} [section] Heading in the sidebar. Sections appear in the order of their first screen.
+ * @property {(session: Session) => boolean} [when] Hides the sidebar entry if false.
+ */
+
+/** @typedef {{id: string, label: string, load: Loader, when?: (session: Session) => boolean}} Tab */
+
+/**
+ * `#/` opens the screen with the path "", or else the first one.
+ * @type {Screen[]}
+ */
+export const screens = [
+  { path: "topics", label: "Topics", icon: "topic", section: "Data", load: () => import("./screens/topics.js") },
+  { path: "topics/:topic/:tab?", load: () => import("./screens/topic.js") },
+];
+
+/**
+ * Tabs of a topic; the first is the default. Their props are `TabProps` of `screens/topic.js`.
+ * @type {Tab[]}
+ */
+export const topicTabs = [
+  { id: "partitions", label: "Partitions", load: () => import("./screens/topic/partitions.js") },
+  { id: "settings", label: "Settings", load: () => import("./screens/topic/settings.js") },
+];
+
+/**
+ * Kinds of results of the quick search. The palette ignores other kinds.
+ * @type {Record<string, {icon: import("./ui/icon.js").IconName, href: (name: string, segments: string[]) => string}>}
+ */
+export const searchKinds = {
+  topic: { icon: "topic", href: (name) => href(["topics", name]) },
+  topic_setting: {
+    icon: "settings",
+    href: (name, [screen, topic]) =>
+      screen === "topics" && topic
+        ? href(["topics", topic, "settings"], { filter: name })
+        : href(["topics"], { setting: name }),
+  },
+};

@@ -1,0 +1,82 @@
+// @ts-check
+/** The list of topics. */
+
+import { integer, ratio } from "../lib/format.js";
+import { useApi } from "../lib/hooks.js";
+import { html } from "../lib/preact.js";
+import { href, setQuery, useRoute } from "../lib/route.js";
+import { Button, Command } from "../ui/button.js";
+import { Action } from "../ui/dialog.js";
+import { Empty, Loaded, Notice } from "../ui/feedback.js";
+import { Checkbox } from "../ui/form.js";
+import { PageHeader } from "../ui/page.js";
+import { Filter, Table, useList } from "../ui/table.js";
+import { Badge, Bar, Bytes, Count } from "../ui/value.js";
+import { CreateTopic } from "./topic/changes.js";
+import { Health, Retention, sizeLimit } from "./topic/summary.js";
+
+/** @typedef {import("./topic/summary.js").TopicSummary} TopicSummary */
+
+/**
+ * @param {TopicSummary[]} topics
+ * @param {(name: string) => string} link
+ * @returns {import("../ui/table.js").Column<TopicSummary>[]}
+ */
+function columns(topics, link) {
+  const largest = topics.map((topic) => BigInt(topic.size_bytes ?? 0)).reduce((a, b) => (a > b ? a : b), 0n);
+  const name = (topic) =>
+    html`<a href=${link(topic.name)}>${topic.name}</a> ${topic.is_internal && html`<${Badge}>internal<//>`}`;
+  const size = ({ size_bytes: size }) =>
+    html`<${Bar} ratio=${size === null ? null : ratio(size, largest)}><${Bytes} value=${size} /><//>`;
+  const retention = (topic) =>
+    html`<span class="number" title=${sizeLimit(topic)}><${Retention} topic=${topic} /></span>`;
+  return [
+    { label: "Name", sort: "name", cell: name },
+    {
+      label: "Health",
+      sort: "under_replicated",
+      order: "desc",
+      isBesideName: true,
+      cell: (topic) => html`<${Health} topic=${topic} />`,
+    },
+    { label: "Partitions", sort: "partitions", isNumeric: true, cell: (topic) => integer(topic.partitions) },
+    {
+      label: "Replicas",
+      sort: "replication_factor",
+      isNumeric: true,
+      isOptional: true,
+      cell: (topic) => topic.replication_factor,
+    },
+    { label: "Records", isNumeric: true, cell: (topic) => html`<${Count} value=${topic.records} />` },
+    { label: "Size", sort: "size_bytes", isNumeric: true, cell: size },
+    { label: "Retention", isOptional: true, cell: retention },
+  ];
+}
+
+const NoTopics = () =>
+  html`<${Empty} icon="topic" title="No topics yet">
+    <p>Topics that you may describe appear here. Create one with the button above, or on the command line:</p>
+    <${Command} text="ottla topic create orders" />
+  <//>`;
+
+export default function Topics() {
+  const { internal, setting } = useRoute().query;
+  const list = useList({ sort: "name" });
+  const topics = useApi("topics", { ...list.query, internal: internal === "true" }, { everyMs: 5000 });
+  const link = (name) => (setting ? href(["topics", name, "settings"], { filter: setting }) : href(["topics", name]));
+  const dismiss = html`<${Button} kind="quiet" icon="close" label="Dismiss" onClick=${() => setQuery({ setting: null })} />`;
+  return html`
+    <${PageHeader} title="Topics" status=${topics.data && html`<${Badge}>${integer(topics.data.total)}<//>`}>
+      <${Action} id="create" kind="primary" icon="plus" text="Create topic"><${CreateTopic} /><//>
+    <//>
+    ${setting && html`<${Notice} action=${dismiss}>Choose a topic to see its <code>${setting}</code>.<//>`}
+    <div class="toolbar">
+      <${Filter} list=${list} label="Filter topics" />
+      <${Checkbox} label="Internal topics" checked=${internal === "true"}
+        onChange=${(event) => list.set({ internal: event.currentTarget.checked })} />
+    </div>
+    <${Loaded} resource=${topics}>${(page) => html`
+      <${Table} caption="Topics" columns=${columns(page.items, link)} rowKey=${(topic) => topic.name} list=${list}
+        page=${page} isLoading=${topics.isLoading} empty=${html`<${NoTopics} />`} />`}
+    <//>`;
+}
