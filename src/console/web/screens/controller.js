@@ -9,7 +9,9 @@ import { PageHeader, Section, Stat, Stats } from "../ui/page.js";
 import { Table } from "../ui/table.js";
 import { Badge, Status, Unknown } from "../ui/value.js";
 
-/** @type {import("../ui/table.js").Column<{id: number, rack: string | null, is_fenced: boolean, endpoints: string[]}>[]} */
+/** @typedef {{id: number, rack: string | null, is_fenced: boolean, endpoints: string[]}} Broker */
+
+/** @type {import("../ui/table.js").Column<Broker>[]} */
 const COLUMNS = [
   { label: "Broker", cell: ({ id }) => id },
   {

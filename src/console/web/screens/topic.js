@@ -47,21 +47,24 @@ function Figures({ topic, partitions, denied }) {
     hasRetention(topic) &&
     html`<${Action} id="retention" kind="quiet" icon="edit" label="Edit the retention"
     denied=${denied("alter_configs")}><${EditSetting} topic=${topic.name} name="retention.ms" /><//>`;
+  const replication = `${plural(topic.replication_factor, "replica")} each, ${plural(leaders.size, "leader")}`;
   const limit = sizeLimit(topic);
   const policy = topic.cleanup_policy && `Policy: ${topic.cleanup_policy}`;
   return html`<${Stats}>
     <${Stat} label="Records" detail="Upper bound, from offsets"><${Count} value=${topic.records} /><//>
     <${Stat} label="Size" detail="Without replication"><${Bytes} value=${topic.size_bytes} /><//>
-    <${Stat} label="Partitions" detail="${plural(topic.replication_factor, "replica")} each, ${plural(leaders.size, "leader")}">
+    <${Stat} label="Partitions" detail=${replication}>
       ${integer(topic.partitions)}
     <//>
-    <${Stat} label="Retention" detail=${limit ? `At most ${limit}` : policy} action=${edit}><${Retention} topic=${topic} /><//>
+    <${Stat} label="Retention" detail=${limit ? `At most ${limit}` : policy} action=${edit}><${Retention}
+      topic=${topic} /><//>
   <//>`;
 }
 
 /** @param {TabProps} props */
 const Actions = ({ topic, denied }) => html`
-  <${Action} id="add-partitions" icon="plus" text="Add partitions" denied=${denied("alter")}><${AddPartitions} topic=${topic} /><//>
+  <${Action} id="add-partitions" icon="plus" text="Add partitions" denied=${denied("alter")}><${AddPartitions}
+    topic=${topic} /><//>
   <${Action} id="trim" icon="trim" text="Trim" denied=${denied("delete")}><${TrimTopic} topic=${topic} /><//>
   <${Action} id="delete" icon="trash" text="Delete" denied=${denied("delete")}><${DeleteTopic} topic=${topic} /><//>`;
 

@@ -64,7 +64,8 @@ export default function Topics() {
   const list = useList({ sort: "name" });
   const topics = useApi("topics", { ...list.query, internal: internal === "true" }, { everyMs: 5000 });
   const link = (name) => (setting ? href(["topics", name, "settings"], { filter: setting }) : href(["topics", name]));
-  const dismiss = html`<${Button} kind="quiet" icon="close" label="Dismiss" onClick=${() => setQuery({ setting: null })} />`;
+  const dismiss = html`<${Button} kind="quiet" icon="close" label="Dismiss"
+    onClick=${() => setQuery({ setting: null })} />`;
   return html`
     <${PageHeader} title="Topics" status=${topics.data && html`<${Badge}>${integer(topics.data.total)}<//>`}>
       <${Action} id="create" kind="primary" icon="plus" text="Create topic"><${CreateTopic} /><//>

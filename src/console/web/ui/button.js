@@ -77,7 +77,8 @@ export const Segmented = ({ label, options, value, onChange }) =>
   html`<div class="segmented" role="group" aria-label=${label}>
     ${options.map(
       (option) => html`<button type="button" aria-pressed=${option.value === value}
-      title=${option.icon && option.label} aria-label=${option.icon && option.label} onClick=${() => onChange(option.value)}>
+      title=${option.icon && option.label} aria-label=${option.icon && option.label}
+        onClick=${() => onChange(option.value)}>
       ${option.icon ? html`<${Icon} name=${option.icon} />` : option.label}
     </button>`,
     )}

@@ -20,6 +20,7 @@ import { SettingValue } from "./value.js";
  * @property {string | null} confirm The text that the user must type for a destructive change.
  */
 
+const UNFOLDED_ROWS_MAX = 6;
 const PREVIEW_DELAY_MS = 300;
 /** A change reaches this node's metadata shortly after the controller has committed it. */
 const PROPAGATION_MS = 1000;
@@ -46,32 +47,32 @@ function usePreview(name, draft) {
   return { ...state, isCurrent: state.draft === draft, retry: () => setAttempt(attempt + 1) };
 }
 
-/** @param {{preview: Preview}} props */
-function PreviewDetails({ preview: { summary, differences, consequences, command } }) {
+/** @param {{differences: Preview["differences"]}} props */
+function Differences({ differences }) {
   const hasOld = differences.some((difference) => difference.old !== null);
-  return html`
-    <p class="preview-summary" role="status">${summary}</p>
-    ${
-      differences.length > 0 &&
-      html`<table class="differences">
-      <thead><tr><th scope="col">Name</th>${hasOld && html`<th scope="col">Old</th>`}<th scope="col">New</th></tr></thead>
-      <tbody>${differences.map(
-        ({ name, old, new: next }) => html`<tr>
-        <th scope="row">${name}</th>
-        ${hasOld && html`<td class="old"><${SettingValue} name=${name} value=${old} /></td>`}
-        <td class="new"><${SettingValue} name=${name} value=${next} /></td>
-      </tr>`,
-      )}</tbody>
-    </table>`
-    }
-    ${
-      consequences.length > 0 &&
-      html`<${Notice} tone="warn">
-      ${consequences.map((text) => html`<p>${text}</p>`)}
-    <//>`
-    }
-    ${command && html`<div><p class="hint">Equivalent command</p><${Command} text=${command} /></div>`}`;
+  const table = html`<table class="differences">
+    <thead>
+      <tr><th scope="col">Name</th>${hasOld && html`<th scope="col">Old</th>`}<th scope="col">New</th></tr>
+    </thead>
+    <tbody>${differences.map(({ name, old, new: next }) => html`<tr>
+      <th scope="row">${name}</th>
+      ${hasOld && html`<td class="old"><${SettingValue} name=${name} value=${old} /></td>`}
+      <td class="new">
+        ${next === null ? html`<span class="soft">removed</span>` : html`<${SettingValue} name=${name} value=${next} />`}
+      </td>
+    </tr>`)}</tbody>
+  </table>`;
+  // A row for each partition would push the consequences out of view.
+  if (differences.length <= UNFOLDED_ROWS_MAX) return table;
+  return html`<details><summary>${differences.length} values change</summary>${table}</details>`;
 }
+
+/** @param {{preview: Preview}} props */
+const PreviewDetails = ({ preview: { summary, differences, consequences, command } }) => html`
+  <p class="preview-summary" role="status">${summary}</p>
+  ${differences.length > 0 && html`<${Differences} differences=${differences} />`}
+  ${consequences.length > 0 && html`<${Notice} tone="warn">${consequences.map((text) => html`<p>${text}</p>`)}<//>`}
+  ${command && html`<div><p class="hint">Equivalent command</p><${Command} text=${command} /></div>`}`;
 
 /**
  * The button applies only the change whose preview is on the screen.
@@ -152,11 +153,16 @@ export function ChangeDialog({
           ${preview && html`<${PreviewDetails} preview=${preview} />`}
           ${
             error &&
-            html`<${Notice} tone="bad" action=${html`<${Button} kind="quiet" icon="reload" label="Try again" onClick=${retry} />`}>
+            html`<${Notice} tone="bad" action=${html`<${Button} kind="quiet" icon="reload" label="Try again"
+              onClick=${retry} />`}>
             ${error.message}
           <//>`
           }
-          ${!draft && html`<p class="soft" role="status">${inputError || "Fill in the form to see what will change."}</p>`}
+          ${
+            !draft &&
+            html`<p class="soft" role="status">
+            ${inputError || "Fill in the form to see what will change."}</p>`
+          }
         </section>
         ${
           isDestructive &&
@@ -169,7 +175,8 @@ export function ChangeDialog({
       <div class="sheet-footer">
         ${outcome.error && outcome.draft === draft && html`<${Notice} tone="bad">${outcome.error.message}<//>`}
         <${Button} onClick=${onClose}>Cancel<//>
-        <${Button} type="submit" kind=${isDestructive ? "danger" : "primary"} disabled=${!isReady} isBusy=${outcome.isBusy}>${submit}<//>
+        <${Button} type="submit" kind=${isDestructive ? "danger" : "primary"} disabled=${!isReady}
+          isBusy=${outcome.isBusy}>${submit}<//>
       </div>
     </form>
   <//>`;

@@ -166,7 +166,11 @@ export function TimeChart({ title, timesMs, series, format = compact, marks = []
     <div class="chart-plot" ref=${element} role="slider" tabindex="0" aria-label=${title} aria-valuemin="0"
       aria-valuemax=${Math.max(0, last)} aria-valuenow=${Math.max(0, index)} onKeyDown=${keydown}
       aria-valuetext=${[when, ...series.map((one) => `${one.label} ${text(one) ?? "unknown"}`)].join(", ")} />
-    ${(last < 0 || hasFailed) && html`<p class="chart-empty">${hasFailed ? "Failed to load the chart." : "No samples yet."}</p>`}
+    ${
+      (last < 0 || hasFailed) &&
+      html`<p class="chart-empty">
+      ${hasFailed ? "Failed to load the chart." : "No samples yet."}</p>`
+    }
     <ul class="legend">
       ${series.map(
         (one, number) => html`<li>

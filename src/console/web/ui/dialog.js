@@ -26,7 +26,8 @@ export function Dialog({ label, kind = "sheet", onClose, children }) {
   }, []);
   const click = (event) => kind !== "sheet" && event.target === element.current && onClose();
   const close = (event) => event.target.isConnected && onClose();
-  return html`<dialog ref=${element} class=${kind} aria-label=${label} onClose=${close} onClick=${click}>${children}</dialog>`;
+  return html`<dialog ref=${element} class=${kind} aria-label=${label} onClose=${close} onClick=${click}>
+    ${children}</dialog>`;
 }
 
 /** Closes the dialog of an `Action`. */

@@ -14,7 +14,8 @@ function Labelled({ tag, label, hint, isCode, children, ...rest }) {
   const id = useId();
   return html`<div class="field">
     <label for=${id}>${label}</label>
-    <${tag} id=${id} class=${classes(isCode && "mono")} aria-describedby=${hint ? `${id}-hint` : undefined} ...${rest}>${children}<//>
+    <${tag} id=${id} class=${classes(isCode && "mono")} aria-describedby=${hint ? `${id}-hint` : undefined} ...${rest}>
+      ${children}<//>
     ${hint && html`<p id="${id}-hint" class="hint">${hint}</p>`}
   </div>`;
 }
@@ -46,7 +47,10 @@ export function TimeField({ label, defaultMs, ...rest }) {
 /** @param {FieldProps & {options: {value: string, label: string}[], defaultValue?: string}} props */
 export const Select = ({ options, defaultValue, ...rest }) =>
   html`<${Labelled} tag="select" ...${rest}>
-    ${options.map(({ value, label }) => html`<option value=${value} defaultSelected=${value === defaultValue}>${label}</option>`)}
+    ${options.map(
+      ({ value, label }) => html`<option value=${value} defaultSelected=${value === defaultValue}>
+      ${label}</option>`,
+    )}
   <//>`;
 
 /** @param {{label: Children} & Record<string, any>} props */

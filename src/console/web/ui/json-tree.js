@@ -38,7 +38,10 @@ function Entries({ node, path, tree }) {
   const [count, setCount] = useState(ENTRIES_STEP);
   const left = node.entries.length - count;
   return html`<ul>
-    ${node.entries.slice(0, count).map(([key, child]) => html`<${Entry} node=${child} path=${[...path, key]} tree=${tree} />`)}
+    ${node.entries.slice(0, count).map(
+      ([key, child]) => html`<${Entry} node=${child} path=${[...path, key]}
+      tree=${tree} />`,
+    )}
     ${
       left > 0 &&
       html`<li><button type="button" class="json-more" onClick=${() => setCount(count + ENTRIES_STEP)}>
@@ -63,8 +66,14 @@ function Entry({ node, path, tree }) {
         html`<button type="button" class="json-toggle" aria-label="Contents of ${name}" aria-expanded=${isOpen}
         onClick=${() => setOpen(!isOpen)}><${Icon} name=${isOpen ? "down" : "right"} /></button>`
       }
-      <button type="button" class="json-key" aria-expanded=${isSelected} onClick=${() => tree.select(isSelected ? null : node)}>${name}</button>
-      ${node.entries ? html`<span class="soft">${summary}</span>` : html`<${Text} text=${node.text} kind=${node.kind} />`}
+      <button type="button" class="json-key" aria-expanded=${isSelected}
+        onClick=${() => tree.select(isSelected ? null : node)}>${name}</button>
+      ${
+        node.entries
+          ? html`<span class="soft">${summary}</span>`
+          : html`<${Text} text=${node.text}
+        kind=${node.kind} />`
+      }
     </div>
     ${
       isSelected &&

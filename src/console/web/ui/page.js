@@ -9,6 +9,7 @@ import { Empty, Lazy } from "./feedback.js";
 import { Icon } from "./icon.js";
 
 /** @typedef {import("../lib/preact.js").Children} Children */
+/** @typedef {import("../registry.js").Tab} Tab */
 
 /**
  * The heading of a screen, which also sets the title of the browser tab. The children are its buttons.
@@ -51,7 +52,7 @@ export const Stat = ({ label, detail, action, tone, children }) =>
 
 /**
  * Links to the tabs, followed by the current tab. The tab's id is the path segment after `base`.
- * @param {{label: string, tabs: import("../registry.js").Tab[], base: string[], current?: string, props?: object}} props
+ * @param {{label: string, tabs: Tab[], base: string[], current?: string, props?: object}} props
  */
 export function Tabs({ label, tabs, base, current, props }) {
   const session = useSession();

@@ -61,8 +61,10 @@ export function Palette({ entries, onClose }) {
     <div class="palette-input">
       ${isPending ? html`<span class="spinner" />` : html`<${Icon} name="search" />`}
       <input role="combobox" aria-label="Search" placeholder="Search the cluster" aria-expanded=${results.length > 0}
-        aria-controls="results" aria-autocomplete="list" aria-activedescendant=${active < 0 ? undefined : `result-${active}`}
-        autocomplete="off" autocapitalize="off" spellcheck=${false} value=${text} onInput=${input} onKeyDown=${keydown} />
+        aria-controls="results" aria-autocomplete="list"
+          aria-activedescendant=${active < 0 ? undefined : `result-${active}`}
+        autocomplete="off" autocapitalize="off" spellcheck=${false} value=${text} onInput=${input}
+          onKeyDown=${keydown} />
       <${Button} kind="quiet" icon="close" label="Close" onClick=${onClose} />
     </div>
     ${error && html`<${Notice} tone="bad">${error.message}<//>`}

@@ -108,11 +108,13 @@ const direction = (order) => (order === "desc" ? "descending" : "ascending");
 
 function Heading({ column, list }) {
   if (!column.sort || !list) {
-    return html`<th scope="col" class=${cellClass(column)}><span class=${classes(column.isAction && "sr-only")}>${column.label}</span></th>`;
+    return html`<th scope="col" class=${cellClass(column)}><span class=${classes(column.isAction && "sr-only")}>
+      ${column.label}</span></th>`;
   }
   const isSorted = list.query.sort === column.sort;
   const order = isSorted ? reverse(list.query.order) : firstOrder(column);
-  return html`<th scope="col" class=${cellClass(column)} aria-sort=${isSorted ? direction(list.query.order) : undefined}>
+  return html`<th scope="col" class=${cellClass(column)}
+    aria-sort=${isSorted ? direction(list.query.order) : undefined}>
     <button type="button" onClick=${() => list.set({ sort: column.sort, order })}>
       ${column.label}<${Icon} name=${direction(isSorted ? list.query.order : order)} />
     </button>
@@ -188,7 +190,10 @@ export function Table({ caption, columns, rowKey, rows = [], page, list, isLoadi
         ${page.items.map(
           (row) => html`<tr key=${rowKey(row)}>
           <th scope="row" class=${cellClass(first)}>${first.cell(row)}</th>
-          ${others.map((column) => html`<td class=${cellClass(column)} data-label=${column.label}>${column.cell(row)}</td>`)}
+          ${others.map(
+            (column) => html`<td class=${cellClass(column)} data-label=${column.label}>
+            ${column.cell(row)}</td>`,
+          )}
         </tr>`,
         )}
       </tbody>

@@ -33,7 +33,8 @@ export const Toasts = () =>
     ${toasts.use().map(
       ({ id, text, tone }) => html`<div key=${id} class="toast ${tone}">
       <${Icon} name=${tone} /><p>${text}</p>
-      <button class="button quiet square" aria-label="Dismiss" onClick=${() => dismiss(id)}><${Icon} name="close" /></button>
+      <button class="button quiet square" aria-label="Dismiss" onClick=${() => dismiss(id)}><${Icon} name="close" />
+        </button>
     </div>`,
     )}
   </div>`;

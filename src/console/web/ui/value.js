@@ -102,7 +102,8 @@ export function Sparkline({ values, label, tone }) {
   const drawn = runs.filter((run) => run.length);
   const line = drawn.map((run) => `M${run.join("L")}h0`).join("");
   const area = drawn.map((run) => `M${run[0][0]},24L${run.join("L")}V24z`).join("");
-  return html`<svg class=${classes("sparkline", tone)} viewBox="0 0 100 24" preserveAspectRatio="none" role="img" aria-label=${label}>
+  return html`<svg class=${classes("sparkline", tone)} viewBox="0 0 100 24" preserveAspectRatio="none" role="img"
+    aria-label=${label}>
     <path class="area" d=${area} /><path d=${line} />
   </svg>`;
 }

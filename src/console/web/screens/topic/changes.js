@@ -48,14 +48,17 @@ export function CreateTopic() {
     done=${({ topic }) => `Created topic ${topic}.`} onApplied=${({ topic }) => navigate(href(["topics", topic]))}>
     <${Field} label="Name" name="topic" required maxlength="249" placeholder="orders" />
     <div class="pair">
-      <${Field} label="Partitions" name="partitions" type="number" min="1" max="2147483647" placeholder="Cluster default" />
-      <${Field} label="Replication factor" name="replication_factor" type="number" min="1" max="32767" placeholder="Cluster default" />
+      <${Field} label="Partitions" name="partitions" type="number" min="1" max="2147483647"
+        placeholder="Cluster default" />
+      <${Field} label="Replication factor" name="replication_factor" type="number" min="1" max="32767"
+        placeholder="Cluster default" />
       <${Field} label="Retention" name="retention" placeholder="Cluster default" hint="For example 12h or 7d." />
       <${Select} label="Cleanup policy" name="cleanup" options=${policies} />
     </div>
     <details>
       <summary>More settings</summary>
-      <${TextArea} label="Settings" name="settings" isCode placeholder="min.insync.replicas=2" hint="One key=value per line." />
+      <${TextArea} label="Settings" name="settings" isCode placeholder="min.insync.replicas=2"
+        hint="One key=value per line." />
     </details>
   <//>`;
 }
@@ -67,7 +70,8 @@ export const DeleteTopic = ({ topic: { name } }) =>
 
 /** @param {Props} props */
 export const AddPartitions = ({ topic: { name, partitions } }) =>
-  html`<${ChangeDialog} name="add-partitions" title="Add partitions" done=${({ total }) => `${name} now has ${total} partitions.`}
+  html`<${ChangeDialog} name="add-partitions" title="Add partitions"
+    done=${({ total }) => `${name} now has ${total} partitions.`}
     change=${({ total }) => ({ topic: name, total: Number(total) })}>
     <${Field} label="New total" name="total" type="number" required min=${partitions + 1} max="2147483647"
       hint="The topic has ${plural(partitions, "partition")}. The number can only grow." />
@@ -86,13 +90,19 @@ export function TrimTopic({ topic: { name, partitions } }) {
     partition: optionalNumber(partition),
     before: { time: { time_ms: parseTime(time) }, offset: { offset }, end: "end" }[mode],
   });
-  return html`<${ChangeDialog} name="trim-topic" title="Trim topic" submit="Delete records" change=${change} done="Trimmed topic ${name}.">
+  return html`<${ChangeDialog} name="trim-topic" title="Trim topic" submit="Delete records" change=${change}
+    done="Trimmed topic ${name}.">
     <div class="pair">
-      <${Select} label="Records to delete" options=${modes} value=${mode} onInput=${(event) => setMode(event.currentTarget.value)} />
+      <${Select} label="Records to delete" options=${modes} value=${mode}
+        onInput=${(event) => setMode(event.currentTarget.value)} />
       <${Field} label="Partition" name="partition" type="number" min="0" max=${partitions - 1} placeholder="All" />
     </div>
     ${mode === "time" && html`<${TimeField} label="Time" name="time" required />`}
-    ${mode === "offset" && html`<${IntegerField} label="Offset" name="offset" required hint="The record at this offset is kept." />`}
+    ${
+      mode === "offset" &&
+      html`<${IntegerField} label="Offset" name="offset" required
+      hint="The record at this offset is kept." />`
+    }
   <//>`;
 }
 
@@ -114,13 +124,15 @@ export function EditSetting({ topic, name }) {
   };
   const field = { label: "Value", name: "value", defaultValue: current, disabled: isReset };
   const booleans = ["true", "false"].map((value) => ({ value, label: value }));
-  return html`<${ChangeDialog} name="edit-topic-settings" title="Edit ${name}" submit="Apply" change=${change} done="Changed ${name} of ${topic}.">
+  return html`<${ChangeDialog} name="edit-topic-settings" title="Edit ${name}" submit="Apply" change=${change}
+    done="Changed ${name} of ${topic}.">
     ${error && html`<${Notice} tone="warn" title="The current value is unknown.">${error.message}<//>`}
     ${setting?.doc && html`<p class="soft"><${Doc} text=${setting.doc} /></p>`}
     ${
       setting?.type === "boolean"
         ? html`<${Select} ...${field} options=${booleans} />`
-        : html`<${Field} ...${field} isCode type=${setting?.is_sensitive ? "password" : "text"} hint=${settingHint(name)}
+        : html`<${Field} ...${field} isCode type=${setting?.is_sensitive ? "password" : "text"}
+          hint=${settingHint(name)}
           onFocus=${(event) => event.currentTarget.select()} />`
     }
     ${

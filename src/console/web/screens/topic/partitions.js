@@ -25,7 +25,8 @@ const Replicas = ({ row }) =>
     const isLeader = broker === row.leader;
     const isInSync = row.isr.includes(broker);
     const role = isLeader ? "leader" : isInSync ? "in sync" : "out of sync";
-    return html`<span class=${classes("chip", isLeader && "leader", !isInSync && "lagging")} title="Broker ${broker}: ${role}">
+    return html`<span class=${classes("chip", isLeader && "leader", !isInSync && "lagging")}
+      title="Broker ${broker}: ${role}">
       ${broker}<span class="sr-only"> ${role}, </span>
     </span>`;
   })}</span>`;
@@ -37,12 +38,17 @@ function state(row) {
   return html`<${Status} tone="good">In sync<//>`;
 }
 
-/** Describes how the records are spread over the partitions whose offsets are known. */
-function distribution(/** @type {Row[]} */ rows) {
+/**
+ * Describes how the records are spread over the partitions whose offsets are known.
+ * @param {Row[]} rows
+ * @param {boolean} isCompacted The offsets of a compacted topic say little about the records that remain.
+ */
+function distribution(rows, isCompacted) {
   const counts = rows.flatMap(({ records }) => (records === null ? [] : [records]));
   const total = counts.reduce((a, b) => a + b, 0n);
   const largest = counts.reduce((a, b) => (a > b ? a : b), 0n);
   const isSkewed = (records) =>
+    !isCompacted &&
     records !== null &&
     records >= SKEW_RECORDS_MIN &&
     records * BigInt(counts.length - 1) > (total - records) * SKEW_FACTOR;
@@ -52,7 +58,8 @@ function distribution(/** @type {Row[]} */ rows) {
 /** @returns {import("../../ui/table.js").Column<Row>[]} */
 function columns({ largest, meanRatio, isSkewed }) {
   const records = ({ records }) =>
-    html`<${Bar} ratio=${records === null ? null : ratio(records, largest)} mark=${records === null || !largest ? undefined : meanRatio}
+    html`<${Bar} ratio=${records === null ? null : ratio(records, largest)}
+      mark=${records === null || !largest ? undefined : meanRatio}
       tone=${isSkewed(records) ? "warn" : undefined}><${Count} value=${records} /><//>`;
   return [
     {
@@ -112,7 +119,7 @@ export default function Partitions({ topic, partitions }) {
     // The two offsets come from different responses, so the start can be ahead just after a trim.
     return { ...partition, end_offset: end, records: difference !== null && difference < 0n ? 0n : difference };
   });
-  const spread = distribution(rows);
+  const spread = distribution(rows, topic.cleanup_policy?.includes("compact") ?? false);
   const largest = rows.find(({ records }) => records === spread.largest && spread.isSkewed(records));
   const all = columns(spread);
   const page = localPage(list, onlyProblems ? rows.filter(hasProblem) : rows, all);
@@ -128,7 +135,8 @@ export default function Partitions({ topic, partitions }) {
     ${
       largest &&
       html`<${Notice} title="The partitions are skewed.">
-      Partition ${largest.partition} has more than twice as many records as the others have on average. A frequent key is the usual cause.
+      Partition ${largest.partition} has more than twice as many records as the others have on average.
+      ${" "}A frequent key is the usual cause.
     <//>`
     }
     <${Table} caption="Partitions" columns=${all} rowKey=${(row) => row.partition} list=${list} page=${page}

@@ -30,7 +30,11 @@ const isOverride = (/** @type {Setting} */ setting) => setting.source === "topic
 function value(setting) {
   if (setting.is_sensitive) return html`<span class="soft">hidden</span>`;
   return html`<${SettingValue} name=${setting.name} value=${setting.value} />
-    ${isOverride(setting) && html`<small>Default: <${SettingValue} name=${setting.name} value=${setting.default} /></small>`}`;
+    ${
+      isOverride(setting) &&
+      html`<small>Default: <${SettingValue} name=${setting.name} value=${setting.default} />
+      </small>`
+    }`;
 }
 
 /** @param {Setting} setting */
