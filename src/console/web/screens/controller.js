@@ -20,7 +20,14 @@ const COLUMNS = [
       broker.is_fenced ? html`<${Badge} tone="bad">Fenced<//>` : html`<${Status} tone="good">Active<//>`,
   },
   { label: "Rack", cell: ({ rack }) => rack ?? html`<span class="soft">not set</span>` },
-  { label: "Endpoints", isWide: true, cell: ({ endpoints }) => html`<code>${endpoints.join(", ")}</code>` },
+  {
+    label: "Endpoints",
+    isWide: true,
+    cell: ({ endpoints }) =>
+      endpoints.length
+        ? html`<code>${endpoints.join(", ")}</code>`
+        : html`<${Unknown} reason="Needs Describe on the cluster" />`,
+  },
 ];
 
 export default function Controller() {
