@@ -24,6 +24,7 @@ const PURE_CRATES: &[&str] = &[
     "coordinator",
     "security",
     "quota",
+    "activity",
 ];
 
 struct Source {
