@@ -23,11 +23,11 @@ const GROUPS_MAX: usize = 4;
 const API_KEYS: usize = 128;
 const NO_VERSION: u8 = u8::MAX;
 
-/// Set of client settings that are visible in requests.
+/// Set of the client's settings that are visible in its requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Settings(u16);
+pub struct ClientFlags(u16);
 
-impl Settings {
+impl ClientFlags {
     pub const ACKS_NONE: Self = Self(1 << 8);
     pub const ACKS_LEADER: Self = Self(1 << 9);
     pub const ACKS_ALL: Self = Self(1 << 10);
@@ -52,7 +52,7 @@ impl Settings {
     }
 }
 
-impl BitOr for Settings {
+impl BitOr for ClientFlags {
     type Output = Self;
 
     fn bitor(self, other: Self) -> Self {
@@ -122,7 +122,7 @@ pub(crate) struct TopicCounts {
     pub records: u64,
     pub duplicates: u64,
     pub lag_max: u64,
-    pub settings: Settings,
+    pub settings: ClientFlags,
     pub errors: BTreeMap<&'static str, u64>,
 }
 
@@ -185,7 +185,7 @@ impl ConnectionCounters {
 
     /// Counts an appended batch.
     #[inline]
-    pub fn record_write(&self, topic_id: Uuid, bytes: u64, records: u64, settings: Settings) {
+    pub fn record_write(&self, topic_id: Uuid, bytes: u64, records: u64, settings: ClientFlags) {
         let topic = self.topic(&self.writes, topic_id);
         topic.records.fetch_add(records, Relaxed);
         topic.record(bytes, settings);
@@ -199,7 +199,7 @@ impl ConnectionCounters {
 
     /// Counts a partition in a fetch response. `lag` is the number of offsets between the fetch offset and the end.
     #[inline]
-    pub fn record_read(&self, topic_id: Uuid, bytes: u64, lag: u64, settings: Settings) {
+    pub fn record_read(&self, topic_id: Uuid, bytes: u64, lag: u64, settings: ClientFlags) {
         let topic = self.topic(&self.reads, topic_id);
         if lag > topic.lag_max.load(Relaxed) {
             topic.lag_max.store(lag, Relaxed);
@@ -302,7 +302,7 @@ impl Drop for ConnectionCounters {
 
 impl TopicCounters {
     #[inline]
-    fn record(&self, bytes: u64, settings: Settings) {
+    fn record(&self, bytes: u64, settings: ClientFlags) {
         self.operations.fetch_add(1, Relaxed);
         self.bytes.fetch_add(bytes, Relaxed);
         self.settings.fetch_or(settings.0, Relaxed);
@@ -321,7 +321,7 @@ fn take_topics(tree: &TopicTree, topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>) 
             records: topic.records.swap(0, Relaxed),
             duplicates: topic.duplicates.swap(0, Relaxed),
             lag_max: topic.lag_max.swap(0, Relaxed),
-            settings: Settings(topic.settings.swap(0, Relaxed)),
+            settings: ClientFlags(topic.settings.swap(0, Relaxed)),
             errors: std::mem::take(&mut *topic.errors.lock()),
         };
         // A concurrent request may have updated only some of the counters.
@@ -347,7 +347,7 @@ mod tests {
         let node_topic_count = Arc::new(AtomicUsize::new(0));
         let counters = ConnectionCounters::new(node_topic_count.clone());
         for id in (1..=3000).chain(1..=3000) {
-            counters.record_write(Uuid::from_u128(id), 10, 1, Settings::ACKS_ALL);
+            counters.record_write(Uuid::from_u128(id), 10, 1, ClientFlags::ACKS_ALL);
         }
         let writes = counters.take(&name).unwrap().writes;
         let (named, others): (Vec<_>, Vec<_>) = writes.iter().partition(|counts| counts.topic.is_some());
@@ -368,7 +368,7 @@ mod tests {
         };
         let write = || {
             for id in 0..20_000 {
-                counters.record_write(Uuid::from_u128(id % 50 + 1), 1, 1, Settings::ACKS_ALL);
+                counters.record_write(Uuid::from_u128(id % 50 + 1), 1, 1, ClientFlags::ACKS_ALL);
             }
         };
         let early: u64 = std::thread::scope(|scope| {

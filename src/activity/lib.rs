@@ -20,7 +20,7 @@ mod report;
 
 pub use applications::{Application, Instance, Reads, Writes};
 pub use clients::{Clients, Totals, Traffic};
-pub use counters::{ConnectionCounters, Settings};
+pub use counters::{ClientFlags, ConnectionCounters};
 pub use hints::{Hint, HintKind, hints};
 pub use history::{History, Metric, Range, SAMPLE_INTERVAL_MS, Sample, Series, SeriesName, Subject};
 pub use rebalances::{Rebalance, Rebalances};

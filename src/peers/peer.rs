@@ -17,7 +17,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_config::Address;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
-use ottla_wire::{NodeApiVersions, PeerRequest, WireError, peer_call};
+use ottla_wire::{NodeApiVersions, PeerRequest, WireError, activity, peer_call};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -442,7 +442,7 @@ impl Peer {
 
     async fn request_api_versions(&self, connection: &Connection) -> Result<Vec<ApiVersion>, PeerError> {
         let request = ApiVersionsRequest::default()
-            .with_client_software_name(StrBytes::from_static_str("ottla"))
+            .with_client_software_name(StrBytes::from_static_str(activity::SOFTWARE_NAME))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         let deadline = Instant::now() + VERSIONS_WAIT_MAX;
         let untyped = UntypedRequest::new(VERSIONS_VERSION, &request);
@@ -451,7 +451,15 @@ impl Peer {
             .await?;
         let response = self.read::<ApiVersionsRequest>(VERSIONS_VERSION, body)?;
         if response.error_code == ErrorCode::None.code() {
-            Ok(response.api_keys)
+            let mut apis = response.api_keys;
+            if response.unknown_tagged_fields.contains_key(&activity::TAG) {
+                apis.push(
+                    ApiVersion::default()
+                        .with_api_key(activity::KEY)
+                        .with_max_version(activity::VERSION),
+                );
+            }
+            Ok(apis)
         } else {
             Err(self.unsupported_api(ApiKey::ApiVersions as i16))
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::Connection;
 use crate::counters::{Counts, TopicCounts};
-use crate::{Application, DAY_MS, Instance, Reads, SAMPLE_INTERVAL_MS, Settings, Writes};
+use crate::{Application, ClientFlags, DAY_MS, Instance, Reads, SAMPLE_INTERVAL_MS, Writes};
 
 pub(super) const ROWS_MAX: usize = 10_000;
 pub(super) const PRINCIPAL_ROWS_MAX: usize = 1_000;
@@ -227,7 +227,7 @@ impl TopicRow {
         let sums = &mut self.counts;
         if counts.operations > 0 {
             if now_ms / MINUTE_MS != self.succeeded_ms / MINUTE_MS {
-                sums.settings = Settings::default();
+                sums.settings = ClientFlags::default();
             }
             if now_ms / SAMPLE_INTERVAL_MS != self.succeeded_ms / SAMPLE_INTERVAL_MS {
                 sums.lag_max = 0;
@@ -251,9 +251,9 @@ impl TopicRow {
     fn writes(&self, topic: Option<&str>, now_ms: i64) -> Writes {
         let counts = &self.counts;
         let acks = [
-            (Settings::ACKS_NONE, 0),
-            (Settings::ACKS_LEADER, 1),
-            (Settings::ACKS_ALL, -1),
+            (ClientFlags::ACKS_NONE, 0),
+            (ClientFlags::ACKS_LEADER, 1),
+            (ClientFlags::ACKS_ALL, -1),
         ];
         Writes {
             topic: topic.map(str::to_owned),
@@ -265,9 +265,9 @@ impl TopicRow {
             records_per_second: self.records.per_second(self.first_seen_ms, now_ms),
             bytes_per_second: self.bytes.per_second(self.first_seen_ms, now_ms),
             acks: self.values(acks),
-            compression: self.values((0..).map(Settings::codec).zip(CODECS.map(str::to_owned))),
-            is_idempotent: counts.settings.contains(Settings::IDEMPOTENT),
-            is_transactional: counts.settings.contains(Settings::TRANSACTIONAL),
+            compression: self.values((0..).map(ClientFlags::codec).zip(CODECS.map(str::to_owned))),
+            is_idempotent: counts.settings.contains(ClientFlags::IDEMPOTENT),
+            is_transactional: counts.settings.contains(ClientFlags::TRANSACTIONAL),
             duplicates: counts.duplicates,
             errors: self.errors(),
         }
@@ -275,15 +275,15 @@ impl TopicRow {
 
     fn reads(&self, topic: Option<&str>, now_ms: i64) -> Reads {
         let isolation = self.values([
-            (Settings::READ_UNCOMMITTED, "read_uncommitted".to_owned()),
-            (Settings::READ_COMMITTED, "read_committed".to_owned()),
+            (ClientFlags::READ_UNCOMMITTED, "read_uncommitted".to_owned()),
+            (ClientFlags::READ_COMMITTED, "read_committed".to_owned()),
         ]);
         Reads {
             topic: topic.map(str::to_owned),
             last_seen_ms: self.last_seen_ms,
             bytes: self.counts.bytes,
             bytes_per_second: self.bytes.per_second(self.first_seen_ms, now_ms),
-            is_share_group: self.counts.settings.contains(Settings::SHARE_GROUP),
+            is_share_group: self.counts.settings.contains(ClientFlags::SHARE_GROUP),
             lag_max: (!isolation.is_empty()).then_some(self.counts.lag_max),
             isolation,
             errors: self.errors(),
@@ -291,7 +291,7 @@ impl TopicRow {
     }
 
     /// Returns the values whose setting is in use.
-    fn values<T: Ord>(&self, values: impl IntoIterator<Item = (Settings, T)>) -> BTreeSet<T> {
+    fn values<T: Ord>(&self, values: impl IntoIterator<Item = (ClientFlags, T)>) -> BTreeSet<T> {
         let used = values
             .into_iter()
             .filter(|(setting, _)| self.counts.settings.contains(*setting));

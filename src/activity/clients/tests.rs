@@ -6,7 +6,7 @@ use ottla_base::ErrorCode;
 
 use super::table::{PRINCIPAL_ROWS_MAX, ROWS_MAX};
 use super::*;
-use crate::{DAY_MS, Settings};
+use crate::{ClientFlags, DAY_MS};
 
 const START_MS: i64 = 1_800_000_000_000;
 const TOPIC: Uuid = Uuid::from_u128(7);
@@ -36,11 +36,11 @@ fn open_and_closed_connections_form_one_application() {
     let (first_id, first) = open(&mut clients, "User:a", "shop-1");
     let (_, second) = open(&mut clients, "User:a", "shop-2");
     first.record_request(0, 7);
-    first.record_write(TOPIC, 100, 2, Settings::ACKS_LEADER | Settings::codec(3));
+    first.record_write(TOPIC, 100, 2, ClientFlags::ACKS_LEADER | ClientFlags::codec(3));
     second.record_request(0, 13);
-    second.record_write(TOPIC, 50, 1, Settings::ACKS_ALL | Settings::codec(0));
+    second.record_write(TOPIC, 50, 1, ClientFlags::ACKS_ALL | ClientFlags::codec(0));
     second.record_write_error(TOPIC, ErrorCode::MessageTooLarge);
-    second.record_read(TOPIC, 30, 5, Settings::READ_COMMITTED);
+    second.record_read(TOPIC, 30, 5, ClientFlags::READ_COMMITTED);
     second.record_group("g");
     clients.close(first_id, &name, START_MS);
     let [shop] = &applications(&mut clients, START_MS)[..] else {
@@ -71,10 +71,10 @@ fn open_and_closed_connections_form_one_application() {
 fn rates_and_settings_are_recent_and_rows_expire() {
     let mut clients = Clients::default();
     let (_, counters) = open(&mut clients, "User:a", "shop");
-    counters.record_write(TOPIC, 1000, 1, Settings::ACKS_NONE);
+    counters.record_write(TOPIC, 1000, 1, ClientFlags::ACKS_NONE);
     clients.collect(&name, START_MS);
     for step in 1..30 {
-        counters.record_write(TOPIC, 1000, 1, Settings::ACKS_ALL);
+        counters.record_write(TOPIC, 1000, 1, ClientFlags::ACKS_ALL);
         let writes = applications(&mut clients, START_MS + step * 10_000)
             .remove(0)
             .writes;
@@ -91,7 +91,7 @@ fn rows_above_the_limits_are_summed() {
     let mut clients = Clients::default();
     let mut write = |principal: &str, client_id: &str| {
         let (id, counters) = open(&mut clients, principal, client_id);
-        counters.record_write(TOPIC, 1, 1, Settings::ACKS_ALL);
+        counters.record_write(TOPIC, 1, 1, ClientFlags::ACKS_ALL);
         clients.close(id, &name, START_MS);
     };
     (0..3000).for_each(|n| write("User:hostile", &format!("{n}{}", "x".repeat(1000))));

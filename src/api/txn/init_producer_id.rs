@@ -29,6 +29,9 @@ pub fn handle(ctx: &Ctx, request: InitProducerIdRequest) -> MaybeReady<InitProdu
     if (request.producer_id.0 == NONE) != (i64::from(request.producer_epoch) == NONE) {
         return MaybeReady::Now(failed(ErrorCode::InvalidRequest));
     }
+    if let Some(counters) = ctx.counters() {
+        counters.record_producer_id();
+    }
     let node = ctx.node.clone();
     let Some(transactional_id) = request.transactional_id else {
         return MaybeReady::later(async move {
