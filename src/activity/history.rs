@@ -188,6 +188,16 @@ impl Range {
     }
 }
 
+impl Series {
+    /// Returns the value of the step that contains this time.
+    pub fn value_at(&self, time_ms: i64) -> Option<f64> {
+        let step = time_ms
+            .checked_sub(self.start_ms)?
+            .checked_div_euclid(self.step_ms)?;
+        *self.values.get(usize::try_from(step).ok()?)?
+    }
+}
+
 impl History {
     pub fn new(now_ms: i64) -> Self {
         Self {

@@ -17,9 +17,11 @@
 //! - [`time`]: the current time
 //! - [`signals`]: SIGINT and SIGTERM in commands and tools
 //! - [`terminal`]: control characters in the output of commands and tools
+//! - `activity`: clients, refusals and history of Ottla's brokers
 //! - `versions`: requests that old brokers do not support
 
 pub mod acls;
+mod activity;
 pub mod cluster;
 pub mod configs;
 pub mod consumer;

@@ -10,6 +10,7 @@ extern crate ottla_client;
 
 mod acl;
 mod bench;
+mod client;
 mod cluster;
 mod config;
 mod config_changes;
@@ -63,6 +64,9 @@ pub enum Command {
     /// List, describe, move and delete groups of consumers.
     #[command(alias = "groups", after_help = group::EXAMPLES)]
     Group(Noun<group::Verb>),
+    /// List the applications that use a cluster, and the requests that it refuses.
+    #[command(alias = "clients", after_help = client::EXAMPLES)]
+    Client(Noun<client::Verb>),
     /// Show and change the configs of topics, brokers and groups.
     #[command(alias = "configs", after_help = config::EXAMPLES)]
     Config(Noun<config::Verb>),
@@ -100,6 +104,7 @@ impl Command {
             Self::Produce(produce) => produce.run(),
             Self::Consume(consume) => consume.run(),
             Self::Group(noun) => noun.run(),
+            Self::Client(noun) => noun.run(),
             Self::Config(noun) => noun.run(),
             Self::Cluster(noun) => noun.run(),
             Self::LogDirs(log_dirs) => log_dirs.run(),
@@ -134,7 +139,7 @@ impl Command {
             Self::Cluster(_) | Self::Reassign(_) | Self::Acl(_) | Self::User(_) => {
                 "describe on cluster; for changes, alter on cluster"
             }
-            Self::LogDirs(_) => "describe on cluster",
+            Self::Client(_) | Self::LogDirs(_) => "describe on cluster",
             Self::Txn(_) => "describe on the transactional id; to abort, write on it or alter on cluster",
             Self::Quota(_) => "describe-configs on cluster; for changes, alter-configs on cluster",
             Self::Bench(_) => {

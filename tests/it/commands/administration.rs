@@ -165,3 +165,22 @@ fn the_console_shows_assigned_partitions_without_a_committed_offset() {
     assert_eq!(json!([committed, group["lag"]]), json!([[0, null, null], null]));
     assert_eq!(console::json(&node, "/api/groups")["is_partial"], false);
 }
+
+#[test]
+fn clients_and_refusals_are_listed() {
+    let (_node, commands) = super::start();
+    commands.create("--topic-config max.message.bytes=200");
+    commands.ok("produce t small");
+    assert!(!commands.succeeds(&format!("produce t {}", "x".repeat(300))));
+    assert!(commands.ok("client list").contains("User:ANONYMOUS"));
+    let of_topic = commands.ok("client list --topic t");
+    for part in ["producer", "acks=all", "MESSAGE_TOO_LARGE"] {
+        assert!(of_topic.contains(part), "{of_topic}");
+    }
+    assert_eq!(commands.ok("client list --topic other -o json").trim(), "[]");
+    assert!(
+        commands
+            .ok("client refusals")
+            .contains("record too large for topic t")
+    );
+}
