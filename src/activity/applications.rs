@@ -1,11 +1,13 @@
 //! Applications, and the topics that they write and read.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::shortened;
+use crate::telemetry::TELEMETRY_INSTANCES_MAX;
+use crate::{Telemetry, shortened};
 
 /// Maximum number of instances that are listed for an application.
 pub(crate) const INSTANCES_MAX: usize = 100;
@@ -43,6 +45,8 @@ pub struct Application {
     pub groups: BTreeSet<String>,
     pub writes: Vec<Writes>,
     pub reads: Vec<Reads>,
+    /// Metrics of the 16 instances that have pushed most recently (KIP-714). Empty if the application sends no telemetry.
+    pub telemetry: Vec<Telemetry>,
 }
 
 /// One client of an application.
@@ -131,6 +135,12 @@ impl Application {
             *oldest = version.min(*oldest);
         }
         self.groups.extend(other.groups);
+        self.telemetry.extend(other.telemetry);
+        self.telemetry.sort_by_key(|instance| Reverse(instance.pushed_ms));
+        let mut instance_ids = BTreeSet::new();
+        self.telemetry
+            .retain(|instance| instance_ids.insert(instance.instance_id.clone()));
+        self.telemetry.truncate(TELEMETRY_INSTANCES_MAX);
         merge_rows(&mut self.writes, other.writes, |row| &row.topic, Writes::merge);
         merge_rows(&mut self.reads, other.reads, |row| &row.topic, Reads::merge);
     }

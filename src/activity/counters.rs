@@ -13,6 +13,7 @@ use ottla_base::{ErrorCode, Uuid};
 use parking_lot::Mutex;
 
 use crate::NAME_BYTES_MAX;
+use crate::telemetry::PushedMetrics;
 
 /// Maximum number of topics with their own counters, for one connection and for all together. Further topics share the
 /// counters of the nil id.
@@ -73,6 +74,8 @@ pub struct ConnectionCounters {
     versions: [AtomicU8; API_KEYS],
     /// Group ids with their number of requests.
     groups: [OnceLock<(Box<str>, AtomicU64)>; GROUPS_MAX],
+    /// Client instance id and metrics of the pushes since the last collection.
+    telemetry: Mutex<Option<(Uuid, PushedMetrics)>>,
     writes: TopicTree,
     reads: TopicTree,
     topic_count: AtomicUsize,
@@ -109,6 +112,7 @@ pub(crate) struct Counts {
     /// API keys with their oldest version.
     pub versions: Vec<(i16, i16)>,
     pub groups: Vec<(String, u64)>,
+    pub telemetry: Option<(Uuid, PushedMetrics)>,
     pub writes: Vec<TopicCounts>,
     pub reads: Vec<TopicCounts>,
 }
@@ -137,6 +141,7 @@ impl ConnectionCounters {
             produce_time_us: AtomicU64::new(0),
             versions: std::array::from_fn(|_| AtomicU8::new(NO_VERSION)),
             groups: Default::default(),
+            telemetry: Mutex::default(),
             writes: OnceLock::new(),
             reads: OnceLock::new(),
             topic_count: AtomicUsize::new(0),
@@ -181,6 +186,16 @@ impl ConnectionCounters {
                 return self.add(requests, 1);
             }
         }
+    }
+
+    /// Stores the known metrics of a push (KIP-714). `metrics` is an uncompressed `MetricsData` of OpenTelemetry.
+    pub fn record_telemetry(&self, instance_id: Uuid, metrics: &[u8]) {
+        let pushed = PushedMetrics::decode(metrics);
+        match &mut *self.telemetry.lock() {
+            Some((id, earlier)) if *id == instance_id => earlier.update(pushed),
+            slot => *slot = Some((instance_id, pushed)),
+        }
+        self.has_changed.store(true, Release);
     }
 
     /// Counts an appended batch.
@@ -287,6 +302,7 @@ impl ConnectionCounters {
                 .map(|(id, requests)| (id.to_string(), requests.swap(0, Relaxed)))
                 .filter(|(_, requests)| *requests > 0)
                 .collect(),
+            telemetry: self.telemetry.lock().take(),
             writes: take_topics(&self.writes, topic_name),
             reads: take_topics(&self.reads, topic_name),
         })

@@ -17,6 +17,7 @@ mod history;
 mod rebalances;
 mod refusals;
 mod report;
+mod telemetry;
 
 pub use applications::{Application, Instance, Reads, Writes};
 pub use clients::{Clients, Totals, Traffic};
@@ -26,6 +27,7 @@ pub use history::{History, Metric, Range, SAMPLE_INTERVAL_MS, Sample, Series, Se
 pub use rebalances::{Rebalance, Rebalances};
 pub use refusals::{Cause, Refusal, Refusals, RefusedClient};
 pub use report::{Query, Report, ResourceKind};
+pub use telemetry::Telemetry;
 
 /// Maximum length of a client id, a group id or a reason.
 const NAME_BYTES_MAX: usize = 256;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 pub use ottla_activity::{
     Application, Cause, Hint, HintKind, Instance, Metric, Query, Range, Reads, Rebalance, Refusal, Report,
-    Series, SeriesName, Writes,
+    Series, SeriesName, Telemetry, Writes,
 };
 use ottla_activity::{Subject, hints};
 use ottla_base::ErrorCode;

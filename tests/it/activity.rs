@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, BrokerId, FindCoordinatorRequest, GroupId, JoinGroupRequest, MetadataRequest,
+    ApiVersionsRequest, BrokerId, FindCoordinatorRequest, GetTelemetrySubscriptionsRequest, GroupId,
+    JoinGroupRequest, MetadataRequest, PushTelemetryRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_activity::{Application, Cause, Metric, Query, Report, ResourceKind, SeriesName};
@@ -304,5 +305,27 @@ fn only_ottla_learns_of_the_private_request() {
         let response = node.client().call(3, &request);
         assert_eq!(response.unknown_tagged_fields.contains_key(&TAG), is_announced);
         assert!(response.api_keys.iter().all(|api| api.api_key != KEY));
+    }
+}
+
+#[test]
+fn pushed_metrics_are_kept_only_if_telemetry_is_enabled() {
+    for is_enabled in [false, true] {
+        let node = Node::start_with(&[("ottla.client.telemetry.enable", is_enabled.to_string().as_str())]);
+        let mut client = connect(&node, "shop");
+        let apis = client.call(0, &ApiVersionsRequest::default()).api_keys;
+        assert_eq!(apis.iter().any(|api| api.api_key == 72), is_enabled);
+        let subscription = client.call(0, &GetTelemetrySubscriptionsRequest::default());
+        let push = PushTelemetryRequest::default()
+            .with_client_instance_id(subscription.client_instance_id)
+            .with_subscription_id(subscription.subscription_id)
+            .with_metrics(Bytes::from_static(include_bytes!(
+                "../../src/activity/testdata/push.otlp"
+            )));
+        assert_eq!(client.call(0, &push).error_code, 0);
+        let report = report(&node);
+        let telemetry = application(&report, "shop").unwrap().telemetry.first();
+        let retries = telemetry.map(|instance| instance.metrics["producer.record.retry.total"]);
+        assert_eq!(retries, is_enabled.then_some(7.0));
     }
 }

@@ -6,9 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
+use ottla_base::Uuid;
+
 use super::Connection;
 use crate::counters::{Counts, TopicCounts};
-use crate::{Application, ClientFlags, DAY_MS, Instance, Reads, SAMPLE_INTERVAL_MS, Writes};
+use crate::telemetry::{PushedMetrics, TELEMETRY_INSTANCES_MAX};
+use crate::{Application, ClientFlags, DAY_MS, Instance, Reads, SAMPLE_INTERVAL_MS, Telemetry, Writes};
 
 pub(super) const ROWS_MAX: usize = 10_000;
 pub(super) const PRINCIPAL_ROWS_MAX: usize = 1_000;
@@ -48,6 +51,16 @@ struct Row {
     groups: BTreeMap<String, i64>,
     writes: TopicRows,
     reads: TopicRows,
+    /// The latest first.
+    telemetry: VecDeque<TelemetryRow>,
+}
+
+#[derive(Default)]
+struct TelemetryRow {
+    instance_id: Uuid,
+    client_id: String,
+    pushed_ms: i64,
+    metrics: PushedMetrics,
 }
 
 #[derive(Default)]
@@ -96,6 +109,9 @@ impl Table {
         for (api_key, version) in counts.versions {
             let oldest = row.versions.entry(api_key).or_insert(version);
             *oldest = version.min(*oldest);
+        }
+        if let Some((instance_id, pushed)) = counts.telemetry {
+            row.add_telemetry(instance_id, &connection.instance.client_id, pushed, now_ms);
         }
         for (group, _) in counts.groups {
             if row.groups.len() < GROUPS_MAX || row.groups.contains_key(&group) {
@@ -180,6 +196,7 @@ impl Table {
                     .iter()
                     .map(|(topic, row)| row.reads(topic.as_deref(), now_ms))
                     .collect(),
+                telemetry: row.telemetry.iter().map(TelemetryRow::report).collect(),
                 ..row.application.clone()
             };
             (key, application)
@@ -219,6 +236,34 @@ impl Row {
         let mut row = Self::default();
         row.application.first_seen_ms = now_ms;
         row
+    }
+
+    fn add_telemetry(&mut self, instance_id: Uuid, client_id: &str, pushed: PushedMetrics, now_ms: i64) {
+        let known = self
+            .telemetry
+            .iter()
+            .position(|row| row.instance_id == instance_id);
+        let known = known.and_then(|at| self.telemetry.remove(at));
+        let mut metrics = known.unwrap_or_default().metrics;
+        metrics.update(pushed);
+        self.telemetry.truncate(TELEMETRY_INSTANCES_MAX - 1);
+        self.telemetry.push_front(TelemetryRow {
+            instance_id,
+            client_id: client_id.to_owned(),
+            pushed_ms: now_ms,
+            metrics,
+        });
+    }
+}
+
+impl TelemetryRow {
+    fn report(&self) -> Telemetry {
+        Telemetry {
+            instance_id: self.instance_id.to_string(),
+            client_id: self.client_id.clone(),
+            pushed_ms: self.pushed_ms,
+            metrics: self.metrics.values(),
+        }
     }
 }
 

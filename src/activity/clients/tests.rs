@@ -111,3 +111,20 @@ fn rows_above_the_limits_are_summed() {
     let mut instances = all.iter().flat_map(|row| &row.instances);
     assert!(instances.all(|instance| instance.client_id.len() <= 256));
 }
+
+#[test]
+fn telemetry_is_kept_for_the_latest_instances() {
+    let mut clients = Clients::default();
+    let (_, counters) = open(&mut clients, "User:a", "shop-1");
+    for instance_id in (1..=40).chain([40]) {
+        counters.record_telemetry(
+            Uuid::from_u128(instance_id),
+            include_bytes!("../testdata/push.otlp"),
+        );
+        clients.collect(&name, START_MS);
+    }
+    let telemetry = applications(&mut clients, START_MS).remove(0).telemetry;
+    assert_eq!((telemetry.len(), telemetry[0].client_id.as_str()), (16, "shop-1"));
+    let retries = [0, 1].map(|at| telemetry[at].metrics["producer.record.retry.total"]);
+    assert_eq!(retries, [14.0, 7.0]);
+}

@@ -13,7 +13,7 @@ use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatu
 use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
-use ottla_config::Listener;
+use ottla_config::{Listener, Settings, keys};
 use ottla_metadata::{Image, features};
 use ottla_wire::messages::api_versions::ApiVersionsRequest;
 use ottla_wire::{Body, NodeApiVersions, WireError, activity};
@@ -37,7 +37,12 @@ pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> MaybeReady<ApiVersionsR
         .controllers()
         .and_then(|controllers| controllers.api_versions());
     let listener = &ctx.connection.listener;
-    let apis = advertised(listener, controller.as_deref());
+    let mut apis = advertised(listener, controller.as_deref());
+    if !listener.is_controller && ctx.node.config.get(keys::OTTLA_CLIENT_TELEMETRY_ENABLE) {
+        let telemetry = table::rows().iter().filter(|row| row.class == Class::Metrics);
+        apis.extend(telemetry.filter_map(api_version));
+        apis.sort_by_key(|api| api.api_key);
+    }
     let mut response = response(&ctx.image(), apis, ctx.api_version);
     if is_ottla && !listener.is_controller {
         response.unknown_tagged_fields.insert(activity::TAG, Bytes::new());

@@ -7,6 +7,9 @@ config_defs! { OTTLA for Broker:
     OTTLA_BROKER_EARLY_FENCING_ENABLE "ottla.broker.early.fencing.enable" Boolean = "true", Any, Medium ReadOnly Used,
         "Whether the active controller moves partitions away from a broker that refuses connections, before its session \
          expires. It only moves partitions that keep `min.insync.replicas` in-sync replicas. Set it on the controllers.";
+    OTTLA_CLIENT_TELEMETRY_ENABLE "ottla.client.telemetry.enable" Boolean = "false", Any, Low ReadOnly Used,
+        "Whether clients can push their metrics (KIP-714). They push only the metrics of matching `client-metrics` \
+         subscriptions, and `ottla client list` shows them.";
     OTTLA_CONSOLE_ALLOWED_HOSTS "ottla.console.allowed.hosts" List = "", Distinct, Low ReadOnly Used,
         "Additional host names that requests to the console can use, for example the name of a reverse proxy.";
     OTTLA_CONSOLE_LISTENERS "ottla.console.listeners" List = "", HostPorts, Medium ReadOnly Used,
