@@ -25,6 +25,7 @@ const PURE_CRATES: &[&str] = &[
     "security",
     "quota",
     "client_filter",
+    "activity",
 ];
 
 struct Source {
