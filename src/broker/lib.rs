@@ -103,6 +103,8 @@ pub struct Listening {
 pub struct Broker {
     node: Arc<Node>,
     service: Arc<dyn Service>,
+    /// Settings for connections to other brokers, for the console.
+    brokers: PeerSettingsResult,
     server: Server,
     bound: Vec<(String, SocketAddr)>,
     log_dirs: LogDirSet,
@@ -213,6 +215,7 @@ impl Broker {
             key_watch: watch_keys(&node),
             node,
             service,
+            brokers,
             server,
             bound,
             log_dirs,

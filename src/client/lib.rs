@@ -10,7 +10,7 @@
 //!
 //! Reading order:
 //! - [`settings`], [`error`], [`cluster`]: the connections to the nodes
-//! - [`topics`], [`partitions`] (leaders, offsets, reassignments, log directories), [`configs`]
+//! - [`topics`], [`partitions`] (leaders, offsets, reassignments, log directories), [`configs`], [`retention`]
 //! - [`producer`], [`consumer`], [`groups`], [`transactions`]
 //! - [`acls`], [`quotas`], [`scram`], [`delegation_tokens`]
 //! - [`quorum`], [`features`]
@@ -31,6 +31,7 @@ pub mod partitions;
 pub mod producer;
 pub mod quorum;
 pub mod quotas;
+pub mod retention;
 pub mod scram;
 pub mod settings;
 pub mod signals;

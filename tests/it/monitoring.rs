@@ -8,7 +8,7 @@ use ottla_console::metrics::families::ALL;
 
 use crate::client::Client;
 use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led, write};
-use crate::console::{HERE, commit, get_as, json, metrics};
+use crate::console::{HERE, commit, get_as, metrics};
 use crate::node::Node;
 use crate::records::{batch, create_topic, fetch_request, produce_request};
 use crate::tls::Authority;
@@ -42,13 +42,9 @@ fn the_coordinator_reports_the_lag_of_partitions_on_other_brokers() {
         .map(|name| samples[name])
     };
     until("the metrics have the lag", || lags() == [2.0, 2.0]);
-    until("the console has the lag", || {
-        json(&first, "/api/groups/readers")["lag"] == 2
-    });
 
     second.close();
     assert!(lags().iter().all(|lag| lag.is_nan()), "{:?}", lags());
-    assert!(json(&first, "/api/groups/readers")["lag"].is_null());
 }
 
 #[test]
@@ -157,10 +153,9 @@ fn the_metrics_listener_serves_nothing_else() {
     );
     for path in [
         "/",
-        "/api/node",
-        "/api/topics",
-        "/api/topics/t/records",
-        "/metrics/../api/topics",
+        "/api/v1/session",
+        "/api/v1/topics",
+        "/metrics/../api/v1/topics",
     ] {
         assert_eq!(get(path).status, 404, "{path}");
     }

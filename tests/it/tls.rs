@@ -64,7 +64,7 @@ impl Authority {
     }
 
     /// Returns the configuration of a client that trusts only this authority and has an optional client certificate.
-    fn client(&self, own: Option<&Owned>) -> Arc<ClientConfig> {
+    pub fn client(&self, own: Option<&Owned>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.0.der().clone()).unwrap();
         let provider = Arc::new(ottla_security::tls::cryptography());

@@ -12,6 +12,7 @@ mod exchange;
 mod kerberos_listener;
 mod login;
 mod oauth_listener;
+pub mod password;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 

@@ -1,0 +1,44 @@
+//! State that all requests of the console share. It has no access to other brokers: see `router::Call`.
+
+use std::sync::Arc;
+
+use ottla_api::Node;
+use ottla_config::ConsoleSettings;
+
+use crate::blocking_permits::BlockingPermits;
+use crate::login::{Backoff, Oidc, Sessions};
+
+/// Maximum number of threads that check logins, and of threads that compute responses.
+const LOGIN_THREADS_MAX: usize = 2;
+const WORK_THREADS_MAX: usize = 2;
+
+pub struct State {
+    pub node: Arc<Node>,
+    pub settings: ConsoleSettings,
+    pub sessions: Sessions,
+    pub backoff: Backoff,
+    pub oidc: Option<Oidc>,
+    /// Separate from `work_permits`, so that unauthenticated clients cannot delay the pages of users.
+    pub login_permits: BlockingPermits,
+    pub work_permits: BlockingPermits,
+}
+
+impl State {
+    /// Returns `None` if the operating system provides no random numbers.
+    pub fn new(node: Arc<Node>, settings: &ConsoleSettings) -> Option<Self> {
+        Some(Self {
+            sessions: Sessions::new(node.config.node_id)?,
+            backoff: Backoff::default(),
+            oidc: Oidc::of(settings),
+            login_permits: BlockingPermits::new(LOGIN_THREADS_MAX),
+            work_permits: BlockingPermits::new(WORK_THREADS_MAX),
+            settings: settings.clone(),
+            node,
+        })
+    }
+
+    /// Returns the monotonic time, for the age of sessions and failed logins.
+    pub fn monotonic_ms(&self) -> i64 {
+        self.node.clock.monotonic_ms()
+    }
+}
