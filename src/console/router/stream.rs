@@ -20,9 +20,9 @@ use crate::json;
 pub(super) const CONTENT_TYPE: &str = "application/x-ndjson";
 /// Maximum number of streams of this node.
 const STREAMS_MAX: usize = 128;
-/// Interval at which the session and the ACLs are checked again. Each check sends a heartbeat, which keeps proxies from
-/// closing the connection.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Heartbeats keep proxies from closing the connection. The session and the ACLs are checked before each line, so this is
+/// also the longest time that a stream outlives them.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of a stream's handler. An error ends the stream.
 pub type Items<T> = BoxStream<'static, Result<T, Error>>;
@@ -56,24 +56,23 @@ enum Line<T> {
 struct Running<T> {
     call: Call,
     items: Items<T>,
-    checks: Interval,
+    heartbeats: Interval,
     _permit: OwnedSemaphorePermit,
 }
 
 impl<T> Running<T> {
     async fn next_line(&mut self) -> Line<T> {
-        tokio::select! {
-            // The check comes first, so that a steady flow of items cannot postpone it.
-            biased;
-            _ = self.checks.tick() => match self.call.check_again() {
-                Ok(()) => Line::Heartbeat,
-                Err(error) => Line::Error { error },
-            },
+        let line = tokio::select! {
+            _ = self.heartbeats.tick() => Line::Heartbeat,
             item = self.items.next() => match item {
                 Some(Ok(item)) => Line::Item { item },
                 Some(Err(error)) => Line::Error { error: self.call.explain(error) },
                 None => Line::End,
             },
+        };
+        match self.call.check_again() {
+            Ok(()) => line,
+            Err(error) => Line::Error { error },
         }
     }
 }
@@ -83,12 +82,12 @@ pub(super) fn response<T: Serialize + Send + 'static>(
     permit: OwnedSemaphorePermit,
     items: Items<T>,
 ) -> Response {
-    let mut checks = interval(CHECK_INTERVAL);
-    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut heartbeats = interval(HEARTBEAT_INTERVAL);
+    heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let running = Running {
         call,
         items,
-        checks,
+        heartbeats,
         _permit: permit,
     };
     let lines = unfold(Some(running), |running: Option<Running<T>>| async move {

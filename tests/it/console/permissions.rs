@@ -158,10 +158,6 @@ fn changes_by_kafka(client: &mut Client, prefix: &str, may_describe: bool) -> Al
         .with_topics(vec![topic])
         .with_validate_only(true);
     let create = is_authorized(client.call(7, &request).topics[0].error_code);
-    let request = DeleteTopicsRequest::default()
-        .with_topic_names(vec![name("none")])
-        .with_timeout_ms(5000);
-    let delete = is_authorized(client.call(5, &request).responses[0].error_code);
     let topic = CreatePartitionsTopic::default()
         .with_name(name("old"))
         .with_count(2)
@@ -179,18 +175,27 @@ fn changes_by_kafka(client: &mut Client, prefix: &str, may_describe: bool) -> Al
         .with_resource_name(name("old").0);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let edit = is_authorized(client.call(1, &request.with_validate_only(true)).responses[0].error_code);
-    let mut allowed = Allowed::new();
-    for (change, is_allowed) in [
-        ("create-topic", create),
-        ("delete-topic", delete),
-        ("add-partitions", add),
+    let changes = [
+        both_steps("create-topic", create),
+        both_steps("add-partitions", add),
         // A Kafka client also needs Describe, to find the leaders.
-        ("trim-topic", trim && may_describe),
-        ("edit-topic-settings", edit),
-    ] {
-        allowed.extend(["preview", "apply"].map(|step| (format!("/changes/{change}/{step}"), is_allowed)));
-    }
-    allowed
+        both_steps("trim-topic", trim && may_describe),
+        both_steps("edit-topic-settings", edit),
+    ];
+    changes.into_iter().flatten().collect()
+}
+
+/// DeleteTopics cannot only validate, so this creates another topic with the prefix.
+fn may_delete_by_kafka(client: &mut Client, admin: &mut Client, prefix: &str) -> bool {
+    let topic = create_with(admin, &format!("{prefix}doomed"), &[3], 1);
+    let request = DeleteTopicsRequest::default()
+        .with_topic_names(vec![topic.name])
+        .with_timeout_ms(5000);
+    is_authorized(client.call(5, &request).responses[0].error_code)
+}
+
+fn both_steps(change: &str, is_allowed: bool) -> [(String, bool); 2] {
+    ["preview", "apply"].map(|step| (format!("/changes/{change}/{step}"), is_allowed))
 }
 
 fn is_served(response: &HttpResponse) -> bool {
@@ -280,14 +285,16 @@ fn each_route_allows_what_the_kafka_api_allows() {
         let mut expected = reads_by_kafka(&mut client, &format!("{prefix}old"));
         let changes = changes_by_kafka(&mut client, &prefix, expected["/topic"]);
         expected.extend(changes);
-        let compared = expected.keys().filter(|key| key.starts_with('/')).cloned();
+        let found = by_console(&mut Browser::logged_in(&nodes[1], &user, "p"), &prefix);
+        let may_delete = may_delete_by_kafka(&mut client, &mut nodes[1].client(), &prefix);
+        expected.extend(both_steps("delete-topic", may_delete));
+        assert_eq!(found, expected, "{set:?}");
+        let compared = expected.into_keys().filter(|key| key.starts_with('/'));
         assert_eq!(
             compared.collect::<BTreeSet<_>>(),
             paths(true),
             "each route needs a comparison"
         );
-        let mut page = Browser::logged_in(&nodes[1], &user, "p");
-        assert_eq!(by_console(&mut page, &prefix), expected, "{set:?}");
     }
     // Stop the brokers while the controller is still running.
     while nodes.pop().is_some() {}
