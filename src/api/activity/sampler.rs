@@ -18,7 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use super::{collect_counters, collect_rebalances};
 use crate::Node;
-use crate::groups::console_view::all_offsets;
+use crate::groups::coordinated::all_offsets;
 use crate::groups::group_lag::{self, GroupOffset};
 use crate::request_metrics::Part;
 

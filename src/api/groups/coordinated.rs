@@ -98,7 +98,7 @@ async fn of_share_group(
     }
 }
 
-fn all_offsets(group_id: &str) -> FetchOffsets {
+pub(crate) fn all_offsets(group_id: &str) -> FetchOffsets {
     FetchOffsets {
         group_id: group_id.to_owned(),
         topics: None,
