@@ -58,7 +58,7 @@ pub enum Command {
     #[command(visible_alias = "topics", after_help = topic::EXAMPLES)]
     Topic(Noun<topic::Verb>),
     /// Write records to a topic.
-    Produce(produce::Produce),
+    Produce(Box<produce::Produce>),
     /// Print the records of topics.
     Consume(Box<consume::Consume>),
     /// List, describe, move and delete groups of consumers.
