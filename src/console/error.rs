@@ -4,6 +4,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_base::ErrorCode;
 use ottla_client::{ApiError, ClientError};
+use ottla_client_operations::OperationError;
 use serde::{Serialize, Serializer};
 
 use crate::json;
@@ -26,6 +27,8 @@ pub enum Code {
     /// The principal of this node lacks a permission on another broker.
     NodeForbidden,
     Unavailable,
+    /// Only Ottla brokers have the data.
+    Unsupported,
     Internal,
 }
 
@@ -81,6 +84,7 @@ impl Error {
             Code::TooManyRequests => StatusCode::TOO_MANY_REQUESTS,
             Code::NodeForbidden => StatusCode::BAD_GATEWAY,
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Code::Unsupported => StatusCode::NOT_IMPLEMENTED,
             Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
@@ -122,6 +126,18 @@ impl From<ClientError> for Error {
             kafka_error: error.code(),
             ..Self::new(code, sentence(&error.to_string()))
         }
+    }
+}
+
+impl From<OperationError> for Error {
+    fn from(error: OperationError) -> Self {
+        let code = match error {
+            OperationError::Client(error) => return error.into(),
+            OperationError::UnknownTopic { .. } | OperationError::UnknownGroup(_) => Code::NotFound,
+            OperationError::GroupHasMembers { .. } => Code::Conflict,
+            _ => Code::InvalidRequest,
+        };
+        Self::new(code, sentence(&error.to_string()))
     }
 }
 

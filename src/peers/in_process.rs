@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::ApiVersionsRequest;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::Address;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::service::{ConnectionInfo, Service};
-use ottla_wire::{Body, Chunk, Next, NodeApiVersions, WireError, peer_call};
+use ottla_wire::{Body, Chunk, Next, NodeApiVersions, WireError, activity, peer_call};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
@@ -63,7 +64,8 @@ impl InProcess {
         Ok((version, body.map_err(timed_out)??))
     }
 
-    /// Requests the API versions, which for forwarded requests depend on the active controller.
+    /// Requests the API versions, which for forwarded requests depend on the active controller. The response omits the
+    /// private API, which every Ottla broker has.
     async fn request_versions(&self, address: &Address) -> Result<NodeApiVersions, PeerError> {
         let request = ApiVersionsRequest::default();
         let body = self
@@ -71,7 +73,13 @@ impl InProcess {
             .await?;
         let response = peer_call::read_response::<ApiVersionsRequest>(0, body);
         let response = response.map_err(|source| wire_error(address, source))?;
-        Ok(NodeApiVersions::new(response.api_keys))
+        let mut apis = response.api_keys;
+        apis.push(
+            ApiVersion::default()
+                .with_api_key(activity::KEY)
+                .with_max_version(activity::VERSION),
+        );
+        Ok(NodeApiVersions::new(apis))
     }
 
     async fn exchange(

@@ -3,6 +3,7 @@
 //! To add a route, write its handler, add it with its `Access` to the `routes` of its module, and add its comparison with the
 //! Kafka API to `tests/it/console/permissions.rs`. [`topics`] and [`topic_changes`] are the examples.
 
+mod history;
 mod node;
 mod paging;
 mod partition_figures;
@@ -17,6 +18,7 @@ use crate::router::Route;
 pub fn routes() -> Vec<Route> {
     let modules = [
         login::routes(),
+        history::routes(),
         node::routes(),
         search::routes(),
         topics::routes(),

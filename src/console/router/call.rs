@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_api::Ctx;
+use ottla_api::activity::retain_visible;
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_base::ErrorCode;
 use ottla_client::{Client, ClientSettings};
+use ottla_client_operations::clients::{ClusterActivity, Query, Report};
 use ottla_config::Address;
 use ottla_security::acls::CLUSTER;
 use serde::Serialize;
@@ -14,7 +16,7 @@ use serde::Serialize;
 use super::access::{Permission, resource_type};
 use super::transport::UserTransport;
 use super::{Access, Request};
-use crate::error::{Code, Error};
+use crate::error::{Code, Error, sentence};
 use crate::login::User;
 use crate::state::State;
 
@@ -56,7 +58,7 @@ impl Timeouts {
 /// A part that a response lacks.
 #[derive(Debug, Serialize)]
 pub struct Gap {
-    broker: Option<i32>,
+    pub broker: Option<i32>,
     /// The missing figures, such as `offsets`.
     subject: &'static str,
     /// Number of affected partitions.
@@ -152,6 +154,45 @@ impl Call {
         let settings =
             ClientSettings::inside_broker(node_id, address, self.transport.clone(), request, retries);
         Ok(Client::connect(settings).await?)
+    }
+
+    /// Returns the applications, refusals and history of all brokers, without the resources that the user may not describe,
+    /// and a gap for each broker without data. The route must declare Describe on the cluster.
+    ///
+    /// # Errors
+    /// Fails with [`Code::Forbidden`] if the user lacks that permission.
+    pub async fn activity(
+        &self,
+        client: &Client,
+        query: &Query,
+    ) -> Result<(ClusterActivity, Vec<Gap>), Error> {
+        if !self.allows_on_cluster(Operation::Describe) {
+            let why = "Rates, history and clients need the permission Describe on the cluster.";
+            return Err(Error::new(Code::Forbidden, why));
+        }
+        let filter = |report: &mut Report| retain_visible(&self.ctx, report);
+        let activity = ClusterActivity::read(client, query, filter).await?;
+        let mut gaps = Vec::new();
+        let mut add = |id: i32, code: Code, why: &str| {
+            gaps.push(Gap {
+                broker: Some(id),
+                subject: "client data",
+                partitions: None,
+                code,
+                message: format!("Broker {id} has no client data. {}", sentence(why)),
+            });
+        };
+        for missing in &activity.missing {
+            match &missing.error {
+                Some(error) => add(missing.broker, Code::Unavailable, error),
+                None => add(missing.broker, Code::Unsupported, "it runs Apache Kafka"),
+            }
+        }
+        for broker in activity.brokers.iter().filter(|broker| broker.is_truncated) {
+            let error = Error::new(Code::Unavailable, "It has omitted the oldest clients.");
+            gaps.push(self.gap("complete client data", Some(broker.broker), None, error));
+        }
+        Ok((activity, gaps))
     }
 
     /// Runs work that grows with the size of the cluster on a thread that may block.

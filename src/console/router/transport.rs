@@ -11,6 +11,7 @@ use ottla_api::{Ctx, table};
 use ottla_config::{Address, SettingError};
 use ottla_peers::brokers::BrokerPeers;
 use ottla_peers::{InProcess, Peer, PeerError, PeerSettings, Transport, UntypedRequest};
+use ottla_wire::activity;
 use ottla_wire::service::Service;
 use parking_lot::Mutex;
 
@@ -142,7 +143,11 @@ impl Transport for UserTransport {
 
 /// Returns the permission that another broker requires for this API, if the route has declared it.
 fn check_declared(declared: &[Permission], key: i16) -> Result<Permission, String> {
-    let Some((operation, resource)) = table::row(key).and_then(|row| row.needs) else {
+    let needs = match key {
+        activity::KEY => Some((Operation::Describe, Resource::Cluster)),
+        _ => table::row(key).and_then(|row| row.needs),
+    };
+    let Some((operation, resource)) = needs else {
         return Err(format!("API {key} has no permission that a route could declare"));
     };
     let resource = match operation {
@@ -179,5 +184,6 @@ mod tests {
             ["Fetch", "DescribeProducers"]
         );
         assert!(allowed(&[on_topic(Operation::AlterConfigs)]).is_empty());
+        assert!(check_declared(&[on_topic(Operation::Describe)], activity::KEY).is_err());
     }
 }

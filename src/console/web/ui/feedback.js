@@ -24,7 +24,7 @@ export function Gaps({ gaps = [] }) {
   if (messages.length === 0) return null;
   const list = html`<ul>${messages.map((message) => html`<li>${message}</li>`)}</ul>`;
   const folded = html`<details><summary>${messages.length} reasons</summary>${list}</details>`;
-  return html`<${Notice} tone=${gaps.every((gap) => gap.code === "forbidden") ? "info" : "warn"}
+  return html`<${Notice} tone=${gaps.every((gap) => ["forbidden", "unsupported"].includes(gap.code)) ? "info" : "warn"}
     title="Some figures are missing.">
     ${messages.length === 1 ? messages[0] : messages.length <= 3 ? list : folded}
   <//>`;
