@@ -11,6 +11,7 @@ mod allowed_hosts;
 mod api;
 mod blocking_permits;
 mod caller;
+mod connect_clusters;
 mod connections;
 mod error;
 mod json;

@@ -1,11 +1,13 @@
 //! State that all requests of the console share. It has no access to other brokers: see `router::Call`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_api::Node;
 use ottla_config::ConsoleSettings;
 
 use crate::blocking_permits::BlockingPermits;
+use crate::connect_clusters::{self, Cluster};
 use crate::login::{Backoff, Oidc, Sessions};
 
 /// Maximum number of threads that check logins, and of threads that compute responses.
@@ -15,6 +17,8 @@ const WORK_THREADS_MAX: usize = 2;
 pub struct State {
     pub node: Arc<Node>,
     pub settings: ConsoleSettings,
+    /// Kafka Connect clusters by name.
+    pub connect: BTreeMap<String, Arc<Cluster>>,
     pub sessions: Sessions,
     pub backoff: Backoff,
     pub oidc: Option<Oidc>,
@@ -27,6 +31,7 @@ impl State {
     /// Returns `None` if the operating system provides no random numbers.
     pub fn new(node: Arc<Node>, settings: &ConsoleSettings) -> Option<Self> {
         Some(Self {
+            connect: connect_clusters::open(settings),
             sessions: Sessions::new(node.config.node_id)?,
             backoff: Backoff::default(),
             oidc: Oidc::of(settings),

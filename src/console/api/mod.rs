@@ -3,6 +3,7 @@
 //! To add a route, write its handler, add it with its `Access` to the `routes` of its module, and add its comparison with the
 //! Kafka API to `tests/it/console/permissions/`. [`topics`] and [`topic_changes`] are the examples.
 
+mod connect;
 mod history;
 mod node;
 mod paging;
@@ -19,6 +20,7 @@ pub fn routes() -> Vec<Route> {
     let modules = [
         login::routes(),
         history::routes(),
+        connect::routes(),
         node::routes(),
         search::routes(),
         topics::routes(),

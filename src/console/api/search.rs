@@ -9,6 +9,7 @@ use ottla_client::count;
 use ottla_config::describe;
 use serde::{Deserialize, Serialize};
 
+use super::connect::visible_connectors;
 use crate::error::Error;
 use crate::router::{Access, Call, Gap, Route};
 
@@ -49,21 +50,30 @@ struct Match {
 #[serde(rename_all = "snake_case")]
 enum Kind {
     Topic,
+    /// Its `detail` is the name of the Connect cluster.
+    Connector,
     TopicSetting,
 }
 
 async fn search(call: Call, query: SearchQuery) -> Result<Matches, Error> {
     let text = query.q.trim().to_lowercase();
-    let items = call.blocking(move |call| find(call, &text)).await?;
-    let gaps = Vec::new();
+    let (connectors, gaps) = visible_connectors(&call).await?;
+    let connectors = connectors.into_iter().map(|connector| Match {
+        kind: Kind::Connector,
+        name: connector.name,
+        detail: connector.cluster,
+    });
+    let found = connectors
+        .filter(|found| found.name.to_lowercase().contains(&text))
+        .collect();
+    let items = call.blocking(move |call| find(call, &text, found)).await?;
     Ok(Matches { items, gaps })
 }
 
-/// `text` is in lower case.
-fn find(call: &Call, text: &str) -> Vec<Match> {
+/// Adds to `matches`, and returns the best ones. `text` is in lower case.
+fn find(call: &Call, text: &str, mut matches: Vec<Match>) -> Vec<Match> {
     let image = call.ctx.image();
     let position = |name: &str| name.to_lowercase().find(text);
-    let mut matches = Vec::new();
     for topic in image.topics.iter() {
         if position(&topic.name).is_some() && call.allows(Operation::Describe, Resource::Topic, &topic.name) {
             matches.push(Match {

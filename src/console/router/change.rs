@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::http::Method;
 use axum::response::Response;
+use ottla_config::WebService;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +65,19 @@ pub fn command(verb: &str, name: &str, options: &[String]) -> String {
     }
     let quoted: Vec<String> = words.into_iter().map(quote).collect();
     format!("ottla {verb} {}", quoted.join(" "))
+}
+
+/// Returns the command line of a request to a service for which `ottla` has no command. curl prompts for the password.
+pub fn curl(service: &WebService, method: &Method, path: &str, json: Option<&str>) -> String {
+    let url = format!("{}/{path}", service.location.url.trim_end_matches('/'));
+    let mut words = vec!["curl", "-X", method.as_str(), &url];
+    words.extend(service.username.iter().flat_map(|user| ["--user", user]));
+    words.extend(
+        json.iter()
+            .flat_map(|json| ["-H", "Content-Type: application/json", "--data", json]),
+    );
+    let quoted: Vec<String> = words.into_iter().map(quote).collect();
+    quoted.join(" ")
 }
 
 fn quote(word: &str) -> String {
