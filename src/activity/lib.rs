@@ -26,7 +26,7 @@ pub use hints::{Hint, HintKind, hints};
 pub use history::{History, Metric, Range, SAMPLE_INTERVAL_MS, Sample, Series, SeriesName, Subject};
 pub use rebalances::{Rebalance, Rebalances};
 pub use refusals::{Cause, Refusal, Refusals, RefusedClient};
-pub use report::{Query, Report, ResourceKind};
+pub use report::{Certificate, Query, Report, ResourceKind};
 pub use telemetry::Telemetry;
 
 /// Maximum length of a client id, a group id or a reason.

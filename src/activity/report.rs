@@ -35,6 +35,7 @@ pub struct Report {
     pub started_ms: i64,
     /// Time of the report, by the clock of the broker.
     pub now_ms: i64,
+    pub certificates: Vec<Certificate>,
     pub applications: Vec<Application>,
     /// The latest first.
     pub refusals: Vec<Refusal>,
@@ -42,6 +43,14 @@ pub struct Report {
     pub series: Vec<Series>,
     /// Whether rows are missing because the report was too large.
     pub is_truncated: bool,
+}
+
+/// A certificate in the key store of a listener.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Certificate {
+    pub listener: String,
+    pub subject: String,
+    pub expiry_ms: i64,
 }
 
 /// Resource type of an ACL.

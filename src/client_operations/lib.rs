@@ -4,7 +4,10 @@
 //! can show the plan before it is applied.
 
 pub mod clients;
+pub mod cluster;
+pub mod configs;
 mod controller_addresses;
+pub mod elections;
 mod error;
 pub mod groups;
 pub mod health;
@@ -13,6 +16,8 @@ pub mod lookup;
 pub mod measurement;
 pub mod reassignment;
 pub mod records;
+pub mod replication_factor;
 pub mod seek;
+pub mod transactions;
 
 pub use error::OperationError;

@@ -3,11 +3,17 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_activity::Series;
 use ottla_client::{Client, check};
 use serde::Serialize;
 
 use crate::OperationError;
 use crate::lookup::{check_broker, find_topic};
+
+/// A shorter history says too little about the trend, because retention deletes whole segments.
+const TREND_SPAN_MIN_MS: f64 = 30.0 * 60_000.0;
+/// A disk that lasts longer than a year counts as not filling up.
+const FORECAST_MAX_MS: f64 = 365.0 * 86_400_000.0;
 
 #[derive(Debug, Serialize)]
 pub struct Directory {
@@ -113,4 +119,60 @@ pub fn by_topic(replicas: &[Replica]) -> Vec<TopicUsage> {
     let mut topics: Vec<TopicUsage> = topics.into_values().collect();
     topics.sort_by_key(|usage| Reverse(usage.bytes));
     topics
+}
+
+/// Estimates when a disk is full, from a least-squares line through the history of its usable bytes. Returns `None` if the
+/// history is too short, or if the free space does not shrink.
+pub fn time_until_full_ms(usable_bytes: &Series) -> Option<i64> {
+    let steps = usable_bytes.values.iter().enumerate();
+    let points =
+        steps.filter_map(|(step, bytes)| Some((step as f64 * usable_bytes.step_ms as f64, (*bytes)?)));
+    let points: Vec<(f64, f64)> = points.collect();
+    let (&(first_ms, _), &(last_ms, free_bytes)) = (points.first()?, points.last()?);
+    if last_ms - first_ms < TREND_SPAN_MIN_MS {
+        return None;
+    }
+    let mean_ms = points.iter().map(|(ms, _)| ms).sum::<f64>() / points.len() as f64;
+    let covariance: f64 = points
+        .iter()
+        .map(|(ms, bytes)| (ms - mean_ms) * (bytes - free_bytes))
+        .sum();
+    let variance: f64 = points.iter().map(|(ms, _)| (ms - mean_ms).powi(2)).sum();
+    let growth_per_ms = -covariance / variance;
+    let left_ms = free_bytes / growth_per_ms;
+    (growth_per_ms > 0.0 && left_ms < FORECAST_MAX_MS).then_some(left_ms.round() as i64)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_activity::{Metric, SeriesName};
+
+    use super::*;
+
+    #[test]
+    fn only_a_disk_with_a_falling_trend_fills_up() {
+        const HOUR_MS: i64 = 3_600_000;
+        let hours_left = |values: &[Option<f64>]| {
+            let series = Series {
+                name: SeriesName {
+                    metric: Metric::DiskUsableBytes,
+                    subject: None,
+                },
+                start_ms: 0,
+                step_ms: HOUR_MS,
+                values: values.to_vec(),
+            };
+            time_until_full_ms(&series).map(|ms| ms / HOUR_MS)
+        };
+        assert_eq!(
+            hours_left(&[Some(100.0), None, Some(80.0), Some(70.0), None]),
+            Some(7)
+        );
+        assert_eq!(
+            hours_left(&[Some(90.0), Some(70.0), Some(70.0), Some(90.0)]),
+            None
+        );
+        assert_eq!(hours_left(&[Some(70.0), Some(80.0)]), None);
+        assert_eq!(hours_left(&[None, Some(70.0)]), None);
+    }
 }

@@ -3,7 +3,7 @@
 //! It requires Describe on the cluster, and the report names only resources that the client may describe. A client with
 //! ClusterAction gets everything: it is another node, whose console filters the report for its user.
 
-use ottla_activity::{Application, Query, Report, ResourceKind, Series, SeriesName, Subject};
+use ottla_activity::{Application, Certificate, Query, Report, ResourceKind, Series, SeriesName, Subject};
 use ottla_base::ErrorCode;
 use ottla_wire::activity::{decode_query, encode_response};
 
@@ -72,6 +72,7 @@ fn report(node: &Node, query: &Query) -> Report {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started_ms: node.started_ms,
         now_ms: node.clock.now_ms(),
+        certificates: certificates(node),
         series: series(node, query),
         ..Report::default()
     };
@@ -85,6 +86,27 @@ fn report(node: &Node, query: &Query) -> Report {
         report.rebalances = node.activity.rebalances.lock().latest(report.now_ms);
     }
     report
+}
+
+fn certificates(node: &Node) -> Vec<Certificate> {
+    let mut found = Vec::new();
+    for listener in &node.config.listeners.all {
+        let Some(identity) = node.tls.identity(&listener.name) else {
+            continue;
+        };
+        let identity = identity.load_full();
+        found.extend(
+            identity
+                .certificates()
+                .iter()
+                .map(|(_, certificate)| Certificate {
+                    listener: listener.name.clone(),
+                    subject: certificate.subject.clone(),
+                    expiry_ms: certificate.ends_s.saturating_mul(1000),
+                }),
+        );
+    }
+    found
 }
 
 fn applications(node: &Node) -> Vec<Application> {

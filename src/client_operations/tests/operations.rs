@@ -24,7 +24,7 @@ fn futures_are_send() {
         send(SeekPlan::new(client, "", target));
         send(log_dirs::usage(client, &[], &[]));
         send(reassignment::plan(client, &[], &[]));
-        send(reassignment::cancel(client, &[]));
+        send(reassignment::cancel(client, &[], true));
         send(records::last(
             client,
             settings,

@@ -1,13 +1,16 @@
 //! Cluster health check: finds problems, and the nodes that cannot be stopped safely.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::{OptionFuture, join_all};
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::quorum::{Quorum, QuorumReplica};
-use ottla_client::{Client, ClientError, Partition, Reassignment, Topic, count};
-use serde::Serialize;
+use ottla_client::{Client, ClientError, Partition, Reassignment, Topic, count, join};
+use serde::{Serialize, Serializer};
 use tokio::time::{sleep, timeout};
 
 use super::controller_addresses;
@@ -31,10 +34,57 @@ pub struct Health {
     pub brokers: usize,
     pub partitions: usize,
     pub controller: Option<i32>,
-    pub problems: Vec<String>,
+    #[serde(serialize_with = "messages")]
+    pub problems: Vec<Problem>,
     pub required_nodes: Vec<RequiredNode>,
     /// Parts of the cluster that could not be checked. If there are any, `required_nodes` may be incomplete.
     pub unchecked: Vec<String>,
+}
+
+#[derive(Debug)]
+pub struct Problem {
+    pub kind: ProblemKind,
+    pub message: String,
+    /// The nodes that cause the problem. For partitions, these are the brokers of the missing replicas.
+    pub nodes: Vec<i32>,
+    pub partitions: Vec<TopicPartition>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProblemKind {
+    NoController,
+    /// A voter is down, lags or has a new disk.
+    Controller,
+    Offline,
+    UnderMinIsr,
+    UnderReplicated,
+    Fenced,
+    Unresponsive,
+    UnwritableDir,
+    DamagedReplica,
+}
+
+impl Problem {
+    fn new(kind: ProblemKind, node: Option<i32>, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            message: message.into(),
+            nodes: Vec::from_iter(node),
+            partitions: Vec::new(),
+        }
+    }
+}
+
+fn messages<S: Serializer>(problems: &[Problem], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(problems.iter().map(|problem| &problem.message))
+}
+
+#[derive(Clone, Debug)]
+pub struct DamagedReplica {
+    pub broker: i32,
+    pub partition: TopicPartition,
+    pub offset: i64,
 }
 
 /// A node that cannot be stopped now without making partitions or the controller quorum unavailable.
@@ -48,8 +98,9 @@ pub struct RequiredNode {
 #[derive(Debug, Default)]
 pub struct State {
     pub topics: Vec<Topic>,
-    /// Descriptions of the damaged replicas.
-    pub damaged_replicas: Vec<String>,
+    /// Whether the cluster is known to have topics that the user may not describe.
+    pub has_hidden_topics: bool,
+    pub damaged_replicas: Vec<DamagedReplica>,
     pub min_insync: BTreeMap<String, usize>,
     pub reassignments: BTreeMap<TopicPartition, Reassignment>,
     pub brokers: Vec<i32>,
@@ -72,7 +123,6 @@ pub struct State {
 
 impl State {
     pub async fn read(client: &Client) -> Result<Self, ClientError> {
-        let nodes = client.describe_nodes(true).await?;
         let topics = client.all_topics().await?;
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let configs = client.topic_configs(&names, Some(MIN_INSYNC)).await?;
@@ -82,6 +132,16 @@ impl State {
             Some((topic, min_insync.parse().ok()?))
         });
         let min_insync = min_insync.collect();
+        Ok(Self {
+            topics,
+            min_insync,
+            ..Self::read_nodes(client).await?
+        })
+    }
+
+    /// Reads everything except `topics` and `min_insync`, for a caller that has the metadata of the topics.
+    pub async fn read_nodes(client: &Client) -> Result<Self, ClientError> {
+        let nodes = client.describe_nodes(true).await?;
         let with_state = |is_fenced: bool| -> Vec<i32> {
             let nodes = nodes.iter().filter(move |(_, fenced)| *fenced == is_fenced);
             nodes.map(|(node, _)| node.id).collect()
@@ -124,8 +184,7 @@ impl State {
             silent_voters,
             unresponsive,
             reassignments: reassignments.unwrap_or_default(),
-            min_insync,
-            topics,
+            ..Self::default()
         })
     }
 
@@ -169,6 +228,9 @@ impl State {
             unchecked.push(format!(
                 "{MIN_INSYNC} of {topics} (requires describe-configs on the topics)"
             ));
+        }
+        if self.has_hidden_topics {
+            unchecked.push("other topics (requires describe on the topics)".to_owned());
         }
         if self.is_quorum_denied {
             unchecked.push("the controllers and log directories (requires describe on cluster)".to_owned());
@@ -218,7 +280,7 @@ async fn silent_voters(client: &Client, quorum: Option<&Quorum>) -> BTreeSet<i32
 
 /// Returns the log directories of a broker that have failed or are full, and its damaged replicas. Both lists are empty
 /// if the broker does not answer, or if the user may not describe the cluster.
-async fn check_log_dirs(client: &Client, broker: i32) -> (Vec<(i32, String)>, Vec<String>) {
+async fn check_log_dirs(client: &Client, broker: i32) -> (Vec<(i32, String)>, Vec<DamagedReplica>) {
     let Ok(Ok(dirs)) = timeout(RESPONSE_TIMEOUT, client.log_dirs(broker)).await else {
         return Default::default();
     };
@@ -229,30 +291,40 @@ async fn check_log_dirs(client: &Client, broker: i32) -> (Vec<(i32, String)>, Ve
     let mut damaged = Vec::new();
     for topic in dirs.iter().flat_map(|dir| &dir.topics) {
         for replica in &topic.partitions {
-            let (name, index, offset) = (&topic.name, replica.partition_index, replica.first_damaged_offset);
-            if offset >= 0 {
-                damaged.push(format!(
-                    "The replica of {name}-{index} on broker {broker} is damaged at offset {offset}. See \
-                     \"Replace a damaged replica\" in docs/disk-failures.md."
-                ));
+            if replica.first_damaged_offset >= 0 {
+                damaged.push(DamagedReplica {
+                    broker,
+                    partition: TopicPartition::new(topic.name.as_str(), replica.partition_index),
+                    offset: replica.first_damaged_offset,
+                });
             }
         }
     }
     (unwritable.collect(), damaged)
 }
 
-/// Partitions with a problem.
+/// Partitions with the same problem.
 #[derive(Default)]
-struct Affected(Vec<String>);
+struct Affected {
+    partitions: Vec<TopicPartition>,
+    /// Brokers of the missing replicas.
+    brokers: BTreeSet<i32>,
+}
 
 impl Affected {
-    fn report(&self, problems: &mut Vec<String>, what: &str) {
-        if !self.0.is_empty() {
-            problems.push(format!(
-                "{} {what}: {}",
-                count(self.0.len(), "partition"),
-                names(&self.0)
-            ));
+    fn report(self, problems: &mut Vec<Problem>, kind: ProblemKind, what: &str) {
+        let Self { partitions, brokers } = self;
+        if !partitions.is_empty() {
+            problems.push(Problem {
+                kind,
+                message: format!(
+                    "{} {what}: {}",
+                    count(partitions.len(), "partition"),
+                    names(&partitions)
+                ),
+                nodes: Vec::from_iter(brokers),
+                partitions,
+            });
         }
     }
 }
@@ -261,35 +333,16 @@ impl Health {
     pub fn of(state: &State) -> Self {
         let mut problems = Vec::new();
         if state.has_no_controller {
-            let problem =
+            let message =
                 "There is no active controller, or the broker that answered this check cannot reach it.";
-            problems.push(problem.to_owned());
+            problems.push(Problem::new(ProblemKind::NoController, None, message));
         }
         for address in &state.unreachable_controllers {
-            problems.push(format!(
-                "Controller {address} is down or cannot be reached from this machine."
-            ));
+            let message = format!("Controller {address} is down or cannot be reached from this machine.");
+            problems.push(Problem::new(ProblemKind::Controller, None, message));
         }
         let partitions = check_partitions(state, &mut problems);
-        for id in &state.fenced {
-            problems.push(if state.has_replicas_on(*id) {
-                format!("Broker {id} is fenced: the controller receives no heartbeats from it.")
-            } else {
-                format!(
-                    "Broker {id} is fenced and has no replicas. If it was removed, unregister it: \
-                     ottla cluster unregister {id}"
-                )
-            });
-        }
-        for id in &state.unresponsive {
-            problems.push(format!("Broker {id} does not respond at its advertised address."));
-        }
-        for (id, path) in &state.unwritable_dirs {
-            problems.push(format!(
-                "The log directory {path} of broker {id} is full or has failed."
-            ));
-        }
-        problems.extend_from_slice(&state.damaged_replicas);
+        check_brokers(state, &mut problems);
         let mut required = required_brokers(state);
         if let Some(quorum) = &state.quorum {
             check_quorum(quorum, &state.silent_voters, &mut problems, &mut required);
@@ -309,7 +362,44 @@ impl Health {
     }
 }
 
-fn check_partitions(state: &State, problems: &mut Vec<String>) -> usize {
+fn check_brokers(state: &State, problems: &mut Vec<Problem>) {
+    for id in &state.fenced {
+        let message = if state.has_replicas_on(*id) {
+            format!("Broker {id} is fenced: the controller receives no heartbeats from it.")
+        } else {
+            format!(
+                "Broker {id} is fenced and has no replicas. If it was removed, unregister it: \
+                 ottla cluster unregister {id}"
+            )
+        };
+        problems.push(Problem::new(ProblemKind::Fenced, Some(*id), message));
+    }
+    for id in &state.unresponsive {
+        let message = format!("Broker {id} does not respond at its advertised address.");
+        problems.push(Problem::new(ProblemKind::Unresponsive, Some(*id), message));
+    }
+    for (id, path) in &state.unwritable_dirs {
+        let message = format!("The log directory {path} of broker {id} is full or has failed.");
+        problems.push(Problem::new(ProblemKind::UnwritableDir, Some(*id), message));
+    }
+    for DamagedReplica {
+        broker,
+        partition,
+        offset,
+    } in &state.damaged_replicas
+    {
+        let message = format!(
+            "The replica of {partition} on broker {broker} is damaged at offset {offset}. See \
+             \"Replace a damaged replica\" in docs/disk-failures.md."
+        );
+        problems.push(Problem {
+            partitions: vec![partition.clone()],
+            ..Problem::new(ProblemKind::DamagedReplica, Some(*broker), message)
+        });
+    }
+}
+
+fn check_partitions(state: &State, problems: &mut Vec<Problem>) -> usize {
     let (mut offline, mut few, mut behind) = (Affected::default(), Affected::default(), Affected::default());
     let mut total = 0;
     for topic in &state.topics {
@@ -324,15 +414,22 @@ fn check_partitions(state: &State, problems: &mut Vec<String>) -> usize {
             } else {
                 continue;
             };
-            affected.0.push(format!("{}-{}", topic.name, partition.index));
+            affected
+                .partitions
+                .push(TopicPartition::new(topic.name.as_str(), partition.index));
+            let is_missing = |id: &&i32| partition.leader.is_none() || !partition.isr.contains(id);
+            affected
+                .brokers
+                .extend(partition.replicas.iter().filter(is_missing));
         }
     }
-    offline.report(problems, "offline (no reads and writes)");
+    offline.report(problems, ProblemKind::Offline, "offline (no reads and writes)");
     few.report(
         problems,
+        ProblemKind::UnderMinIsr,
         "with fewer in-sync replicas than min.insync.replicas (no writes with acks=all)",
     );
-    behind.report(problems, "under-replicated");
+    behind.report(problems, ProblemKind::UnderReplicated, "under-replicated");
     total
 }
 
@@ -363,11 +460,12 @@ fn required_brokers(state: &State) -> BTreeMap<i32, String> {
 fn check_quorum(
     quorum: &Quorum,
     silent: &BTreeSet<i32>,
-    problems: &mut Vec<String>,
+    problems: &mut Vec<Problem>,
     required: &mut BTreeMap<i32, String>,
 ) {
     let Some(leader) = quorum.leader() else {
-        problems.push("The controllers are electing a leader.".to_owned());
+        let message = "The controllers are electing a leader.";
+        problems.push(Problem::new(ProblemKind::NoController, None, message));
         return;
     };
     let lagging: BTreeSet<i32> = quorum
@@ -381,7 +479,7 @@ fn check_quorum(
         // A controller with a new disk fetches as an observer with the voter's node id. Compare the fetch times, because
         // an observer entry with the old directory id remains after the voter has been replaced.
         let has_new_disk = observers.any(|other| other.id == id && other.last_fetch_ms > voter.last_fetch_ms);
-        problems.push(if has_new_disk {
+        let message = if has_new_disk {
             format!(
                 "Controller {id} has a new disk and cannot vote. See \"Replace a disk\" in docs/clusters.md."
             )
@@ -390,7 +488,8 @@ fn check_quorum(
                 "Controller {id} is down or lags behind the active controller {}.",
                 leader.id
             )
-        });
+        };
+        problems.push(Problem::new(ProblemKind::Controller, Some(id), message));
     }
     let majority = quorum.voters.len() / 2 + 1;
     if quorum.voters.len() - lagging.len() <= majority {
@@ -416,180 +515,10 @@ fn is_lagging(voter: &QuorumReplica, leader: &QuorumReplica) -> bool {
     }
 }
 
-fn names(names: &[String]) -> String {
-    let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
+fn names(names: &[impl ToString]) -> String {
+    let shown = join(names.iter().take(NAMED_MAX).map(ToString::to_string), ", ");
     match names.len().saturating_sub(NAMED_MAX) {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use ottla_base::Uuid;
-
-    use super::*;
-
-    fn topic(name: &str, leader: Option<i32>, replicas: &[i32], isr: &[i32]) -> Topic {
-        let partition = Partition {
-            index: 0,
-            leader,
-            leader_epoch: 0,
-            replicas: replicas.to_vec(),
-            isr: isr.to_vec(),
-            offline: Vec::new(),
-            elr: None,
-            last_known_elr: None,
-        };
-        Topic {
-            name: name.to_owned(),
-            id: Uuid::nil(),
-            is_internal: false,
-            partitions: vec![partition],
-            authorized_operations: i32::MIN,
-        }
-    }
-
-    fn quorum(caught_up_ms: &[i64]) -> Quorum {
-        let voter = |(index, caught_up_ms): (usize, &i64)| QuorumReplica {
-            id: index as i32 + 1,
-            directory: Uuid::nil(),
-            log_end_offset: *caught_up_ms,
-            last_fetch_ms: None,
-            last_caught_up_ms: Some(*caught_up_ms),
-        };
-        Quorum {
-            leader: 1,
-            voters: caught_up_ms.iter().enumerate().map(voter).collect(),
-            ..Quorum::default()
-        }
-    }
-
-    #[test]
-    fn single_copies_are_no_problem_but_their_broker_is_required() {
-        let health = Health::of(&State {
-            topics: vec![
-                topic("a", Some(1), &[1], &[1]),
-                topic("b", Some(1), &[1, 2, 3], &[1, 2, 3]),
-            ],
-            brokers: vec![1, 2, 3],
-            quorum: Some(quorum(&[90_000, 90_000, 90_000])),
-            ..State::default()
-        });
-        assert!(health.healthy, "{:?}", health.problems);
-        let reason = "1 partition would become unavailable: a-0".to_owned();
-        assert_eq!(health.required_nodes, [RequiredNode { id: 1, reason }]);
-    }
-
-    fn required(health: &Health) -> Vec<i32> {
-        health.required_nodes.iter().map(|node| node.id).collect()
-    }
-
-    #[test]
-    fn the_minimum_is_limited_to_the_number_of_replicas() {
-        let health = Health::of(&State {
-            topics: vec![
-                topic("a", Some(1), &[1], &[1]),
-                topic("b", Some(2), &[2, 3], &[2, 3]),
-            ],
-            min_insync: BTreeMap::from([("a".to_owned(), 2), ("b".to_owned(), 3)]),
-            brokers: vec![1, 2, 3, 4],
-            ..State::default()
-        });
-        assert!(health.healthy && health.unchecked.is_empty(), "{health:?}");
-        assert_eq!(required(&health), [1, 2, 3]);
-    }
-
-    #[test]
-    fn the_last_replica_of_a_partition_without_writes_is_required() {
-        let health = Health::of(&State {
-            topics: vec![topic("a", Some(1), &[1, 2], &[1])],
-            min_insync: BTreeMap::from([("a".to_owned(), 2)]),
-            ..State::default()
-        });
-        assert_eq!(required(&health), [1]);
-    }
-
-    #[test]
-    fn replicas_that_a_reassignment_adds_are_not_missing() {
-        let is_healthy = |isr: &[i32]| {
-            let change = Reassignment {
-                replicas: vec![1, 2, 3],
-                adding: vec![3],
-                removing: vec![2],
-            };
-            let state = State {
-                topics: vec![topic("a", Some(1), &[1, 2, 3], isr)],
-                reassignments: BTreeMap::from([(TopicPartition::new("a", 0), change)]),
-                ..State::default()
-            };
-            Health::of(&state).healthy
-        };
-        assert_eq!([&[1, 2][..], &[1], &[1, 3]].map(is_healthy), [true, false, false]);
-    }
-
-    #[test]
-    fn a_voter_that_has_just_stopped_does_not_count_for_the_majority() {
-        let health = Health::of(&State {
-            quorum: Some(quorum(&[90_000, 90_000, 90_000])),
-            silent_voters: BTreeSet::from([2]),
-            ..State::default()
-        });
-        assert!(!health.healthy);
-        assert_eq!(required(&health), [1, 3]);
-    }
-
-    #[test]
-    fn a_voter_with_a_new_disk_is_not_reported_as_down() {
-        for (observer_ms, expected) in [(90_000, "has a new disk"), (5_000, "is down")] {
-            let mut quorum = quorum(&[90_000, 90_000, 10_000]);
-            quorum.voters[2].last_fetch_ms = Some(10_000);
-            quorum.observers.push(quorum.voters[2].clone());
-            quorum.observers[0].last_fetch_ms = Some(observer_ms);
-            let mut problems = Vec::new();
-            check_quorum(&quorum, &BTreeSet::new(), &mut problems, &mut BTreeMap::new());
-            assert!(problems.concat().contains(expected), "{problems:?}");
-        }
-    }
-
-    #[test]
-    fn missing_permissions_are_reported() {
-        let health = Health::of(&State {
-            topics: vec![topic("a", Some(1), &[1, 2], &[1, 2])],
-            is_quorum_denied: true,
-            ..State::default()
-        });
-        assert_eq!(health.unchecked.len(), 2, "{health:?}");
-    }
-
-    #[test]
-    fn everything_that_is_wrong_is_reported() {
-        let health = Health::of(&State {
-            topics: vec![
-                topic("a", None, &[3], &[3]),
-                topic("b", Some(1), &[1, 2, 3], &[1, 2]),
-                topic("c", Some(1), &[1, 3], &[1]),
-            ],
-            min_insync: BTreeMap::from([("b".to_owned(), 2), ("c".to_owned(), 2)]),
-            brokers: vec![1, 2],
-            fenced: vec![3],
-            damaged_replicas: Vec::new(),
-            unwritable_dirs: vec![(2, "/data".to_owned())],
-            quorum: Some(quorum(&[90_000, 90_000, 10_000])),
-            ..State::default()
-        });
-        assert!(!health.healthy);
-        assert_eq!(
-            health.problems,
-            [
-                "1 partition offline (no reads and writes): a-0",
-                "1 partition with fewer in-sync replicas than min.insync.replicas (no writes with acks=all): c-0",
-                "1 partition under-replicated: b-0",
-                "Broker 3 is fenced: the controller receives no heartbeats from it.",
-                "The log directory /data of broker 2 is full or has failed.",
-                "Controller 3 is down or lags behind the active controller 1.",
-            ]
-        );
-        assert_eq!(required(&health), [1, 2]);
+        0 => shown,
+        more => format!("{shown} and {more} more"),
     }
 }
