@@ -35,6 +35,7 @@ mod record_input;
 mod record_printer;
 mod schema_registry;
 mod times;
+mod token;
 mod top;
 mod topic;
 mod txn;
@@ -89,6 +90,9 @@ pub enum Command {
     /// Limit the traffic of users, clients and IP addresses.
     #[command(alias = "quotas", after_help = quota::EXAMPLES)]
     Quota(Noun<quota::Verb>),
+    /// List and expire delegation tokens.
+    #[command(alias = "tokens")]
+    Token(Noun<token::Verb>),
     /// Measure throughput and latency of a cluster.
     Bench(bench::Bench),
     /// Watch the write rates of topics and the lag of groups.
@@ -113,6 +117,7 @@ impl Command {
             Self::Acl(noun) => noun.run(),
             Self::User(noun) => noun.run(),
             Self::Quota(noun) => noun.run(),
+            Self::Token(noun) => noun.run(),
             Self::Bench(bench) => bench.run(),
             Self::Top(top) => top.run(),
         };
@@ -142,6 +147,7 @@ impl Command {
             Self::Client(_) | Self::LogDirs(_) => "describe on cluster",
             Self::Txn(_) => "describe on the transactional id; to abort, write on it or alter on cluster",
             Self::Quota(_) => "describe-configs on cluster; for changes, alter-configs on cluster",
+            Self::Token(_) => "describe on the token, or describe-tokens on its owner",
             Self::Bench(_) => {
                 "write on the topic; without --topic, create, write and delete on topic:ottla-bench-*"
             }

@@ -3,6 +3,7 @@
 //! They print nothing and return typed results, and their futures are `Send`. A change has two steps, so that the caller
 //! can show the plan before it is applied.
 
+pub mod access;
 pub mod clients;
 pub mod cluster;
 pub mod configs;
