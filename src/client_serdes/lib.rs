@@ -361,6 +361,8 @@ mod tests {
         let registry = Registry::open(Some("127.0.0.1:1"), &ottla_config::ClientConfig::default());
         let mut decoder = SchemaDecoder::new(registry.expect("a valid URL"), Parts::default());
         let json = Some(std::sync::Arc::new(Schema::Json));
+        // `Mode::Always` looks up every id, even 0.
+        decoder.schemas.insert(SchemaId::Number(0), Ok(None), 0);
         decoder.schemas.insert(SchemaId::Number(1), Ok(json), 0);
         decoder.schemas.insert(SchemaId::Number(2), Ok(None), 0);
         let mut is_plain = async |mode, is_key, data: &[u8]| {

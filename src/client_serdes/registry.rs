@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use ottla_config::sasl::oauth::WebLocation;
-use ottla_config::{ClientConfig, Credentials, SettingError, StartError};
+use ottla_config::{ClientConfig, Credentials, SettingError, StartError, WebService};
 use ottla_peers::http_client::{HttpClient, HttpError};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -174,6 +174,19 @@ impl Registry {
             });
         }
         Ok(Self { nodes })
+    }
+
+    /// Creates a client for the registry of a server's configuration. `key` is the setting that contains the URL. Blocks on
+    /// file I/O.
+    pub fn of_service(key: &str, service: &WebService) -> Result<Self, SettingError> {
+        let password = service.password.as_deref().unwrap_or_default();
+        let basic = |user: &String| format!("Basic {}", BASE64.encode(format!("{user}:{password}")));
+        let node = Node {
+            client: HttpClient::open(key, service.location.clone())?,
+            authorization: service.username.as_ref().map(basic),
+            outage: Mutex::default(),
+        };
+        Ok(Self { nodes: vec![node] })
     }
 
     /// Reads the schema with this id, without the schemas that it refers to.

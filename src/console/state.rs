@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_api::Node;
-use ottla_config::ConsoleSettings;
+use ottla_client_serdes::Registry;
+use ottla_config::{ConsoleSettings, keys};
 
 use crate::blocking_permits::BlockingPermits;
 use crate::connect_clusters::{self, Cluster};
+use crate::error::{Code, Error};
 use crate::login::{Backoff, Oidc, Sessions};
 
 /// Maximum number of threads that check logins, and of threads that compute responses.
@@ -22,6 +24,8 @@ pub struct State {
     pub sessions: Sessions,
     pub backoff: Backoff,
     pub oidc: Option<Oidc>,
+    /// The schema registry, or the error for routes that need one.
+    pub registry: Result<Arc<Registry>, Error>,
     /// Separate from `work_permits`, so that unauthenticated clients cannot delay the pages of users.
     pub login_permits: BlockingPermits,
     pub work_permits: BlockingPermits,
@@ -35,6 +39,7 @@ impl State {
             sessions: Sessions::new(node.config.node_id)?,
             backoff: Backoff::default(),
             oidc: Oidc::of(settings),
+            registry: open_registry(settings),
             login_permits: BlockingPermits::new(LOGIN_THREADS_MAX),
             work_permits: BlockingPermits::new(WORK_THREADS_MAX),
             settings: settings.clone(),
@@ -46,4 +51,17 @@ impl State {
     pub fn monotonic_ms(&self) -> i64 {
         self.node.clock.monotonic_ms()
     }
+}
+
+fn open_registry(settings: &ConsoleSettings) -> Result<Arc<Registry>, Error> {
+    let key = keys::OTTLA_CONSOLE_SCHEMA_REGISTRY_URL.name();
+    let Some(service) = &settings.schema_registry else {
+        let why = format!("No schema registry is configured. Set {key}.");
+        return Err(Error::new(Code::Disabled, why));
+    };
+    Registry::of_service(key, service).map(Arc::new).map_err(|error| {
+        tracing::warn!(%error, "the console cannot use the schema registry");
+        let why = "The settings of the schema registry are invalid. See the log of this node.";
+        Error::new(Code::Unavailable, why)
+    })
 }
