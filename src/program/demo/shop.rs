@@ -43,7 +43,7 @@ pub const APPLICATIONS: &[Application] = &[
         name: "checkout",
         instances: 1,
         settings: &[("compression.type", "lz4")],
-        role: source("orders", 8.0, 800, order),
+        role: source("orders", 12.0, 800, order),
     },
     Application {
         name: "payment-service",
@@ -88,14 +88,14 @@ pub const APPLICATIONS: &[Application] = &[
         name: "storefront",
         instances: 1,
         settings: &[("acks", "1"), ("linger.ms", "0")],
-        role: source("page-views", 25.0, 1200, page_view),
+        role: source("page-views", 10.0, 1200, page_view),
     },
     Application {
         name: "analytics",
         instances: 1,
-        settings: &[("auto.offset.reset", "by_duration:PT1H")],
+        settings: &[("auto.offset.reset", "by_duration:PT30M")],
         role: Role::Processor(Processor {
-            delay: Duration::from_millis(100),
+            delay: Duration::from_millis(250),
             ..reader("page-views")
         }),
     },
