@@ -200,7 +200,7 @@ fn merge_rows<T>(rows: &mut Vec<T>, more: Vec<T>, topic: fn(&T) -> &Option<Strin
 }
 
 /// Returns the client id without the trailing numbers and UUIDs with which libraries distinguish their instances.
-pub(crate) fn application_id(client_id: &str) -> &str {
+pub fn application_id(client_id: &str) -> &str {
     let client_id = shortened(client_id);
     let mut id = client_id;
     loop {

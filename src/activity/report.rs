@@ -3,10 +3,11 @@
 //! Nodes of different versions exchange these types as JSON. Unknown fields are ignored, and a new field needs a default.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Application, Range, Rebalance, Refusal, Series, SeriesName, Subject};
+use crate::{Application, GroupProgress, Range, Rebalance, Refusal, Series, SeriesName, Subject};
 
 /// Selects the parts of a [`Report`]. By default, it has only the fields that describe the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +16,10 @@ pub struct Query {
     pub applications: bool,
     pub refusals: bool,
     pub rebalances: bool,
+    /// Selects the progress and the dead letters of groups.
+    pub progress: bool,
+    /// Restricts the progress to this group.
+    pub group: Option<String>,
     /// Restricts the applications and the refusals to this topic.
     pub topic: Option<String>,
     /// At most [`Self::SERIES_MAX`] series. For a disk metric without a subject, the report has one for each log directory.
@@ -40,6 +45,9 @@ pub struct Report {
     /// The latest first.
     pub refusals: Vec<Refusal>,
     pub rebalances: Vec<Rebalance>,
+    pub progress: Vec<GroupProgress>,
+    /// Number of records that the broker has written to the dead-letter queue of each share group since its start.
+    pub dead_letters: BTreeMap<String, u64>,
     pub series: Vec<Series>,
     /// Whether rows are missing because the report was too large.
     pub is_truncated: bool,
@@ -89,6 +97,14 @@ impl Report {
         });
         self.rebalances
             .retain(|rebalance| may_describe(ResourceKind::Group, &rebalance.group));
+        self.progress.retain_mut(|progress| {
+            progress
+                .stalls
+                .retain(|stall| may_describe(ResourceKind::Topic, &stall.topic));
+            may_describe(ResourceKind::Group, &progress.group)
+        });
+        self.dead_letters
+            .retain(|group, _| may_describe(ResourceKind::Group, group));
         self.series
             .retain(|Series { name, .. }| match name.metric.subject() {
                 Subject::Node | Subject::Disk => true,
@@ -122,6 +138,8 @@ impl Report {
         if self.applications.is_empty() {
             self.refusals.truncate(self.refusals.len() / 2);
             self.rebalances.truncate(self.rebalances.len() / 2);
+            self.progress.truncate(self.progress.len() / 2);
+            self.dead_letters.clear();
             self.series.truncate(self.series.len() / 2);
         }
         self.is_truncated = true;

@@ -9,7 +9,7 @@ pub use ottla_activity::{
     Application, Cause, Hint, HintKind, Instance, Metric, Query, Range, Reads, Rebalance, Refusal, Report,
     Series, SeriesName, Telemetry, Writes,
 };
-use ottla_activity::{Subject, hints};
+use ottla_activity::{GroupProgress, Subject, hints};
 use ottla_base::ErrorCode;
 use ottla_client::Client;
 use serde::Serialize;
@@ -28,6 +28,12 @@ pub struct ClusterActivity {
     pub refusals: Vec<BrokerRefusal>,
     /// The latest first.
     pub rebalances: Vec<Rebalance>,
+    /// A group appears twice if its coordinator has just changed.
+    #[serde(skip)]
+    pub progress: Vec<GroupProgress>,
+    /// Number of dead-lettered records of each share group, since the start of the brokers.
+    #[serde(skip)]
+    pub dead_letters: BTreeMap<String, u64>,
     /// The brokers that have responded.
     pub brokers: Vec<BrokerActivity>,
     pub missing: Vec<MissingBroker>,
@@ -148,6 +154,11 @@ impl ClusterActivity {
                 }
             }
             merged.rebalances.extend(report.rebalances);
+            merged.progress.extend(report.progress);
+            for (group, records) in report.dead_letters {
+                let sum = merged.dead_letters.entry(group).or_default();
+                *sum = sum.saturating_add(records);
+            }
             merged.brokers.push(BrokerActivity {
                 broker,
                 version: report.version,

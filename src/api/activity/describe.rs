@@ -85,6 +85,14 @@ fn report(node: &Node, query: &Query) -> Report {
     if query.rebalances {
         report.rebalances = node.activity.rebalances.lock().latest(report.now_ms);
     }
+    if query.progress {
+        node.activity.progress.lock().expire(report.now_ms);
+        report.progress = node.activity.progress.lock().latest(query.group.as_deref());
+        let counts = node.dead_letters.counts().into_iter();
+        report.dead_letters = counts
+            .map(|(group, counts)| (group, counts.written_records))
+            .collect();
+    }
     report
 }
 

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use ottla_activity::{Cause, Clients, History, Rebalances, Refusals, RefusedClient};
+use ottla_activity::{Cause, Clients, History, Progress, Rebalances, Refusals, RefusedClient};
 use ottla_coordinator::request::TakeRebalances;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -31,6 +31,7 @@ pub struct Activity {
     rebalances: Mutex<Rebalances>,
     /// Number of rebalances by group that are not in the history yet.
     unsampled_rebalances: Mutex<HashMap<String, u64>>,
+    progress: Mutex<Progress>,
     history: Mutex<History>,
 }
 
@@ -41,6 +42,7 @@ impl Activity {
             refusals: Mutex::default(),
             rebalances: Mutex::default(),
             unsampled_rebalances: Mutex::default(),
+            progress: Mutex::default(),
             history: Mutex::new(History::new(now_ms)),
         }
     }

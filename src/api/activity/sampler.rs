@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ottla_activity::{Metric, Range, SAMPLE_INTERVAL_MS, Sample, Subject, Traffic};
+use ottla_activity::{Metric, Position, Range, SAMPLE_INTERVAL_MS, Sample, Subject, Traffic};
 use ottla_base::TopicIdPartition;
 use ottla_coordinator::command::ListGroups;
 use ottla_metadata::Image;
@@ -84,11 +84,9 @@ impl Sampler {
         if is_complete || !traffic.groups.is_empty() {
             collect_rebalances(node).await;
             let offsets = timeout(GROUPS_WAIT_MAX, group_offsets(node, &traffic.groups, is_complete)).await;
-            record(
-                node,
-                Subject::Group,
-                groups(node, &traffic.groups, offsets.unwrap_or_default()),
-            );
+            let offsets = offsets.unwrap_or_default();
+            record_progress(node, &traffic.groups, &offsets);
+            record(node, Subject::Group, groups(node, &traffic.groups, offsets));
         }
     }
 }
@@ -242,6 +240,23 @@ async fn group_offsets(
     let offsets: Vec<&mut GroupOffset> = groups.values_mut().flatten().collect();
     group_lag::add_log_ends(node, offsets).await;
     groups
+}
+
+fn record_progress(node: &Node, active: &HashMap<String, u64>, offsets: &BTreeMap<String, Vec<GroupOffset>>) {
+    let now_ms = node.clock.now_ms();
+    let mut progress = node.activity.progress.lock();
+    progress.expire(now_ms);
+    for (id, offsets) in offsets.iter().filter(|(id, _)| active.contains_key(*id)) {
+        let positions = offsets.iter().filter_map(|offset| {
+            Some(Position {
+                topic: &offset.topic,
+                partition: offset.partition,
+                offset: offset.offset,
+                end: offset.log_end?,
+            })
+        });
+        progress.record(id, &Vec::from_iter(positions), now_ms);
+    }
 }
 
 fn groups(

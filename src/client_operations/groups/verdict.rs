@@ -37,7 +37,7 @@ pub struct Rebalances {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Throttle {
-    /// Name of the quota, such as `consumer_byte_rate`.
+    /// Name of the quota, such as `consumer_byte_rate`, or its scope, such as `for Fetch requests`.
     pub quota: String,
     /// Entity that has the quota, such as `user alice`.
     pub entity: String,
