@@ -174,7 +174,7 @@ async fn describe(
     }
     let query = Observations::query();
     let ((), activity) = tokio::join!(
-        groups::add_time_lag(client, &mut views, groups::RESPONSE_TIMEOUT, |_| true),
+        groups::add_time_lag(client, &mut views, groups::RESPONSE_TIMEOUT, |_| true, |_| true),
         ClusterActivity::read(client, &query, |_| {}),
     );
     // Without the permission for the brokers' observations, the verdict depends on the samples.

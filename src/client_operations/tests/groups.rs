@@ -31,7 +31,7 @@ fn futures_are_send() {
     fn send(_: impl Send) {}
     let _ = |client: &Client, views: &mut [GroupView]| {
         send(groups::overview(client, LIMIT));
-        send(groups::add_time_lag(client, views, LIMIT, |_| true));
+        send(groups::add_time_lag(client, views, LIMIT, |_| true, |_| true));
     };
 }
 
@@ -120,7 +120,7 @@ async fn commit(client: &Client, group: &str, offset: i64) {
 async fn view_at(client: &Client, offset: i64) -> GroupView {
     commit(client, "g", offset).await;
     let mut view = groups::describe(client, "g").await.unwrap();
-    groups::add_time_lag(client, slice::from_mut(&mut view), LIMIT, |_| true).await;
+    groups::add_time_lag(client, slice::from_mut(&mut view), LIMIT, |_| true, |_| true).await;
     view
 }
 
@@ -193,7 +193,7 @@ async fn an_unknown_time_lag_has_a_reason() {
             cluster.inject(fault).unwrap();
         }
         let mut views = [described.clone()];
-        groups::add_time_lag(&client, &mut views, limit, |_| may_read).await;
+        groups::add_time_lag(&client, &mut views, limit, |_| may_read, |_| true).await;
         assert_eq!(lag_and_hours(&views[0]), (Some(1), None));
         let error = views[0].partitions[0].time_lag_error.as_deref().unwrap();
         assert!(error.contains(reason), "{error}");

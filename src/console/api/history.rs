@@ -75,8 +75,11 @@ async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
     let end = (call.ctx.node.clock.now_ms() - SAMPLE_INTERVAL_MS / 5) / step_ms;
     let steps = first.unwrap_or(end).max(end - STEPS_MAX)..end;
     let times_ms: Vec<i64> = steps.map(|step| step * step_ms).collect();
-    let lines = found.into_iter().map(|(broker, series)| {
+    let lines = found.into_iter().map(|(broker, mut series)| {
         let metric = series.name.metric;
+        if matches!(metric, Metric::GroupCommittedOffsets | Metric::GroupEndOffsets) {
+            series.values = rates(&series);
+        }
         let is_rate = metric.is_counter() && metric != Metric::GroupRebalances;
         let divisor = if is_rate { step_ms as f64 / 1000.0 } else { 1.0 };
         let values = times_ms
@@ -138,4 +141,35 @@ fn combined_or_by_broker(activity: &ClusterActivity, name: &SeriesName) -> Vec<(
         found.extend(own.map(|series| (Some(broker.broker), series.clone())));
     }
     found
+}
+
+/// Returns the growth per second of a sum of offsets since its previous sample. A reset to earlier offsets has no rate.
+fn rates(sums: &Series) -> Vec<Option<f64>> {
+    let mut previous: Option<(u32, f64)> = None;
+    let rates = (0_u32..).zip(&sums.values).map(|(step, sum)| {
+        let sum = (*sum)?;
+        let (earlier_step, earlier_sum) = previous.replace((step, sum))?;
+        let seconds = f64::from(step - earlier_step) * sums.step_ms as f64 / 1000.0;
+        (sum >= earlier_sum).then(|| (sum - earlier_sum) / seconds)
+    });
+    rates.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_span_missing_samples_and_omit_resets() {
+        let sums = Series {
+            name: SeriesName {
+                metric: Metric::GroupCommittedOffsets,
+                subject: None,
+            },
+            start_ms: 0,
+            step_ms: 10_000,
+            values: vec![Some(100.0), Some(150.0), None, Some(190.0), Some(0.0), Some(0.0)],
+        };
+        assert_eq!(rates(&sums), [None, Some(5.0), None, Some(2.0), None, Some(0.0)]);
+    }
 }

@@ -4,12 +4,14 @@
 //! Kafka API to `tests/it/console/permissions/`. [`topics`] and [`topic_changes`] are the examples.
 
 mod connect;
+mod groups;
 mod history;
 mod node;
 mod paging;
 mod partition_figures;
 mod search;
 mod topic_changes;
+mod topic_usage;
 mod topics;
 
 use crate::login;
@@ -21,6 +23,7 @@ pub fn routes() -> Vec<Route> {
         login::routes(),
         history::routes(),
         connect::routes(),
+        groups::routes(),
         node::routes(),
         search::routes(),
         topics::routes(),

@@ -37,6 +37,13 @@ pub enum SortKey {
     Text(String),
 }
 
+impl SortKey {
+    /// Returns the key of a rate, with a precision of three decimals.
+    pub fn rate(per_second: f64) -> Self {
+        Self::Long((per_second * 1000.0) as i64)
+    }
+}
+
 #[derive(Serialize)]
 pub struct Page<R> {
     pub items: Vec<R>,

@@ -1,26 +1,32 @@
 //! Quick search for names (Ctrl-K).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::http::Method;
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_api::configs::effective;
 use ottla_client::count;
+use ottla_client_operations::groups::{ListedGroup, list_responding};
 use ottla_config::describe;
 use serde::{Deserialize, Serialize};
 
 use super::connect::visible_connectors;
+use super::groups::listing_gaps;
 use crate::error::Error;
 use crate::router::{Access, Call, Gap, Route};
 
 const MATCHES_MAX: usize = 20;
+/// The search runs for each keystroke, so it omits the groups of a slower broker.
+const GROUPS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub fn routes() -> Vec<Route> {
-    let access = Access::filtered_by(Operation::Describe, Resource::Topic);
+    let access = Access::filtered_by(Operation::Describe, Resource::Topic)
+        .and(Access::filtered_by(Operation::Describe, Resource::Group));
     vec![Route::json(
         Method::GET,
         "search",
-        "Find topics and settings by name",
+        "Find topics, groups and settings by name",
         access,
         search,
     )]
@@ -50,6 +56,7 @@ struct Match {
 #[serde(rename_all = "snake_case")]
 enum Kind {
     Topic,
+    Group,
     /// Its `detail` is the name of the Connect cluster.
     Connector,
     TopicSetting,
@@ -57,7 +64,10 @@ enum Kind {
 
 async fn search(call: Call, query: SearchQuery) -> Result<Matches, Error> {
     let text = query.q.trim().to_lowercase();
-    let (connectors, gaps) = visible_connectors(&call).await?;
+    let client = call.client().await?;
+    let (connectors, (groups, failed_brokers)) = tokio::join!(visible_connectors(&call), list_responding(&client, GROUPS_WAIT_MAX));
+    let (connectors, mut gaps) = connectors?;
+    gaps.extend(listing_gaps(&call, &failed_brokers));
     let connectors = connectors.into_iter().map(|connector| Match {
         kind: Kind::Connector,
         name: connector.name,
@@ -66,12 +76,12 @@ async fn search(call: Call, query: SearchQuery) -> Result<Matches, Error> {
     let found = connectors
         .filter(|found| found.name.to_lowercase().contains(&text))
         .collect();
-    let items = call.blocking(move |call| find(call, &text, found)).await?;
+    let items = call.blocking(move |call| find(call, &text, groups, found)).await?;
     Ok(Matches { items, gaps })
 }
 
 /// Adds to `matches`, and returns the best ones. `text` is in lower case.
-fn find(call: &Call, text: &str, mut matches: Vec<Match>) -> Vec<Match> {
+fn find(call: &Call, text: &str, groups: Vec<ListedGroup>, mut matches: Vec<Match>) -> Vec<Match> {
     let image = call.ctx.image();
     let position = |name: &str| name.to_lowercase().find(text);
     for topic in image.topics.iter() {
@@ -80,6 +90,16 @@ fn find(call: &Call, text: &str, mut matches: Vec<Match>) -> Vec<Match> {
                 kind: Kind::Topic,
                 name: topic.name.to_string(),
                 detail: count(topic.partitions.len(), "partition"),
+            });
+        }
+    }
+    for group in groups {
+        if position(&group.group).is_some() && call.allows(Operation::Describe, Resource::Group, &group.group)
+        {
+            matches.push(Match {
+                kind: Kind::Group,
+                name: group.group,
+                detail: format!("{} group", group.r#type),
             });
         }
     }

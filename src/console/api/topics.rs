@@ -21,6 +21,7 @@ use tokio::time::sleep;
 
 use super::paging::{Page, Paging, SortKey};
 use super::partition_figures::{Figures, OffsetRanges, offsets, sizes};
+use super::topic_usage::{Reads, Usage, Writes};
 use crate::error::{Code, Error};
 use crate::router::{Access, Call, Gap, Items, Route};
 
@@ -37,7 +38,9 @@ const OPERATIONS: [(Operation, &str); 7] = [
 
 pub fn routes() -> Vec<Route> {
     let requires = |operation| Access::<Named>::requires(operation, Resource::Topic, |named| &named.topic);
-    let listing = Access::filtered_by(Describe, Resource::Topic).and(columns());
+    let listing = Access::filtered_by(Describe, Resource::Topic)
+        .and(Access::filtered_by(Describe, Resource::Group))
+        .and(columns());
     vec![
         Route::json(Method::GET, "topics", "List topics", listing, list),
         Route::json(
@@ -180,14 +183,34 @@ enum Column {
     ReplicationFactor,
     UnderReplicated,
     SizeBytes,
+    RecordsPerSecond,
+    Producers,
+    Groups,
+    LagMax,
 }
 
-async fn list(call: Call, query: ListQuery) -> Result<Page<Summary>, Error> {
+#[derive(Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    summary: Summary,
+    #[serde(flatten)]
+    writes: Writes,
+    #[serde(flatten)]
+    reads: Reads,
+}
+
+async fn list(call: Call, query: ListQuery) -> Result<Page<Listed>, Error> {
     let (client, paging) = (call.client().await?, query.paging.clone());
     let topics = call.blocking(move |call| listed(call, &query)).await?;
     // Only the rows of the page need figures, unless they determine the order.
     let all_sizes = match paging.column() {
         Column::SizeBytes => Some(sizes(&call, &client, &topics).await),
+        _ => None,
+    };
+    let all_usage = match paging.column() {
+        Column::RecordsPerSecond | Column::Producers | Column::Groups | Column::LagMax => {
+            Some(Usage::of(&call, &client, &topics).await)
+        }
         _ => None,
     };
     let page = paging.page(topics, |topic| match paging.column() {
@@ -196,6 +219,14 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Summary>, Error> {
         Column::ReplicationFactor => Some(SortKey::Count(replication_factor(topic))),
         Column::UnderReplicated => Some(SortKey::Count(under_replicated(topic))),
         Column::SizeBytes => all_sizes.as_ref()?.of_topic(topic).map(SortKey::Long),
+        Column::RecordsPerSecond => all_usage
+            .as_ref()?
+            .writes(topic)
+            .records_per_second
+            .map(SortKey::rate),
+        Column::Producers => all_usage.as_ref()?.writes(topic).producers.map(SortKey::Count),
+        Column::Groups => all_usage.as_ref()?.reads(topic).groups.map(SortKey::Count),
+        Column::LagMax => all_usage.as_ref()?.reads(topic).lag_max.map(SortKey::Long),
     });
     let page_sizes = async {
         match all_sizes {
@@ -203,14 +234,25 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Summary>, Error> {
             None => sizes(&call, &client, &page.items).await,
         }
     };
-    let (page_sizes, ranges) = tokio::join!(page_sizes, OffsetRanges::of(&call, &client, &page.items));
+    let usage = async {
+        match all_usage {
+            Some(all_usage) => all_usage,
+            None => Usage::of(&call, &client, &page.items).await,
+        }
+    };
+    let (page_sizes, usage, ranges) =
+        tokio::join!(page_sizes, usage, OffsetRanges::of(&call, &client, &page.items));
     let summarizer = Summarizer::new(&call, page_sizes, ranges);
-    let items = page.items.iter().map(|topic| summarizer.summary(topic)).collect();
+    let items = page.items.iter().map(|topic| Listed {
+        summary: summarizer.summary(topic),
+        writes: usage.writes(topic),
+        reads: usage.reads(topic),
+    });
     Ok(Page {
-        items,
+        items: items.collect(),
         total: page.total,
         offset: page.offset,
-        gaps: summarizer.into_gaps(),
+        gaps: summarizer.into_gaps().into_iter().chain(usage.gaps).collect(),
     })
 }
 
