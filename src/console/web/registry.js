@@ -25,6 +25,8 @@ import { href } from "./lib/route.js";
 export const screens = [
   { path: "topics", label: "Topics", icon: "topic", section: "Data", load: () => import("./screens/topics.js") },
   { path: "topics/:topic/:tab?", load: () => import("./screens/topic.js") },
+  { path: "groups", label: "Groups", icon: "group", section: "Data", load: () => import("./screens/groups.js") },
+  { path: "groups/:group", load: () => import("./screens/group.js") },
 ];
 
 /**
@@ -32,6 +34,7 @@ export const screens = [
  * @type {Tab[]}
  */
 export const topicTabs = [
+  { id: "consumers", label: "Consumers", load: () => import("./screens/topic/consumers.js") },
   { id: "partitions", label: "Partitions", load: () => import("./screens/topic/partitions.js") },
   { id: "settings", label: "Settings", load: () => import("./screens/topic/settings.js") },
 ];
@@ -42,6 +45,7 @@ export const topicTabs = [
  */
 export const searchKinds = {
   topic: { icon: "topic", href: (name) => href(["topics", name]) },
+  group: { icon: "group", href: (name) => href(["groups", name]) },
   topic_setting: {
     icon: "settings",
     href: (name, [screen, topic]) =>

@@ -1,7 +1,7 @@
 // @ts-check
 /** The list of topics. */
 
-import { integer, ratio } from "../lib/format.js";
+import { bytes, compact, integer, ratio } from "../lib/format.js";
 import { useApi } from "../lib/hooks.js";
 import { html } from "../lib/preact.js";
 import { href, setQuery, useRoute } from "../lib/route.js";
@@ -11,11 +11,42 @@ import { Empty, Loaded, Notice } from "../ui/feedback.js";
 import { Checkbox } from "../ui/form.js";
 import { PageHeader } from "../ui/page.js";
 import { Filter, Table, useList } from "../ui/table.js";
-import { Badge, Bar, Bytes, Count } from "../ui/value.js";
+import { Badge, Bar, Bytes, Count, Unknown } from "../ui/value.js";
+import { Absent } from "./group/summary.js";
 import { CreateTopic } from "./topic/changes.js";
 import { Health, Retention, sizeLimit } from "./topic/summary.js";
 
-/** @typedef {import("./topic/summary.js").TopicSummary} TopicSummary */
+/**
+ * @typedef {object} Usage
+ * @property {number | null} records_per_second
+ * @property {number | null} bytes_per_second
+ * @property {number | null} producers
+ * @property {number | null} groups
+ * @property {string | null} lag_max
+ * @property {string | null} lag_max_group
+ */
+
+/** @typedef {import("./topic/summary.js").TopicSummary & Usage} TopicSummary */
+
+function writeRate(/** @type {TopicSummary} */ { records_per_second: records, bytes_per_second: size }) {
+  if (records === null || size === null) return html`<${Unknown} />`;
+  if (records === 0) return html`<span class="soft">idle</span>`;
+  return html`<span class="number" title="${bytes(size)}/s">${compact(records)}/s</span>`;
+}
+
+/** A number of producers or groups, as a link to their tab. */
+function clients(/** @type {TopicSummary} */ topic, /** @type {number | null} */ count, /** @type {string} */ tab) {
+  if (count === null) return html`<${Unknown} />`;
+  if (count === 0) return html`<${Absent} />`;
+  return html`<a class="figure" href=${href(["topics", topic.name, tab])} aria-label="${count} ${tab} of ${topic.name}">
+    ${integer(count)}</a>`;
+}
+
+function largestLag(/** @type {TopicSummary} */ { groups, lag_max: lag, lag_max_group: group }) {
+  if (groups === 0) return html`<${Absent} />`;
+  if (lag === null || group === null) return html`<${Unknown} />`;
+  return html`<a class="figure" href=${href(["groups", group])} title="Group ${group}">${compact(lag)}</a>`;
+}
 
 /**
  * @param {TopicSummary[]} topics
@@ -47,8 +78,12 @@ function columns(topics, link) {
       isOptional: true,
       cell: (topic) => topic.replication_factor,
     },
-    { label: "Records", isNumeric: true, cell: (topic) => html`<${Count} value=${topic.records} />` },
+    { label: "Records", isNumeric: true, isOptional: true, cell: (topic) => html`<${Count} value=${topic.records} />` },
     { label: "Size", sort: "size_bytes", isNumeric: true, cell: size },
+    { label: "Writes", sort: "records_per_second", isNumeric: true, cell: writeRate },
+    { label: "Producers", sort: "producers", isNumeric: true, cell: (topic) => clients(topic, topic.producers, "producers") },
+    { label: "Groups", sort: "groups", isNumeric: true, cell: (topic) => clients(topic, topic.groups, "consumers") },
+    { label: "Max. lag", sort: "lag_max", isNumeric: true, cell: largestLag },
     { label: "Retention", isOptional: true, cell: retention },
   ];
 }

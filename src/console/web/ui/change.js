@@ -26,7 +26,7 @@ const PREVIEW_DELAY_MS = 300;
 const PROPAGATION_MS = 1000;
 
 /** Returns the preview of `draft`, a change as JSON. Until `isCurrent`, the result belongs to an earlier draft. */
-function usePreview(name, draft) {
+function usePreview(name, draft, retryKey) {
   const [state, setState] = useState(/** @type {{draft?: string, preview?: Preview, error?: Error}} */ ({}));
   const [attempt, setAttempt] = useState(0);
   useEffect(() => {
@@ -43,7 +43,7 @@ function usePreview(name, draft) {
       abort.abort();
       clearTimeout(timer);
     };
-  }, [name, draft, attempt]);
+  }, [name, draft, attempt, retryKey]);
   return { ...state, isCurrent: state.draft === draft, retry: () => setAttempt(attempt + 1) };
 }
 
@@ -84,6 +84,7 @@ const PreviewDetails = ({ preview: { summary, differences, consequences, command
  *   Builds the change from the named fields once all are valid. It returns null if there is nothing to change, and
  *   may throw an error with a message for the user.
  * @param {string | ((change: any) => string)} props.done Text of the toast after the change.
+ * @param {unknown} [props.retryKey] The preview is repeated when this value changes.
  * @param {(change: any, result: Preview) => void} [props.onApplied]
  * @param {() => void} [props.onClose] Needed only outside an `Action`.
  * @param {import("../lib/preact.js").Children} [props.children] The form fields.
@@ -94,6 +95,7 @@ export function ChangeDialog({
   submit = title,
   change,
   done,
+  retryKey,
   onApplied,
   onClose = closeAction,
   children,
@@ -103,7 +105,7 @@ export function ChangeDialog({
   const [inputError, setInputError] = useState("");
   const [typed, setTyped] = useState("");
   const [outcome, setOutcome] = useState(/** @type {{draft?: string, isBusy?: boolean, error?: Error}} */ ({}));
-  const { preview, error, isCurrent, retry } = usePreview(name, draft);
+  const { preview, error, isCurrent, retry } = usePreview(name, draft, retryKey);
   const read = () => {
     if (!form.current) return;
     try {
