@@ -3,6 +3,7 @@
 //! To add a route, write its handler, add it with its `Access` to the `routes` of its module, and add its comparison with the
 //! Kafka API to `tests/it/console/permissions/`. [`topics`] and [`topic_changes`] are the examples.
 
+mod cluster;
 mod connect;
 mod groups;
 mod history;
@@ -21,6 +22,7 @@ use crate::router::Route;
 pub fn routes() -> Vec<Route> {
     let modules = [
         login::routes(),
+        cluster::routes(),
         history::routes(),
         connect::routes(),
         groups::routes(),

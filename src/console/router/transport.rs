@@ -19,6 +19,9 @@ use super::access::Permission;
 use crate::Sources;
 
 const CLIENT_ID: &str = "ottla-console";
+/// The health check sends this API to find brokers that do not respond.
+const API_VERSIONS: i16 = 18;
+const WRITE_TXN_MARKERS: i16 = 27;
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// Minimum timeout of requests to this node. No page can do without their responses, and they may wait for the controller.
 const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(15);
@@ -144,7 +147,9 @@ impl Transport for UserTransport {
 /// Returns the permission that another broker requires for this API, if the route has declared it.
 fn check_declared(declared: &[Permission], key: i16) -> Result<Permission, String> {
     let needs = match key {
-        activity::KEY => Some((Operation::Describe, Resource::Cluster)),
+        activity::KEY | API_VERSIONS => Some((Operation::Describe, Resource::Cluster)),
+        // Brokers accept Alter instead of ClusterAction, so that administrators can abort hanging transactions.
+        WRITE_TXN_MARKERS => Some((Operation::Alter, Resource::Cluster)),
         _ => table::row(key).and_then(|row| row.needs),
     };
     let Some((operation, resource)) = needs else {

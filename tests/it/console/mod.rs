@@ -1,5 +1,6 @@
 //! Tests of the console over real HTTP, and the HTTP client that they use.
 
+mod cluster;
 mod login;
 mod oidc;
 mod permissions;
