@@ -23,10 +23,19 @@ import { href } from "./lib/route.js";
  * @type {Screen[]}
  */
 export const screens = [
+  { path: "", label: "Overview", icon: "overview", load: () => import("./screens/overview.js") },
   { path: "topics", label: "Topics", icon: "topic", section: "Data", load: () => import("./screens/topics.js") },
   { path: "topics/:topic/:tab?", load: () => import("./screens/topic.js") },
   { path: "groups", label: "Groups", icon: "group", section: "Data", load: () => import("./screens/groups.js") },
   { path: "groups/:group", load: () => import("./screens/group.js") },
+  {
+    path: "cluster/:tab?",
+    label: "Cluster",
+    icon: "cluster",
+    section: "Operations",
+    load: () => import("./screens/cluster.js"),
+  },
+  { path: "cluster/brokers/:broker/:tab?", load: () => import("./screens/broker.js") },
 ];
 
 /**
@@ -37,6 +46,28 @@ export const topicTabs = [
   { id: "consumers", label: "Consumers", load: () => import("./screens/topic/consumers.js") },
   { id: "partitions", label: "Partitions", load: () => import("./screens/topic/partitions.js") },
   { id: "settings", label: "Settings", load: () => import("./screens/topic/settings.js") },
+];
+
+/**
+ * Tabs of the cluster. Their props are `TabProps` of `screens/cluster/summary.js`.
+ * @type {Tab[]}
+ */
+export const clusterTabs = [
+  { id: "brokers", label: "Brokers", load: () => import("./screens/cluster/brokers.js") },
+  { id: "reassignments", label: "Reassignments", load: () => import("./screens/cluster/reassignments.js") },
+  { id: "transactions", label: "Transactions", load: () => import("./screens/cluster/transactions.js") },
+  { id: "quorum", label: "Quorum", load: () => import("./screens/cluster/quorum.js") },
+  { id: "features", label: "Features", load: () => import("./screens/cluster/features.js") },
+];
+
+/**
+ * Tabs of a broker. Their props are `TabProps` of `screens/broker.js`.
+ * @type {Tab[]}
+ */
+export const brokerTabs = [
+  { id: "status", label: "Status", load: () => import("./screens/broker/status.js") },
+  { id: "settings", label: "Settings", load: () => import("./screens/broker/settings.js") },
+  { id: "loggers", label: "Log levels", load: () => import("./screens/broker/loggers.js") },
 ];
 
 /**

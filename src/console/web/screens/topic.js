@@ -10,6 +10,7 @@ import { Action } from "../ui/dialog.js";
 import { Loaded } from "../ui/feedback.js";
 import { PageHeader, Stat, Stats, Tabs } from "../ui/page.js";
 import { Badge, Bytes, Count } from "../ui/value.js";
+import { SetReplicationFactor } from "./cluster/changes.js";
 import { AddPartitions, DeleteTopic, EditSetting, TrimTopic } from "./topic/changes.js";
 import { hasRetention, Health, Retention, sizeLimit } from "./topic/summary.js";
 
@@ -48,12 +49,14 @@ function Figures({ topic, partitions, denied }) {
     html`<${Action} id="retention" kind="quiet" icon="edit" label="Edit the retention"
     denied=${denied("alter_configs")}><${EditSetting} topic=${topic.name} name="retention.ms" /><//>`;
   const replication = `${plural(topic.replication_factor, "replica")} each, ${plural(leaders.size, "leader")}`;
+  const replicate = html`<${Action} id="replication-factor" kind="quiet" icon="edit"
+    label="Change the replication factor"><${SetReplicationFactor} topic=${topic} /><//>`;
   const limit = sizeLimit(topic);
   const policy = topic.cleanup_policy && `Policy: ${topic.cleanup_policy}`;
   return html`<${Stats}>
     <${Stat} label="Records" detail="Upper bound, from offsets"><${Count} value=${topic.records} /><//>
     <${Stat} label="Size" detail="Without replication"><${Bytes} value=${topic.size_bytes} /><//>
-    <${Stat} label="Partitions" detail=${replication}>
+    <${Stat} label="Partitions" detail=${replication} action=${replicate}>
       ${integer(topic.partitions)}
     <//>
     <${Stat} label="Retention" detail=${limit ? `At most ${limit}` : policy} action=${edit}><${Retention}
