@@ -149,7 +149,7 @@ pub async fn create(client: &Client) -> Result<()> {
     client.create_acls(&acls).await?;
     let storefront = [(QuotaEntityKind::User, Some("storefront".to_owned()))].into();
     let limit = ("producer_byte_rate".to_owned(), Some(1_048_576.0));
-    client.alter_quotas(&storefront, &[limit]).await?;
+    client.alter_quotas(&storefront, &[limit], false).await?;
     // The topics come last, so a broker that knows a topic also knows its ACLs.
     for &(name, partitions, policy) in TOPICS {
         let policy = policy.map(|policy| ("cleanup.policy".to_owned(), policy.to_owned()));
