@@ -81,7 +81,86 @@ impl File {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use serde_json::Value;
+    use sha2::{Digest, Sha256};
+
     use super::*;
+
+    fn file(path: &str) -> &'static File {
+        FILES.iter().find(|file| file.path == path).expect(path)
+    }
+
+    #[test]
+    fn vendored_files_are_listed_and_unchanged() {
+        let list: Value = serde_json::from_slice(file("vendor/vendor.json").plain).unwrap();
+        let packages = list["packages"].as_array().unwrap().iter();
+        let listed: BTreeMap<&str, String> = packages
+            .flat_map(|package| package["files"].as_array().unwrap())
+            .map(|entry| {
+                (
+                    entry["path"].as_str().unwrap(),
+                    entry["sha256"].as_str().unwrap().to_owned(),
+                )
+            })
+            .collect();
+        let sha256 = |bytes: &[u8]| {
+            Sha256::digest(bytes)
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect::<Vec<_>>()
+                .concat()
+        };
+        let mut embedded: BTreeMap<&str, String> = FILES
+            .iter()
+            .filter_map(|file| Some((file.path.strip_prefix("vendor/")?, sha256(file.plain))))
+            .collect();
+        embedded.remove("vendor.json");
+        assert_eq!(embedded, listed);
+    }
+
+    /// Returns the files that the page `path` links to, or that the module `path` imports before it runs.
+    fn dependencies(path: &str) -> Vec<String> {
+        let text = str::from_utf8(file(path).plain).unwrap();
+        let markers = [" href=\"", " src=\"", " from \"", "import.meta.resolve(\""];
+        let lines = text.lines().filter(|line| !line.trim_start().starts_with('*'));
+        let links = lines.flat_map(|line| markers.iter().filter_map(move |marker| line.split_once(marker)));
+        let links = links.filter_map(|(_, rest)| rest.split('"').next());
+        let links = links.filter(|link| path == "index.html" || link.starts_with('.'));
+        links.map(|link| resolve(path, link)).collect()
+    }
+
+    fn resolve(base: &str, link: &str) -> String {
+        let mut segments: Vec<&str> = base.split('/').collect();
+        segments.pop();
+        for segment in link.split('/') {
+            match segment {
+                "." => {}
+                ".." => segments.truncate(segments.len() - 1),
+                name => segments.push(name),
+            }
+        }
+        segments.join("/")
+    }
+
+    #[test]
+    fn the_first_page_has_at_most_100_kb() {
+        let registry = str::from_utf8(file("registry.js").plain).unwrap();
+        let (_, screens) = registry.split_once("export const screens").unwrap();
+        let (_, first) = screens.split_once("import(\"./").unwrap();
+        let first_screen = first.split('"').next().unwrap();
+        let mut pending = vec!["index.html".to_owned(), first_screen.to_owned()];
+        let mut loaded = BTreeSet::new();
+        while let Some(path) = pending.pop() {
+            if loaded.insert(path.clone()) {
+                pending.extend(dependencies(&path));
+            }
+        }
+        assert!(loaded.contains("vendor/htm/htm.module.js") && loaded.contains("ui/shell.js"));
+        let bytes: usize = loaded.iter().map(|path| file(path).gzip.len()).sum();
+        assert!(bytes <= 100_000, "{bytes} compressed bytes: {loaded:?}");
+    }
 
     #[test]
     fn paths_stay_inside_the_directory() {

@@ -65,7 +65,10 @@ enum Kind {
 async fn search(call: Call, query: SearchQuery) -> Result<Matches, Error> {
     let text = query.q.trim().to_lowercase();
     let client = call.client().await?;
-    let (connectors, (groups, failed_brokers)) = tokio::join!(visible_connectors(&call), list_responding(&client, GROUPS_WAIT_MAX));
+    let (connectors, (groups, failed_brokers)) = tokio::join!(
+        visible_connectors(&call),
+        list_responding(&client, GROUPS_WAIT_MAX)
+    );
     let (connectors, mut gaps) = connectors?;
     gaps.extend(listing_gaps(&call, &failed_brokers));
     let connectors = connectors.into_iter().map(|connector| Match {
@@ -76,7 +79,9 @@ async fn search(call: Call, query: SearchQuery) -> Result<Matches, Error> {
     let found = connectors
         .filter(|found| found.name.to_lowercase().contains(&text))
         .collect();
-    let items = call.blocking(move |call| find(call, &text, groups, found)).await?;
+    let items = call
+        .blocking(move |call| find(call, &text, groups, found))
+        .await?;
     Ok(Matches { items, gaps })
 }
 

@@ -93,6 +93,12 @@ pub fn read_only_reason(state: &State, caller: &Caller, user: Option<&User>) -> 
 pub fn routes() -> Vec<Route> {
     vec![
         Route::public(Method::GET, "session", "Describe the user and this node", session),
+        Route::public(
+            Method::POST,
+            "session/keep-alive",
+            "Restart the idle time of the session",
+            keep_alive,
+        ),
         Route::public(Method::POST, "login", "Log in with a password", log_in),
         Route::public(Method::POST, "logout", "End the session", log_out),
         Route::public(
@@ -202,6 +208,16 @@ async fn session(request: Request) -> Result<Response, Error> {
     Ok(describe(&request, request.user.as_ref()))
 }
 
+async fn keep_alive(request: Request) -> Result<Response, Error> {
+    if let Some(id) = session_id(&request) {
+        request
+            .state
+            .sessions
+            .keep_alive(id, request.state.monotonic_ms());
+    }
+    session(request).await
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Password {
@@ -258,8 +274,12 @@ async fn log_out(request: Request) -> Result<Response, Error> {
     Ok(response)
 }
 
+fn session_id(request: &Request) -> Option<&str> {
+    request.user.as_ref()?.session.as_deref()
+}
+
 fn end_session(request: &Request) {
-    if let Some(id) = request.user.as_ref().and_then(|user| user.session.as_deref()) {
+    if let Some(id) = session_id(request) {
         request.state.sessions.end(id);
     }
 }

@@ -116,12 +116,11 @@ impl Sessions {
         Ok(user)
     }
 
-    /// Returns the user of a session and restarts its idle time. Ends the session if it has expired, or if the user has been
-    /// deleted or has a new password.
+    /// Returns the user of a session. Ends the session if it has expired, or if the user has been deleted or has a new password.
     pub(super) fn resume(&self, id: &str, image: &Image, now_ms: i64) -> Option<User> {
         let key = self.derive("session", id);
         let mut sessions = self.by_key.lock();
-        let session = sessions.get_mut(&key)?;
+        let session = sessions.get(&key)?;
         let is_revoked = session
             .credential
             .as_ref()
@@ -130,8 +129,14 @@ impl Sessions {
             sessions.remove(&key);
             return None;
         }
-        session.used_ms = now_ms;
         Some(session.user(id))
+    }
+
+    /// Restarts the idle time. [`Self::resume`] does not, because an unattended page still polls and streams.
+    pub(super) fn keep_alive(&self, id: &str, now_ms: i64) {
+        if let Some(session) = self.by_key.lock().get_mut(&self.derive("session", id)) {
+            session.used_ms = now_ms;
+        }
     }
 
     pub(super) fn end(&self, id: &str) {
@@ -152,9 +157,11 @@ mod tests {
     fn sessions_end_when_idle_or_old() {
         let (sessions, image) = (Sessions::new(1).unwrap(), Image::empty());
         let (idle, busy) = (start(&sessions, "User:a", 0), start(&sessions, "User:a", 0));
+        assert!(sessions.resume(&idle, &image, IDLE_MS_MAX - 1).is_some());
         assert!(sessions.resume(&idle, &image, IDLE_MS_MAX).is_none());
         for now_ms in (0..AGE_MS_MAX).step_by(1_000_000) {
             assert!(sessions.resume(&busy, &image, now_ms).is_some());
+            sessions.keep_alive(&busy, now_ms);
         }
         assert!(sessions.resume(&busy, &image, AGE_MS_MAX).is_none());
     }

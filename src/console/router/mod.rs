@@ -76,7 +76,12 @@ impl Routes {
         });
         let scraper = Arc::new(metrics::Scraper::new(sources));
         let metrics: Router = Router::new().route("/metrics", get(move || scrape(scraper)));
-        let mut console = metrics.clone();
+        // The metrics name all topics and groups, and are not filtered by ACLs.
+        let mut console = if settings.principal.is_some() && !settings.is_principal_configured {
+            metrics.clone()
+        } else {
+            Router::new().route("/metrics", get(no_metrics))
+        };
         for route in api::routes() {
             console = add(console, route, state.clone(), guarded.clone());
         }
@@ -146,6 +151,12 @@ async fn file(directory: Option<PathBuf>, uri: Uri, headers: HeaderMap) -> Resul
 async fn wrong_method() -> (StatusCode, Error) {
     let error = Error::invalid("This path does not support the method.");
     (StatusCode::METHOD_NOT_ALLOWED, error)
+}
+
+async fn no_metrics() -> (StatusCode, &'static str) {
+    let why =
+        "On a secured cluster, this port serves no metrics. Set ottla.metrics.listeners and use that port.\n";
+    (StatusCode::FORBIDDEN, why)
 }
 
 async fn only_metrics() -> (StatusCode, &'static str) {

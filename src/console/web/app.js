@@ -1,7 +1,7 @@
 // @ts-check
 /** Entry point: loads the session, then shows the login or the screen that the URL names. */
 
-import { loadSession } from "./lib/api.js";
+import { keepSessionAlive, loadSession } from "./lib/api.js";
 import { useTitle } from "./lib/hooks.js";
 import { html, render, useEffect, useLayoutEffect, useRef, useState } from "./lib/preact.js";
 import { href, match, navigate, useRoute } from "./lib/route.js";
@@ -61,4 +61,5 @@ function App() {
   <//>`;
 }
 
+keepSessionAlive();
 render(html`<${App} /><${Toasts} />`, /** @type {HTMLElement} */ (document.getElementById("app")));

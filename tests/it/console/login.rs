@@ -14,7 +14,7 @@ use crate::cluster::until;
 use crate::node::Node;
 use crate::records::create_topic;
 use crate::sasl;
-use crate::tls::{Authority, Owned};
+use crate::tls::{Authority, Owned, is_believed, set_key_store};
 
 #[test]
 fn a_secured_cluster_shows_nothing_before_the_login() {
@@ -157,4 +157,18 @@ fn a_client_certificate_logs_the_user_in() {
     assert!(user(None).is_null());
     let expected = json!({"principal": "User:CN=alice", "method": "certificate"});
     assert_eq!(user(Some(&authority.sign("alice"))), expected);
+}
+
+#[test]
+fn the_console_follows_a_reload_of_the_key_store() {
+    let (first, second, folder) = (Authority::new(), Authority::new(), tempfile::tempdir().unwrap());
+    let keystore = folder.path().join("broker.pem");
+    fs::write(&keystore, first.sign("broker").pem).unwrap();
+    let node = first.node(&keystore, &[HERE, ("ottla.console.tls.listener", "ssl")]);
+    let is_signed_by = |authority: &Authority| is_believed(node.console_address(), authority);
+    assert!(is_signed_by(&first) && !is_signed_by(&second));
+    fs::write(&keystore, second.sign("broker").pem).unwrap();
+    assert_eq!(set_key_store(&node, &keystore).0, 0);
+    until("the console has the new certificate", || is_signed_by(&second));
+    assert!(!is_signed_by(&first));
 }

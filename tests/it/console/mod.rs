@@ -1,5 +1,6 @@
 //! Tests of the console over real HTTP, and the HTTP client that they use.
 
+mod audit;
 mod cluster;
 mod login;
 mod oidc;
@@ -98,8 +99,12 @@ struct Browser {
 
 impl Browser {
     fn open(node: &Node) -> Self {
+        Self::at(node.console_address())
+    }
+
+    fn at(address: SocketAddr) -> Self {
         let mut browser = Self {
-            address: node.console_address(),
+            address,
             headers: BTreeMap::new(),
             cookies: BTreeMap::new(),
         };
@@ -174,7 +179,11 @@ impl Browser {
 
 /// Returns the metric samples by name and labels.
 pub fn metrics(node: &Node) -> BTreeMap<String, f64> {
-    let response = get(node, "/metrics");
+    metrics_at(node.console_address())
+}
+
+pub fn metrics_at(address: SocketAddr) -> BTreeMap<String, f64> {
+    let response = get_as(address, "localhost", "/metrics");
     assert_eq!(response.status, 200);
     assert!(
         response.head.contains("content-type: text/plain; version=0.0.4"),

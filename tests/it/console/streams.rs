@@ -2,12 +2,15 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::sync::Arc;
 
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DeleteAclsRequest};
 use kafka_protocol::protocol::StrBytes;
+use ottla_base::{Clock, ManualClock, SystemClock};
+use ottla_broker::Environment;
 use ottla_security::scram::Mechanism;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Browser, HERE, connect, get, produce};
 use crate::acls::{self, ALLOW, AUTHORIZER, DESCRIBE, LITERAL, TOPIC};
@@ -74,6 +77,31 @@ fn a_stream_ends_when_its_acl_or_its_user_is_deleted() {
         &AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]),
     );
     assert_eq!(of_dave.next_line()["error"]["code"], "login_required");
+}
+
+#[test]
+fn polling_and_streams_do_not_delay_the_idle_logout() {
+    const TWENTY_MINUTES_MS: i64 = 20 * 60 * 1000;
+    let mut node = sasl::start(&[HERE]);
+    let clock = Arc::new(ManualClock::at(SystemClock.now_ms()));
+    node.restart_in(Environment {
+        clock: clock.clone(),
+        ..Environment::default()
+    });
+    create_topic(&mut node.client(), "t");
+    let [mut unattended, mut used] = [(); 2].map(|()| Browser::logged_in(&node, "alice", "secret"));
+
+    clock.advance(TWENTY_MINUTES_MS);
+    unattended.get("node").json();
+    let mut watch = Watch::open(&unattended);
+    assert_eq!(watch.next_line()["type"], "item");
+    used.post("session/keep-alive", &json!({})).json();
+
+    clock.advance(TWENTY_MINUTES_MS);
+    let last = std::iter::repeat_with(|| watch.next_line()).find(|line| line["type"] != "item");
+    assert_eq!(last.unwrap()["error"]["code"], "login_required");
+    assert_eq!(unattended.get("node").error(), "401 login_required");
+    used.get("node").json();
 }
 
 #[test]

@@ -13,6 +13,7 @@ import { session } from "./session.js";
 
 /** Without a limit, a connection that is silently lost would stop the polling, and old figures would look current. */
 const READ_TIMEOUT_MS = 35_000;
+const KEEP_ALIVE_INTERVAL_MS = 60_000;
 
 /** A failed request. `code` is the API's error code, or `network` if no response of the node arrived. */
 export class ApiError extends Error {
@@ -68,6 +69,20 @@ export function get(path, query, signal) {
 export const post = (path, body, signal) => send(path, { body, signal }).then(json);
 
 export const loadSession = async () => session.set(await get("session"));
+
+/** Reports the user's input to the node. Other requests do not extend the session, because pages poll. */
+export function keepSessionAlive() {
+  let reportedMs = -Infinity;
+  const report = () => {
+    const method = session.get()?.user?.method;
+    const elapsedMs = Math.abs(Date.now() - reportedMs);
+    if ((method !== "password" && method !== "oidc") || elapsedMs < KEEP_ALIVE_INTERVAL_MS) return;
+    reportedMs = Date.now();
+    post("session/keep-alive", {}).catch(() => {});
+  };
+  for (const type of ["pointerdown", "keydown", "wheel"])
+    addEventListener(type, report, { capture: true, passive: true });
+}
 
 /**
  * Reads a stream of JSON lines and yields the items of each chunk. Throws unless the stream's last line is `end`.

@@ -1,5 +1,5 @@
 // @ts-check
-/** The time-series chart. uPlot is loaded when the first chart appears. */
+/** The time-series chart. `index.html` loads uPlot as a global, because its ES module is twice as large. */
 
 import { compact, timeParts, zoneName } from "../lib/format.js";
 import { html, stylesheet, useEffect, useRef, useState } from "../lib/preact.js";
@@ -24,10 +24,7 @@ const darkScheme = matchMedia("(prefers-color-scheme: dark)");
 
 let library;
 const loadLibrary = () =>
-  (library ??= Promise.all([
-    import("../vendor/uplot/uPlot.esm.js"),
-    stylesheet(import.meta.resolve("../vendor/uplot/uPlot.min.css")),
-  ]).then(([module]) => module.default));
+  (library ??= stylesheet(import.meta.resolve("../vendor/uplot/uPlot.min.css")).then(() => globalThis.uPlot));
 
 /** Resolves a colour token for the canvas, which does not understand `light-dark()`. */
 function colour(element, token, alpha = 1) {

@@ -100,7 +100,14 @@ const ACL_SETS: &[AclSet] = &[
 ];
 
 /// The routes that need no login.
-const PUBLIC: [&str; 5] = ["/login", "/login/callback", "/login/oidc", "/logout", "/session"];
+const PUBLIC: [&str; 6] = [
+    "/login",
+    "/login/callback",
+    "/login/oidc",
+    "/logout",
+    "/session",
+    "/session/keep-alive",
+];
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
