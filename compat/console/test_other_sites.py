@@ -90,11 +90,10 @@ def test_form_fetch_and_frame(ctx, victim, attacker_port):
 def test_rebound_name(victim):
     """An attacker's name that resolves to the console has its own origin, so only the check of the host name protects the console."""
     page, url = victim.visitor.page, victim.visitor.url
+    # Without its policy, the error page equals an attacker's page that was loaded before the name changed.
+    page.context.new_cdp_session(page).send("Page.setBypassCSP", {"enabled": True})
     assert page.goto(url.replace(urlsplit(url).hostname, "evil.test")).status == 421
     expect(page.locator("body")).to_contain_text("Unknown host name")
     change = {"method": "POST", "headers": {"Content-Type": "application/json"}, "body": json.dumps({"change": {"topic": "rebound"}})}
-    # The page of the error forbids requests, unlike the attacker's page that was loaded before the name changed.
-    page.route("**/attack", lambda request: request.fulfill(content_type="text/html", body="<!doctype html>"))
-    page.goto(page.url + "attack")
     for path, options in (("api/v1/session", {}), ("api/v1/topics", {}), ("metrics", {}), (CREATE, change)):
         assert page.evaluate(FETCH, [path, options]) == 421, path
