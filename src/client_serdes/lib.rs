@@ -21,6 +21,7 @@ mod json_schema;
 mod message_pack;
 mod protobuf;
 mod registry;
+mod subject_changes;
 mod subjects;
 #[cfg(test)]
 mod test_registry;
@@ -44,6 +45,7 @@ use registry::SchemaText;
 pub use registry::{
     OpenError, Reference, Registry, RegistryError, RegistryUnavailable, SchemaId, StoredSchema,
 };
+pub use subject_changes::SubjectChange;
 pub use subjects::{Compatibility, SubjectVersion};
 
 /// Maximum number of message indexes, which is the nesting depth of the Protobuf message definition.

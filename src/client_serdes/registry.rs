@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use hyper::{Method, StatusCode};
 use ottla_config::sasl::oauth::WebLocation;
 use ottla_config::{ClientConfig, Credentials, SettingError, StartError, WebService};
 use ottla_peers::http_client::{HttpClient, HttpError};
@@ -66,7 +67,7 @@ pub enum RegistryError {
     /// The field describes the requested subject, version or schema.
     #[error("the schema registry does not have {0}")]
     NotFound(String),
-    /// The schema is invalid or too large, or a schema that it refers to is missing.
+    /// The schema is invalid or too large, a schema that it refers to is missing, or the registry has refused a change.
     #[error(transparent)]
     Schema(#[from] Invalid),
     #[error(transparent)]
@@ -136,7 +137,7 @@ pub struct Reference {
     pub version: i32,
 }
 
-/// Client for a schema registry. It sends only GET requests to the configured URLs, and follows no redirects.
+/// Client for a schema registry. It sends requests only to the configured URLs, and follows no redirects.
 ///
 /// A node that does not respond is skipped for 15 seconds. Requests fail at once while all nodes are skipped.
 pub struct Registry {
@@ -286,6 +287,35 @@ impl Registry {
         }
         let schema = what.to_owned();
         Err(RegistryUnavailable { schema, failures }.into())
+    }
+
+    /// Sends a request to the first node that accepts a connection. It is never repeated, because it may change a subject.
+    pub(crate) async fn send_once(
+        &self,
+        method: Method,
+        path: &str,
+        json: Bytes,
+    ) -> Result<(StatusCode, Bytes), String> {
+        let mut failures = Vec::new();
+        for Node {
+            client,
+            authorization,
+            ..
+        } in &self.nodes
+        {
+            let response = client.send_json(
+                method.clone(),
+                path,
+                authorization.as_deref(),
+                json.clone(),
+                SCHEMA_BYTES_MAX,
+            );
+            match response.await {
+                Err(HttpError::Connect(error)) => failures.push(error.to_string()),
+                response => return response.map_err(|error| error.to_string()),
+            }
+        }
+        Err(failures.join("; "))
     }
 }
 

@@ -5,6 +5,7 @@ use axum::response::{IntoResponse, Response};
 use ottla_base::ErrorCode;
 use ottla_client::{ApiError, ClientError};
 use ottla_client_operations::OperationError;
+use ottla_client_serdes::RegistryError;
 use serde::{Serialize, Serializer};
 
 use crate::json;
@@ -136,6 +137,17 @@ impl From<OperationError> for Error {
             OperationError::UnknownTopic { .. } | OperationError::UnknownGroup(_) => Code::NotFound,
             OperationError::GroupHasMembers { .. } => Code::Conflict,
             _ => Code::InvalidRequest,
+        };
+        Self::new(code, sentence(&error.to_string()))
+    }
+}
+
+impl From<RegistryError> for Error {
+    fn from(error: RegistryError) -> Self {
+        let code = match error {
+            RegistryError::InvalidSubject(_) | RegistryError::Schema(_) => Code::InvalidRequest,
+            RegistryError::NotFound(_) => Code::NotFound,
+            RegistryError::Unavailable(_) => Code::Unavailable,
         };
         Self::new(code, sentence(&error.to_string()))
     }

@@ -10,6 +10,7 @@ mod history;
 mod node;
 mod paging;
 mod partition_figures;
+mod schemas;
 mod search;
 mod topic_changes;
 mod topic_usage;
@@ -27,6 +28,7 @@ pub fn routes() -> Vec<Route> {
         connect::routes(),
         groups::routes(),
         node::routes(),
+        schemas::routes(),
         search::routes(),
         topics::routes(),
         topic_changes::routes(),

@@ -29,6 +29,22 @@ export const screens = [
   { path: "groups", label: "Groups", icon: "group", section: "Data", load: () => import("./screens/groups.js") },
   { path: "groups/:group", load: () => import("./screens/group.js") },
   {
+    path: "connect",
+    label: "Connect",
+    icon: "connect",
+    section: "Integrations",
+    load: () => import("./screens/connect.js"),
+  },
+  { path: "connect/:cluster/:connector/:tab?", load: () => import("./screens/connector.js") },
+  {
+    path: "schemas",
+    label: "Schemas",
+    icon: "schema",
+    section: "Integrations",
+    load: () => import("./screens/schemas.js"),
+  },
+  { path: "schemas/:subject", load: () => import("./screens/subject.js") },
+  {
     path: "cluster/:tab?",
     label: "Cluster",
     icon: "cluster",
@@ -46,6 +62,7 @@ export const topicTabs = [
   { id: "consumers", label: "Consumers", load: () => import("./screens/topic/consumers.js") },
   { id: "partitions", label: "Partitions", load: () => import("./screens/topic/partitions.js") },
   { id: "settings", label: "Settings", load: () => import("./screens/topic/settings.js") },
+  { id: "schema", label: "Schema", load: () => import("./screens/topic/schema.js") },
 ];
 
 /**
@@ -72,11 +89,12 @@ export const brokerTabs = [
 
 /**
  * Kinds of results of the quick search. The palette ignores other kinds.
- * @type {Record<string, {icon: import("./ui/icon.js").IconName, href: (name: string, segments: string[]) => string}>}
+ * @type {Record<string, {icon: import("./ui/icon.js").IconName, href: (name: string, segments: string[], detail: string) => string}>}
  */
 export const searchKinds = {
   topic: { icon: "topic", href: (name) => href(["topics", name]) },
   group: { icon: "group", href: (name) => href(["groups", name]) },
+  connector: { icon: "connect", href: (name, _, cluster) => href(["connect", cluster, name]) },
   topic_setting: {
     icon: "settings",
     href: (name, [screen, topic]) =>

@@ -2,11 +2,13 @@
 
 mod audit;
 mod cluster;
+mod connect;
 mod login;
 mod oidc;
 mod permissions;
 mod prometheus;
 mod server;
+mod stand_in;
 mod streams;
 mod topics;
 

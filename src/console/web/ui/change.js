@@ -54,13 +54,15 @@ function Differences({ differences }) {
     <thead>
       <tr><th scope="col">Name</th>${hasOld && html`<th scope="col">Old</th>`}<th scope="col">New</th></tr>
     </thead>
-    <tbody>${differences.map(({ name, old, new: next }) => html`<tr>
+    <tbody>${differences.map(
+      ({ name, old, new: next }) => html`<tr>
       <th scope="row">${name}</th>
       ${hasOld && html`<td class="old"><${SettingValue} name=${name} value=${old} /></td>`}
       <td class="new">
         ${next === null ? html`<span class="soft">removed</span>` : html`<${SettingValue} name=${name} value=${next} />`}
       </td>
-    </tr>`)}</tbody>
+    </tr>`,
+    )}</tbody>
   </table>`;
   // A row for each partition would push the consequences out of view.
   if (differences.length <= UNFOLDED_ROWS_MAX) return table;
@@ -87,6 +89,7 @@ const PreviewDetails = ({ preview: { summary, differences, consequences, command
  * @param {unknown} [props.retryKey] The preview is repeated when this value changes.
  * @param {(change: any, result: Preview) => void} [props.onApplied]
  * @param {() => void} [props.onClose] Needed only outside an `Action`.
+ * @param {import("../lib/preact.js").Children} [props.action] A further button in the footer.
  * @param {import("../lib/preact.js").Children} [props.children] The form fields.
  */
 export function ChangeDialog({
@@ -98,6 +101,7 @@ export function ChangeDialog({
   retryKey,
   onApplied,
   onClose = closeAction,
+  action,
   children,
 }) {
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
@@ -177,6 +181,7 @@ export function ChangeDialog({
       <div class="sheet-footer">
         ${outcome.error && outcome.draft === draft && html`<${Notice} tone="bad">${outcome.error.message}<//>`}
         <${Button} onClick=${onClose}>Cancel<//>
+        ${action}
         <${Button} type="submit" kind=${isDestructive ? "danger" : "primary"} disabled=${!isReady}
           isBusy=${outcome.isBusy}>${submit}<//>
       </div>

@@ -31,7 +31,7 @@ export function Palette({ entries, onClose }) {
       .map((item) => ({
         ...item,
         icon: searchKinds[item.kind].icon,
-        link: searchKinds[item.kind].href(item.name, segments),
+        link: searchKinds[item.kind].href(item.name, segments, item.detail),
       })),
   ];
   const active = Math.min(position, results.length - 1);

@@ -138,7 +138,11 @@ fn start_cluster() -> Vec<Node> {
     ];
     let at = free_address();
     let mut nodes = vec![controller_with(&at, "controller", &common)];
-    nodes.push(join_with(&at, "2", &[&common[..], &with_logins[..]].concat()));
+    nodes.push(join_with(
+        &at,
+        "2",
+        &[&common[..], &with_logins[..], &connect::settings()[..]].concat(),
+    ));
     nodes.extend(["3", "4", "5"].map(|id| join_with(&at, id, &common)));
     let mut admin = nodes[1].client();
     for (n, &set) in ACL_SETS.iter().enumerate() {
