@@ -140,7 +140,7 @@ fn registry(topics: &[String], request: &str, body: &Value) -> Option<Value> {
         ("POST", ["compatibility", .., "versions?verbose=true"]) => {
             json!({"is_compatible": body["schema"] != "\"int\"", "messages": ["type mismatch"]})
         }
-        ("POST", ["subjects", _, "versions"]) | ("DELETE" | "PUT", _) => json!({}),
+        ("POST", ["subjects", _, "versions"]) | ("DELETE" | "PUT", ["subjects" | "config", ..]) => json!({}),
         _ => return None,
     })
 }

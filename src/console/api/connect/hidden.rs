@@ -1,9 +1,10 @@
 //! Masks the names of topics that the user may not describe in the texts of a connector.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_api::authorizer::{Operation, Resource};
-use ottla_client_connect::{Cause, MASK, names_topics};
+use ottla_client_connect::{Cause, Connector, MASK, names_topics};
 use ottla_metadata::image::Image;
 
 use crate::router::Call;
@@ -11,22 +12,35 @@ use crate::router::Call;
 pub struct HiddenTopics<'a> {
     call: &'a Call,
     image: Arc<Image>,
+    /// The topics of the connector, including deleted ones.
+    pub of_connector: BTreeSet<&'a str>,
 }
 
 impl<'a> HiddenTopics<'a> {
     pub fn of(call: &'a Call) -> Self {
-        let image = call.ctx.image();
-        Self { call, image }
+        Self {
+            call,
+            image: call.ctx.image(),
+            of_connector: BTreeSet::new(),
+        }
+    }
+
+    /// Adds the topics in the settings of a connector, and `used_topics`, which Connect has tracked.
+    pub fn with(mut self, connector: &'a Connector, used_topics: &'a [String]) -> Self {
+        self.of_connector.extend(connector.configured_topics());
+        self.of_connector.extend(used_topics.iter().map(String::as_str));
+        self
     }
 
     pub fn is_visible(&self, topic: &str) -> bool {
         self.call.allows(Operation::Describe, Resource::Topic, topic)
     }
 
-    /// Masks each word that is the name of an existing hidden topic. Saving a value with the mask is refused, as for a secret.
+    /// Masks each word that is the name of a hidden topic. Saving a value with the mask is refused, as for a secret.
     pub fn mask(&self, text: &str) -> String {
         mask_names(text, |name| {
-            self.image.topics.by_name(name).is_some() && !self.is_visible(name)
+            let is_topic = self.of_connector.contains(name) || self.image.topics.by_name(name).is_some();
+            is_topic && !self.is_visible(name)
         })
     }
 

@@ -1,6 +1,5 @@
 //! The connectors of all Connect clusters.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -48,9 +47,8 @@ pub struct Summary {
 impl Summary {
     /// `used_topics` are the topics that Connect has tracked.
     pub(super) fn of(call: &Call, cluster: &str, connector: &Connector, used_topics: &[String]) -> Self {
-        let hidden = HiddenTopics::of(call);
-        let used = used_topics.iter().map(String::as_str);
-        let all: BTreeSet<&str> = used.chain(connector.configured_topics()).collect();
+        let hidden = HiddenTopics::of(call).with(connector, used_topics);
+        let all = &hidden.of_connector;
         let visible = all.iter().filter(|topic| hidden.is_visible(topic));
         let topics: Vec<String> = visible.map(|&topic| topic.to_owned()).collect();
         let status = connector.status.as_ref();

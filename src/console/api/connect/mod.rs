@@ -167,7 +167,7 @@ async fn describe(call: Call, query: ConnectorQuery) -> Result<Description, Erro
         Vec::new()
     });
     call.blocking(move |call| {
-        let hidden = HiddenTopics::of(call);
+        let hidden = HiddenTopics::of(call).with(&connector, &topics);
         let instances = connector.status.iter().flat_map(Status::instances);
         let instances = instances.map(|(task, instance)| InstanceView {
             task,
