@@ -120,7 +120,8 @@ impl Registry {
         let response = self
             .send(change.method.clone(), &change.path, change.json.clone())
             .await?;
-        let missing = || RegistryError::NotFound("this subject or version".to_owned());
+        let missing =
+            || RegistryError::NotFound("this subject or version, or does not support the request".to_owned());
         response.map(drop).ok_or_else(missing)
     }
 

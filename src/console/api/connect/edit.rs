@@ -36,6 +36,9 @@ impl Change for Create {
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
         let (cluster, name) = (find_cluster(call, &self.cluster)?, &self.connector);
         cluster.check_editing()?;
+        if !self.settings.contains_key("connector.class") {
+            return Err(Error::invalid("The setting connector.class is required."));
+        }
         match cluster.client()?.connector(name).await {
             Ok(_) => {
                 return Err(Error::new(

@@ -87,7 +87,7 @@ function Figures({ connector, instances, offsets }) {
       <//>
       ${
         isSink &&
-        html`<${Stat} label="Lag" detail="Records after the last commit">
+        html`<${Stat} label="Lag" detail="Since the last commit">
           ${offsets.isLoading ? "…" : html`<${Count} value=${offsets.data?.lag} />`}<//>`
       }
       <${Stat} label="Topics" detail=${isSink ? "Read by this sink" : "Written by this source"}>

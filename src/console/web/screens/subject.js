@@ -56,15 +56,13 @@ function Text({ subject, selected: { version, versions, schema } }) {
     return html`<h2>${label}</h2><${Diff} old=${old} text=${next} label=${label} />`;
   };
   return html`
-    <div class="toolbar spread section">
-      <div class="toolbar inline-fields">
-        <${Select} label="Show" options=${options(versions)} value=${String(version)} onChange=${show} />
-        ${
-          versions.length > 1 &&
-          html`<${Select} label="Compare with" options=${others} value=${compare}
-            onChange=${(event) => setQuery({ compare: event.currentTarget.value || null })} />`
-        }
-      </div>
+    <div class="toolbar inline-fields section">
+      <${Select} label="Show" options=${options(versions)} value=${String(version)} onChange=${show} />
+      ${
+        versions.length > 1 &&
+        html`<${Select} label="Compare with" options=${others} value=${compare}
+          onChange=${(event) => setQuery({ compare: event.currentTarget.value || null })} />`
+      }
       <${CopyButton} text=${text} label="Copy the schema" />
     </div>
     ${compare ? html`<${Loaded} resource=${other}>${diff}<//>` : html`<${Code} text=${text} label="Schema" />`}`;

@@ -13,10 +13,12 @@ const CONTEXT_LINES = 4;
 
 /**
  * Returns the lines of both texts, aligned by their longest common subsequence.
- * @param {string[]} old
- * @param {string[]} next
+ * Ignores trailing commas, which change when an element is appended to a list.
+ * @param {string[]} oldLines
+ * @param {string[]} nextLines
  */
-function compare(old, next) {
+function compare(oldLines, nextLines) {
+  const [old, next] = [oldLines, nextLines].map((lines) => lines.map((line) => line.replace(/,$/, "")));
   let [start, oldEnd, nextEnd] = [0, old.length, next.length];
   while (start < oldEnd && start < nextEnd && old[start] === next[start]) start++;
   while (oldEnd > start && nextEnd > start && old[oldEnd - 1] === next[nextEnd - 1]) (oldEnd--, nextEnd--);
@@ -35,10 +37,14 @@ function compare(old, next) {
   const lines = [];
   for (let i = 0, j = 0; i < old.length || j < next.length;) {
     const isInside = i >= start && (i < oldEnd || j < nextEnd);
-    if (!isInside || (i < oldEnd && j < nextEnd && old[i] === next[j])) lines.push({ text: old[i++], number: ++j });
-    else if (j === nextEnd || (i < oldEnd && !(common[at(i + 1, j)] < common[at(i, j + 1)])))
-      lines.push({ text: old[i++], change: "del" });
-    else lines.push({ text: next[j], number: ++j, change: "ins" });
+    if (!isInside || (i < oldEnd && j < nextEnd && old[i] === next[j])) {
+      lines.push({ text: nextLines[j], number: ++j });
+      i++;
+    } else if (j === nextEnd || (i < oldEnd && !(common[at(i + 1, j)] < common[at(i, j + 1)]))) {
+      lines.push({ text: oldLines[i++], change: "del" });
+    } else {
+      lines.push({ text: nextLines[j], number: ++j, change: "ins" });
+    }
   }
   return lines;
 }

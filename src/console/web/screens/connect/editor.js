@@ -160,7 +160,7 @@ function Editor({ cluster, initial, change, children, ...rest }) {
   };
   return html`<${ChangeDialog} ...${rest} change=${draft}
     action=${html`<${Button} icon="check" denied=${problem} onClick=${validate}>Validate<//>`}>
-    <div><${Segmented} label="Editor" options=${MODES} value=${text === null ? "form" : "json"} onChange=${setMode} /></div>
+    <div class="long-form"><${Segmented} label="Editor" options=${MODES} value=${text === null ? "form" : "json"} onChange=${setMode} /></div>
     ${children}
     ${
       text === null
