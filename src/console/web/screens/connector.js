@@ -62,7 +62,7 @@ function Failure({ instances }) {
 /** @param {TabProps} props */
 function Failures({ instances }) {
   const failed = instances.filter(({ state }) => state === "failed");
-  const cause = ({ causes: [root] }) => root && heading(root);
+  const cause = (/** @type {Instance} */ { causes: [root] }) => root && heading(root);
   const groups = [...new Set(failed.map(cause))].map((text) => failed.filter((other) => cause(other) === text));
   return html`${groups.slice(0, FAILURES_MAX).map((group) => html`<${Failure} instances=${group} />`)}
     ${groups.length > FAILURES_MAX && html`<p class="soft">The tasks below list the other causes.</p>`}`;
