@@ -248,20 +248,20 @@ async fn check(client: &Client, output: Output, check: Check) -> Result<(), Comm
         ..AuthorizerSettings::default()
     };
     let answer = Policy::new(settings, find(client, Vec::new()).await?).explain(&question);
-    let (verdict, label) = match answer.decision {
-        Decision::AllowedByAcl | Decision::SuperUser => ("allowed", "allowed by"),
-        Decision::DeniedByAcl => ("denied", "denied by"),
-        Decision::NotAllowed => ("not_allowed", "does not apply"),
-        Decision::AllowedWithoutAcl => ("no_acls", "does not apply"),
+    let (verdict, acls) = match answer.decision {
+        Decision::AllowedByAcl | Decision::SuperUser => ("allowed", answer.acls),
+        Decision::DeniedByAcl => ("denied", answer.acls),
+        Decision::NotAllowed => ("not_allowed", Vec::new()),
+        Decision::AllowedWithoutAcl => ("no_acls", Vec::new()),
     };
     let checked = Checked {
         verdict,
-        acls: answer.acls.iter().map(row).collect(),
+        acls: acls.iter().map(row).collect(),
         other_hosts: answer.other_hosts.iter().map(row).collect(),
     };
     output.print(&checked, || {
-        for acl in answer.acls.iter().filter(|acl| !answer.other_hosts.contains(acl)) {
-            println!("{label}: {}", sentence(acl));
+        for acl in &acls {
+            println!("{verdict} by: {}", sentence(acl));
         }
         for acl in &answer.other_hosts {
             println!("only for other addresses: {}", sentence(acl));

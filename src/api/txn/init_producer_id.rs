@@ -11,6 +11,7 @@
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use ottla_base::ErrorCode;
 use ottla_coordinator::transaction::command::InitProducerId;
+use ottla_security::acls::CLUSTER;
 
 use super::common::fenced_as;
 use crate::authorizer::{Operation, Resource};
@@ -67,6 +68,10 @@ fn authorize(ctx: &Ctx, transactional_id: Option<&str>) -> Result<(), ErrorCode>
             ErrorCode::ClusterAuthorizationFailed,
         ),
     };
+    if !is_allowed && transactional_id.is_none() {
+        // The producer stops here, before a Produce request names its topic. Kafka does not log this denial.
+        ctx.record_denial(Operation::IdempotentWrite, Resource::Cluster, CLUSTER);
+    }
     is_allowed.then_some(()).ok_or(refusal)
 }
 

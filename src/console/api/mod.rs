@@ -3,6 +3,7 @@
 //! To add a route, write its handler, add it with its `Access` to the `routes` of its module, and add its comparison with the
 //! Kafka API to `tests/it/console/permissions/`. [`topics`] and [`topic_changes`] are the examples.
 
+mod access;
 mod cluster;
 mod connect;
 mod groups;
@@ -24,6 +25,7 @@ pub fn routes() -> Vec<Route> {
     let modules = [
         login::routes(),
         cluster::routes(),
+        access::routes(),
         history::routes(),
         connect::routes(),
         groups::routes(),

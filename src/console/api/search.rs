@@ -7,10 +7,12 @@ use axum::http::Method;
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_api::configs::effective;
 use ottla_client::count;
+use ottla_client_operations::access::acl_text::user_name;
 use ottla_client_operations::groups::{ListedGroup, list_responding};
 use ottla_config::describe;
 use serde::{Deserialize, Serialize};
 
+use super::access;
 use super::connect::visible_connectors;
 use super::groups::listing_gaps;
 use crate::error::Error;
@@ -59,6 +61,7 @@ enum Kind {
     Group,
     /// Its `detail` is the name of the Connect cluster.
     Connector,
+    User,
     TopicSetting,
 }
 
@@ -108,6 +111,7 @@ fn find(call: &Call, text: &str, groups: Vec<ListedGroup>, mut matches: Vec<Matc
             });
         }
     }
+    matches.extend(users(call, text));
     let settings = describe::topic(&effective(&call.ctx, &image), &BTreeMap::new());
     let settings = settings
         .into_iter()
@@ -121,4 +125,18 @@ fn find(call: &Call, text: &str, groups: Vec<ListedGroup>, mut matches: Vec<Matc
     matches.sort_by_cached_key(|found| (position(&found.name) != Some(0), found.kind, found.name.len()));
     matches.truncate(MATCHES_MAX);
     matches
+}
+
+fn users(call: &Call, text: &str) -> Vec<Match> {
+    if !call.allows_on_cluster(Operation::Describe) {
+        return Vec::new();
+    }
+    let users = access::users(&call.ctx.image()).into_iter().map(|user| Match {
+        kind: Kind::User,
+        name: user_name(&user.principal).to_owned(),
+        detail: format!("User with {}", count(user.acls, "ACL")),
+    });
+    users
+        .filter(|user| user.name.to_lowercase().contains(text))
+        .collect()
 }

@@ -1,5 +1,6 @@
 //! Tests of the console over real HTTP, and the HTTP client that they use.
 
+mod access;
 mod audit;
 mod cluster;
 mod connect;

@@ -118,12 +118,13 @@ fn text(text: &str) -> StrBytes {
 fn start_cluster() -> Vec<Node> {
     let common = [
         AUTHORIZER,
-        ("super.users", "User:ANONYMOUS"),
+        ("super.users", "User:ANONYMOUS;User:admin"),
+        ("delegation.token.secret.key", "known to all nodes"),
         ("auto.create.topics.enable", "false"),
     ];
     let users: Vec<String> = (0..ACL_SETS.len()).map(|n| format!("user_u{n}=\"p\"")).collect();
     let users = format!(
-        "org.apache.kafka.common.security.plain.PlainLoginModule required {};",
+        "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"p\" {};",
         users.join(" ")
     );
     let with_logins = [
