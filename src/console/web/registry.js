@@ -52,6 +52,13 @@ export const screens = [
     load: () => import("./screens/cluster.js"),
   },
   { path: "cluster/brokers/:broker/:tab?", load: () => import("./screens/broker.js") },
+  {
+    path: "access/:tab?",
+    label: "Access",
+    icon: "access",
+    section: "Operations",
+    load: () => import("./screens/access.js"),
+  },
 ];
 
 /**
@@ -63,6 +70,7 @@ export const topicTabs = [
   { id: "partitions", label: "Partitions", load: () => import("./screens/topic/partitions.js") },
   { id: "settings", label: "Settings", load: () => import("./screens/topic/settings.js") },
   { id: "schema", label: "Schema", load: () => import("./screens/topic/schema.js") },
+  { id: "access", label: "Access", load: () => import("./screens/topic/access.js") },
 ];
 
 /**
@@ -95,6 +103,7 @@ export const searchKinds = {
   topic: { icon: "topic", href: (name) => href(["topics", name]) },
   group: { icon: "group", href: (name) => href(["groups", name]) },
   connector: { icon: "connect", href: (name, _, cluster) => href(["connect", cluster, name]) },
+  user: { icon: "user", href: (name) => href(["access", "acls"], { principal: name }) },
   topic_setting: {
     icon: "settings",
     href: (name, [screen, topic]) =>
