@@ -13,7 +13,8 @@ use ottla_base::Uuid;
 use self::table::Table;
 use crate::applications::{INSTANCES_MAX, application_id};
 use crate::counters::Counts;
-use crate::{Application, ConnectionCounters, Instance, shorten, shortened};
+use crate::usage::UsageTable;
+use crate::{Application, ConnectionCounters, Instance, PrincipalUsage, shorten, shortened};
 
 /// Maximum number of groups in [`Traffic`].
 const ACTIVE_GROUPS_MAX: usize = 10_000;
@@ -29,6 +30,7 @@ pub struct Clients {
     topic_count: Arc<AtomicUsize>,
     table: Table,
     traffic: Traffic,
+    usage: UsageTable,
 }
 
 struct Connection {
@@ -89,6 +91,8 @@ impl Clients {
             && let Some(counts) = connection.counters.take(topic_name)
         {
             self.traffic.add(&counts);
+            self.usage
+                .add(&connection.principal, &connection.application_id, &counts, now_ms);
             self.table.add(&connection, counts, now_ms);
         }
     }
@@ -96,9 +100,12 @@ impl Clients {
     /// Moves the counts of all connections into the table, and removes the rows that were unused for a day.
     pub fn collect(&mut self, topic_name: TopicName<'_>, now_ms: i64) {
         self.table.expire(now_ms);
+        self.usage.expire(now_ms);
         for connection in self.connections.values() {
             if let Some(counts) = connection.counters.take(topic_name) {
                 self.traffic.add(&counts);
+                self.usage
+                    .add(&connection.principal, &connection.application_id, &counts, now_ms);
                 self.table.add(connection, counts, now_ms);
             }
         }
@@ -107,6 +114,11 @@ impl Clients {
     /// Returns the traffic that was collected since the previous call.
     pub fn take_traffic(&mut self) -> Traffic {
         std::mem::take(&mut self.traffic)
+    }
+
+    /// Returns the totals by principal as of the last collection.
+    pub fn usage(&self) -> &BTreeMap<String, PrincipalUsage> {
+        &self.usage.principals
     }
 
     /// Returns all applications as of the last collection. `Writes::replicas` is not set.

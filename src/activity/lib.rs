@@ -19,6 +19,7 @@ mod rebalances;
 mod refusals;
 mod report;
 mod telemetry;
+mod usage;
 
 pub use applications::{Application, Instance, Reads, Writes, application_id};
 pub use clients::{Clients, Totals, Traffic};
@@ -30,6 +31,7 @@ pub use rebalances::{Rebalance, Rebalances};
 pub use refusals::{Cause, Refusal, Refusals, RefusedClient};
 pub use report::{Certificate, Query, Report, ResourceKind};
 pub use telemetry::Telemetry;
+pub use usage::{PrincipalUsage, Usage};
 
 /// Maximum length of a client id, a group id or a reason.
 const NAME_BYTES_MAX: usize = 256;

@@ -7,11 +7,13 @@ mod describe;
 mod recording;
 mod sampler;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use futures::future::join_all;
-use ottla_activity::{Cause, Clients, History, Progress, Rebalances, Refusals, RefusedClient};
+use ottla_activity::{
+    Cause, Clients, History, PrincipalUsage, Progress, Rebalances, Refusals, RefusedClient,
+};
 use ottla_coordinator::request::TakeRebalances;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -45,6 +47,11 @@ impl Activity {
             progress: Mutex::default(),
             history: Mutex::new(History::new(now_ms)),
         }
+    }
+
+    /// Returns the totals by principal as of the last sample.
+    pub fn usage(&self) -> BTreeMap<String, PrincipalUsage> {
+        self.clients.lock().usage().clone()
     }
 }
 

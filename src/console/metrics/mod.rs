@@ -9,8 +9,10 @@ mod disks;
 mod failures;
 pub mod families;
 mod groups;
+mod names;
 mod page;
 mod partitions;
+mod principals;
 mod process;
 mod request_handler_idle;
 mod server;
@@ -18,6 +20,9 @@ mod server;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Deserialize;
+
+use self::names::Names;
 use super::Sources;
 use super::blocking_permits::BlockingPermits;
 
@@ -34,6 +39,16 @@ const GROUPS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Maximum number of concurrent scrapes. Further ones wait.
 const SCRAPES_MAX: usize = 2;
+
+/// The query parameters of a scrape.
+#[derive(Deserialize)]
+pub(crate) struct Options {
+    #[serde(default)]
+    names: Names,
+    /// Splits the metrics of each principal by client id.
+    #[serde(default)]
+    client_ids: bool,
+}
 
 /// Collects the metrics of a node.
 pub(crate) struct Scraper {
@@ -54,12 +69,12 @@ impl Scraper {
     }
 
     /// Returns all metrics in the text format, or `None` if a part of the calculation panicked.
-    pub async fn scrape(&self) -> Option<String> {
+    pub async fn scrape(&self, options: Options) -> Option<String> {
         let permit = self.permits.acquire().await;
         let (sources, idle_share) = (self.sources.clone(), self.idle.share());
         let (groups, spaces) = tokio::join!(groups_with_lag(&self.sources.node), self.disks.read());
         let page = permit.run(move || {
-            let mut page = Page::default();
+            let mut page = Page::new(options.names);
             server::write(&mut page, &sources, idle_share);
             failures::write(&mut page, &sources);
             disks::write(&mut page, &spaces);
@@ -68,6 +83,7 @@ impl Scraper {
                 groups::write(&mut page, &sources.node, groups);
             }
             dead_letters::write(&mut page, &sources.node);
+            principals::write(&mut page, &sources.node, options.client_ids);
             process::write(&mut page, &sources.node);
             page.into_text()
         });

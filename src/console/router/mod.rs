@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
+use axum::extract::Query;
 use axum::http::{self, HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, get, on};
@@ -75,7 +76,8 @@ impl Routes {
             streams: stream::Permits::new(),
         });
         let scraper = Arc::new(metrics::Scraper::new(sources));
-        let metrics: Router = Router::new().route("/metrics", get(move || scrape(scraper)));
+        let metrics: Router =
+            Router::new().route("/metrics", get(move |Query(options)| scrape(scraper, options)));
         // The metrics name all topics and groups, and are not filtered by ACLs.
         let mut console = if settings.principal.is_some() && !settings.is_principal_configured {
             metrics.clone()
@@ -130,8 +132,8 @@ fn add(router: Router, route: Route, state: Arc<State>, guarded: Arc<Guarded>) -
     router.route(&path, on(filter, handler))
 }
 
-async fn scrape(scraper: Arc<metrics::Scraper>) -> Response {
-    match scraper.scrape().await {
+async fn scrape(scraper: Arc<metrics::Scraper>, options: metrics::Options) -> Response {
+    match scraper.scrape(options).await {
         Some(page) => {
             let content_type = "text/plain; version=0.0.4; charset=utf-8";
             ([(header::CONTENT_TYPE, content_type)], page).into_response()

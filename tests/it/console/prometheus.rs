@@ -14,6 +14,7 @@ use ottla_console::metrics::families::{ALL, Kind};
 use ottla_storage::disk::{DiskOp, Faults};
 
 use super::{HERE, commit, get, metrics, produce};
+use crate::cluster::until;
 use crate::node::Node;
 use crate::records::{batch, create_topic, fetch_request, produce_request};
 
@@ -164,7 +165,8 @@ fn docs_list_all_metrics() {
     for family in ALL {
         let kind = format!("{:?}", family.kind).to_lowercase();
         assert_eq!(kinds[family.name], kind, "{}", family.name);
-        let is_of_event = ["_errors_", "_throttle", "_certificate_"].map(|part| family.name.contains(part));
+        let is_of_event = ["_errors_", "_throttle", "_certificate_", "ottla_client_"]
+            .map(|part| family.name.contains(part));
         if family.labels == ["group"] || is_of_event.contains(&true) {
             // These have samples only after an event or with TLS: see `groups::dead_letters`, `monitoring`, `quotas` and `tls`.
             continue;
@@ -189,4 +191,37 @@ fn docs_list_all_metrics() {
             );
         }
     }
+}
+
+#[test]
+fn a_scrape_selects_client_ids_and_names() {
+    let node = Node::start_with(&[HERE]);
+    let mut client = node.client();
+    let topic = create_topic(&mut client, "t");
+    produce(&mut client, &topic, batch(&["a", "b"]));
+    // The counts of a closed connection do not wait for the sampler.
+    drop(client);
+    let records = r#"ottla_client_produced_records_total{principal="User:ANONYMOUS""#;
+    until("the records are counted", || {
+        metrics(&node).get(&format!("{records}}}")) == Some(&2.0)
+    });
+    for (query, expected) in [
+        ("client_ids=true", format!("{records},client_id=").as_str()),
+        (
+            "names=confluent",
+            "\nkafka_server_brokertopicmetrics_messagesinpersec{topic=\"t\"} 2\n",
+        ),
+        (
+            "names=confluent",
+            "\nkafka_server_raft_metrics_current_leader 1\n",
+        ),
+        (
+            "names=strimzi_reporter",
+            "\nkafka_server_brokertopicmetrics_messagesinpersec_total 2\n",
+        ),
+    ] {
+        let page = get(&node, &format!("/metrics?{query}")).body;
+        assert!(page.contains(expected), "{query}: {page}");
+    }
+    assert_eq!(get(&node, "/metrics?names=other").status, 400);
 }
