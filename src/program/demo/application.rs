@@ -12,8 +12,9 @@ use ottla_client::{
     ProducerSettings, Subscription,
 };
 use ottla_config::ClientConfig;
-use tokio::time::{Instant, sleep, timeout_at};
-use tracing::warn;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tracing::{info, warn};
 
 use super::cluster::Login;
 use super::shop::APPLICATIONS;
@@ -130,20 +131,23 @@ impl Instance {
     }
 
     /// Runs the application, and restarts it after errors. Changes in the console, such as a deleted ACL, can cause them.
-    pub async fn run(self) -> Infallible {
+    /// `enter_key` stops a stuck consumer, and starts it again.
+    pub async fn run(self, enter_key: Arc<Notify>) -> Infallible {
         let mut written = 0;
         loop {
-            let Err(error) = match &self.application.role {
+            let ended = match &self.application.role {
                 Role::Source(source) => self.produce(source, &mut written).await,
-                Role::Processor(processor) => self.consume(processor).await,
+                Role::Processor(processor) => self.consume(processor, &enter_key).await,
             };
-            let (application, error) = (self.application.name, format!("{error:#}"));
-            warn!(application, error, "application failed; restarting it");
-            sleep(RESTART_DELAY).await;
+            if let Err(error) = ended {
+                let (application, error) = (self.application.name, format!("{error:#}"));
+                warn!(application, error, "application failed; restarting it");
+                sleep(RESTART_DELAY).await;
+            }
         }
     }
 
-    async fn produce(&self, source: &Source, written: &mut u32) -> Result<Infallible> {
+    async fn produce(&self, source: &Source, written: &mut u32) -> Result<()> {
         let producer = self.producer(self.connect().await?).await?;
         let topic = producer.topic(source.topic).await?;
         loop {
@@ -155,7 +159,8 @@ impl Instance {
         }
     }
 
-    async fn consume(&self, processor: &Processor) -> Result<Infallible> {
+    /// Returns `Ok` if the consumer was stopped and must start again.
+    async fn consume(&self, processor: &Processor, enter_key: &Notify) -> Result<()> {
         let client = self.connect().await?;
         let subscription = Subscription::Topics {
             names: vec![processor.input.to_owned()],
@@ -175,13 +180,32 @@ impl Instance {
                     && !self.process(processor, &outputs, &consumed).await
                 {
                     consumer.seek(consumed.partition, consumed.record.offset);
-                    sleep(RETRY_DELAY).await;
+                    if timeout(RETRY_DELAY, enter_key.notified()).await.is_ok() {
+                        return self.stop(&client, consumer, enter_key).await;
+                    }
                 }
             }
             if let Some(producer) = transactional {
                 producer.commit().await?;
             }
         }
+    }
+
+    /// Leaves the group, because only the offsets of an empty group can be changed. Then waits until they have changed.
+    async fn stop(&self, client: &Client, mut consumer: GroupConsumer, enter_key: &Notify) -> Result<()> {
+        let group = self.application.name;
+        consumer.commit(consumer.positions()).await?;
+        let committed = client.group_offsets(group).await?;
+        consumer.leave().await;
+        info!(
+            group,
+            "stopped the consumer; skip its record now, or press Enter to start it again"
+        );
+        while client.group_offsets(group).await? == committed
+            && timeout(RETRY_DELAY, enter_key.notified()).await.is_err()
+        {}
+        info!(group, "starting the consumer");
+        Ok(())
     }
 
     /// Returns false if the record must be tried again.

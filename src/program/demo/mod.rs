@@ -12,11 +12,14 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow};
 use futures::future::try_join_all;
+use nix::sys::signal::{SigSet, Signal};
 use ottla_base::Uuid;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use self::cluster::{CLIENT_PORT, CONSOLE_PORT, Cluster, VISITOR};
@@ -36,7 +39,7 @@ pub(super) struct Demo {
 pub(super) fn run(arguments: &Demo) -> ExitCode {
     logging::init_at_level(
         LogFormat::Text,
-        "error,ottla_program=warn,ottla_console::audit=info",
+        "error,ottla_program=info,ottla_console::audit=info",
     );
     open_file_limit::raise_open_files();
     match try_run(arguments) {
@@ -87,10 +90,28 @@ async fn run_shop(cluster: &Cluster, dir: &Path) -> Result<()> {
     let instances = application::instances(&cluster.application_login);
     let written = try_join_all(instances.iter().map(application::Instance::write_history)).await;
     written.context("failed to write the first records")?;
-    let running: JoinSet<_> = instances.into_iter().map(application::Instance::run).collect();
+    let enter_key = watch_enter_key().context("failed to start a thread")?;
+    let running = instances
+        .into_iter()
+        .map(|instance| instance.run(enter_key.clone()));
+    let running: JoinSet<_> = running.collect();
     writeln!(io::stdout(), "{}", banner(cluster, dir)).context("failed to print the addresses")?;
     running.join_all().await;
     Ok(())
+}
+
+/// Returns a notifier for the lines of standard input.
+fn watch_enter_key() -> io::Result<Arc<Notify>> {
+    let enter_key = Arc::new(Notify::new());
+    let pressed = enter_key.clone();
+    std::thread::Builder::new().spawn(move || {
+        // In a background job, the read must fail instead of suspending the process.
+        if SigSet::from(Signal::SIGTTIN).thread_block().is_ok() {
+            let lines = io::stdin().lines().map_while(Result::ok);
+            lines.for_each(|_| pressed.notify_one());
+        }
+    })?;
+    Ok(enter_key)
 }
 
 fn banner(cluster: &Cluster, dir: &Path) -> String {
@@ -112,6 +133,8 @@ Four applications have a problem. Can you find the causes in the console?
   review-service   cannot publish reviews
   analytics        falls further and further behind
   storefront       can lose records
+
+To skip a record, first stop the consumer of accounting: press Enter here.
 
   clients    {clients}, without a login
   try        ottla group describe accounting{option}

@@ -4,6 +4,7 @@ mod access;
 mod audit;
 mod cluster;
 mod connect;
+mod demo;
 mod login;
 mod oidc;
 mod permissions;
