@@ -40,3 +40,24 @@ fn each_attempt_is_one_line_that_a_name_cannot_break() {
     assert!(!refused.contains(r#"result="applied""#), "{refused}");
     assert!(!log.contains("\nforged") && !log.contains('\u{1b}'), "{log}");
 }
+
+#[test]
+fn passwords_are_not_logged() {
+    let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+    let console = format!("--override=ottla.console.listeners={address}");
+    let node = Running::start(folder.path(), &[&FREE_PORTS[..], &[console.as_str()]].concat());
+    let mut page = Browser::at(address.parse().unwrap());
+    let login = |user: &str| json!({"user": user, "password": "marker-password"});
+    page.change("create-user/apply", &login("carol")).json();
+    assert_eq!(
+        page.change("change-password/apply", &login("unknown")).status,
+        404
+    );
+
+    let log = node.stop_and_read_log();
+    assert!(
+        log.contains("user/carol") && log.contains("user/unknown"),
+        "{log}"
+    );
+    assert!(!log.contains("marker-password"), "{log}");
+}
