@@ -2,8 +2,10 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use ottla_activity::Series;
+use futures::future::join_all;
+use ottla_activity::{Metric, Query, Range, Series, SeriesName};
 use ottla_client::{Client, check};
 use serde::Serialize;
 
@@ -12,6 +14,7 @@ use crate::lookup::{check_broker, find_topic};
 
 /// A shorter history says too little about the trend, because retention deletes whole segments.
 const TREND_SPAN_MIN_MS: f64 = 30.0 * 60_000.0;
+const HISTORY_WAIT_MAX: Duration = Duration::from_secs(3);
 /// A disk that lasts longer than a year counts as not filling up.
 const FORECAST_MAX_MS: f64 = 365.0 * 86_400_000.0;
 
@@ -25,6 +28,18 @@ pub struct Directory {
     /// Free space on the disk. `None` before Kafka 3.3.
     pub free_bytes: Option<i64>,
     pub total_bytes: Option<i64>,
+    /// Estimated time until the disk is full. `None` unless the history of an Ottla broker shows that it is filling up.
+    pub full_in_ms: Option<i64>,
+}
+
+impl Directory {
+    /// Sets `full_in_ms` from the series that the directory's broker has returned for [`history_query`].
+    pub fn forecast(&mut self, history: &[Series]) {
+        let own = history
+            .iter()
+            .find(|series| series.name.subject.as_ref() == Some(&self.path));
+        self.full_in_ms = own.and_then(time_until_full_ms);
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -91,6 +106,7 @@ pub async fn usage(
                 used_bytes: found.iter().map(|replica| replica.bytes).sum(),
                 free_bytes: known(dir.usable_bytes),
                 total_bytes: known(dir.total_bytes),
+                full_in_ms: None,
                 path: dir.log_dir,
             });
         }
@@ -121,9 +137,39 @@ pub fn by_topic(replicas: &[Replica]) -> Vec<TopicUsage> {
     topics
 }
 
+/// Returns the query for the free space of all log directories during the last day.
+pub fn history_query() -> Query {
+    Query {
+        series: vec![SeriesName {
+            metric: Metric::DiskUsableBytes,
+            subject: None,
+        }],
+        range: Range::Day,
+        ..Query::default()
+    }
+}
+
+/// Sets `full_in_ms` of the directories whose brokers return their history.
+pub async fn add_forecasts(client: &Client, directories: &mut [Directory]) {
+    let query = &history_query();
+    let mut requests = Vec::new();
+    for own in directories.chunk_by_mut(|a, b| a.broker == b.broker) {
+        requests.push(async move {
+            let report = client
+                .activity(own.first()?.broker, query, HISTORY_WAIT_MAX)
+                .await
+                .ok()??;
+            own.iter_mut()
+                .for_each(|directory| directory.forecast(&report.series));
+            Some(())
+        });
+    }
+    join_all(requests).await;
+}
+
 /// Estimates when a disk is full, from a least-squares line through the history of its usable bytes. Returns `None` if the
 /// history is too short, or if the free space does not shrink.
-pub fn time_until_full_ms(usable_bytes: &Series) -> Option<i64> {
+fn time_until_full_ms(usable_bytes: &Series) -> Option<i64> {
     let steps = usable_bytes.values.iter().enumerate();
     let points =
         steps.filter_map(|(step, bytes)| Some((step as f64 * usable_bytes.step_ms as f64, (*bytes)?)));
@@ -145,8 +191,6 @@ pub fn time_until_full_ms(usable_bytes: &Series) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_activity::{Metric, SeriesName};
-
     use super::*;
 
     #[test]

@@ -63,6 +63,7 @@ enum Kind {
     Connector,
     User,
     TopicSetting,
+    BrokerSetting,
 }
 
 async fn search(call: Call, query: SearchQuery) -> Result<Matches, Error> {
@@ -112,15 +113,23 @@ fn find(call: &Call, text: &str, groups: Vec<ListedGroup>, mut matches: Vec<Matc
         }
     }
     matches.extend(users(call, text));
-    let settings = describe::topic(&effective(&call.ctx, &image), &BTreeMap::new());
-    let settings = settings
-        .into_iter()
-        .filter(|setting| position(&setting.name).is_some());
-    matches.extend(settings.map(|setting| Match {
-        kind: Kind::TopicSetting,
-        detail: setting.doc.unwrap_or_default().to_owned(),
-        name: setting.name,
-    }));
+    let effective = effective(&call.ctx, &image);
+    for (kind, settings) in [
+        (Kind::TopicSetting, describe::topic(&effective, &BTreeMap::new())),
+        (Kind::BrokerSetting, describe::broker(&effective)),
+    ] {
+        let found = settings
+            .into_iter()
+            .filter(|setting| position(&setting.name).is_some());
+        // A key without documentation comes from the configuration of this broker, which the user may not be allowed to see.
+        matches.extend(found.filter_map(|setting| {
+            Some(Match {
+                kind,
+                detail: setting.doc?.to_owned(),
+                name: setting.name,
+            })
+        }));
+    }
     // Names that start with the text come first, and an exact match is the shortest of them.
     matches.sort_by_cached_key(|found| (position(&found.name) != Some(0), found.kind, found.name.len()));
     matches.truncate(MATCHES_MAX);

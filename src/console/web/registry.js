@@ -2,6 +2,7 @@
 /** Screens, tabs and search results of the console. A new one needs one line here and one module. */
 
 import { href } from "./lib/route.js";
+import { session } from "./lib/session.js";
 
 /** @typedef {import("./lib/session.js").Session} Session */
 /** @typedef {() => Promise<{default: import("preact").ComponentType<any>}>} Loader */
@@ -104,6 +105,13 @@ export const searchKinds = {
   group: { icon: "group", href: (name) => href(["groups", name]) },
   connector: { icon: "connect", href: (name, _, cluster) => href(["connect", cluster, name]) },
   user: { icon: "user", href: (name) => href(["access", "acls"], { principal: name }) },
+  broker_setting: {
+    icon: "cluster",
+    href: (name, [screen, , broker]) => {
+      const id = (screen === "cluster" && broker) || String(session.get()?.node.id);
+      return href(["cluster", "brokers", id, "settings"], { filter: name });
+    },
+  },
   topic_setting: {
     icon: "settings",
     href: (name, [screen, topic]) =>

@@ -32,7 +32,7 @@ fn lists_are_filtered_sorted_and_paged() {
         ("topics?sort=size_bytes", &["reorders", "other", "Orders"]),
         ("topics?order=desc&offset=1&limit=1", &["other"]),
         ("search?q=orders", &["Orders", "reorders"]),
-        ("search?q=cleanup.p", &["cleanup.policy"]),
+        ("search?q=cleanup.p", &["cleanup.policy", "log.cleanup.policy"]),
     ] {
         assert_eq!(names(&page.get(route).json()), expected, "{route}");
     }

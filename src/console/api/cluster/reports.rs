@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::Method;
 use futures::future::join_all;
-use ottla_activity::{Certificate, Metric, Query, Range, Series, SeriesName};
+use ottla_activity::Certificate;
 use ottla_api::authorizer::Operation::Describe;
 use ottla_api::authorizer::Resource;
 use ottla_client::Client;
@@ -44,7 +44,7 @@ struct Report {
     version: Option<String>,
     started_ms: Option<i64>,
     certificates: Option<Vec<Certificate>>,
-    disks: Option<Vec<Disk>>,
+    disks: Option<Vec<Directory>>,
     largest_topics: Option<Vec<TopicUsage>>,
 }
 
@@ -53,13 +53,6 @@ struct Report {
 enum Product {
     Ottla,
     ApacheKafka,
-}
-
-#[derive(Serialize)]
-struct Disk {
-    #[serde(flatten)]
-    directory: Directory,
-    full_in_ms: Option<i64>,
 }
 
 async fn list(call: Call, selection: Selection) -> Result<Reports, Error> {
@@ -83,15 +76,7 @@ async fn list(call: Call, selection: Selection) -> Result<Reports, Error> {
 
 /// Returns at most one gap, because both requests usually fail for the same reason.
 async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Gap>) {
-    let query = Query {
-        series: vec![SeriesName {
-            metric: Metric::DiskUsableBytes,
-            subject: None,
-        }],
-        range: Range::Day,
-        ..Query::default()
-    };
-    let brokers = [broker];
+    let (query, brokers) = (log_dirs::history_query(), [broker]);
     let (activity, usage) = tokio::join!(
         client.activity(broker, &query, RESPONSE_WAIT_MAX),
         log_dirs::usage(client, &brokers, &[])
@@ -116,9 +101,11 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Ga
         Err(error) => gap = Some(call.gap("version", Some(broker), None, error.into())),
     }
     match usage {
-        Ok((directories, replicas)) => {
-            let disks = directories.into_iter().map(|directory| disk(directory, &history));
-            report.disks = Some(disks.collect());
+        Ok((mut directories, replicas)) => {
+            directories
+                .iter_mut()
+                .for_each(|directory| directory.forecast(&history));
+            report.disks = Some(directories);
             let topics = log_dirs::by_topic(&replicas).into_iter();
             let visible = topics.filter(|usage| call.allows(Describe, Resource::Topic, &usage.topic));
             report.largest_topics = Some(visible.take(LARGEST_TOPICS_MAX).collect());
@@ -126,16 +113,6 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Ga
         Err(error) => gap = Some(call.gap("disks", Some(broker), None, error.into())),
     }
     (report, gap)
-}
-
-fn disk(directory: Directory, history: &[Series]) -> Disk {
-    let own = history
-        .iter()
-        .find(|series| series.name.subject.as_ref() == Some(&directory.path));
-    Disk {
-        full_in_ms: own.and_then(log_dirs::time_until_full_ms),
-        directory,
-    }
 }
 
 /// Returns a release such as `4.3`. Apache Kafka reports no version, but registers its highest `metadata.version`.
