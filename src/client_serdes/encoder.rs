@@ -1,6 +1,9 @@
 //! Encodes JSON text with a schema of the registry, in the wire format of Confluent's serializers.
 
+use std::borrow::Cow;
+
 use prost_reflect::MessageDescriptor;
+use serde::de::IgnoredAny;
 
 use crate::avro::AvroSchema;
 use crate::input::{Invalid, write_zigzag};
@@ -106,6 +109,15 @@ impl Encoder {
             Format::Json(schema) => schema.encode(json),
         };
         Ok([self.prefix.as_slice(), payload?.as_slice()].concat())
+    }
+}
+
+/// Quotes text that does not look like JSON, so that the key `customer-7` works with a string schema.
+pub fn as_json(text: &str) -> Cow<'_, str> {
+    if text.trim_start().starts_with(['{', '[', '"']) || serde_json::from_str::<IgnoredAny>(text).is_ok() {
+        Cow::Borrowed(text)
+    } else {
+        Cow::Owned(serde_json::Value::from(text).to_string())
     }
 }
 

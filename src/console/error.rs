@@ -103,6 +103,12 @@ impl From<ApiError> for Error {
 
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Self {
+        Self::from(&error)
+    }
+}
+
+impl From<&ClientError> for Error {
+    fn from(error: &ClientError) -> Self {
         let code = match error.code() {
             Some(
                 ErrorCode::TopicAuthorizationFailed

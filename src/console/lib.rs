@@ -5,7 +5,7 @@
 //!
 //! Reading order: `server` (sockets, limits), `write_timeout`, `caller`, `allowed_hosts`, `router` (checks, changes, streams and
 //! the path to the brokers), `login`, `api` (the routes), `error`, `json`, `web_files` with `web/` (the page),
-//! `blocking_permits`, [`metrics`].
+//! `blocking_permits`, `scan_threads`, [`metrics`].
 
 mod allowed_hosts;
 mod api;
@@ -18,6 +18,7 @@ mod json;
 mod login;
 pub mod metrics;
 mod router;
+mod scan_threads;
 mod server;
 mod state;
 mod web_files;

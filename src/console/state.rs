@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_api::Node;
-use ottla_client_serdes::Registry;
+use ottla_client_serdes::{Decoder, Registry};
 use ottla_config::{ConsoleSettings, keys};
 
 use crate::blocking_permits::BlockingPermits;
 use crate::connect_clusters::{self, Cluster};
 use crate::error::{Code, Error};
 use crate::login::{Backoff, Oidc, Sessions};
+use crate::scan_threads::ScanThreads;
 
 /// Maximum number of threads that check logins, and of threads that compute responses.
 const LOGIN_THREADS_MAX: usize = 2;
@@ -26,6 +27,8 @@ pub struct State {
     pub oidc: Option<Oidc>,
     /// The schema registry, or the error for routes that need one.
     pub registry: Result<Arc<Registry>, Error>,
+    pub decoder: Decoder,
+    pub scans: ScanThreads,
     /// Separate from `work_permits`, so that unauthenticated clients cannot delay the pages of users.
     pub login_permits: BlockingPermits,
     pub work_permits: BlockingPermits,
@@ -34,12 +37,15 @@ pub struct State {
 impl State {
     /// Returns `None` if the operating system provides no random numbers.
     pub fn new(node: Arc<Node>, settings: &ConsoleSettings) -> Option<Self> {
+        let registry = open_registry(settings);
         Some(Self {
             connect: connect_clusters::open(settings),
             sessions: Sessions::new(node.config.node_id)?,
             backoff: Backoff::default(),
             oidc: Oidc::of(settings),
-            registry: open_registry(settings),
+            decoder: Decoder::new(registry.clone().ok()),
+            registry,
+            scans: ScanThreads::new(),
             login_permits: BlockingPermits::new(LOGIN_THREADS_MAX),
             work_permits: BlockingPermits::new(WORK_THREADS_MAX),
             settings: settings.clone(),

@@ -4,7 +4,7 @@ mod administration;
 mod expressions;
 mod hints;
 mod metadata;
-mod schemas;
+pub mod schemas;
 mod terminal;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

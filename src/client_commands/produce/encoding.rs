@@ -3,9 +3,8 @@
 use std::borrow::Cow;
 
 use clap::Args;
-use ottla_client_serdes::{Encoder, Mode, Parts, Registry, RegistryError, SchemaSelector};
+use ottla_client_serdes::{Encoder, Mode, Parts, Registry, RegistryError, SchemaSelector, as_json};
 use ottla_config::ClientConfig;
-use serde::de::IgnoredAny;
 
 use crate::CommandError;
 use crate::record_input::{Bytes, InputRecord, Notation};
@@ -146,13 +145,4 @@ fn encode_part(
     let encoded = encoded.map_err(|error| format!("the {name} does not match schema {id}: {error}"))?;
     *part = Some(encoded.into());
     Ok(())
-}
-
-/// Quotes text that does not look like JSON, so that `-k customer-7` works with a string schema.
-fn as_json(text: &str) -> Cow<'_, str> {
-    if text.trim_start().starts_with(['{', '[', '"']) || serde_json::from_str::<IgnoredAny>(text).is_ok() {
-        Cow::Borrowed(text)
-    } else {
-        Cow::Owned(serde_json::Value::from(text).to_string())
-    }
 }

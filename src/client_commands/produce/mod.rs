@@ -76,6 +76,9 @@ pub struct Produce {
     /// Write each record to the partition that its JSON line names, instead of the one that the key selects.
     #[arg(long, requires = "json", conflicts_with = "partition")]
     keep_partitions: bool,
+    /// Give the records the current time, instead of the timestamps in their JSON lines.
+    #[arg(long, requires = "json")]
+    new_timestamps: bool,
     /// Write a record without a value, which deletes the key from a compacted topic.
     #[arg(long, requires = "key", conflicts_with_all = ["values", "file", "json", "key_separator"])]
     tombstone: bool,
@@ -304,7 +307,7 @@ impl Produce {
             partition: self
                 .partition
                 .or(record.partition.filter(|_| self.keep_partitions)),
-            timestamp: record.timestamp,
+            timestamp: record.timestamp.filter(|_| !self.new_timestamps),
             key: record.key.as_deref(),
             value: record.value.as_deref(),
             headers: &headers,

@@ -1,5 +1,6 @@
 //! Reads records: a range in the order of arrival ([`RangeReader`]), a [`Search`] in pages, or a live [`Tail`].
 
+mod dead_letter;
 mod filter;
 mod last;
 mod scan;
@@ -22,6 +23,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use crate::OperationError;
+pub use dead_letter::Origin;
 pub use filter::{HeaderFilter, RecordFilter, RecordMatcher, Undecodable, Verdict};
 pub use last::last;
 pub use scan::{BatchSummary, FoundRecord, Missing, ScanOptions, partitions_of_key};

@@ -113,6 +113,9 @@ pub struct Missing {
     /// `None` if the partition has no leader.
     pub leader: Option<i32>,
     pub reason: String,
+    /// Error code of the leader's response, if there was one.
+    #[serde(skip)]
+    pub code: Option<ErrorCode>,
 }
 
 impl Missing {
@@ -120,6 +123,14 @@ impl Missing {
         Self {
             leader,
             reason: reason.to_string(),
+            code: None,
+        }
+    }
+
+    pub(super) fn failed(leader: Option<i32>, error: &ClientError) -> Self {
+        Self {
+            code: error.code(),
+            ..Self::new(leader, error)
         }
     }
 

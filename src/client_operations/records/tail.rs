@@ -9,7 +9,7 @@ use std::time::Duration;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{Client, ClientError, ConsumerSettings, FetchedBatches, Position, Topic};
 use serde::Serialize;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::scan::Scan;
@@ -239,7 +239,7 @@ impl Tail {
                 continue;
             };
             (partition.position, partition.is_in_flight) = (position, false);
-            let reason = match (result.as_mut().map(|results| results.remove(&index)), position) {
+            let missing = match (result.as_mut().map(|results| results.remove(&index)), position) {
                 (Ok(Some(Ok(fetched))), Position::Offset(offset)) => {
                     partition.advance(offset, &fetched);
                     self.status.missing.remove(&index);
@@ -250,14 +250,12 @@ impl Tail {
                     if error.code() == Some(ErrorCode::OffsetOutOfRange) {
                         partition.position = Position::Latest;
                     }
-                    error.to_string()
+                    Missing::failed(Some(leader), &error)
                 }
                 (Ok(_), _) => continue,
-                (Err(error), _) => error.to_string(),
+                (Err(error), _) => Missing::failed(Some(leader), error),
             };
-            self.status
-                .missing
-                .insert(index, Missing::new(Some(leader), reason));
+            self.status.missing.insert(index, missing);
         }
         responses
     }
@@ -277,6 +275,8 @@ impl Tail {
                 Err(batch) => {
                     let count = batch.offsets.size_hint().0 as u64;
                     self.status.undecodable = self.status.undecodable.saturating_add(count);
+                    // The batch may have been a compression bomb, and the response can have hundreds of them.
+                    yield_now().await;
                     continue;
                 }
             };

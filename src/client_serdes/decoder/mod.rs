@@ -93,6 +93,21 @@ impl<'a> Payload<'a> {
         }
     }
 
+    /// Returns true if decoding certainly succeeds and leaves the data unchanged. A search can then skip it, and thereby the
+    /// validation of JSON.
+    pub fn is_verbatim(&self, options: &DecodeOptions) -> bool {
+        match options.encoding {
+            Some(encoding) => encoding == Encoding::Bytes,
+            // A schema id begins with 0, and a MessagePack collection with a byte from 0x80 on.
+            None => {
+                matches!(self.data.first(), Some(1..0x80))
+                    && by_length(self.data).is_none()
+                    && self.schema_header.is_none()
+                    && self.topic != CONSUMER_OFFSETS
+            }
+        }
+    }
+
     /// Returns the schema id with the data that follows it, if the options allow the registry's format.
     fn with_schema_id(&self, options: &DecodeOptions) -> Option<Encoded<'_>> {
         let encoded = Encoded::parse(self.data, self.schema_header.as_deref())?;

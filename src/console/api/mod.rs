@@ -11,6 +11,7 @@ mod history;
 mod node;
 mod paging;
 mod partition_figures;
+mod records;
 mod schemas;
 mod search;
 mod topic_changes;
@@ -30,6 +31,7 @@ pub fn routes() -> Vec<Route> {
         connect::routes(),
         groups::routes(),
         node::routes(),
+        records::routes(),
         schemas::routes(),
         search::routes(),
         topics::routes(),

@@ -80,7 +80,8 @@ pub fn curl(service: &WebService, method: &Method, path: &str, json: Option<&str
     quoted.join(" ")
 }
 
-fn quote(word: &str) -> String {
+/// Quotes a word for a POSIX shell.
+pub fn quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:=@/".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         word.to_owned()

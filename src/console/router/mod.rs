@@ -28,7 +28,7 @@ use tower_service::Service;
 
 pub use self::access::Access;
 pub use self::call::{Call, Gap};
-pub use self::change::{Change, Difference, Preview, command, curl};
+pub use self::change::{Change, Difference, Preview, command, curl, quote};
 pub use self::request::{NoInput, Request};
 pub use self::route::{Route, openapi};
 pub use self::stream::{Items, Streaming};

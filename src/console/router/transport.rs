@@ -11,9 +11,11 @@ use ottla_api::{Ctx, table};
 use ottla_config::{Address, SettingError};
 use ottla_peers::brokers::BrokerPeers;
 use ottla_peers::{InProcess, Peer, PeerError, PeerSettings, Transport, UntypedRequest};
+use ottla_quota::Measured;
 use ottla_wire::activity;
 use ottla_wire::service::Service;
 use parking_lot::Mutex;
+use tokio::time::sleep;
 
 use super::access::Permission;
 use crate::Sources;
@@ -22,6 +24,8 @@ const CLIENT_ID: &str = "ottla-console";
 /// The health check sends this API to find brokers that do not respond.
 const API_VERSIONS: i16 = 18;
 const WRITE_TXN_MARKERS: i16 = 27;
+/// API key of Fetch.
+const FETCH: i16 = 1;
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// Minimum timeout of requests to this node. No page can do without their responses, and they may wait for the controller.
 const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(15);
@@ -114,6 +118,21 @@ impl UserTransport {
         Ok(dedicated.at(broker_id, address.clone()))
     }
 
+    /// Charges a response of another broker to the user's quota on this node, and waits for the throttle time. That broker
+    /// knows only the principal of this node.
+    async fn apply_fetch_quota(&self, bytes: usize) {
+        let principal: &str = &self.ctx.connection.principal;
+        let client = ottla_quota::Client {
+            user: principal.split_once(':').map_or(principal, |(_, name)| name),
+            client_id: CLIENT_ID,
+        };
+        let quotas = &self.ctx.node.quotas;
+        let wait_ms = quotas.record(Measured::FetchedBytes, client, bytes as f64, self.ctx.now_ms());
+        if wait_ms > 0 {
+            sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
+        }
+    }
+
     fn record_local(&self, key: i16) {
         // Clients send Metadata and FindCoordinator between their other requests.
         let is_lookup = table::row(key).is_some_and(|row| row.class == table::Class::Client);
@@ -139,7 +158,11 @@ impl Transport for UserTransport {
         Box::pin(async move {
             let address = address.clone();
             let peer = peer.map_err(|why| PeerError::NotSent { address, why })?;
-            peer.call_untyped(request, limit).await
+            let (version, body) = peer.call_untyped(request, limit).await?;
+            if request.key() == FETCH {
+                self.apply_fetch_quota(body.len()).await;
+            }
+            Ok((version, body))
         })
     }
 }

@@ -1,7 +1,7 @@
 //! `ottla produce` encodes with a schema registry, and `ottla consume` prints the same JSON.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 
 use serde_json::json;
 
@@ -10,8 +10,8 @@ use super::start;
 const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
     {"name":"prices","type":{"type":"array","items":{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}}}]}"#;
 
-/// Starts a stand-in for a schema registry with the subjects `t-value` and `name`. Returns the option that selects it.
-fn registry() -> String {
+/// Starts a stand-in for a schema registry with the subjects `t-value` and `name`. Returns its address.
+pub fn start_registry() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address");
     std::thread::spawn(move || {
@@ -31,7 +31,12 @@ fn registry() -> String {
             );
         }
     });
-    format!("--schema-registry {address}")
+    address
+}
+
+/// Returns the option that selects a new stand-in.
+fn registry() -> String {
+    format!("--schema-registry {}", start_registry())
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod login;
 mod oidc;
 mod permissions;
 mod prometheus;
+mod records;
 mod server;
 mod stand_in;
 mod streams;

@@ -59,6 +59,9 @@ pub(super) async fn open(
             Some(Ok(ranges)) => {
                 partition.offsets = partition.offsets.or(ranges.get(&partition.name).copied())
             }
+            Some(Err(OperationError::Client(error))) => {
+                partition.missing = Some(Missing::failed(partition.leader, error))
+            }
             Some(Err(error)) => partition.missing = Some(Missing::new(partition.leader, error)),
             None => partition.missing = Some(Missing::without_leader()),
         }

@@ -229,7 +229,7 @@ impl Search {
             let is_affected = is_unreachable && partition.leader == leader && partition.rank(index).is_some();
             if index == failed || is_affected {
                 partition.discard_window();
-                partition.missing = Some(Missing::new(leader, error));
+                partition.missing = Some(Missing::failed(leader, error));
             }
         }
     }

@@ -10,6 +10,7 @@ use std::ops::Range;
 use ottla_base::{TopicPartition, Uuid};
 use ottla_client::FetchedBatches;
 use ottla_storage::batch::AnyBatch;
+use tokio::task::yield_now;
 
 use super::{Order, PartitionCoverage, SearchOffsets};
 use crate::records::scan::Scan;
@@ -260,6 +261,8 @@ impl PartitionSearch {
                     let describe = || format!("batch at offset {}: {}", batch.offsets.start, batch.error);
                     self.batch_error.get_or_insert_with(describe);
                     window.add_undecodable(batch.offsets);
+                    // The batch may have been a compression bomb, and the response can have hundreds of them.
+                    yield_now().await;
                     continue;
                 }
             };
