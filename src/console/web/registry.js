@@ -67,6 +67,12 @@ export const screens = [
  * @type {Tab[]}
  */
 export const topicTabs = [
+  {
+    id: "records",
+    label: "Records",
+    load: () => import("./screens/topic/records.js"),
+    when: ({ features }) => features.records,
+  },
   { id: "consumers", label: "Consumers", load: () => import("./screens/topic/consumers.js") },
   { id: "partitions", label: "Partitions", load: () => import("./screens/topic/partitions.js") },
   { id: "settings", label: "Settings", load: () => import("./screens/topic/settings.js") },

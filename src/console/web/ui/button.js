@@ -42,8 +42,8 @@ async function copy(text) {
   if (!isCopied) throw new Error("The browser refused to copy.");
 }
 
-/** @param {{text: string, label?: string}} props */
-export function CopyButton({ text, label = "Copy" }) {
+/** @param {{text: string, label?: string, icon?: import("./icon.js").IconName}} props */
+export function CopyButton({ text, label = "Copy", icon = "copy" }) {
   const [result, setResult] = useState("");
   useEffect(() => {
     const timer = setTimeout(() => setResult(""), 2000);
@@ -54,8 +54,8 @@ export function CopyButton({ text, label = "Copy" }) {
       () => setResult("Copied"),
       () => setResult("Failed to copy"),
     );
-  const icon = result === "Copied" ? "check" : result ? "bad" : "copy";
-  return html`<${Button} kind="quiet" icon=${icon} label=${result || label} onClick=${click} />`;
+  const shown = result === "Copied" ? "check" : result ? "bad" : icon;
+  return html`<${Button} kind="quiet" icon=${shown} label=${result || label} onClick=${click} />`;
 }
 
 /**

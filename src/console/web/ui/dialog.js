@@ -12,7 +12,7 @@ import { Button } from "./button.js";
  * A dialog that is open while it is rendered. Escape calls `onClose`.
  * @param {object} props
  * @param {string} props.label
- * @param {"sheet" | "palette" | "drawer"} [props.kind] A click outside closes all but a sheet, which may hold input.
+ * @param {"sheet" | "panel" | "palette" | "drawer"} [props.kind] A click outside closes all but a sheet, which may hold input.
  * @param {() => void} props.onClose
  * @param {Children} props.children
  */
