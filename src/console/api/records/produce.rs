@@ -58,7 +58,7 @@ pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<()
         let (written, error) = &mut *shared.lock();
         match batch.result {
             Ok(_) => *written += batch.contexts.len(),
-            Err(failure) => drop(error.get_or_insert_with(|| failure.into())),
+            Err(failure) => *error = error.take().or_else(|| Some(failure.into())),
         }
     };
     let producer = Producer::open(Arc::new(call.client().await?), settings, on_completed).await?;

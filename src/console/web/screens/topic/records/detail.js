@@ -38,7 +38,7 @@ const addColumn = (url, path) => setQuery({ ...CLOSED, columns: columnsText([...
 
 /** @returns {import("../../../ui/json-tree.js").FieldAction[]} */
 function fieldActions(root, url) {
-  const when = ({ entries, text }) => !entries && text.length <= LITERAL_LENGTH_MAX;
+  const when = (field) => !field.entries && field.text.length <= LITERAL_LENGTH_MAX;
   const condition = ({ path, text }) => `${pathText([root, ...path])} == ${text}`;
   // Only an expression can be combined with another one.
   const isExpression = /^(key|value|headers)\b.*(==|!=|[<>]| in )/.test(url.q ?? "");

@@ -31,7 +31,11 @@ const OPPOSITE = { newest_first: "oldest_first", oldest_first: "newest_first" };
  * @param {Record<string, string>} url
  */
 function usePage(search, { cursor, back }) {
-  const [found, setFound] = useState({ records: [], progress: /** @type {Progress | null} */ (null), undecodable: 0n });
+  const [found, setFound] = useState({
+    records: /** @type {import("./query.js").KafkaRecord[]} */ ([]),
+    progress: /** @type {Progress | null} */ (null),
+    undecodable: 0n,
+  });
   const [start, setStart] = useState({ cursor, count: 0, undecodable: 0n });
   const order = back ? OPPOSITE[search.order] : search.order;
   const stream = useStream("records/search", {

@@ -27,7 +27,7 @@ const addresses = (records) => records.map(({ partition, offset }) => ({ partiti
  */
 function useSelection({ search, records, isWhole }) {
   const [isAll, setAll] = useState(false);
-  const [found, setFound] = useState({ records: [], isComplete: false });
+  const [found, setFound] = useState({ records: /** @type {Props["records"]} */ ([]), isComplete: false });
   const stream = useStream(isAll ? "records/search" : null, {
     body: { ...search, limit: RECORDS_MAX },
     onStart: () => setFound({ records: [], isComplete: false }),
