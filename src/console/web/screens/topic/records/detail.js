@@ -180,6 +180,10 @@ export function Detail({ topic, denied, onApplied }) {
   /** @type {KafkaRecord | undefined} */
   const record = resource.data;
   const close = () => setQuery(CLOSED);
+  const finish = () => {
+    close();
+    onApplied();
+  };
   return html`<${Dialog} kind="panel" label="Record" onClose=${close}>
     <div class="row panel-header">
       <h2>Partition ${record?.partition ?? partition}, offset ${record ? integer(record.offset) : offset}</h2>
@@ -189,6 +193,6 @@ export function Detail({ topic, denied, onApplied }) {
     <div class="stack panel-body record" tabindex="0" role="group" aria-label="Contents of the record">
       <${Loaded} resource=${resource}>${() => html`<${Body} record=${record} url=${url} />`}<//>
     </div>
-    ${record && html`<${Actions} topic=${topic} record=${record} denied=${denied} onApplied=${onApplied} />`}
+    ${record && html`<${Actions} topic=${topic} record=${record} denied=${denied} onApplied=${finish} />`}
   <//>`;
 }

@@ -77,7 +77,7 @@ export function Produce({ topic, original, onApplied }) {
       ...(hasRegistry || first === "text"
         ? [{ value: "text", label: hasRegistry ? "Text" : "Text, even if empty" }]
         : []),
-      ...(hasRegistry ? [{ value: "schema", label: "JSON to schema" }] : []),
+      ...(hasRegistry ? [{ value: "schema", label: "Schema" }] : []),
       { value: "base64", label: "Base64" },
       { value: "null", label: nullLabel },
     ];

@@ -70,28 +70,34 @@ function usePage(search, { cursor, back }) {
 
 /** @typedef {ReturnType<typeof usePage>} Page */
 
+const pageNumber = (url) => Math.max(1, parseInt(url.page) || 1);
+
 const sum = (partitions, field) => partitions.reduce((sum, partition) => sum + BigInt(partition[field] ?? 0), 0n);
 
 /** Names the searched part of an incomplete search. It rounds down, so that it never claims too much. */
-function searchedPart(/** @type {Progress} */ { fraction, gaps }, order) {
+function searchedPart(/** @type {Progress} */ { fraction, partitions, gaps }, order) {
   if (gaps.length) return "the partitions that could be read";
-  const percent = Math.min(99.9, Math.floor(fraction * 1000) / 10);
-  return `the ${order === "newest_first" ? "newest" : "oldest"} ${percent < 0.1 ? "records" : `${percent}%`}`;
+  const percent = Math.min(99, Math.floor(fraction * 100));
+  const size = percent ? `${percent}%` : plural(sum(partitions, "searched"), "offset");
+  return `the ${order === "newest_first" ? "newest" : "oldest"} ${size}`;
 }
 
 /** @type {(page: Page, search: import("./query.js").Search, url: Record<string, string>) => string} */
 function summary({ records, progress, isRunning }, search, url) {
   if (!progress) return isRunning ? "Searching…" : "Nothing has been searched";
-  const skipped = (Number(url.page ?? 1) - 1) * PAGE_SIZE;
+  const skipped = records.length && (pageNumber(url) - 1) * PAGE_SIZE;
   const count = skipped + records.length;
-  const [one, many] = search.filter ? ["match", "matches"] : ["record", "records"];
-  const shown =
-    skipped && records.length ? `${integer(skipped + 1)}–${plural(count, one, many)}` : plural(count, one, many);
-  const total = plural(sum(progress.partitions, "total"), "offset");
-  if (url.back) return shown;
-  if (progress.is_complete) return search.filter ? `${shown} after searching all of ${total}` : shown;
-  if (!search.filter && !progress.gaps.length) return `${shown} of ${total}`;
-  return `${shown} in ${searchedPart(progress, search.order)}${progress.gaps.length ? "" : ` of ${total}`}`;
+  const first = skipped ? `${integer(skipped + 1)}–` : "";
+  const shown = first + (search.filter ? plural(count, "match", "matches") : plural(count, "record"));
+  // Transaction markers and compacted records also have offsets.
+  const total = sum(progress.partitions, "total");
+  if (progress.gaps.length) return `${shown} in ${searchedPart(progress, search.order)}`;
+  if (!search.filter && (url.back || !progress.is_complete)) {
+    return `${first}${integer(count)} of up to ${plural(total, "record")}`;
+  }
+  if (!search.filter || url.back) return shown;
+  const part = progress.is_complete ? "the whole range" : searchedPart(progress, search.order);
+  return `${shown} in ${part} of up to ${plural(total, "record")}`;
 }
 
 const share = ({ searched, total }) => (total === null ? null : searched === total ? 1 : ratio(searched, total));
@@ -141,7 +147,8 @@ function Caveats({ page: { progress, undecodable, error, isRunning }, search }) 
     ${
       search.partitions_of_key !== undefined &&
       !isRunning &&
-      html`<${Notice} action=${all}>The search covers only partition ${indexes}, to which producers write this key by
+      html`<${Notice} action=${all}>The search covers only partition${progress.partitions.length > 1 ? "s" : ""}${" "}
+        ${indexes}, to which producers write this key by
         ${" "}default.<//>`
     }`;
 }
@@ -192,7 +199,7 @@ export function Results({ search, onRefresh }) {
   const url = useRoute().query;
   const page = usePage(search, url);
   const { records, progress, error, isRunning, isStopped } = page;
-  const number = Math.max(1, parseInt(url.page) || 1);
+  const number = pageNumber(url);
   if (error && !progress) {
     return error.code === "invalid_request"
       ? html`<${Notice} tone="bad" title="Invalid search.">${error.message}<//>`

@@ -80,7 +80,7 @@ export function ReturnDeadLetters(props) {
   const incomplete = selected.filter(({ dead_letter }) => dead_letter?.lacks_value).length;
   return html`<${ChangeDialog} name="return-dead-letters" title="Return dead letters" submit="Return"
     change=${() => (to ? { topic: props.search.topic, to, records } : null)}
-    done=${({ records, to }) => `Returned ${plural(records.length, "record")} to ${to}.`}>
+    done=${({ records, to }) => `Returned ${plural(records.length, "record")} to ${to}.`} onApplied=${props.onApplied}>
     ${fields}
     ${
       to &&
