@@ -210,12 +210,12 @@ export function Results({ search, onRefresh }) {
     <div class="row record-status">
       ${isRunning && html`<span class="spinner" />`}
       <span role="status" aria-busy=${isRunning}>${summary(page, search, url)}</span>
+      <span class="row">
       ${
         (isRunning || isStopped) &&
         html`<${Button} icon=${isRunning ? "pause" : "play"} onClick=${isRunning ? page.cancel : page.resume}>
           ${isRunning ? "Cancel" : "Continue"}<//>`
       }
-      <span class="row">
         ${!isRunning && html`<${SendActions} search=${search} records=${records} isWhole=${isWhole} onApplied=${onRefresh} />`}
         <${Button} kind="quiet" icon="reload" label="Search again" onClick=${onRefresh} />
       </span>
