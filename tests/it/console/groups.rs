@@ -53,7 +53,10 @@ fn groups_are_listed_with_their_lag_and_counted_for_their_topics() {
     let page = &mut Browser::open(&nodes[0]);
     for (route, expected) in [
         ("groups?sort=lag&order=desc", json!([["b", "6"], ["a", "4"]])),
-        ("groups?sort=lag&order=desc&topic=t", json!([["a", "4"], ["b", "3"]])),
+        (
+            "groups?sort=lag&order=desc&topic=t",
+            json!([["a", "4"], ["b", "3"]]),
+        ),
         ("groups?topic=other", json!([["b", "3"]])),
         ("groups?filter=B&type=classic", json!([["b", "6"]])),
         ("groups?type=share", json!([])),
@@ -63,14 +66,26 @@ fn groups_are_listed_with_their_lag_and_counted_for_their_topics() {
     let fields = ["name", "producers", "groups", "lag_max", "lag_max_group"];
     assert_eq!(
         columns(page, "topics?sort=lag_max&order=desc", &fields),
-        json!([["t", 1, 2, "4", "a"], ["other", 1, 1, "3", "b"], ["unused", 0, 0, null, null]])
+        json!([
+            ["t", 1, 2, "4", "a"],
+            ["other", 1, 1, "3", "b"],
+            ["unused", 0, 0, null, null]
+        ])
     );
-    assert_eq!(columns(page, "search?q=b", &["kind", "name"])[0], json!(["group", "b"]));
+    assert_eq!(
+        columns(page, "search?q=b", &["kind", "name"])[0],
+        json!(["group", "b"])
+    );
 
     let shown = page.get("group?group=a").json();
     let (group, partition) = (&shown["group"], &shown["partitions"][0]);
     assert_eq!(
-        json!([group["diagnosis"]["verdict"], group["expires_in_ms"], partition["first_unread"], shown["gaps"]]),
+        json!([
+            group["diagnosis"]["verdict"],
+            group["expires_in_ms"],
+            partition["first_unread"],
+            shown["gaps"]
+        ]),
         json!(["no_members", "0", "1", []])
     );
     assert!(columns(page, "groups", &["time_lag_ms"])[0][0].is_string());
@@ -90,7 +105,12 @@ fn offsets_are_reset_and_skipped_as_previewed() {
     let by_time = reset(json!({"time_ms": "1700000000001"}));
     let preview = page.change("reset-offsets/preview", &by_time).json();
     assert_eq!(
-        json!([preview["differences"], preview["consequences"], preview["command"], lag(page)]),
+        json!([
+            preview["differences"],
+            preview["consequences"],
+            preview["command"],
+            lag(page)
+        ]),
         json!([
             [{"name": "offset in t-0", "old": "4", "new": "1"}],
             ["The group reads up to 3 records again."],
@@ -109,10 +129,20 @@ fn offsets_are_reset_and_skipped_as_previewed() {
     }
     for (change, expected) in [
         (reset(json!({"time_ms": "-1"})), "400 invalid_request"),
-        (json!({"group": HOSTILE, "to": "end", "topic": "t:0"}), "404 not_found"),
-        (json!({"group": HOSTILE, "to": "end", "topic": "t", "partition": 1}), "400 invalid_request"),
+        (
+            json!({"group": HOSTILE, "to": "end", "topic": "t:0"}),
+            "404 not_found",
+        ),
+        (
+            json!({"group": HOSTILE, "to": "end", "topic": "t", "partition": 1}),
+            "400 invalid_request",
+        ),
     ] {
-        assert_eq!(page.change("reset-offsets/apply", &change).error(), expected, "{change}");
+        assert_eq!(
+            page.change("reset-offsets/apply", &change).error(),
+            expected,
+            "{change}"
+        );
     }
 
     let skip = json!({"group": HOSTILE, "topic": "t", "partition": 0, "offset": "2"});
@@ -121,7 +151,10 @@ fn offsets_are_reset_and_skipped_as_previewed() {
     assert_eq!(lag(page), "2");
 
     let delete = json!({"group": HOSTILE});
-    assert_eq!(page.change("delete-group/apply", &delete).error(), "400 confirmation_required");
+    assert_eq!(
+        page.change("delete-group/apply", &delete).error(),
+        "400 confirmation_required"
+    );
     let confirmed = json!({"change": delete, "confirm": HOSTILE});
     page.post("changes/delete-group/apply", &confirmed).json();
     assert_eq!(page.get("groups").json()["total"], 0);
@@ -135,7 +168,11 @@ fn a_share_group_with_a_member_is_shown_but_not_changed() {
     let mut page = Browser::open(&node);
     let shown = page.get("group?group=g").json();
     assert_eq!(
-        json!([shown["group"]["type"], shown["group"]["topics"], shown["dead_letters"]]),
+        json!([
+            shown["group"]["type"],
+            shown["group"]["topics"],
+            shown["dead_letters"]
+        ]),
         json!(["share", ["t"], {"topic": "", "records": "0"}])
     );
     for (route, change) in [
@@ -148,7 +185,11 @@ fn a_share_group_with_a_member_is_shown_but_not_changed() {
 
 #[test]
 fn the_groups_of_a_failed_coordinator_are_reported_as_missing() {
-    let settings = [HERE, ("offsets.topic.num.partitions", "2"), ("offsets.topic.replication.factor", "1")];
+    let settings = [
+        HERE,
+        ("offsets.topic.num.partitions", "2"),
+        ("offsets.topic.replication.factor", "1"),
+    ];
     let at = free_address();
     let _controller = controller_with(&at, "controller", &[]);
     let mut brokers = ["2", "3"].map(|id| join_with(&at, id, &settings));
@@ -159,11 +200,18 @@ fn the_groups_of_a_failed_coordinator_are_reported_as_missing() {
         commit(&brokers, group, "t", 0);
     }
     let page = &mut Browser::open(&brokers[0]);
-    assert_eq!(columns(page, "groups", &["name", "lag"]), json!([["a", "0"], ["b", "0"]]));
+    assert_eq!(
+        columns(page, "groups", &["name", "lag"]),
+        json!([["a", "0"], ["b", "0"]])
+    );
     assert_eq!(columns(page, "topics", &["groups"]), json!([[2]]));
 
     brokers[1].close();
     let list = page.get("groups").json();
-    assert_eq!(json!([list["total"], list["gaps"][0]["subject"]]), json!([1, "groups"]), "{list}");
+    assert_eq!(
+        json!([list["total"], list["gaps"][0]["subject"]]),
+        json!([1, "groups"]),
+        "{list}"
+    );
     assert_eq!(columns(page, "topics", &["groups"]), json!([[null]]));
 }

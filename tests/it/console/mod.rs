@@ -5,6 +5,7 @@ mod audit;
 mod cluster;
 mod connect;
 mod demo;
+mod groups;
 mod login;
 mod oidc;
 mod permissions;

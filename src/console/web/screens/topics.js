@@ -81,7 +81,12 @@ function columns(topics, link) {
     { label: "Records", isNumeric: true, isOptional: true, cell: (topic) => html`<${Count} value=${topic.records} />` },
     { label: "Size", sort: "size_bytes", isNumeric: true, cell: size },
     { label: "Writes", sort: "records_per_second", isNumeric: true, cell: writeRate },
-    { label: "Producers", sort: "producers", isNumeric: true, cell: (topic) => clients(topic, topic.producers, "producers") },
+    {
+      label: "Producers",
+      sort: "producers",
+      isNumeric: true,
+      cell: (topic) => clients(topic, topic.producers, "producers"),
+    },
     { label: "Groups", sort: "groups", isNumeric: true, cell: (topic) => clients(topic, topic.groups, "consumers") },
     { label: "Max. lag", sort: "lag_max", isNumeric: true, cell: largestLag },
     { label: "Retention", isOptional: true, cell: retention },

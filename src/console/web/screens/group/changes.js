@@ -22,7 +22,10 @@ const POSITIONS = [
 export function ResetOffsets({ group }) {
   const [mode, setMode] = useState("time");
   const [topic, setTopic] = useState(group.topics.length === 1 ? group.topics[0] : "");
-  const topics = [{ value: "", label: "All topics of the group" }, ...group.topics.map((name) => ({ value: name, label: name }))];
+  const topics = [
+    { value: "", label: "All topics of the group" },
+    ...group.topics.map((name) => ({ value: name, label: name })),
+  ];
   const change = ({ partition, time, offset, shift }) => ({
     group: group.name,
     topic: topic || null,

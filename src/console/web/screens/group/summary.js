@@ -74,7 +74,9 @@ export function Verdict({ group }) {
 /** @param {{ms: string | null, reason?: string | null}} props */
 export function TimeLag({ ms, reason }) {
   if (ms === null) return html`<${Unknown} reason=${reason} />`;
-  return Number(ms) < 1000 ? html`<span class="number">${ms === "0" ? "0" : "< 1 second"}</span>` : html`<${Duration} value=${ms} />`;
+  return Number(ms) < 1000
+    ? html`<span class="number">${ms === "0" ? "0" : "< 1 second"}</span>`
+    : html`<${Duration} value=${ms} />`;
 }
 
 /**
@@ -103,7 +105,8 @@ function outlook(/** @type {GroupSummary} */ group) {
 
 function name(/** @type {GroupSummary} */ group) {
   const others = group.topics.length - TOPICS_SHOWN_MAX;
-  const topics = group.topics.slice(0, TOPICS_SHOWN_MAX).join(", ") + (others > 0 ? ` and ${plural(others, "other")}` : "");
+  const topics =
+    group.topics.slice(0, TOPICS_SHOWN_MAX).join(", ") + (others > 0 ? ` and ${plural(others, "other")}` : "");
   const type = group.protocol === "connect" ? "Connect workers" : group.type;
   return html`<a href=${href(["groups", group.name])}>${group.name}</a>
     <small>${[type, group.error ?? topics].filter(Boolean).join(" · ")}</small>`;
@@ -117,7 +120,8 @@ function trend(/** @type {GroupSummary} */ group) {
   }<span><${LagChange} group=${group} /></span></span>`;
 }
 
-const withTopics = (cell) => (/** @type {GroupSummary} */ group) => (hasTopics(group) ? cell(group) : html`<${Absent} />`);
+const withTopics = (cell) => (/** @type {GroupSummary} */ group) =>
+  hasTopics(group) ? cell(group) : html`<${Absent} />`;
 
 /** @type {import("../../ui/table.js").Column<GroupSummary>[]} */
 const COLUMNS = [

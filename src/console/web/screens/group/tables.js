@@ -75,8 +75,19 @@ export function Partitions({ group, partitions, members, denied }) {
       label="Skip the next record of ${keyOf(row)}" denied=${denied} />`;
   /** @type {import("../../ui/table.js").Column<Partition>[]} */
   const columns = [
-    { label: "Partition", sort: "partition", cell: partitionName, value: (row) => `${row.topic} ${1e10 + row.partition}` },
-    { label: "Member", sort: "member", isOptional: true, value: memberName, cell: (row) => memberName(row) ?? html`<${Absent} />` },
+    {
+      label: "Partition",
+      sort: "partition",
+      cell: partitionName,
+      value: (row) => `${row.topic} ${1e10 + row.partition}`,
+    },
+    {
+      label: "Member",
+      sort: "member",
+      isOptional: true,
+      value: memberName,
+      cell: (row) => memberName(row) ?? html`<${Absent} />`,
+    },
     { label: "Next offset", isNumeric: true, cell: nextRecord },
     { label: "End offset", isNumeric: true, isOptional: true, cell: (row) => html`<${Integer} value=${row.end} />` },
     { label: "Lag", sort: "lag", isNumeric: true, value: (row) => big(row.lag), cell: lag },
@@ -105,7 +116,9 @@ export function Members({ members, tasks }) {
   const taskIds = (/** @type {Member} */ member, /** @type {boolean} */ isActive) => {
     const own = (tasks ?? []).filter((one) => one.member === member.id && (one.role === "active") === isActive);
     const ids = own.flatMap(({ subtopology, partitions }) => partitions.map((index) => `${subtopology}_${index}`));
-    return ids.length ? html`<span class="chips">${ids.map((id) => html`<span class="chip">${id}</span>`)}</span>` : html`<${Absent} />`;
+    return ids.length
+      ? html`<span class="chips">${ids.map((id) => html`<span class="chip">${id}</span>`)}</span>`
+      : html`<${Absent} />`;
   };
   /** @type {import("../../ui/table.js").Column<Member>[]} */
   const columns = [
