@@ -15,6 +15,10 @@ export const integer = (/** @type {Numeric} */ n) => whole.format(typeof n === "
 /** Three significant digits: "1.24M". */
 export const compact = (/** @type {Numeric} */ n) => short.format(typeof n === "string" ? BigInt(n) : n);
 
+/** A rate with at most one decimal: "0.7/s", "1.24K/s". */
+export const rate = (/** @type {number} */ perSecond) =>
+  perSecond > 0 && perSecond < 0.05 ? "<0.1/s" : `${compact(Math.round(perSecond * 10) / 10)}/s`;
+
 /** @type {(n: Numeric, one: string, many?: string) => string} */
 export const plural = (n, one, many = `${one}s`) => `${integer(n)} ${String(n) === "1" ? one : many}`;
 

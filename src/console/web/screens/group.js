@@ -1,7 +1,7 @@
 // @ts-check
 /** One group: why it is behind, its lag over time, and its partitions, members and rebalances. */
 
-import { compact, duration, integer, plural } from "../lib/format.js";
+import { compact, duration, integer, plural, rate } from "../lib/format.js";
 import { useApi } from "../lib/hooks.js";
 import { html } from "../lib/preact.js";
 import { href } from "../lib/route.js";
@@ -105,7 +105,7 @@ function Figures(details) {
   const records = group.type === "share" ? "Unread or in flight" : "Unread records";
   const lagDetail = group.lag === null && knownLag !== null ? `${compact(knownLag)} in ${known}` : records;
   const reason = partitions.find((partition) => partition.time_lag_error)?.time_lag_error;
-  const rates = trend && `${perSecond(trend.written_per_second)} written, ${perSecond(trend.read_per_second)} read`;
+  const rates = trend && `${rate(trend.written_per_second)} written, ${rate(trend.read_per_second)} read`;
   const trendDetail = catchUpMs && verdict !== "current" ? `Catches up in ${duration(catchUpMs)}` : rates;
   const queue = deadLetters?.topic && html`<a href=${href(["topics", deadLetters.topic])}>${deadLetters.topic}</a>`;
   return html`<${Stats}>

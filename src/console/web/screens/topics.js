@@ -1,7 +1,7 @@
 // @ts-check
 /** The list of topics. */
 
-import { bytes, compact, integer, ratio } from "../lib/format.js";
+import { bytes, compact, integer, rate } from "../lib/format.js";
 import { useApi } from "../lib/hooks.js";
 import { html } from "../lib/preact.js";
 import { href, setQuery, useRoute } from "../lib/route.js";
@@ -11,7 +11,7 @@ import { Empty, Loaded, Notice } from "../ui/feedback.js";
 import { Checkbox } from "../ui/form.js";
 import { PageHeader } from "../ui/page.js";
 import { Filter, Table, useList } from "../ui/table.js";
-import { Badge, Bar, Bytes, Count, Unknown } from "../ui/value.js";
+import { Badge, Bytes, Count, Unknown } from "../ui/value.js";
 import { Absent } from "./group/summary.js";
 import { CreateTopic } from "./topic/changes.js";
 import { Health, Retention, sizeLimit } from "./topic/summary.js";
@@ -31,7 +31,7 @@ import { Health, Retention, sizeLimit } from "./topic/summary.js";
 function writeRate(/** @type {TopicSummary} */ { records_per_second: records, bytes_per_second: size }) {
   if (records === null || size === null) return html`<${Unknown} />`;
   if (records === 0) return html`<span class="soft">idle</span>`;
-  return html`<span class="number" title="${bytes(size)}/s">${compact(records)}/s</span>`;
+  return html`<span class="number" title="${bytes(size)}/s">${rate(records)}</span>`;
 }
 
 /** A number of producers or groups, as a link to their tab. */
@@ -49,16 +49,12 @@ function largestLag(/** @type {TopicSummary} */ { groups, lag_max: lag, lag_max_
 }
 
 /**
- * @param {TopicSummary[]} topics
  * @param {(name: string) => string} link
  * @returns {import("../ui/table.js").Column<TopicSummary>[]}
  */
-function columns(topics, link) {
-  const largest = topics.map((topic) => BigInt(topic.size_bytes ?? 0)).reduce((a, b) => (a > b ? a : b), 0n);
+function columns(link) {
   const name = (topic) =>
     html`<a href=${link(topic.name)}>${topic.name}</a> ${topic.is_internal && html`<${Badge}>internal<//>`}`;
-  const size = ({ size_bytes: size }) =>
-    html`<${Bar} ratio=${size === null ? null : ratio(size, largest)}><${Bytes} value=${size} /><//>`;
   const retention = (topic) =>
     html`<span class="number" title=${sizeLimit(topic)}><${Retention} topic=${topic} /></span>`;
   return [
@@ -75,11 +71,16 @@ function columns(topics, link) {
       label: "Replicas",
       sort: "replication_factor",
       isNumeric: true,
-      isOptional: true,
+      isExtra: true,
       cell: (topic) => topic.replication_factor,
     },
     { label: "Records", isNumeric: true, isOptional: true, cell: (topic) => html`<${Count} value=${topic.records} />` },
-    { label: "Size", sort: "size_bytes", isNumeric: true, cell: size },
+    {
+      label: "Size",
+      sort: "size_bytes",
+      isNumeric: true,
+      cell: (topic) => html`<${Bytes} value=${topic.size_bytes} />`,
+    },
     { label: "Writes", sort: "records_per_second", isNumeric: true, cell: writeRate },
     {
       label: "Producers",
@@ -117,7 +118,7 @@ export default function Topics() {
         onChange=${(event) => list.set({ internal: event.currentTarget.checked })} />
     </div>
     <${Loaded} resource=${topics}>${(page) => html`
-      <${Table} caption="Topics" columns=${columns(page.items, link)} rowKey=${(topic) => topic.name} list=${list}
+      <${Table} caption="Topics" columns=${columns(link)} rowKey=${(topic) => topic.name} list=${list}
         page=${page} isLoading=${topics.isLoading} empty=${html`<${NoTopics} />`} />`}
     <//>`;
 }

@@ -53,6 +53,12 @@ function drawMarks({ ctx, bbox, valToPos }, marks, stroke) {
   ctx.restore();
 }
 
+/** Returns the indexes of the values without a neighbour, which a line would not show. */
+function isolatedPoints(plot, seriesIndex) {
+  const values = plot.data[seriesIndex];
+  return values.flatMap((value, at) => (value != null && values[at - 1] == null && values[at + 1] == null ? [at] : []));
+}
+
 /** `latest.current` holds the current props, so that new data does not need a new plot. */
 function plotOptions(uPlot, element, latest, onCursor) {
   const font = `11px ${getComputedStyle(element).fontFamily}`;
@@ -70,7 +76,7 @@ function plotOptions(uPlot, element, latest, onCursor) {
     width: element.clientWidth,
     height: HEIGHT,
     ms: 1,
-    padding: [8, 14, 0, 0],
+    padding: [8, 24, 0, 0],
     legend: { show: false },
     tzDate: (ms) => (zone.get() === "utc" ? uPlot.tzDate(new Date(ms), "Etc/UTC") : new Date(ms)),
     cursor: { y: false, drag: { x: Boolean(latest.current.onRange), setScale: false } },
@@ -97,7 +103,7 @@ function plotOptions(uPlot, element, latest, onCursor) {
         stroke: colour(element, `series-${index % 6}`),
         fill: series.length <= 2 ? colour(element, `series-${index}`, 0.08) : undefined,
         width: 1.5,
-        points: { show: latest.current.timesMs.length < 3 },
+        points: { show: false, size: 5, fill: colour(element, `series-${index % 6}`), filter: isolatedPoints },
       })),
     ],
     hooks: {

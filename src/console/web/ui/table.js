@@ -22,6 +22,7 @@ import { Icon } from "./icon.js";
  * @property {(row: T) => string | number | bigint | null} [value] Sort key for `localPage`.
  * @property {boolean} [isNumeric] Aligns right, and sorts the largest value first.
  * @property {boolean} [isOptional] Drops the column if the table is narrow.
+ * @property {boolean} [isExtra] Drops the column unless the table is very wide.
  * @property {boolean} [isWide] Uses the whole width of a card.
  * @property {boolean} [isBesideName] In a card, puts the cell beside the heading. For at most one column.
  * @property {boolean} [isAction] A column of buttons: like `isBesideName`, and without a visible label.
@@ -97,6 +98,7 @@ const cellClass = (column) =>
   classes(
     column.isNumeric && "numeric",
     column.isOptional && "optional",
+    column.isExtra && "extra",
     column.isWide && "wide",
     column.isAction && "action",
     (column.isAction || column.isBesideName) && "beside",

@@ -22,10 +22,7 @@ const POSITIONS = [
 export function ResetOffsets({ group }) {
   const [mode, setMode] = useState("time");
   const [topic, setTopic] = useState(group.topics.length === 1 ? group.topics[0] : "");
-  const topics = [
-    { value: "", label: "All topics of the group" },
-    ...group.topics.map((name) => ({ value: name, label: name })),
-  ];
+  const topics = [{ value: "", label: "All" }, ...group.topics.map((name) => ({ value: name, label: name }))];
   const change = ({ partition, time, offset, shift }) => ({
     group: group.name,
     topic: topic || null,
@@ -45,9 +42,10 @@ export function ResetOffsets({ group }) {
       html`<${Notice} tone="warn" title="The group has ${plural(group.members ?? 0, "member")}.">
       Offsets can change only while its consumers are stopped.<//>`
     }
+    <${Select} label="Move to" options=${POSITIONS} value=${mode}
+      onInput=${(event) => setMode(event.currentTarget.value)} />
+    ${value && html`<div key=${mode}>${value}</div>`}
     <div class="pair">
-      <${Select} label="Move to" options=${POSITIONS} value=${mode} onInput=${(event) => setMode(event.currentTarget.value)} />
-      <div key=${mode}>${value}</div>
       <${Select} label="Topic" options=${topics} value=${topic} onInput=${(event) => setTopic(event.currentTarget.value)} />
       <${Field} label="Partition" name="partition" type="number" min="0" max="2147483647" placeholder="All"
         disabled=${!topic} />

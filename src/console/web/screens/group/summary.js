@@ -1,7 +1,7 @@
 // @ts-check
 /** Types, cells and the table that all screens with groups share. */
 
-import { compact, duration, integer, plural } from "../../lib/format.js";
+import { compact, duration, integer, plural, rate } from "../../lib/format.js";
 import { html } from "../../lib/preact.js";
 import { href } from "../../lib/route.js";
 import { Table } from "../../ui/table.js";
@@ -89,7 +89,7 @@ export function LagChange({ group }) {
   if (verdict === "current" || trend?.lag_change_per_second === 0) return html`<span class="soft">steady</span>`;
   if (!trend) return html`<${Unknown} reason="The coordinator has no recent samples of this group" />`;
   const change = trend.lag_change_per_second;
-  return html`<span class="number">${change > 0 ? "+" : "−"}${compact(Math.abs(change))}/s</span>`;
+  return html`<span class="number">${change > 0 ? "+" : "−"}${rate(Math.max(0.1, Math.abs(change)))}</span>`;
 }
 
 /** Returns the time to catch up or the effect of retention, whichever matters. */

@@ -43,10 +43,10 @@ const keyOf = (/** @type {Partition} */ row) => `${row.topic}-${row.partition}`;
 /** @type {(topic: string, partition: number, offset: string) => string} */
 export const recordLink = (topic, partition, offset) => href(["topics", topic, "records"], { partition, offset });
 
-function partitionName(/** @type {Partition} */ row) {
+function partitionName(/** @type {Partition} */ row, /** @type {boolean} */ isProblem) {
   const stall = isStalled(row) && `No commit progress for ${duration(row.stalled_ms ?? 0)}`;
   return html`<a href=${href(["topics", row.topic])}>${keyOf(row)}</a>
-    ${stall && html`${" "}<${Badge} tone="bad" title=${stall}>${row.open_transaction ? "blocked" : "stalled"}<//>`}
+    ${isProblem && html`${" "}<${Badge} tone="bad">${row.open_transaction ? "Blocked" : "Stuck"}<//>`}
     ${stall && html`<small>${stall}</small>`}`;
 }
 
@@ -63,11 +63,12 @@ export function Partitions({ group, partitions, members, denied }) {
   // The order by lag would change with each commit of a current group.
   const isBehind = !["current", "unknown"].includes(group.diagnosis.verdict);
   const list = useList({ sort: isBehind ? "lag" : "partition", order: isBehind ? "desc" : "asc", limit: ROWS_MAX });
+  const isProblem = (row) => isStalled(row) && ["stuck", "blocked"].includes(group.diagnosis.verdict);
   const largest = partitions.map(({ lag }) => big(lag) ?? 0n).reduce((a, b) => (a > b ? a : b), 0n);
   const byId = new Map(members.map((member) => [member.id, member]));
   const memberName = (/** @type {Partition} */ row) => byId.get(row.member ?? "")?.client_id ?? null;
   const lag = (/** @type {Partition} */ row) =>
-    html`<${Bar} ratio=${row.lag === null ? null : ratio(row.lag, largest)} tone=${isStalled(row) ? "bad" : undefined}>
+    html`<${Bar} ratio=${row.lag === null ? null : ratio(row.lag, largest)} tone=${isProblem(row) ? "bad" : undefined}>
       ${row.lag === null ? html`<${Unknown} reason=${row.lag_error} />` : html`<${Count} value=${row.lag} />`}<//>`;
   const skip = (/** @type {Partition} */ row) =>
     row.first_unread !== null &&
@@ -78,7 +79,7 @@ export function Partitions({ group, partitions, members, denied }) {
     {
       label: "Partition",
       sort: "partition",
-      cell: partitionName,
+      cell: (row) => partitionName(row, isProblem(row)),
       value: (row) => `${row.topic} ${1e10 + row.partition}`,
     },
     {
@@ -111,7 +112,7 @@ export function Members({ members, tasks }) {
   const list = useList({ sort: "client", prefix: "members_", limit: ROWS_MAX });
   if (members.length === 0) return null;
   const client = (/** @type {Member} */ { id, instance_id: instance, client_id: clientId }) =>
-    html`<a href=${href(["clients"], { filter: clientId.replace(/[-_.#:\d]+$/, "") })}>${clientId || "(no client id)"}</a>
+    html`<a href=${href(["clients"], { client_id: clientId })}>${clientId || "(no client id)"}</a>
       <small>${instance === null ? id : `Static member ${instance}`}</small>`;
   const taskIds = (/** @type {Member} */ member, /** @type {boolean} */ isActive) => {
     const own = (tasks ?? []).filter((one) => one.member === member.id && (one.role === "active") === isActive);
