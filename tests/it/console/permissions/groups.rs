@@ -4,7 +4,7 @@ use kafka_protocol::messages::{DeleteGroupsRequest, DescribeGroupsRequest, Group
 use serde_json::json;
 
 use super::{User, is_authorized, text};
-use crate::cluster::{create_with, write};
+use crate::cluster::{create_with, wait_until_led, write};
 use crate::console::groups::commit;
 use crate::groups::{commit_offset, fetch_offset};
 use crate::records::fetch_request;
@@ -18,6 +18,7 @@ pub(super) fn compare(user: &mut User) {
     }
     let (group, name) = (format!("{}readers", user.prefix), format!("{}input", user.prefix));
     let topic = create_with(&mut user.admin(), &name, &[3], 1);
+    wait_until_led(&Vec::from_iter(&user.nodes[1..]), &topic, 3, &[3]);
     write(&user.nodes[2], &topic, "unread");
     for (topic, offset) in [(HIDDEN, 7), (&name, 0)] {
         commit(&user.nodes[1..], &group, topic, offset);
