@@ -93,7 +93,12 @@ pub const APPLICATIONS: &[Application] = &[
     Application {
         name: "analytics",
         instances: 1,
-        settings: &[("auto.offset.reset", "by_duration:PT30M")],
+        // With large fetches, a partition would wait so long for its turn that the group would count as stuck.
+        settings: &[
+            ("auto.offset.reset", "by_duration:PT30M"),
+            ("max.partition.fetch.bytes", "1024"),
+            ("fetch.min.bytes", "1"),
+        ],
         role: Role::Processor(Processor {
             delay: Duration::from_millis(250),
             ..reader("page-views")
@@ -108,7 +113,8 @@ pub const APPLICATIONS: &[Application] = &[
     Application {
         name: "accounting",
         instances: 1,
-        settings: &[],
+        // Each retry fetches the records again.
+        settings: &[("max.partition.fetch.bytes", "1024"), ("fetch.min.bytes", "1")],
         role: Role::Processor(Processor {
             process: book,
             ..reader("refunds")
