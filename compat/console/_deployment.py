@@ -7,10 +7,10 @@ Broker 1 is also the controller, and broker 4 is Apache Kafka. Topics have three
 SASL_SSL and need ACLs. The checks prepare and verify data through the listener PLAINTEXT, as a super user.
 """
 
-import json
 import os
 import socket
 import subprocess
+from contextlib import contextmanager
 from pathlib import Path
 
 from _shop import PASSWORD, POISON_OFFSET, payload
@@ -116,6 +116,7 @@ class Deployment:
         self.certificate_url = f"https://localhost:{tls_port}/"
         self.provider_url = f"http://localhost:{provider_port}"
         self.registry = Registry(ctx)
+        self.registry_url = f"http://127.0.0.1:{self.registry.port}"
         own_tls = {"ottla.console.listeners": f"127.0.0.1:{tls_port}", "ottla.console.tls.listener": "CERTIFIED"}
         self.cluster = ShopCluster(ctx, kind="ottla", role=BOTH, settings=own_tls)
         self.authority = self.cluster.authority
@@ -136,8 +137,26 @@ class Deployment:
         """Runs a command of `ottla` as a super user."""
         return self.ctx.sh(os.environ["OTTLA_BIN"], *arguments, input=input, rc=rc, env={"OTTLA_BROKERS": self.brokers[1].bootstrap})
 
-    def json(self, *arguments):
-        return json.loads(self.ottla(*arguments, "--output", "json").out)
+    def new_topic(self, prefix, *options):
+        topic = self.ctx.unique(prefix)
+        self.ottla("topic", "create", topic, *options)
+        return topic
+
+    def values(self, topic):
+        return self.ottla("consume", topic, "-e").lines
+
+    @contextmanager
+    def sink(self, name, file, topic, **settings):
+        """Runs a connector that writes the topic to a file."""
+        self.connect.sink(name, file, [topic], consumers={}, **settings)
+        try:
+            yield
+        finally:
+            self.connect.rest("DELETE", f"/connectors/{name}")
+
+    def wait_for_failed_task(self, connector):
+        states = lambda: [task["state"] for task in self.connect.status(connector)["tasks"]]
+        eventually(lambda: states() == ["FAILED"], f"the task of {connector} has failed", timeout_s=40)
 
     def add_user(self, name, *permissions):
         self.ottla("user", "create", name, input=PASSWORD)
@@ -163,7 +182,7 @@ class Deployment:
         settings = {
             "listeners": f"127.0.0.1:{self.console_port}", "url": self.url, "trusted.proxies": "127.0.0.1",
             "oidc.issuer.url": self.provider_url, "oidc.client.id": "console", "oidc.client.secret": PASSWORD,
-            "schema.registry.url": f"http://127.0.0.1:{self.registry.port}",
+            "schema.registry.url": self.registry_url,
             "connect.shop.url": f"http://{self.connect.workers[0].id}", "connect.shop.edit": "true",
         }
         return {f"ottla.console.{key}": value for key, value in settings.items()}
@@ -177,9 +196,9 @@ class Deployment:
     def _start_shop(self):
         for topic, options in TOPICS.items():
             self.ottla("topic", "create", topic, *options)
-        self.ctx.sh(*self.application("checkout", "import", "fill", f"http://127.0.0.1:{self.registry.port}"), timeout=300)
+        self.ctx.sh(*self.application("checkout", "import", "fill", self.registry_url), timeout=300)
         for user, client_id, *arguments in (
-            ("checkout", "web-shop", "write", "carts"),
+            ("checkout", "web-shop", "sell", self.registry_url),
             ("billing", "invoicing", "stall", "billing", "payments", POISON_OFFSET),
             ("billing", payload("client"), "stall", payload("group"), "hostile", 1),
         ):

@@ -26,10 +26,13 @@ def route(*segments):
 
 
 class Visitor:
+    """The phone has the dark theme, so that the two widths also cover both themes."""
+
     def __init__(self, browser, url, width, **options):
         self.url, self.width = url, width
         self.context = browser.new_context(viewport={"width": width, "height": 844}, ignore_https_errors=True, has_touch=width == PHONE,
-                                           timezone_id="UTC", locale="en-US", reduced_motion="reduce", **options)
+                                           timezone_id="UTC", locale="en-US", reduced_motion="reduce",
+                                           color_scheme="dark" if width == PHONE else "light", **options)
         self.context.set_default_timeout(TIMEOUT_MS)
         self.context.add_init_script(REPORT_VIOLATIONS)
         self.page = self.context.new_page()
@@ -89,6 +92,25 @@ class Visitor:
         """Opens a resource through the quick search, in two steps."""
         self.click(self.page.get_by_role("banner").get_by_role("button", name="Search"))
         self.fill(self.dialog.get_by_role("combobox"), name, then_enter=True)
+        expect(self.dialog).to_have_count(0)
+
+    def link(self, name):
+        return self.main.get_by_role("link", name=name, exact=True)
+
+    def button(self, name):
+        return self.main.get_by_role("button", name=name, exact=True)
+
+    def search_records(self, text):
+        self.fill(self.main.get_by_label("Search records"), text, then_enter=True)
+
+    def apply(self, button, *preview):
+        """Applies the change of the open dialog, whose preview must contain these texts."""
+        for text in preview:
+            expect(self.dialog.get_by_role("region", name="Preview")).to_contain_text(text)
+        submit = self.dialog.get_by_role("button", name=button, exact=True)
+        expect(submit).to_be_enabled()
+        assert self.faults() == []
+        self.click(submit)
         expect(self.dialog).to_have_count(0)
 
     def row(self, text):

@@ -7,9 +7,10 @@ import itertools
 import json
 import sys
 import time
+from contextlib import suppress
 
 from _shop import FIRST_ORDER, PASSWORD, POISON_OFFSET, RECORDS, payload
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
@@ -20,16 +21,25 @@ ITEMS = ("tea", "coffee", "cocoa")
 THREE_DAYS_MS = 3 * 24 * 3600 * 1000
 
 
+def order_formats(registry):
+    """Returns the serializer of orders for each topic."""
+    to_avro, context = AvroSerializer(registry, json.dumps(ORDER)), SerializationContext("orders-avro", MessageField.VALUE)
+    return {"orders": json.dumps, "orders-avro": lambda order: to_avro(order, context)}
+
+
+def produce_order(producer, formats, index, timestamp_ms):
+    order = {"number": FIRST_ORDER + index, "item": ITEMS[index % len(ITEMS)]}
+    for topic, serialize in formats.items():
+        producer.produce(topic, serialize(order), f"customer-{index % 997}", timestamp=timestamp_ms)
+
+
 def fill(settings, registry_url):
     """Writes the orders of three days as JSON and as Avro, payments, and HTML in each part of a record."""
     producer = Producer({**settings, "enable.idempotence": True, "linger.ms": 100, "compression.type": "lz4", "queue.buffering.max.messages": 0})
     registry = SchemaRegistryClient({"url": registry_url})
-    to_avro, context = AvroSerializer(registry, json.dumps(ORDER)), SerializationContext("orders-avro", MessageField.VALUE)
-    start_ms = int(time.time() * 1000) - THREE_DAYS_MS
+    formats, start_ms = order_formats(registry), int(time.time() * 1000) - THREE_DAYS_MS
     for index in range(RECORDS):
-        order = {"number": FIRST_ORDER + index, "item": ITEMS[index % len(ITEMS)]}
-        for topic, value in (("orders", json.dumps(order)), ("orders-avro", to_avro(order, context))):
-            producer.produce(topic, value, f"customer-{index % 997}", timestamp=start_ms + index * THREE_DAYS_MS // RECORDS)
+        produce_order(producer, formats, index, start_ms + index * THREE_DAYS_MS // RECORDS)
     wider = {**ORDER, "fields": [*ORDER["fields"], {"name": "coupon", "type": "string", "default": ""}]}
     registry.register_schema("orders-avro-value", Schema(json.dumps(wider), "AVRO"))
     for offset in range(50):
@@ -42,11 +52,23 @@ def fill(settings, registry_url):
     assert producer.flush(600) == 0
 
 
+def sell(settings, registry_url):
+    """Writes an order and a cart every two seconds. Every third cart is too large for its topic."""
+    producer, formats = Producer(settings), order_formats(SchemaRegistryClient({"url": registry_url}))
+    for index in itertools.count(RECORDS):
+        produce_order(producer, formats, index, int(time.time() * 1000))
+        producer.produce("carts", json.dumps({"cart": index, "note": "x" * (5000 if index % 3 == 0 else 5)}), str(index))
+        producer.flush(10)
+        time.sleep(2)
+
+
 def write(settings, topic):
-    """Writes a record each second. Every fifth one is too large for the topic `carts`."""
+    """Writes a record each second, also after errors."""
     producer = Producer({**settings, "message.timeout.ms": 5000, "topic.metadata.refresh.interval.ms": 2000})
-    for number in itertools.count():
-        producer.produce(topic, json.dumps({"cart": number, "note": "x" * (5000 if number % 5 == 0 else 5)}))
+    while True:
+        # The client refuses records while the metadata of the topic has an error.
+        with suppress(KafkaException):
+            producer.produce(topic, "report")
         producer.flush(10)
         time.sleep(1)
 
@@ -63,7 +85,7 @@ def stall(settings, group, topic, offset):
         consumer.poll(5)
 
 
-COMMANDS = {command.__name__: command for command in (fill, write, stall)}
+COMMANDS = {command.__name__: command for command in (fill, sell, write, stall)}
 
 
 def main(bootstrap, ca_file, user, client_id, command, *arguments):

@@ -47,4 +47,4 @@ def admin(request, visit):
     """A user with all permissions, at the overview. The check fails if the page reports an error."""
     visitor = visit(request.param).log_in("admin")
     yield visitor
-    assert visitor.errors == []
+    assert visitor.take_errors() == []
