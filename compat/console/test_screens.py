@@ -59,7 +59,7 @@ def test_each_screen(ctx, admin):
 def test_no_password_reaches_the_browser(visit):
     """The connector and the console's own settings contain the password."""
     visitor = visit().log_in("admin")
-    for path, key in (("connector?cluster=shop&connector=archive", "archive.password"), ("broker/settings?broker=2", "sasl.jaas.config")):
+    for path, key in (("connector?cluster=shop&connector=archive", "archive.password"), ("cluster/settings?broker=2", "sasl.jaas.config")):
         _, text = visitor.api(path)
         assert key in text and PASSWORD not in text and "node-secret" not in text, path
 
