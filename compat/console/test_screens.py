@@ -19,13 +19,14 @@ DETAILS = [
     route("cluster", "brokers", 1),
     route("cluster", "brokers", 4),
 ]
-# Keeps the body of each response. An aborted request has none.
+# Keeps the body of each response, except those of streams, which may never end.
 RECORD_RESPONSES = """{
     const original = fetch;
     globalThis.responses = [];
     globalThis.fetch = (...parameters) => {
         const response = original(...parameters);
-        responses.push(response.then((complete) => complete.clone().text()).catch(() => ""));
+        const isJson = ({headers}) => headers.get("content-type") === "application/json";
+        responses.push(response.then((head) => (isJson(head) ? head.clone().text() : "")).catch(() => ""));
         return response;
     };
 }"""
