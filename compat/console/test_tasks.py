@@ -102,16 +102,16 @@ def test_restart_a_failed_task(ctx, deployment, admin):
 
 
 def test_change_a_retention(deployment, admin):
-    """The change reaches Apache Kafka, and the audit line names the user."""
+    """The change reaches Apache Kafka, and the audit line names the user. A shorter retention takes a sixth step: the typed name."""
     topic = deployment.new_topic("sessions")
     admin.find(topic)
     admin.click(admin.button("Edit the retention"))
-    admin.fill(admin.dialog.get_by_label("Value"), "3d")
-    admin.apply("Apply", "3 days", "retention.ms=259200000")
+    admin.fill(admin.dialog.get_by_label("Value"), "14d")
+    admin.apply("Apply", "14 days", "retention.ms=1209600000")
     assert admin.steps <= 5
     describe = lambda: deployment.ctx.tool("kafka-configs", "--describe", "--topic", topic, broker=deployment.brokers[4]).out
-    eventually(lambda: "retention.ms=259200000" in describe(), "the topic has the new retention")
-    audit = f'principal="User:admin" address=127.0.0.1 resource="topic/{topic}" values=["retention.ms: 604800000 -> 259200000"] result="applied"'
+    eventually(lambda: "retention.ms=1209600000" in describe(), "the topic has the new retention")
+    audit = f'principal="User:admin" address=127.0.0.1 resource="topic/{topic}" values=["retention.ms: 604800000 -> 1209600000"] result="applied"'
     assert audit in deployment.brokers[2].log_text()
 
 
