@@ -12,6 +12,7 @@ pub mod elections;
 mod error;
 pub mod groups;
 pub mod health;
+pub mod lineage;
 pub mod log_dirs;
 pub mod lookup;
 pub mod measurement;

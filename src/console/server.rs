@@ -22,6 +22,7 @@ use tokio_rustls::TlsAcceptor;
 use tracing::{debug, warn};
 
 use super::Sources;
+use super::api::remove_expired_subscriptions;
 use super::caller::Socket;
 use super::connections::{Connection, Connections};
 use super::error::Error;
@@ -63,6 +64,10 @@ impl Console {
         };
         if settings.listeners.is_empty() && settings.metrics_listeners.is_empty() {
             return console;
+        }
+        if sources.node.config.is_broker {
+            let removal = remove_expired_subscriptions(sources.node.clone(), sources.service.clone());
+            console.tasks.spawn(removal);
         }
         let Some(routes) = Routes::new(settings, sources).map(Arc::new) else {
             warn!("web console disabled: the operating system provides no random numbers");

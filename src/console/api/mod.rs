@@ -4,10 +4,12 @@
 //! Kafka API to `tests/it/console/permissions/`. [`topics`] and [`topic_changes`] are the examples.
 
 mod access;
+mod clients;
 mod cluster;
 mod connect;
 mod groups;
 mod history;
+mod lineage;
 mod node;
 mod paging;
 mod partition_figures;
@@ -18,6 +20,7 @@ mod topic_changes;
 mod topic_usage;
 mod topics;
 
+pub use self::clients::remove_expired_subscriptions;
 use crate::login;
 use crate::router::Route;
 
@@ -27,9 +30,11 @@ pub fn routes() -> Vec<Route> {
         login::routes(),
         cluster::routes(),
         access::routes(),
+        clients::routes(),
         history::routes(),
         connect::routes(),
         groups::routes(),
+        lineage::routes(),
         node::routes(),
         records::routes(),
         schemas::routes(),

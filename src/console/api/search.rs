@@ -13,6 +13,7 @@ use ottla_config::describe;
 use serde::{Deserialize, Serialize};
 
 use super::access;
+use super::clients::client_names;
 use super::connect::visible_connectors;
 use super::groups::listing_gaps;
 use crate::error::Error;
@@ -24,11 +25,12 @@ const GROUPS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub fn routes() -> Vec<Route> {
     let access = Access::filtered_by(Operation::Describe, Resource::Topic)
-        .and(Access::filtered_by(Operation::Describe, Resource::Group));
+        .and(Access::filtered_by(Operation::Describe, Resource::Group))
+        .and(Access::filtered_by(Operation::Describe, Resource::Cluster));
     vec![Route::json(
         Method::GET,
         "search",
-        "Find topics, groups and settings by name",
+        "Find topics, groups, clients and settings by name",
         access,
         search,
     )]
@@ -62,6 +64,8 @@ enum Kind {
     /// Its `detail` is the name of the Connect cluster.
     Connector,
     User,
+    /// Its `detail` is the principal.
+    Client,
     TopicSetting,
     BrokerSetting,
 }
@@ -69,18 +73,26 @@ enum Kind {
 async fn search(call: Call, query: SearchQuery) -> Result<Matches, Error> {
     let text = query.q.trim().to_lowercase();
     let client = call.client().await?;
-    let (connectors, (groups, failed_brokers)) = tokio::join!(
+    let ((clients, client_gaps), connectors, (groups, failed_brokers)) = tokio::join!(
+        client_names(&call, &client),
         visible_connectors(&call),
         list_responding(&client, GROUPS_WAIT_MAX)
     );
     let (connectors, mut gaps) = connectors?;
     gaps.extend(listing_gaps(&call, &failed_brokers));
+    gaps.extend(client_gaps);
+    let clients = clients.into_iter().map(|(principal, client_id)| Match {
+        kind: Kind::Client,
+        name: client_id,
+        detail: principal,
+    });
     let connectors = connectors.into_iter().map(|connector| Match {
         kind: Kind::Connector,
         name: connector.name,
         detail: connector.cluster,
     });
     let found = connectors
+        .chain(clients)
         .filter(|found| found.name.to_lowercase().contains(&text))
         .collect();
     let items = call

@@ -9,6 +9,7 @@ use ottla_client::retention::describe_loss;
 use ottla_client::{Isolation, NewPartitions, NewTopic, Position, TopicResults, count};
 use serde::Deserialize;
 
+use super::lineage;
 use super::partition_figures::OffsetRanges;
 use super::topics::find;
 use crate::error::{Code, Error, sentence};
@@ -118,7 +119,7 @@ impl Change for Delete {
     type Plan = ();
 
     fn access() -> Access<Self> {
-        Access::in_process().and(Access::filtered_by(Operation::Describe, Resource::Topic))
+        Access::in_process().and(lineage::access())
     }
 
     fn resource(&self) -> String {
@@ -132,14 +133,18 @@ impl Change for Delete {
             call.require(Operation::Describe, Resource::Topic, &self.topic)?;
         }
         let topic = find(&call.ctx.image(), &self.topic)?;
-        let (mut partitions, mut records) = (None, None);
+        let (mut partitions, mut records, mut broken) = (None, None, Vec::new());
         if call.allows(Operation::Describe, Resource::Topic, &self.topic) {
             let client = call.client().await?;
-            let ranges = OffsetRanges::of(call, &client, std::slice::from_ref(&topic)).await;
+            let ranges;
+            (ranges, broken) = tokio::join!(
+                OffsetRanges::of(call, &client, std::slice::from_ref(&topic)),
+                lineage::consequences_of_deletion(call, &self.topic)
+            );
             partitions = Some(topic.partitions.len().to_string());
             records = ranges.records(&topic);
         }
-        let preview = Preview {
+        let mut preview = Preview {
             summary: format!("Delete topic {}", self.topic),
             differences: vec![Difference {
                 name: "partitions".to_owned(),
@@ -156,6 +161,7 @@ impl Change for Delete {
             command: command("topic delete", &self.topic, &[]),
             confirm: Some(self.topic.clone()),
         };
+        preview.consequences.extend(broken);
         Ok((preview, ()))
     }
 

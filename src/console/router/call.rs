@@ -63,8 +63,8 @@ pub struct Gap {
     subject: &'static str,
     /// Number of affected partitions.
     partitions: Option<usize>,
-    code: Code,
-    message: String,
+    pub code: Code,
+    pub message: String,
 }
 
 /// A request that has passed the checks of its route. Cheap to clone.

@@ -33,6 +33,7 @@ pub use self::request::{NoInput, Request};
 pub use self::route::{Route, openapi};
 pub use self::stream::{Items, Streaming};
 use self::transport::Brokers;
+pub use self::transport::CLIENT_ID;
 use crate::allowed_hosts::HostNames;
 use crate::caller::{Caller, Socket};
 use crate::error::{Code, Error};

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use super::access::Permission;
 use crate::Sources;
 
-const CLIENT_ID: &str = "ottla-console";
+pub const CLIENT_ID: &str = "ottla-console";
 /// The health check sends this API to find brokers that do not respond.
 const API_VERSIONS: i16 = 18;
 const WRITE_TXN_MARKERS: i16 = 27;

@@ -30,6 +30,20 @@ export const screens = [
   { path: "groups", label: "Groups", icon: "group", section: "Data", load: () => import("./screens/groups.js") },
   { path: "groups/:group", load: () => import("./screens/group.js") },
   {
+    path: "clients/:tab?",
+    label: "Clients",
+    icon: "client",
+    section: "Data",
+    load: () => import("./screens/clients.js"),
+  },
+  {
+    path: "lineage/:tab?",
+    label: "Lineage",
+    icon: "lineage",
+    section: "Data",
+    load: () => import("./screens/lineage.js"),
+  },
+  {
     path: "connect",
     label: "Connect",
     icon: "connect",
@@ -73,6 +87,7 @@ export const topicTabs = [
     load: () => import("./screens/topic/records.js"),
     when: ({ features }) => features.records,
   },
+  { id: "producers", label: "Producers", load: () => import("./screens/topic/producers.js") },
   { id: "consumers", label: "Consumers", load: () => import("./screens/topic/consumers.js") },
   { id: "partitions", label: "Partitions", load: () => import("./screens/topic/partitions.js") },
   { id: "settings", label: "Settings", load: () => import("./screens/topic/settings.js") },
@@ -118,6 +133,7 @@ export const searchKinds = {
       return href(["cluster", "brokers", id, "settings"], { filter: name });
     },
   },
+  client: { icon: "client", href: (name, _, principal) => href(["clients"], { principal, client_id: name }) },
   topic_setting: {
     icon: "settings",
     href: (name, [screen, topic]) =>

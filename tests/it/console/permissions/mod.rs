@@ -129,6 +129,7 @@ fn start_cluster() -> Vec<Node> {
     );
     let with_logins = [
         HERE,
+        ("ottla.client.telemetry.enable", "true"),
         ("listeners", "PLAINTEXT://127.0.0.1:0,SAFE://127.0.0.1:0"),
         (
             "listener.security.protocol.map",
