@@ -33,6 +33,8 @@ pub enum ReplicaError {
     UnknownReplica,
     #[error("the leader sent no records that can be appended")]
     NothingUsable,
+    #[error("the log is not reconciled with the compacted log of the leader: {0}")]
+    NotReconciled(String),
     #[error("replication timed out")]
     TimedOut,
     #[error(transparent)]
@@ -72,7 +74,7 @@ impl ReplicaError {
             Self::OffsetOutOfRange => ErrorCode::OffsetOutOfRange,
             Self::OffsetNotAvailable => ErrorCode::OffsetNotAvailable,
             Self::NotDeletable => ErrorCode::PolicyViolation,
-            Self::NothingUsable => ErrorCode::CorruptMessage,
+            Self::NothingUsable | Self::NotReconciled(_) => ErrorCode::CorruptMessage,
             Self::TimedOut => ErrorCode::RequestTimedOut,
             Self::Append(error) => append_code(error),
             Self::Read(error) => read_code(error),

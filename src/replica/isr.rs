@@ -371,6 +371,11 @@ impl Isr {
         }
     }
 
+    /// Whether all replicas are in sync.
+    pub fn is_complete(&self) -> bool {
+        self.members.len() > self.followers.len()
+    }
+
     /// Returns the current ISR.
     pub fn members(&self) -> &[i32] {
         &self.members

@@ -13,6 +13,7 @@ use super::{Leadership, Partition, Role, check_epoch};
 use crate::error::ReplicaError;
 use crate::isr::{FollowerFetch, IsrChangeResult};
 use crate::purgatory::{Change, PartitionWatcher, Registration};
+use crate::replication::TOMBSTONES_RETAINED_MS;
 
 impl Partition {
     /// Returns an error if this node is not the leader, or if the replica is not assigned to the partition.
@@ -55,7 +56,12 @@ impl Partition {
         let moment = self.cluster.now();
         let mut isr = leadership.isr.lock();
         let moved = isr.fetched(fetch, leader_end, &moment)?;
-        let joins = isr.propose_joining(fetch.replica_id, self.log.load().high_watermark(), &moment);
+        let high_watermark = self.log.load().high_watermark();
+        if moved.log_end && fetch.offset < high_watermark && !isr.members().contains(&fetch.replica_id) {
+            let until_ms = self.cluster.wall_ms() + TOMBSTONES_RETAINED_MS;
+            self.log.load().retain_tombstones_until(until_ms);
+        }
+        let joins = isr.propose_joining(fetch.replica_id, high_watermark, &moment);
         drop(isr);
         let has_advanced = moved.log_end && self.raise_high_watermark(leadership);
         drop(role);
@@ -94,10 +100,16 @@ impl Partition {
         (is_unchanged && is_in_sync).then_some(registration)
     }
 
-    /// Requests the removal of followers that have fallen behind from the ISR.
+    /// Requests the removal of followers that have fallen behind from the ISR. If all are in sync, expired tombstones
+    /// may be removed again.
     pub(crate) fn check_isr(self: &Arc<Self>) {
         let role = self.read_role();
         let Role::Leader(leadership) = &*role else { return };
+        let isr = leadership.isr.lock();
+        if isr.is_complete() {
+            self.log.load().retain_tombstones_until(i64::MIN);
+        }
+        drop(isr);
         if leadership.is_only_replica {
             return;
         }

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::reconciliation::Reconciliation;
 use super::schedule::{BUSY_WAIT_MAX, FetchSchedule, NextFetch, RequestedPartition, SessionChanges, Step};
 use super::{Connect, FetchSettings, Leader, OffsetQuery};
 use crate::cluster_view::Cluster;
@@ -42,13 +43,14 @@ const REGISTRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_START_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Broker epoch of the leader, and its endpoint for other brokers.
-type Registration = (i64, Endpoint);
+pub(super) type Registration = (i64, Endpoint);
 
 pub(super) struct Fetcher {
-    leader_id: i32,
-    cluster: Arc<Cluster>,
-    connect: Connect,
-    settings: FetchSettings,
+    pub(super) leader_id: i32,
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) connect: Connect,
+    pub(super) settings: FetchSettings,
+    pub(super) reconciliation: Reconciliation,
     schedule: Mutex<FetchSchedule>,
     wake: Notify,
     /// Notified when a partition is added that the request in flight lacks, or has with an older leader epoch.
@@ -74,6 +76,7 @@ impl Fetcher {
             cluster,
             connect,
             settings,
+            reconciliation: Reconciliation::default(),
             schedule: Mutex::default(),
             wake: Notify::new(),
             added: Notify::new(),
@@ -287,7 +290,7 @@ impl Fetcher {
         Ok((current, leader.clone()))
     }
 
-    fn registration(&self) -> Option<Registration> {
+    pub(super) fn registration(&self) -> Option<Registration> {
         let image = self.cluster.now().image;
         let broker = image.brokers.get(&self.leader_id)?;
         Some((broker.epoch, broker.endpoint(&self.settings.listener)?.clone()))
@@ -304,7 +307,7 @@ impl Fetcher {
         }
     }
 
-    fn request(&self, changes: &SessionChanges) -> Fetch {
+    pub(super) fn request(&self, changes: &SessionChanges) -> Fetch {
         let wait_ms = changes
             .until
             .map(|until| until.duration_since(Instant::now()).as_millis() + 1);
@@ -393,6 +396,9 @@ impl Fetcher {
             records: response.records,
         };
         if !partition.has_changes(&data) {
+            return Ok(());
+        }
+        if !self.may_append(fetch, &data).await? {
             return Ok(());
         }
         let append = move || here.append_fetched(&position, &data, now_ms);

@@ -8,11 +8,14 @@
 //! at intervals. It drops partitions that follow a different leader, so fetchers need not be stopped explicitly.
 //!
 //! Reading order: `fetchers` (one or more for each leader), `fetcher` (the fetch loop), `schedule` (the partitions of
-//! the next request), `isr_changes` (requests to the controller).
+//! the next request), `reconciliation` (followers of compacted topics that have missed records), `isr_changes` (requests to the controller).
 
 mod fetcher;
 pub(super) mod fetchers;
 mod isr_changes;
+mod reconciliation;
+#[cfg(test)]
+mod reconciliation_tests;
 #[cfg(test)]
 mod registration_tests;
 mod schedule;
@@ -36,6 +39,7 @@ use tokio::task::JoinHandle;
 
 use super::ReplicaManager;
 use fetchers::Fetchers;
+pub(crate) use reconciliation::TOMBSTONES_RETAINED_MS;
 
 /// Timeout of an offset request.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);

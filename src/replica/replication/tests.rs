@@ -31,18 +31,18 @@ use crate::{Acks, FollowerFetch, Partition, ReadRequest, ReplicaError, ReplicaMa
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Two nodes with replicas of one topic: node 1 is the leader, node 2 the follower.
-struct Pair {
-    leader: TestNode,
-    follower: TestNode,
-    connection: Arc<LeaderConnection>,
+pub(super) struct Pair {
+    pub leader: TestNode,
+    pub follower: TestNode,
+    pub connection: Arc<LeaderConnection>,
     controller: Arc<EventuallyAccepting>,
     replication: [Replication; 2],
 }
 
 /// The follower's connection to the leader.
-struct LeaderConnection {
+pub(super) struct LeaderConnection {
     manager: Arc<ReplicaManager>,
-    is_cut: AtomicBool,
+    pub is_cut: AtomicBool,
     /// Whether the leader's process has ended.
     has_ended: AtomicBool,
     /// Whether to corrupt one byte of the fetched records.
@@ -84,7 +84,8 @@ impl Leader for LeaderConnection {
                 self.session.lock().clone_from(&session);
                 ErrorCode::None
             };
-            let partitions = session.values().map(|from| self.respond(&fetch, from));
+            let partitions = session.values().filter(|_| error == ErrorCode::None);
+            let partitions = partitions.map(|from| self.respond(&fetch, from));
             Ok(Fetched {
                 error,
                 partitions: partitions.collect(),
@@ -239,7 +240,7 @@ impl Pair {
         Self::with_connection(partitions, false)
     }
 
-    fn with_connection(partitions: usize, is_cut: bool) -> Self {
+    pub fn with_connection(partitions: usize, is_cut: bool) -> Self {
         let mut pair = Self::without_topics(is_cut, &[]);
         for node in [&mut pair.leader, &mut pair.follower] {
             let partitions = vec![partition(&[1, 2], &[1]); partitions];
@@ -291,7 +292,7 @@ impl Pair {
     }
 
     /// Waits until the follower has all records of the leader, and both have the same high watermark.
-    async fn wait_alike(&self, index: i32) {
+    pub async fn wait_alike(&self, index: i32) {
         let (led, follower) = (self.leader.partition(index), self.follower.partition(index));
         let ends = |partition: &Partition| {
             let log = partition.log();
@@ -305,7 +306,7 @@ impl Pair {
     }
 }
 
-async fn until(is_so: impl Fn() -> bool) {
+pub(super) async fn until(is_so: impl Fn() -> bool) {
     let wait = async {
         while !is_so() {
             tokio::time::sleep(Duration::from_millis(2)).await;

@@ -12,6 +12,7 @@ pub(crate) struct CompactionState {
     /// First offset that is not compacted yet, as in `cleaner-offset-checkpoint`.
     cleaned_to: AtomicI64,
     state: AtomicU8,
+    pub(super) retained_until_ms: AtomicI64,
 }
 
 impl Default for CompactionState {
@@ -19,6 +20,7 @@ impl Default for CompactionState {
         Self {
             cleaned_to: AtomicI64::new(NEVER),
             state: AtomicU8::new(IDLE),
+            retained_until_ms: AtomicI64::new(NEVER),
         }
     }
 }

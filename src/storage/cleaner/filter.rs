@@ -38,6 +38,8 @@ pub(super) struct Filter<'a> {
     pub last_records: &'a HashMap<i64, LastRecord>,
     pub now_ms: i64,
     pub delete_retention_ms: i64,
+    /// Whether tombstones and markers are retained beyond their delete horizon.
+    pub retains_expired: bool,
     /// A batch that ends at the high watermark is retained at least as an empty batch. Otherwise, consumers would never
     /// reach the high watermark. Any other compacted segment may end before the base offset of the next one.
     pub high_watermark: i64,
@@ -84,7 +86,7 @@ impl Filter<'_> {
         }
         let keeps_tombstones = header
             .delete_horizon_ms()
-            .is_none_or(|horizon_ms| self.now_ms < horizon_ms);
+            .is_none_or(|horizon_ms| !self.is_expired(horizon_ms));
         let choice = self.choose(bytes, keeps_tombstones)?;
         if choice.kept_count == 0 {
             return self.emptied(header);
@@ -123,7 +125,7 @@ impl Filter<'_> {
             return self.emptied(header);
         }
         match header.delete_horizon_ms() {
-            Some(horizon_ms) if horizon_ms <= self.now_ms => self.emptied(header),
+            Some(horizon_ms) if self.is_expired(horizon_ms) => self.emptied(header),
             Some(_) => Ok(BatchRetention::Keep),
             None => {
                 let records: Vec<Record> = batch::records(bytes, bytes.len())?.collect::<Result<_, _>>()?;
@@ -159,35 +161,9 @@ impl Filter<'_> {
         is_last_of_producer || header.next_offset() == self.high_watermark
     }
 
-    /// Retained records of magic 0 and 1 are converted to the current format.
     fn filter_legacy(&self, legacy: &LegacyHeader, bytes: &[u8]) -> Result<BatchRetention, BatchError> {
-        let choice = self.choose(bytes, self.keeps_legacy_tombstones)?;
-        let mut kept = retained_records(bytes, &choice)?;
-        // If a replica of Apache Kafka starts inside a compressed message set, its first segment contains the whole set. Recovery
-        // would treat a converted batch that starts before its segment as damaged.
-        kept.retain(|record| record.offset >= self.segment_base);
-        let Some(first) = kept.first() else {
-            return Ok(BatchRetention::Drop);
-        };
-        let codec = legacy.codec()?;
-        let base_offset = first.offset;
-        let span = legacy.offset - base_offset;
-        let as_current = BatchHeader {
-            base_offset,
-            length: 0,
-            leader_epoch: header::NO_LEADER_EPOCH,
-            magic: 2,
-            crc: 0,
-            attributes: header::attributes(codec, legacy.timestamp_type(), false, false),
-            last_offset_delta: i32::try_from(span).map_err(|_| BatchError::BadCount)?,
-            base_timestamp: first.timestamp,
-            max_timestamp: legacy.timestamp,
-            producer_id: header::NO_PRODUCER_ID,
-            producer_epoch: header::NO_PRODUCER_EPOCH,
-            base_sequence: header::NO_SEQUENCE,
-            record_count: 0,
-        };
-        Ok(BatchRetention::Replace(rewrite(&as_current, &kept, None)?))
+        let choice = self.choose(bytes, self.keeps_legacy_tombstones || self.retains_expired)?;
+        convert_legacy(legacy, retained_records(bytes, &choice)?, self.segment_base)
     }
 
     fn choose(&self, bytes: &[u8], keeps_tombstones: bool) -> Result<Choice, BatchError> {
@@ -220,9 +196,46 @@ impl Filter<'_> {
         })
     }
 
+    fn is_expired(&self, horizon_ms: i64) -> bool {
+        horizon_ms <= self.now_ms && !self.retains_expired
+    }
+
     fn horizon_ms(&self) -> i64 {
         self.now_ms.saturating_add(self.delete_retention_ms)
     }
+}
+
+/// Converts the retained records of a message set of magic 0 or 1 to the current format.
+pub(super) fn convert_legacy(
+    legacy: &LegacyHeader,
+    mut kept: Vec<Record>,
+    segment_base: i64,
+) -> Result<BatchRetention, BatchError> {
+    // If a replica of Apache Kafka starts inside a compressed message set, its first segment contains the whole set. Recovery
+    // would treat a converted batch that starts before its segment as damaged.
+    kept.retain(|record| record.offset >= segment_base);
+    let Some(first) = kept.first() else {
+        return Ok(BatchRetention::Drop);
+    };
+    let codec = legacy.codec()?;
+    let base_offset = first.offset;
+    let span = legacy.offset - base_offset;
+    let as_current = BatchHeader {
+        base_offset,
+        length: 0,
+        leader_epoch: header::NO_LEADER_EPOCH,
+        magic: 2,
+        crc: 0,
+        attributes: header::attributes(codec, legacy.timestamp_type(), false, false),
+        last_offset_delta: i32::try_from(span).map_err(|_| BatchError::BadCount)?,
+        base_timestamp: first.timestamp,
+        max_timestamp: legacy.timestamp,
+        producer_id: header::NO_PRODUCER_ID,
+        producer_epoch: header::NO_PRODUCER_EPOCH,
+        base_sequence: header::NO_SEQUENCE,
+        record_count: 0,
+    };
+    Ok(BatchRetention::Replace(rewrite(&as_current, &kept, None)?))
 }
 
 fn retained_records(bytes: &[u8], choice: &Choice) -> Result<Vec<Record>, BatchError> {

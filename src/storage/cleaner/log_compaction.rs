@@ -218,6 +218,7 @@ impl<'a> LogCompaction<'a> {
             last_records: &last_records,
             now_ms: self.now_ms,
             delete_retention_ms: self.log.config().delete_retention_ms,
+            retains_expired: self.log.retains_tombstones(self.now_ms),
             high_watermark: self.log.high_watermark(),
             keeps_legacy_tombstones: true,
             segment_base: base_offset,
@@ -235,6 +236,10 @@ impl<'a> LogCompaction<'a> {
             return Ok(());
         }
         self.done.bytes_written += output.finish(last)?;
+        if !filter.retains_expired && self.log.retains_tombstones(self.now_ms) {
+            // A follower has started to copy the old segments.
+            return Err(CleanError::Aborted);
+        }
         self.log.exchange_segments(group, self.truncations, self.now_ms)
     }
 
@@ -320,7 +325,7 @@ fn apply_throttle(throttle: &dyn CleanerThrottle, bytes: u64) -> Result<(), Clea
     }
 }
 
-fn unreadable(segment: &Segment, batch: &AnyBatch, error: &BatchError) -> StorageError {
+pub(super) fn unreadable(segment: &Segment, batch: &AnyBatch, error: &BatchError) -> StorageError {
     let what = format!("the batch that ends at offset {}: {error}", batch.last_offset());
     StorageError::corrupt(&segment.log().path(), what)
 }

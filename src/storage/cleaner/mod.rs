@@ -7,6 +7,7 @@
 //!  ├ filter          compaction of a single batch
 //!  └ output          the new segment, next to the old ones; log/segment_swap.rs replaces them
 //! compaction_state   compaction state of a log
+//! reconciliation     removes the records that the leader's cleaner has removed
 //! ```
 //! The crate has no threads. `replica/log_cleaner.rs` calls [`next_log`] to select a log, and [`Job::clean`].
 
@@ -15,9 +16,11 @@ mod filter;
 mod log_compaction;
 mod output;
 mod plan;
+mod reconciliation;
 mod transactions;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::config::LogConfig;
 use crate::dirs::LogDirs;
@@ -198,31 +201,48 @@ impl Log {
         throttle: &dyn CleanerThrottle,
         now_ms: i64,
     ) -> Result<Cleaned, CleanError> {
-        self.check_segments(0..cleanable.first_uncleanable)?;
-        let gaps = self.gaps();
-        if let Some(gap) = gaps
-            .iter()
-            .find(|gap| gap.first_offset < cleanable.first_uncleanable)
-        {
+        let compact = || log_compaction::LogCompaction::new(self, cleanable, memory, throttle, now_ms).run();
+        let cleaned = self.rewrite_before(cleanable.first_uncleanable, compact)?;
+        self.set_cleaned_offset(cleaned.cleaned_to, cleanable.truncations)?;
+        Ok(cleaned)
+    }
+
+    /// Calls `rewrite`, which replaces the segments before `end`, unless they are damaged.
+    fn rewrite_before<T>(
+        &self,
+        end: i64,
+        rewrite: impl FnOnce() -> Result<T, CleanError>,
+    ) -> Result<T, CleanError> {
+        self.check_segments(0..end)?;
+        if let Some(gap) = self.gaps().iter().find(|gap| gap.first_offset < end) {
             let what = format!("offsets {} to {} are damaged", gap.first_offset, gap.next_offset);
             return Err(StorageError::corrupt(&self.path(), what).into());
         }
         // Flush first. Otherwise, a power failure could lose the new value of a key after compaction has removed the old
         // one.
         self.flush_rolled()?;
-        let cleaned = log_compaction::LogCompaction::new(self, cleanable, memory, throttle, now_ms).run();
-        if let Err(CleanError::Storage(StorageError::Corrupt { .. })) = cleaned {
+        let outcome = rewrite();
+        if let Err(CleanError::Storage(StorageError::Corrupt { .. })) = outcome {
             // Records the damaged range, so that it is reported and not served.
-            self.recheck_segments_before(cleanable.first_uncleanable)?;
+            self.recheck_segments_before(end)?;
         }
-        let cleaned = cleaned?;
-        self.set_cleaned_offset(cleaned.cleaned_to, cleanable.truncations)?;
-        Ok(cleaned)
+        outcome
     }
 
     /// First offset that is not compacted yet, or `None` before the first compaction.
     pub fn cleaned_to(&self) -> Option<i64> {
         self.cleaning().cleaned_to()
+    }
+
+    /// Makes compaction retain tombstones and transaction markers beyond their delete horizon, until this wall-clock time.
+    pub fn retain_tombstones_until(&self, until_ms: i64) {
+        self.cleaning()
+            .retained_until_ms
+            .store(until_ms, Ordering::Release);
+    }
+
+    fn retains_tombstones(&self, now_ms: i64) -> bool {
+        now_ms < self.cleaning().retained_until_ms.load(Ordering::Acquire)
     }
 
     pub fn is_being_cleaned(&self) -> bool {

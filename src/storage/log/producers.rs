@@ -113,6 +113,18 @@ impl Log {
         std::mem::swap(&mut writer.verifications, &mut from.lock_writer().verifications);
     }
 
+    /// Ends the open transactions without records, and replaces the producer snapshot at the log end. `last_offsets` has the
+    /// last transactional record of each producer.
+    pub(crate) fn end_empty_transactions(&self, last_offsets: &HashMap<i64, i64>) -> Result<()> {
+        let mut writer = self.lock_writer();
+        let has_records = |id, first| last_offsets.get(&id).is_some_and(|last| *last >= first);
+        writer.producers.retain_transactions(has_records);
+        self.publish_first_unstable(&writer.producers);
+        let end = self.log_end_offset();
+        self.write_producer_snapshot(end, &writer.producers)?;
+        self.sync_snapshot(end)
+    }
+
     /// Loads the producer state at the log end.
     pub(super) fn load_producers(&self, mut snapshots: BTreeSet<i64>, now_ms: i64) -> Result<()> {
         let mut writer = self.lock_writer();

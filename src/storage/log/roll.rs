@@ -49,6 +49,12 @@ impl Log {
         self.create_segment(base_offset, now_ms)
     }
 
+    /// Starts a new segment at the log end, unless the active one is empty.
+    pub(crate) fn roll_now(&self, now_ms: i64) -> Result<()> {
+        self.roll(&mut self.lock_writer(), self.log_end_offset(), now_ms)
+            .map(drop)
+    }
+
     /// Like [`Log::roll`], for removing all existing segments. If the disk is full, the active segment is not
     /// completed, so that its removal can still free space.
     pub(super) fn roll_to_remove(&self, writer: &mut Writer, now_ms: i64) -> Result<()> {

@@ -181,6 +181,16 @@ impl ProducerState {
         self.ending.insert(txn.first_offset, txn.last_offset);
     }
 
+    /// Ends the open transactions for which `has_records` returns false. It receives the producer id and the first offset.
+    pub fn retain_transactions(&mut self, has_records: impl Fn(i64, i64) -> bool) {
+        self.ongoing.retain(|first, id| has_records(*id, *first));
+        for entry in self.entries.values_mut() {
+            entry.txn_first_offset = entry
+                .txn_first_offset
+                .filter(|first| self.ongoing.contains_key(first));
+        }
+    }
+
     /// Removes completed transactions whose markers are below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: i64) {
         self.ending.retain(|_, marker| *marker >= high_watermark);

@@ -1,0 +1,134 @@
+//! Removes the records that the leader no longer has from the log of a follower (decision 26). Nothing is added, so an
+//! interrupted reconciliation can be repeated with any leader.
+
+use std::collections::HashMap;
+use std::iter::Peekable;
+use std::sync::Arc;
+
+use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
+
+use super::CleanError;
+use super::filter::{BatchRetention, convert_legacy};
+use super::log_compaction::unreadable;
+use super::output::{self, Output};
+use crate::batch::{self, AnyBatch, BatchError, rewrite};
+use crate::batch_iter::BatchIter;
+use crate::error::StorageError;
+use crate::log::Log;
+use crate::names::CLEANED_SUFFIX;
+use crate::reads::Blocking;
+use crate::segment::Segment;
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+struct Reconciliation<'a, I: Iterator> {
+    log: &'a Log,
+    retained: Peekable<I>,
+    /// Last remaining transactional batch of each producer.
+    last_offsets: HashMap<i64, i64>,
+    truncations: u64,
+    now_ms: i64,
+}
+
+impl Log {
+    /// Returns the timestamp of the newest record, but at most the time of the last write. `None` without records. Blocks.
+    pub fn newest_record_ms(&self) -> Result<Option<i64>, StorageError> {
+        let segments = self.segments();
+        let last = segments.iter().rfind(|segment| segment.size_bytes() > 0);
+        last.map(|last| Ok(last.newest_ms(Blocking::Allowed)?.min(last.modified_ms()?)))
+            .transpose()
+    }
+
+    /// Removes all data records whose offsets are not in `retained`, which must ascend and end with `i64::MAX`. If it ends
+    /// earlier, or the cleaner is compacting the log, the result is [`CleanError::Aborted`]. Blocks.
+    pub fn reconcile(&self, retained: impl Iterator<Item = i64>, now_ms: i64) -> Result<(), CleanError> {
+        let claim = self.cleaning().claim();
+        if self.is_closed() || (claim.is_none() && !self.is_uncleanable()) {
+            return Err(CleanError::Aborted);
+        }
+        let mut pass = Reconciliation {
+            log: self,
+            retained: retained.peekable(),
+            last_offsets: HashMap::new(),
+            truncations: self.truncations(),
+            now_ms,
+        };
+        self.roll_now(now_ms)?;
+        let end = self.log_end_offset();
+        self.rewrite_before(end, || {
+            self.remove_snapshots_before(end)?;
+            let segments = self.segments();
+            for segment in segments.iter().filter(|segment| segment.base_offset() < end) {
+                let outcome = pass.filter_segment(segment);
+                output::remove_files(
+                    &self.partition_dir().with_suffix(CLEANED_SUFFIX),
+                    segment.base_offset(),
+                )?;
+                outcome?;
+            }
+            Ok(self.end_empty_transactions(&pass.last_offsets)?)
+        })
+    }
+}
+
+impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
+    fn filter_segment(&mut self, segment: &Arc<Segment>) -> Result<(), CleanError> {
+        let mut output = Output::create(self.log, segment.base_offset(), BUFFER_BYTES, self.now_ms)?;
+        let file = segment.open_log()?;
+        let mut walk = BatchIter::batches(&file, 0, segment.size_bytes());
+        let mut is_changed = false;
+        while let Some(found) = walk.next_complete() {
+            let (positioned, bytes) = found.map_err(|error| segment.walk_failed(error))?;
+            let failed = |error| unreadable(segment, &positioned.batch, &error);
+            let retention = self.filter_batch(&positioned.batch, bytes, segment.base_offset());
+            let retention = retention.map_err(failed)?;
+            self.retained.peek().ok_or(CleanError::Aborted)?;
+            is_changed |= retention != BatchRetention::Keep;
+            match retention {
+                BatchRetention::Keep => output.push(&positioned.batch, bytes)?,
+                BatchRetention::Replace(new) => output.push(&AnyBatch::parse(&new).map_err(failed)?, &new)?,
+                BatchRetention::Drop => 0,
+            };
+        }
+        if !is_changed {
+            return Ok(());
+        }
+        for txn in segment.txn_index().entries()? {
+            output.push_aborted(&txn)?;
+        }
+        output.finish(segment)?;
+        self.log
+            .exchange_segments(std::slice::from_ref(segment), self.truncations, self.now_ms)
+    }
+
+    fn filter_batch(
+        &mut self,
+        batch: &AnyBatch,
+        bytes: &[u8],
+        segment_base: i64,
+    ) -> Result<BatchRetention, BatchError> {
+        if matches!(batch, AnyBatch::Current(header) if header.is_control()) {
+            return Ok(BatchRetention::Keep);
+        }
+        let mut records =
+            batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)?.collect::<Result<Vec<_>, _>>()?;
+        let count = records.len();
+        records.retain(|record| {
+            while self.retained.next_if(|offset| *offset < record.offset).is_some() {}
+            self.retained.peek() == Some(&record.offset)
+        });
+        if records.is_empty() {
+            return Ok(BatchRetention::Drop);
+        }
+        if let AnyBatch::Current(header) = batch
+            && header.is_transactional()
+        {
+            self.last_offsets.insert(header.producer_id, header.last_offset());
+        }
+        match batch {
+            _ if records.len() == count => Ok(BatchRetention::Keep),
+            AnyBatch::Current(header) => Ok(BatchRetention::Replace(rewrite(header, &records, None)?)),
+            AnyBatch::Legacy(header) => convert_legacy(header, records, segment_base),
+        }
+    }
+}
