@@ -78,11 +78,17 @@ pub struct FetchedPartition {
 }
 
 impl Peer {
+    /// Sends a full request. `limit` must be longer than `max_wait_ms`.
+    pub async fn fetch_without_session(&self, fetch: &Fetch, limit: Duration) -> Result<Fetched, PeerError> {
+        let request = request(fetch, &fetch.partitions);
+        Ok(fetched(
+            self.call_up_to(fetch.version_max, &request, limit).await?,
+        ))
+    }
+
     /// Sends a request for the metadata log. `limit` must be longer than `max_wait_ms`.
     pub async fn fetch(&self, fetch: &Fetch, limit: Duration) -> Result<Fetched, PeerError> {
-        let request = request(fetch, &fetch.partitions);
-        let response = self.call_up_to(fetch.version_max, &request, limit).await?;
-        let fetched = fetched(response);
+        let fetched = self.fetch_without_session(fetch, limit).await?;
         let is_from_leader = |error| matches!(error, ErrorCode::None | ErrorCode::FencedLeaderEpoch);
         if !fetched
             .partitions

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::partition::Partition;
+use super::repair::RepairCounts;
 use super::throttle::Throttles;
 
 pub(super) struct Cluster {
@@ -26,6 +27,9 @@ pub(super) struct Cluster {
     pub disconnected_leaders: DisconnectedLeaders,
     /// Notified when a replica has become unwritable or writable.
     pub writability_changed: Notify,
+    /// Notified when a log may need a repair.
+    pub damage_found: Arc<Notify>,
+    pub repair_counts: RepairCounts,
 }
 
 /// Snapshot of the cluster state, for the rules that depend on it.
@@ -50,6 +54,8 @@ impl Cluster {
             throttles: Throttles::default(),
             disconnected_leaders: DisconnectedLeaders::default(),
             writability_changed: Notify::new(),
+            damage_found: Arc::default(),
+            repair_counts: RepairCounts::default(),
         }
     }
 

@@ -21,24 +21,6 @@ fn damaged_leader() -> TestNode {
     node
 }
 
-/// Returns a change that makes broker 2 the leader and the only in-sync replica.
-fn led_by_other() -> PartitionChangeRecord {
-    PartitionChangeRecord {
-        leader: 2,
-        isr: Some(vec![2]),
-        ..PartitionChangeRecord::default()
-    }
-}
-
-/// Returns the log end offset of a damaged replica that starts after a crash, without a leader, and then applies the changes.
-fn end_after_crash(changes: Vec<PartitionChangeRecord>) -> i64 {
-    let mut node = damaged_leader();
-    node.lead_by(NO_LEADER);
-    node.restart(node.image.clone());
-    changes.into_iter().for_each(|change| node.change(change));
-    node.partition(0).fetch_position(2).unwrap().offset
-}
-
 #[test]
 fn followers_stop_at_a_damaged_batch_of_the_leader() {
     for restarts in [false, true] {
@@ -61,29 +43,23 @@ fn followers_stop_at_a_damaged_batch_of_the_leader() {
 }
 
 #[test]
-fn a_follower_fetches_unsynced_records_again_after_a_crash_has_damaged_them() {
-    assert_eq!(end_after_crash(vec![led_by_other()]), 1);
-}
-
-#[test]
-fn a_replica_that_can_be_elected_keeps_its_records() {
-    let changes: [fn(&mut PartitionChangeRecord); 3] = [
-        |change| change.isr = Some(vec![2, NODE_ID]),
-        |change| change.eligible_leader_replicas = Some(vec![NODE_ID]),
-        |change| change.last_known_elr = Some(vec![NODE_ID]),
-    ];
-    for make_electable in changes {
-        let mut change = led_by_other();
-        make_electable(&mut change);
-        assert_eq!(end_after_crash(vec![change, led_by_other()]), 4);
-    }
-}
-
-#[test]
-fn a_replica_that_has_led_with_damage_keeps_its_records() {
-    let led_by_this = PartitionChangeRecord {
-        leader: NODE_ID,
+fn a_follower_keeps_its_intact_records_after_a_crash() {
+    let mut node = damaged_leader();
+    node.lead_by(NO_LEADER);
+    node.restart(node.image.clone());
+    node.change(PartitionChangeRecord {
+        leader: 2,
+        isr: Some(vec![2]),
         ..PartitionChangeRecord::default()
-    };
-    assert_eq!(end_after_crash(vec![led_by_this, led_by_other()]), 4);
+    });
+    assert_eq!(node.partition(0).fetch_position(2).unwrap().offset, 4);
+}
+
+#[test]
+fn a_fetch_waits_for_the_repair_of_a_replicated_partition() {
+    let node = damaged_leader();
+    node.partition(0).log().rescan(0).unwrap();
+    let request = ReadRequest::new(ReadOptions::new(1, 1 << 20, ReadBound::HighWatermark));
+    let result = node.partition(0).read_or_wait(&request).unwrap();
+    assert_eq!((result.records_bytes(), result.high_watermark), (0, 4));
 }

@@ -5,7 +5,7 @@
 //! whose disk hangs), `group_commit` (shared fsync), [`purgatory`] (requests that wait for records or replicas),
 //! [`verification`] (transaction verification, KIP-890), [`dir_moves`] (moves between log directories), `throttle`
 //! (replication quotas), [`log_manager`] (retention and flushing), [`log_cleaner`] (compaction), `topic_metrics`,
-//! `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
+//! `repair` (damaged segments), `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
 //!
 //! The crate reads the metadata image and never changes it. Its requests to the controller go through traits that the caller
 //! implements.
@@ -23,6 +23,7 @@ mod manager;
 mod parallel_io;
 mod partition;
 pub mod purgatory;
+mod repair;
 pub mod replication;
 pub mod scheduler;
 pub mod share;
@@ -40,6 +41,7 @@ pub use isr::FollowerFetch;
 pub use manager::ReplicaManager;
 pub use partition::{Acks, FetchPosition, LeaderData, NO_EPOCH, Partition, ReadRequest};
 pub use purgatory::{NewBatch, PartitionWatcher, WaitingReader};
+pub use repair::{Damage, DamageState, REPAIR_REPLICA_ID, RepairCounts};
 pub use topic_metrics::{PartitionTraffic, ReadBy, TrafficCounts};
 pub use verification::{TransactionVerifier, VerifyTransaction};
 

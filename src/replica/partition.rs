@@ -30,6 +30,7 @@ use super::error::ReplicaError;
 use super::group_commit::{GroupCommit, Syncers};
 use super::isr::{Isr, LeaderEnd};
 use super::purgatory::{Change, Purgatory, Registration, WaitingReader};
+use super::repair::RepairState;
 use super::throttle::Throttled;
 use super::topic_metrics::{PartitionTraffic, TrafficCounts};
 use super::unwritable::Unwritable;
@@ -57,6 +58,7 @@ pub struct Partition {
     traffic: PartitionTraffic,
     pub(super) throttled: Throttled,
     pub(super) unwritable: Unwritable,
+    pub(super) repair: RepairState,
 }
 
 /// Threads for operations that may wait for a disk.
@@ -142,6 +144,7 @@ impl Partition {
             traffic: PartitionTraffic::default(),
             throttled: Throttled::default(),
             unwritable: Unwritable::default(),
+            repair: RepairState::default(),
         })
     }
 
@@ -202,13 +205,14 @@ impl Partition {
         } else if state.leader == self.cluster.node_id {
             self.apply_as_leader(&mut role, state)?;
         } else if !matches!(&*role, Role::Follower { epoch, .. } if *epoch == state.leader_epoch) {
-            self.prepare_to_follow(state)?;
+            self.prepare_to_follow()?;
             let (epoch, leader) = (state.leader_epoch, state.leader);
             *role = Role::Follower { epoch, leader };
             follows = Some(leader);
         }
         drop(role);
         self.waiters.wake();
+        self.repair_if_damaged();
         Ok(follows)
     }
 
@@ -244,7 +248,6 @@ impl Partition {
             log.flush()?;
         }
         log.try_lower_checkpoints();
-        log.keep_damage();
         log.assign_epoch(state.leader_epoch, epoch_start);
         let (node_id, now_ms) = (self.cluster.node_id, self.cluster.now_ms());
         let isr = Isr::new(node_id, state, epoch_start, before, now_ms);
@@ -523,21 +526,6 @@ impl Partition {
     /// Like [`Self::register`], for readers that send appended records to clients.
     pub fn register_reader(&self, reader: &Arc<WaitingReader>) -> Registration {
         self.waiters.register_reader(reader)
-    }
-
-    /// Deletes all records before `offset`; −1 means the high watermark. Returns the new log start offset.
-    pub fn delete_records_before(&self, offset: i64) -> Result<i64, ReplicaError> {
-        let role = self.role.read();
-        role.leadership()?;
-        let log = self.log.load();
-        let config = log.config();
-        if config.cleanup_compact && !config.cleanup_delete {
-            return Err(ReplicaError::NotDeletable);
-        }
-        let start = log.delete_records_before(offset)?;
-        drop(role);
-        self.waiters.wake();
-        Ok(start)
     }
 
     pub fn active_producers(self: &Arc<Self>) -> SubmittedJob<Vec<ProducerSummary>> {

@@ -8,7 +8,7 @@ use std::io;
 use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::batch::{AnyBatch, BatchError, HEADER_BYTES, header};
-use crate::reads::{Blocking, read_up_to};
+use crate::reads::{Blocking, read_around_bad_sectors, read_up_to};
 
 /// Read-ahead for headers: enough for a few dozen small batches. Of a large batch, only the header is needed.
 pub(crate) const HEADER_CHUNK_BYTES: usize = 8 << 10;
@@ -76,6 +76,7 @@ pub struct BatchIter<'a> {
     chunk_bytes: usize,
     gaps: Vec<DamagedRange>,
     blocking: Blocking,
+    tolerates_read_errors: bool,
 }
 
 impl<'a> BatchIter<'a> {
@@ -109,6 +110,7 @@ impl<'a> BatchIter<'a> {
             chunk_bytes,
             gaps: Vec::new(),
             blocking: Blocking::Allowed,
+            tolerates_read_errors: false,
         }
     }
 
@@ -122,6 +124,20 @@ impl<'a> BatchIter<'a> {
     pub fn with_blocking(mut self, blocking: Blocking) -> Self {
         self.blocking = blocking;
         self
+    }
+
+    /// Sets whether unreadable sectors are read as invalid bytes. By default, they are an error.
+    pub(crate) fn tolerating_read_errors(mut self, tolerates_read_errors: bool) -> Self {
+        self.tolerates_read_errors = tolerates_read_errors;
+        self
+    }
+
+    /// Moves to `position`, which must not be before the previous one, and returns up to `len` bytes from there.
+    pub(crate) fn bytes_at(&mut self, position: u64, len: usize) -> Result<&[u8], BatchIterError> {
+        self.position = position;
+        self.fill(len)?;
+        let bytes = self.chunk.get(self.offset_in_chunk()..).unwrap_or_default();
+        Ok(bytes.get(..len).unwrap_or(bytes))
     }
 
     /// Position of the next batch.
@@ -163,8 +179,7 @@ impl<'a> BatchIter<'a> {
     /// with the header are reused.
     pub(crate) fn front(&mut self, last: &PositionedBatch, len: usize) -> Result<&[u8], BatchIterError> {
         let len = len.min(last.batch.size_bytes());
-        self.position = last.position;
-        self.fill(len)?;
+        self.bytes_at(last.position, len)?;
         let start = self.offset_in_chunk();
         self.position = last.end();
         Ok(self.chunk.get(start..start + len).unwrap_or_default())
@@ -202,6 +217,7 @@ impl<'a> BatchIter<'a> {
         let mut digest = Digest::new(algorithm);
         for position in (positioned.position + from as u64..positioned.end()).step_by(BATCH_CHUNK_BYTES) {
             let mut part = Self::batches(self.file, position, positioned.end()).with_blocking(self.blocking);
+            part.tolerates_read_errors = self.tolerates_read_errors;
             part.fill(BATCH_CHUNK_BYTES)?;
             digest.update(&part.chunk);
         }
@@ -234,16 +250,18 @@ impl<'a> BatchIter<'a> {
         let wanted = (self.chunk_bytes.max(len) as u64).min(left);
         self.chunk.resize(usize::try_from(wanted).unwrap_or(0), 0);
         self.chunk_position = self.position;
-        let filled =
-            read_up_to(self.file, &mut self.chunk, self.position, self.blocking).map_err(|source| {
-                match source.kind() {
-                    io::ErrorKind::WouldBlock => BatchIterError::WouldBlock,
-                    _ => BatchIterError::Io {
-                        position: self.position,
-                        source,
-                    },
-                }
-            })?;
+        let read = if self.tolerates_read_errors {
+            read_around_bad_sectors(self.file, &mut self.chunk, self.position)
+        } else {
+            read_up_to(self.file, &mut self.chunk, self.position, self.blocking)
+        };
+        let filled = read.map_err(|source| match source.kind() {
+            io::ErrorKind::WouldBlock => BatchIterError::WouldBlock,
+            _ => BatchIterError::Io {
+                position: self.position,
+                source,
+            },
+        })?;
         self.chunk.truncate(filled);
         Ok(())
     }

@@ -53,6 +53,7 @@ pub struct Disk {
     /// Callback that closes idle files when the file descriptor limit is reached.
     give_back: OnceLock<Hook>,
     on_offline: OnceLock<Hook>,
+    on_damage: OnceLock<Hook>,
 }
 
 type Hook = Box<dyn Fn() + Send + Sync>;
@@ -65,6 +66,7 @@ impl Disk {
             faults: None,
             give_back: OnceLock::new(),
             on_offline: OnceLock::new(),
+            on_damage: OnceLock::new(),
         }
     }
 
@@ -84,6 +86,15 @@ impl Disk {
     /// Sets the callback for the directory going offline. Only the first one is used.
     pub(crate) fn on_offline(&self, tell: impl Fn() + Send + Sync + 'static) {
         let _ = self.on_offline.set(Box::new(tell));
+    }
+
+    /// Sets the callback for segments that need a repair. Only the first one is used.
+    pub fn on_damage(&self, notify: impl Fn() + Send + Sync + 'static) {
+        let _ = self.on_damage.set(Box::new(notify));
+    }
+
+    pub(crate) fn report_damage(&self) {
+        self.on_damage.get().inspect(|notify| notify());
     }
 
     pub fn root(&self) -> &Path {
@@ -257,6 +268,16 @@ impl Disk {
         let parts = &mut [IoSlice::new(&zeros)];
         let written = others.and_then(|_| self.write_at(&file, &|| path.to_owned(), 0, parts));
         self.remove(path).and(written)
+    }
+
+    /// Fails if a write of `bytes` would leave too little space for appends.
+    pub(crate) fn check_free_space(&self, bytes: u64) -> Result<()> {
+        match nix::sys::statvfs::statvfs(&self.root) {
+            Ok(volume) if volume.blocks_available() * volume.fragment_size() < bytes + bytes / 4 => Err(
+                StorageError::io("write to", &self.root)(io::ErrorKind::StorageFull.into()),
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// Takes the directory offline: all later changes are rejected.

@@ -125,6 +125,36 @@ impl EpochCache {
         latest.filter(|_| is_removed).map(|entry| entry.epoch)
     }
 
+    /// Replaces the entries for `offsets` by `starts`, the epochs of the batches there. Does nothing if the epochs would not increase.
+    pub fn correct(&mut self, offsets: std::ops::Range<i64>, starts: &[EpochStart]) -> Result<()> {
+        let before = self
+            .entries
+            .iter()
+            .filter(|entry| entry.start_offset < offsets.start);
+        let last_epoch = starts.last().map(|last| last.epoch);
+        let at_end = epoch_of(&self.entries, offsets.end).filter(|epoch| Some(*epoch) > last_epoch);
+        let at_end = at_end.map(|epoch| EpochStart {
+            epoch,
+            start_offset: offsets.end,
+        });
+        let after = self
+            .entries
+            .iter()
+            .filter(|entry| entry.start_offset > offsets.end);
+        let mut entries: Vec<_> = before
+            .chain(starts)
+            .chain(&at_end)
+            .chain(after)
+            .copied()
+            .collect();
+        entries.dedup_by_key(|entry| entry.epoch);
+        if !entries.is_sorted_by_key(|entry| entry.epoch) || entries.iter().any(|entry| entry.epoch < 0) {
+            return Ok(());
+        }
+        self.entries = Arc::new(entries);
+        self.write()
+    }
+
     fn drop_from_end(&mut self, offset: i64) -> bool {
         let before = self.entries.len();
         Arc::make_mut(&mut self.entries).retain(|entry| entry.start_offset < offset);

@@ -64,6 +64,18 @@ impl StorageError {
         matches!(self, Self::Io { source, .. } if ottla_base::retry::is_transient(source))
     }
 
+    /// Returns whether a file has invalid content or an unreadable sector.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Io {
+                action: "read",
+                source,
+                ..
+            } => source.raw_os_error() == Some(nix::libc::EIO),
+            error => matches!(error, Self::Corrupt { .. }),
+        }
+    }
+
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }

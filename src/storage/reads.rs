@@ -83,6 +83,28 @@ pub(crate) fn read_up_to(
     Ok(filled)
 }
 
+/// Like [`read_up_to`]. A page that fails with EIO is filled with a pattern, which invalidates the checksums of its batches.
+pub(crate) fn read_around_bad_sectors(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    let mut filled = 0;
+    while let Some(rest) = buffer.get_mut(filled..)
+        && !rest.is_empty()
+    {
+        let at = position + filled as u64;
+        match file.read_at(rest, at) {
+            Ok(0) => break,
+            Ok(read) => filled += read,
+            Err(error) if error.raw_os_error() == Some(libc::EIO) => {
+                let page_rest = page_size_bytes() - (at % page_size_bytes() as u64) as usize;
+                rest.iter_mut().take(page_rest).for_each(|byte| *byte = 0xa5);
+                filled += page_rest.min(rest.len());
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(filled)
+}
+
 /// Like [`FileExt::read_exact_at`].
 pub(crate) fn read_exact_at(
     file: &File,

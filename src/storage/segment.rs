@@ -21,7 +21,6 @@ use crate::batch_iter::{BatchIter, BatchIterError, DamagedRange, PositionedBatch
 use crate::disk::Durability;
 use crate::disk::with_suffix;
 use crate::error::{Result, StorageError};
-use crate::log::first_record_offset;
 use crate::names::{DELETED_SUFFIX, FileKind};
 use crate::next_read::NextRead;
 use crate::offset_index::OffsetIndex;
@@ -466,9 +465,7 @@ impl Segment {
         let Some(position) = positions.into_iter().flatten().min() else {
             return Ok(offset);
         };
-        let file = self.open_log()?;
-        let first_offset = first_cut.map_or(Ok(offset), |batch| first_record_offset(&file, &batch));
-        let first_offset = first_offset.map_err(|error| self.walk_failed(error))?;
+        let first_offset = first_cut.map_or(Ok(offset), |batch| self.first_record_offset(&batch))?;
         // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before the base offset.
         let offset = offset.min(first_offset.max(self.base_offset));
         self.offset_index.truncate_to(offset)?;
@@ -510,14 +507,15 @@ impl Segment {
     }
 
     /// Like [`Segment::release`], if the segment was not used since the last call. Writes buffered index entries.
-    pub(crate) fn close_files_if_unused(&self) -> Result<()> {
+    /// Returns whether the segment was unused.
+    pub(crate) fn close_files_if_unused(&self) -> Result<bool> {
         if self.touched.swap(false, Ordering::Relaxed) {
-            return Ok(());
+            return Ok(false);
         }
         self.offset_index.entries().flush_buffer()?;
         self.time_index.entries().flush_buffer()?;
         self.release();
-        Ok(())
+        Ok(true)
     }
 
     /// Renames the files and returns their new names for deletion.

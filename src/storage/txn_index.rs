@@ -39,6 +39,14 @@ pub struct AbortedTxn {
 pub struct UnknownVersionError;
 
 impl AbortedTxn {
+    /// Returns the entries of both lists in the order of their markers. If both have one for a marker, `preferred` is used.
+    pub(crate) fn merged(mut preferred: Vec<Self>, other: Vec<Self>) -> Vec<Self> {
+        preferred.extend(other);
+        preferred.sort_by_key(|txn| txn.last_offset);
+        preferred.dedup_by_key(|txn| txn.last_offset);
+        preferred
+    }
+
     pub fn encode(&self) -> [u8; ENTRY_BYTES] {
         let mut out = [0; ENTRY_BYTES];
         let (version, fields) = out.split_at_mut(2);

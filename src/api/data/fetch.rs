@@ -22,7 +22,7 @@ use ottla_config::{BrokerConfig, Settings, keys};
 use ottla_metadata::Image;
 use ottla_replica::purgatory::Registration;
 use ottla_replica::scheduler::cold_read;
-use ottla_replica::{NewBatch, Partition, WaitingReader};
+use ottla_replica::{NewBatch, Partition, REPAIR_REPLICA_ID, WaitingReader};
 use ottla_storage::{Blocking, ReadBound};
 use ottla_wire::messages::{FetchPartition, FetchRequest};
 use ottla_wire::{Body, TopicKey};
@@ -94,7 +94,7 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
     let options = PlanOptions::of(ctx, &request);
     if request.is_from_follower() {
         ctx.connection.is_replica.store(true, Ordering::Relaxed);
-    } else if ctx.counters().is_none() {
+    } else if ctx.counters().is_none() && !options.reader.is_broker() {
         ctx.register_client();
     }
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0);
@@ -260,7 +260,7 @@ impl Fetch {
     }
 
     fn respond(&self, ctx: &Ctx, mut read: FetchRead) -> Body {
-        if self.plan.reader.is_follower() || ctx.may_fetch(read.bytes) {
+        if self.plan.reader.is_broker() || ctx.may_fetch(read.bytes) {
             self.plan.record_metrics(&read);
             self.record_reads(ctx, &read);
         } else {
@@ -325,22 +325,22 @@ struct PlanOptions {
 
 impl PlanOptions {
     fn of(ctx: &Ctx, request: &FetchRequest) -> Self {
-        let is_from_follower = request.is_from_follower();
-        let bound = match (is_from_follower, request.isolation_level) {
+        let reader = reader(ctx, request);
+        let bound = match (reader.is_broker(), request.isolation_level) {
             (true, _) => ReadBound::LogEnd,
             (false, READ_COMMITTED) => ReadBound::LastStable,
             (false, _) => ReadBound::HighWatermark,
         };
-        let quota_bytes = if is_from_follower {
+        let quota_bytes = if reader.is_broker() {
             usize::MAX
         } else {
             ctx.fetched_bytes_max()
         };
         let max_bytes = usize::try_from(request.max_bytes.min(ctx.node.fetch.bytes_max)).unwrap_or(0);
         Self {
-            reader: reader(ctx, request),
+            reader,
             bound,
-            leader_only: is_from_follower || ctx.api_version < FOLLOWER_FETCH_FROM,
+            leader_only: request.is_from_follower() || ctx.api_version < FOLLOWER_FETCH_FROM,
             max_bytes: max_bytes.min(quota_bytes),
         }
     }
@@ -366,7 +366,7 @@ fn replicas(
     let image = ctx.image();
     let mut permissions = Permissions {
         ctx,
-        as_node: reader.is_follower(),
+        as_node: reader.is_broker(),
         last: None,
     };
     let replicas = partitions
@@ -385,6 +385,9 @@ fn reader(ctx: &Ctx, request: &FetchRequest) -> Reader {
             replica_id: request.replica_id,
             broker_epoch: request.replica_epoch,
         };
+    }
+    if request.replica_id == REPAIR_REPLICA_ID {
+        return Reader::Repair;
     }
     // Only versions that support a preferred read replica have a rack in the request.
     let is_placed = ctx.node.fetch.is_rack_aware && !request.rack_id.is_empty();

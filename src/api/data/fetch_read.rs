@@ -35,6 +35,8 @@ pub(super) enum Reader {
         replica_id: i32,
         broker_epoch: i64,
     },
+    /// A replica that repairs its log. It may read from any replica, and is not tracked.
+    Repair,
 }
 
 /// Rack of a consumer, and the listener to which it is connected.
@@ -45,8 +47,8 @@ pub(super) struct Location {
 }
 
 impl Reader {
-    pub fn is_follower(&self) -> bool {
-        matches!(self, Self::Follower { .. })
+    pub fn is_broker(&self) -> bool {
+        !matches!(self, Self::Consumer { .. })
     }
 }
 
@@ -175,7 +177,7 @@ impl ReadPlan {
     pub fn record_metrics(&self, read: &FetchRead) {
         let by = match self.reader {
             Reader::Consumer { .. } => ReadBy::Consumer,
-            Reader::Follower { .. } => ReadBy::Follower,
+            Reader::Follower { .. } | Reader::Repair => ReadBy::Follower,
         };
         for (replica, result) in self.replicas.iter().zip(&read.partitions) {
             if let Ok(replica) = replica {
@@ -227,9 +229,12 @@ impl ReadPlan {
             last_fetched_epoch: partition.last_fetched_epoch,
             leader_only: self.leader_only,
         };
-        let mut result = PartitionResult::new(replica.read(&request)?);
+        let mut result = PartitionResult::new(match self.reader {
+            Reader::Repair => replica.read(&request)?,
+            _ => replica.read_or_wait(&request)?,
+        });
         match &self.reader {
-            Reader::Consumer { location: None } => {}
+            Reader::Consumer { location: None } | Reader::Repair => {}
             Reader::Consumer {
                 location: Some(Location { rack, listener }),
             } => {

@@ -51,11 +51,11 @@ pub enum CoordinatorLogError {
 }
 
 impl CoordinatorLogError {
-    /// Returns whether file descriptors or memory are exhausted, so that a later read may succeed.
+    /// Returns whether a later read may succeed: file descriptors or memory are exhausted, or the log awaits a repair.
     pub(super) fn is_transient(&self) -> bool {
         match self {
             Self::Read(ReadError::Storage(error)) => error.is_transient(),
-            Self::Read(_) => false,
+            Self::Read(error) => matches!(error, ReadError::Corrupt { .. }),
             Self::Io(error) => ottla_base::retry::is_transient(error),
         }
     }

@@ -8,7 +8,6 @@
 //! arrive after this node has become the leader, or follows a different leader, are ignored.
 
 use bytes::Bytes;
-use ottla_metadata::image;
 use ottla_storage::batch::AnyBatch;
 use ottla_storage::{AppendError, AppendInfo, Log, StorageError};
 
@@ -68,24 +67,11 @@ impl Partition {
 
     /// Truncates records that this node must not keep as a follower. Without leader epochs, the point of divergence is
     /// unknown, so everything above the high watermark is removed.
-    ///
-    /// A damaged log is kept, because it may have the only intact copy of other records. The exception is
-    /// [`Log::replaceable_damage`] on a replica that the controller does not expect to have the committed records.
-    pub(super) fn prepare_to_follow(&self, state: &image::Partition) -> Result<(), StorageError> {
+    pub(super) fn prepare_to_follow(&self) -> Result<(), StorageError> {
         let log = self.log.load();
         if log.latest_epoch().is_none() {
             log.truncate_to(log.high_watermark())?;
         }
-        let electable = [&state.isr, &state.elr, &state.last_known_elr];
-        if let Some(offset) = log.replaceable_damage()
-            && !electable
-                .iter()
-                .any(|replicas| replicas.contains(&self.cluster.node_id))
-        {
-            tracing::warn!(partition = %self.name, offset, "recovery found damaged records; truncating to fetch them from the leader");
-            log.truncate_to(offset.max(log.log_start_offset()))?;
-        }
-        log.keep_damage();
         Ok(())
     }
 

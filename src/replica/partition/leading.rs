@@ -159,6 +159,21 @@ impl Partition {
         result
     }
 
+    /// Deletes all records before `offset`; −1 means the high watermark. Returns the new log start offset.
+    pub fn delete_records_before(&self, offset: i64) -> Result<i64, ReplicaError> {
+        let role = self.role.read();
+        role.leadership()?;
+        let log = self.log.load();
+        let config = log.config();
+        if config.cleanup_compact && !config.cleanup_delete {
+            return Err(ReplicaError::NotDeletable);
+        }
+        let start = log.delete_records_before(offset)?;
+        drop(role);
+        self.waiters.wake();
+        Ok(start)
+    }
+
     /// Returns the lowest log start offset of all live replicas.
     pub fn low_watermark(&self) -> Result<i64, ReplicaError> {
         let role = self.read_role();

@@ -1,7 +1,7 @@
 //! Reads from a partition. Fetches that wait at the log end receive the new batch directly from memory.
 
 use ottla_storage::batch::ValidBatch;
-use ottla_storage::{AppendInfo, Log, ReadBound, ReadOptions, ReadResult};
+use ottla_storage::{AppendInfo, Log, ReadBound, ReadError, ReadOptions, ReadResult};
 
 use super::{NO_EPOCH, Partition, Role, check_epoch};
 use crate::error::ReplicaError;
@@ -97,6 +97,20 @@ impl Partition {
             diverging_epoch,
             ..result
         })
+    }
+
+    /// Like [`Self::read`], for Fetch requests. While damaged records are being repaired, the result is empty, so the request waits.
+    pub fn read_or_wait(&self, request: &ReadRequest<'_>) -> Result<ReadResult, ReplicaError> {
+        match self.read(request) {
+            Err(ReplicaError::Read(ReadError::Corrupt { .. })) if self.expects_repair() => {
+                Ok(self.log.load().empty_result(&request.options))
+            }
+            read => read,
+        }
+    }
+
+    pub(crate) fn wake_waiters(&self) {
+        self.waiters.wake();
     }
 
     /// Returns the batch for waiting readers after an append. Transactional batches are not passed on: they become

@@ -38,6 +38,7 @@ use ottla_supervisor::critical;
 use tokio::task::JoinHandle;
 
 use super::ReplicaManager;
+use crate::repair::Repairs;
 use fetchers::Fetchers;
 pub(crate) use reconciliation::TOMBSTONES_RETAINED_MS;
 
@@ -54,6 +55,15 @@ pub trait Leader: Send + Sync {
         removed: Vec<TopicIdPartition>,
         limit: Duration,
     ) -> BoxFuture<'_, Result<Fetched, PeerError>>;
+
+    /// Sends a full request, which does not affect the fetch session.
+    fn fetch_without_session(
+        &self,
+        fetch: Fetch,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<Fetched, PeerError>> {
+        self.fetch(fetch, Vec::new(), limit)
+    }
 
     /// Requests the start or end offset of the leader's log.
     fn offset(&self, request: OffsetQuery) -> BoxFuture<'_, Result<Result<i64, ErrorCode>, PeerError>>;
@@ -79,6 +89,14 @@ impl Leader for FollowedPeer {
         limit: Duration,
     ) -> BoxFuture<'_, Result<Fetched, PeerError>> {
         Box::pin(async move { FollowedPeer::fetch(self, &fetch, &removed, limit).await })
+    }
+
+    fn fetch_without_session(
+        &self,
+        fetch: Fetch,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<Fetched, PeerError>> {
+        Box::pin(async move { self.peer.fetch_without_session(&fetch, limit).await })
     }
 
     fn offset(&self, request: OffsetQuery) -> BoxFuture<'_, Result<Result<i64, ErrorCode>, PeerError>> {
@@ -129,6 +147,7 @@ impl Replication {
     /// Starts replication. Must be called once, on a runtime, before the manager receives its first image.
     pub fn start(manager: &Arc<ReplicaManager>, links: PeerClients) -> Self {
         let settings = FetchSettings::of(&manager.config());
+        let repairs = Repairs::run(manager.clone(), links.connect.clone(), settings.listener.clone());
         let fetchers = Fetchers::new(manager.cluster.clone(), links.connect, settings);
         let fetchers = manager.fetchers.get_or_init(|| fetchers).clone();
         let tasks = vec![
@@ -137,6 +156,7 @@ impl Replication {
                 isr_changes::run(manager.cluster.clone(), links.controller),
             )),
             tokio::spawn(critical("ISR expiration", isr_changes::watch(manager.clone()))),
+            tokio::spawn(critical("repairs", repairs)),
         ];
         Self { fetchers, tasks }
     }

@@ -66,6 +66,15 @@ impl BatchBuilder {
         }
     }
 
+    /// Returns a batch without records that covers the offsets from the base offset to `last_offset_delta`.
+    pub fn empty(options: BatchOptions, last_offset_delta: i32) -> Bytes {
+        Self {
+            last_offset_delta,
+            ..Self::new(options)
+        }
+        .build()
+    }
+
     /// Appends a record. The caller must reject timestamps below −1, as Kafka's builder does.
     pub fn append(
         &mut self,

@@ -59,6 +59,11 @@ impl CompactionState {
             .ok()
             .map(|_| CompactionClaim(self))
     }
+
+    /// Like [`CompactionState::claim`], also after a failed compaction, which the repair may make possible again.
+    pub fn claim_for_repair(&self) -> Option<CompactionClaim<'_>> {
+        (self.state.swap(IN_PROGRESS, Ordering::AcqRel) != IN_PROGRESS).then(|| CompactionClaim(self))
+    }
 }
 
 /// Exclusive right to compact a log. If the thread panics, the log is excluded from further compactions, because the

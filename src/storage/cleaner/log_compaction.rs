@@ -80,7 +80,7 @@ impl<'a> LogCompaction<'a> {
         for group in plan::group(&sources, &self.limits) {
             let cleaned = self.clean_group(&group, &map, legacy_horizon_ms, &mut transactions);
             if cleaned.is_err() {
-                self.remove_output(&group);
+                Output::discard(self.log, group.first().map_or(0, |first| first.base_offset()));
             }
             self.ignore_removed_segment(cleaned, &group)?;
         }
@@ -98,15 +98,6 @@ impl<'a> LogCompaction<'a> {
             self.log.check_unchanged(segments, self.truncations)?;
             Err(error)
         })
-    }
-
-    /// Removes the incomplete output of a failed compaction, which would otherwise remain until the next start.
-    fn remove_output(&self, group: &[Arc<Segment>]) {
-        let partition_dir = self.log.partition_dir().with_suffix(CLEANED_SUFFIX);
-        let base_offset = group.first().map_or(0, |first| first.base_offset());
-        if let Err(error) = output::remove_files(&partition_dir, base_offset) {
-            tracing::debug!(partition = %self.log.topic_partition(), %error, "failed to delete temporary compaction files");
-        }
     }
 
     /// Returns the segments from the one that contains `from` to the last one that starts before `until`.
@@ -240,7 +231,8 @@ impl<'a> LogCompaction<'a> {
             // A follower has started to copy the old segments.
             return Err(CleanError::Aborted);
         }
-        self.log.exchange_segments(group, self.truncations, self.now_ms)
+        self.log
+            .exchange_segments(group, &[base_offset], self.truncations, self.now_ms)
     }
 
     /// Compacts a segment. Returns true if the output differs from the input.

@@ -27,8 +27,8 @@ use crate::dirs::LogDirs;
 use crate::error::StorageError;
 use crate::log::Log;
 
-use compaction_state::CompactionClaim;
-pub(crate) use compaction_state::CompactionState;
+pub(crate) use compaction_state::{CompactionClaim, CompactionState};
+pub(crate) use output::Output;
 pub use plan::Cleanable;
 
 /// Memory limits of a cleaner thread.
@@ -116,7 +116,7 @@ pub struct Found {
 ///
 /// Skips logs that are moving to another directory: the copy would miss tombstones and abort markers, but keep the records
 /// that they apply to. A compaction that is already running may finish, because it removes those only if an earlier one has
-/// removed their records.
+/// removed their records. Also skips damaged logs until they are repaired.
 pub fn next_log(dirs: &LogDirs, now_ms: i64) -> Found {
     let mut found = Found::default();
     for log in dirs.logs() {
@@ -124,7 +124,7 @@ pub fn next_log(dirs: &LogDirs, now_ms: i64) -> Found {
         if !config.cleanup_compact || log.is_closed() || log.is_offline() || !log.cleaning().is_idle() {
             continue;
         }
-        if dirs.future_log(log.topic_partition()).is_some() {
+        if dirs.future_log(log.topic_partition()).is_some() || !log.gaps().is_empty() {
             continue;
         }
         match Cleanable::of(&log, now_ms) {
@@ -172,6 +172,7 @@ impl Job {
                 Some(cleaned)
             }
             Err(CleanError::Aborted) => None,
+            Err(_) if !self.log.gaps().is_empty() => None,
             Err(error) if self.log.is_closed() => {
                 tracing::debug!(partition = %self.log.topic_partition(), %error, "log closed during compaction");
                 None
@@ -222,7 +223,7 @@ impl Log {
         // one.
         self.flush_rolled()?;
         let outcome = rewrite();
-        if let Err(CleanError::Storage(StorageError::Corrupt { .. })) = outcome {
+        if matches!(&outcome, Err(CleanError::Storage(error)) if error.is_damage()) {
             // Records the damaged range, so that it is reported and not served.
             self.recheck_segments_before(end)?;
         }

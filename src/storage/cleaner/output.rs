@@ -15,7 +15,7 @@ use crate::partition_dir::PartitionDir;
 use crate::segment::{BatchSummary, Segment, SegmentLimits};
 use crate::txn_index::AbortedTxn;
 
-pub(super) struct Output {
+pub(crate) struct Output {
     segment: Segment,
     limits: SegmentLimits,
     /// Data of the next write. `batches` are the batches that it contains.
@@ -57,6 +57,18 @@ impl Output {
 
     pub fn push_aborted(&self, txn: &AbortedTxn) -> Result<(), CleanError> {
         Ok(self.segment.txn_index().append(txn)?)
+    }
+
+    /// Removes incomplete output, which would otherwise remain until the next start.
+    pub fn discard(log: &Log, base_offset: i64) {
+        if let Err(error) = remove_files(&log.partition_dir().with_suffix(CLEANED_SUFFIX), base_offset) {
+            tracing::debug!(partition = %log.topic_partition(), %error, "failed to delete temporary segment files");
+        }
+    }
+
+    /// Returns the size of all batches, including those in the buffer.
+    pub fn size_bytes(&self) -> u64 {
+        self.bytes_written + self.buffer.len() as u64
     }
 
     pub fn bytes_written(&self) -> u64 {

@@ -3,21 +3,25 @@
 //! Startup trusts the segments below the recovery point. A client cannot detect all damage in them: the checksum does
 //! not cover the offset of a batch, and librdkafka does not verify checksums by default. A read of such a segment
 //! therefore verifies the checksums and the order of the offsets in its range. If that fails, the complete segment is
-//! searched for damaged ranges, which are then treated like those that [`recovery`](super::recovery) finds.
+//! [scanned](super::scan) for damaged ranges.
 //!
+//! A completed segment that is not used for a while becomes unchecked again, because the next read comes from the disk.
 //! Readers that copy or load the log [verify](super::ReadOptions::verify) all batches, because a disk can also damage them
 //! while the process runs.
 
 #![deny(clippy::indexing_slicing)]
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use super::Log;
 use super::read::index_of;
-use super::{Log, recovery};
+use super::scan::find_damage;
 use crate::batch_iter::{BatchIter, DamagedRange, HEADER_CHUNK_BYTES};
 use crate::error::{Result, StorageError};
+use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
 use crate::reads::Blocking;
 use crate::segment::Segment;
@@ -27,19 +31,6 @@ const CHUNK_BYTES_MAX: u64 = 256 << 10;
 /// File in the partition directory with the base offsets of the segments that startup must recover, one per line.
 /// Apache Kafka ignores it.
 const DAMAGED_SEGMENTS_FILE_NAME: &str = "damaged-segments";
-/// End of the line for a segment with [`Mark::Incomplete`].
-const INCOMPLETE_SUFFIX: &str = " incomplete";
-
-/// Reason why startup must recover a segment.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mark {
-    Damaged,
-    /// The end of the file is lost. In a compacted log, the remaining bytes do not show this.
-    Incomplete,
-}
-
-/// Segments that startup must recover, by base offset.
-pub(super) type MarkedSegments = BTreeMap<i64, Mark>;
 
 /// Result of checking the part of a read that is in one segment.
 enum Outcome {
@@ -54,7 +45,7 @@ enum Outcome {
 impl Log {
     /// Checks the batches that a read of `max_bytes` from `offset` returns, and adds any damage to [`Log::gaps`].
     pub(super) fn check_before_read(&self, offset: i64, max_bytes: usize, blocking: Blocking) -> Result<()> {
-        if offset >= self.unchecked_end {
+        if offset >= self.unchecked_end.load(Ordering::Acquire) {
             return Ok(());
         }
         self.check_read(offset, max_bytes, false, blocking)
@@ -102,7 +93,7 @@ impl Log {
     pub(crate) fn recheck_segments_before(&self, end: i64) -> Result<()> {
         let segments = self.segments.load_full();
         let mut before = segments.iter().take_while(|segment| segment.base_offset() < end);
-        before.try_for_each(|segment| self.record_damaged_ranges(segment, true))
+        before.try_for_each(|segment| self.record_damage(segment))
     }
 
     fn check_segment(
@@ -126,7 +117,7 @@ impl Log {
             });
         }
         match self.check_batches(segment, offset, max_bytes, recheck, blocking) {
-            Err(StorageError::Corrupt { .. }) => {
+            Err(error) if error.is_damage() => {
                 blocking.check()?;
                 self.record_damaged_ranges(segment, recheck)?;
                 Ok(Outcome::Retry)
@@ -161,7 +152,7 @@ impl Log {
         let is_end_damaged = gaps.iter().any(|gap| gap.next_offset >= end_offset);
         let mut walk = BatchIter::batches_by(&file, start, size, chunk_bytes).skipping_gaps(gaps);
         let damaged = |what: &str| StorageError::corrupt(&segment.log().path(), what);
-        // An offset gap may be the start of a misplaced copy that ends after the read. One search covers all such gaps.
+        // Only a scan shows whether the batch after an offset gap is in order. One scan covers all gaps.
         let suspects_gaps = self.is_gapless() && segment.integrity().has_unchecked_batches();
         let (mut next_offset, mut read_end) = (segment.base_offset(), None);
         loop {
@@ -202,7 +193,7 @@ impl Log {
         Ok(read_end.map_or(Outcome::NotInSegment, |_| Outcome::Checked))
     }
 
-    fn gaps_in(&self, segment: &Segment) -> Vec<DamagedRange> {
+    pub(super) fn gaps_in(&self, segment: &Segment) -> Vec<DamagedRange> {
         let gaps = self.gaps.load();
         let here = gaps
             .iter()
@@ -211,7 +202,7 @@ impl Log {
     }
 
     /// Returns whether this replica was never compacted.
-    fn is_gapless(&self) -> bool {
+    pub fn is_gapless(&self) -> bool {
         !self.config.load().cleanup_compact && self.cleaned_to().is_none()
     }
 
@@ -233,7 +224,39 @@ impl Log {
         Some((segment.size_bytes(), end_offset))
     }
 
-    /// Searches a segment for damaged ranges and adds them to [`Log::gaps`]. Does nothing if the segment is removed or
+    /// Handles the error of a lookup in a file that was damaged after it was written or checked. Returns whether the
+    /// damage was unknown, so that the lookup can be repeated.
+    #[cold]
+    pub fn record_new_damage(&self, error: &StorageError, blocking: Blocking) -> Result<bool> {
+        let (StorageError::Corrupt { path, .. } | StorageError::Io { path, .. }) = error else {
+            return Ok(false);
+        };
+        let file = path.file_name().and_then(|name| FileKind::parse(name.to_str()?));
+        let Some((kind, base)) = file.filter(|_| error.is_damage()) else {
+            return Ok(false);
+        };
+        blocking.check()?;
+        let known = self.gaps();
+        if kind == FileKind::Log {
+            self.rescan(base)?;
+        }
+        if self.gaps() != known {
+            return Ok(true);
+        }
+        // The batches are intact, so an index has led the lookup to a wrong position.
+        let segments = self.segments.load();
+        let segment = segments.iter().find(|segment| segment.base_offset() == base);
+        let was_trusted = segment.is_some_and(|segment| segment.integrity().distrust_index());
+        self.request_rewrite(base..base);
+        Ok(was_trusted)
+    }
+
+    /// Like [`Log::record_damaged_ranges`], also for a segment that is already checked.
+    pub(super) fn record_damage(&self, segment: &Segment) -> Result<()> {
+        self.record_damaged_ranges(segment, true)
+    }
+
+    /// Scans a segment and replaces its ranges in [`Log::gaps`]. Does nothing if the segment is removed or
     /// the log is truncated in the meantime. Blocks.
     pub(super) fn record_damaged_ranges(&self, segment: &Segment, recheck: bool) -> Result<()> {
         let _search = segment.integrity().lock_search();
@@ -247,18 +270,25 @@ impl Log {
         let Some((size, end_offset)) = extent else {
             return Ok(());
         };
-        let found = recovery::find_damage(segment, size, end_offset, self.is_gapless());
+        let found = find_damage(segment, size, end_offset);
         let _writer = self.lock_writer();
         if self.extent_of(segment).is_none() || self.truncations() != truncations {
             return Ok(());
         }
-        let found = found?;
-        if !found.is_empty() {
-            self.gaps.store(Arc::new(merged(&self.gaps.load(), found)));
-            self.try_mark_damaged_segments();
-        }
+        let mut gaps = self.gaps.load().to_vec();
+        merge(&mut gaps, segment, found?);
+        self.set_gaps(gaps);
         segment.integrity().add_checked(0..u64::MAX);
         Ok(())
+    }
+
+    /// Publishes the damaged ranges, and requests their repair. Requires the lock of the log.
+    pub(super) fn set_gaps(&self, gaps: Vec<DamagedRange>) {
+        if **self.gaps.load() != gaps {
+            self.gaps.store(Arc::new(gaps));
+            self.try_mark_damaged_segments();
+            self.disk().report_damage();
+        }
     }
 
     /// Like [`Log::mark_damaged_segments`], so that the damage is also known after a crash. A failure is only logged, because
@@ -279,15 +309,8 @@ impl Log {
         if self.is_deleted() {
             return Ok(());
         }
-        let mut lines = Vec::new();
-        for segment in self.segments.load().iter() {
-            let gaps = self.gaps_in(segment);
-            let is_incomplete = gaps.iter().any(|gap| gap.position == gap.end);
-            if !gaps.is_empty() || segment.integrity().has_damaged_index() {
-                let suffix = if is_incomplete { INCOMPLETE_SUFFIX } else { "" };
-                lines.push(format!("{}{suffix}\n", segment.base_offset()));
-            }
-        }
+        let bases: BTreeSet<i64> = self.gaps.load().iter().map(|gap| gap.segment_base).collect();
+        let lines: Vec<String> = bases.iter().map(|base| format!("{base}\n")).collect();
         let path = self.dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
         if !lines.is_empty() {
             self.disk().replace(&path, lines.concat().as_bytes())?;
@@ -298,24 +321,25 @@ impl Log {
     }
 }
 
-/// Adds the result of a search to the `known` ranges. A range that is found again replaces the known one, because it may have
-/// grown.
-fn merged(known: &[DamagedRange], mut found: Vec<DamagedRange>) -> Vec<DamagedRange> {
-    let mut kept = Vec::new();
-    for old in known {
-        let overlaps = |new: &&mut DamagedRange| {
-            new.segment_base == old.segment_base && new.position <= old.end && old.position <= new.end
-        };
-        match found.iter_mut().find(overlaps) {
+/// Replaces the ranges of a segment by the result of a scan. A lost end is kept, because a scan cannot always detect it.
+pub(super) fn merge(gaps: &mut Vec<DamagedRange>, segment: &Segment, mut found: Vec<DamagedRange>) {
+    for old in gaps.extract_if(.., |gap| gap.segment_base == segment.base_offset()) {
+        match found
+            .iter_mut()
+            .find(|new| new.position <= old.end && old.position <= new.end)
+        {
             Some(new) => {
                 new.first_undecided_offset = new.first_undecided_offset.min(old.first_undecided_offset)
             }
-            None => kept.push(*old),
+            None if old.position == old.end => found.push(old),
+            None => {}
         }
     }
-    kept.append(&mut found);
-    kept.sort_by_key(|gap| (gap.segment_base, gap.position));
-    kept
+    if !found.is_empty() {
+        segment.integrity().distrust_index();
+    }
+    gaps.append(&mut found);
+    gaps.sort_by_key(|gap| (gap.segment_base, gap.position));
 }
 
 /// Returns the outcome for a read whose batches are all checked already, otherwise `None`. `headers` starts at the index
@@ -346,17 +370,14 @@ fn previous_outcome(
 
 /// Returns the segments that [`Log::mark_damaged_segments`] has listed. Invalid lines are ignored, because reads
 /// detect the damage again.
-pub(super) fn marked_segments(partition_dir: &PartitionDir) -> Result<MarkedSegments> {
+pub(super) fn marked_segments(partition_dir: &PartitionDir) -> Result<BTreeSet<i64>> {
     let path = partition_dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
     match std::fs::read(&path) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes)
-            .lines()
-            .filter_map(|line| match line.strip_suffix(INCOMPLETE_SUFFIX) {
-                Some(base) => Some((base.parse().ok()?, Mark::Incomplete)),
-                None => Some((line.parse().ok()?, Mark::Damaged)),
-            })
+            .split_whitespace()
+            .filter_map(|base| base.parse().ok())
             .collect()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(MarkedSegments::new()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(BTreeSet::new()),
         Err(error) => Err(StorageError::io("read", &path)(error)),
     }
 }

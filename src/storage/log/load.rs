@@ -16,9 +16,9 @@ use ottla_base::{TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use super::end::{End, LastBatch, LogEnd};
-use super::integrity::{self, Mark, MarkedSegments};
+use super::integrity;
 use super::recovery::{Recovery, trusted_count};
-use super::{Log, NO_DAMAGE, STABLE, Segments, Writer, first_damaged_offset, limits_of};
+use super::{Log, STABLE, Segments, Writer, limits_of};
 use crate::batch_iter::DamagedRange;
 use crate::cleaner::CompactionState;
 use crate::config::LogConfig;
@@ -119,16 +119,16 @@ impl UnrecoveredLog {
         deferred_io: Arc<DeferredIo>,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
-        let mut marked = integrity::marked_segments(&self.dir)?;
-        let loaded_epochs = self.load_epochs(&mut marked)?;
+        let marked = integrity::marked_segments(&self.dir)?;
+        let loaded_epochs = self.load_epochs()?;
         let has_invalid_epochs = loaded_epochs.is_none();
         let mut epochs = loaded_epochs.unwrap_or_else(|| EpochCache::empty(Arc::clone(&self.dir)));
         let limits = limits_of(&self.config);
         let was_compacted = self.config.cleanup_compact || known.cleaned_to.is_some();
         let mut recovery = Recovery::new(&self.dir, limits, &mut epochs, was_compacted, known);
-        let mut segments = recovery.run(self.segments.clone(), &marked)?;
-        let (gaps, mut end_offset, unclean_from) =
-            (recovery.gaps, recovery.end_offset, recovery.unclean_from);
+        let distrusted_from = if has_invalid_epochs { i64::MIN } else { i64::MAX };
+        let mut segments = recovery.run(self.segments.clone(), &marked, distrusted_from)?;
+        let (mut gaps, mut end_offset) = (recovery.gaps, recovery.end_offset);
         let mut is_as_found = !recovery.may_have_removed;
         let partition = &self.identity.topic_partition;
         if end_offset < known.recovery_point {
@@ -142,6 +142,7 @@ impl UnrecoveredLog {
                 segment.mark_deleted()?;
             }
             finish_interrupted_changes(&self.dir)?;
+            gaps.clear();
             is_as_found = false;
         }
         if segments.is_empty() {
@@ -164,7 +165,6 @@ impl UnrecoveredLog {
             removed_epoch,
             log_start,
             end_offset,
-            unclean_from,
         };
         let snapshots = if is_as_found {
             std::mem::take(&mut self.snapshots)
@@ -202,17 +202,14 @@ impl UnrecoveredLog {
         }
     }
 
-    /// Loads the leader epochs. If the file is damaged, returns `None` and adds all segments to `marked`, so that recovery restores
+    /// Loads the leader epochs. If the file is damaged, returns `None`, and recovery restores
     /// the epochs from the batches. The file stays until then, because a missing file is valid, and a follower without epochs would
     /// truncate its log at the high watermark.
-    fn load_epochs(&self, marked: &mut MarkedSegments) -> Result<Option<EpochCache>> {
+    fn load_epochs(&self) -> Result<Option<EpochCache>> {
         match EpochCache::load(Arc::clone(&self.dir)) {
             Err(error @ StorageError::Corrupt { .. }) => {
                 let partition = &self.identity.topic_partition;
                 tracing::warn!(%partition, %error, "discarded invalid leader epoch checkpoint");
-                for segment in &self.segments {
-                    marked.entry(segment.base_offset()).or_insert(Mark::Damaged);
-                }
                 Ok(None)
             }
             loaded => loaded.map(Some),
@@ -243,7 +240,7 @@ impl UnrecoveredLog {
             .get(trusted)
             .map_or(segment_base, |segment| segment.base_offset());
         let latest_epoch = parts.epochs.latest().map_or(-1, |entry| i64::from(entry.epoch));
-        let (unchecked_end, replaceable_damage) = (parts.unchecked_end(), parts.replaceable_damage());
+        let unchecked_end = parts.unchecked_end();
         let seeds = Uuid::new_v4().as_u64_pair();
         Arc::new_cyclic(|me| Log {
             topic_partition: self.identity.topic_partition,
@@ -255,8 +252,7 @@ impl UnrecoveredLog {
             config: ArcSwap::new(self.config),
             segments: ArcSwap::from_pointee(parts.segments),
             gaps: ArcSwap::from_pointee(parts.gaps),
-            replaceable_damage: AtomicI64::new(replaceable_damage.unwrap_or(NO_DAMAGE)),
-            unchecked_end,
+            unchecked_end: AtomicI64::new(unchecked_end),
             end: LogEnd::new(End {
                 offset: end_offset,
                 segment_base,
@@ -300,8 +296,6 @@ struct Recovered {
     removed_epoch: Option<i32>,
     log_start: i64,
     end_offset: i64,
-    /// See [`Recovery::unclean_from`].
-    unclean_from: i64,
 }
 
 impl Recovered {
@@ -312,13 +306,6 @@ impl Recovered {
             let next = self.segments.get(last + 1);
             next.map_or(self.end_offset, |next| next.base_offset())
         })
-    }
-
-    /// See [`Log::replaceable_damage`].
-    fn replaceable_damage(&self) -> Option<i64> {
-        let is_replaceable =
-            |gap: &&DamagedRange| gap.segment_base >= self.unclean_from || gap.next_offset == self.end_offset;
-        first_damaged_offset(self.gaps.iter().filter(is_replaceable), self.log_start)
     }
 }
 

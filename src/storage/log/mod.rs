@@ -13,21 +13,21 @@
 //! is in an `ArcSwap`, offsets are atomics, and the log end is published consistently (`end::LogEnd`).
 //!
 //! A log is created empty or by [`load`]. Reading order: [`append`], [`read`], `timestamps`, `roll` (and flushing),
-//! `close`, `retention`, `truncate`, [`load`], `recovery`, `damaged_batch`, `integrity`, `producers`,
-//! `segment_swap`.
+//! `close`, `retention`, `truncate`, [`load`], `recovery`, `scan`, `integrity`, `producers`,
+//! `segment_swap`, `repair`.
 
 pub mod append;
-mod batch_search;
 mod close;
-mod damaged_batch;
 mod end;
 mod integrity;
 pub mod load;
 mod producers;
 pub mod read;
 mod recovery;
+mod repair;
 mod retention;
 mod roll;
+mod scan;
 mod segment_swap;
 mod timestamps;
 mod truncate;
@@ -57,9 +57,9 @@ use crate::segment::{Segment, SegmentLimits};
 use end::LogEnd;
 
 pub use append::{AppendError, AppendInfo};
-pub(crate) use damaged_batch::first_record_offset;
 pub(crate) use producers::LastRecord;
 pub use read::{AbortedRange, ReadBound, ReadError, ReadOptions, ReadResult};
+pub use repair::Rewrite;
 pub use retention::DeleteRecordsError;
 pub use timestamps::FoundTimestamp;
 
@@ -78,10 +78,8 @@ pub struct Log {
     segments: ArcSwap<Segments>,
     /// Damaged ranges found by recovery or by reads; usually empty.
     gaps: ArcSwap<Vec<DamagedRange>>,
-    /// See [`Log::replaceable_damage`]; [`NO_DAMAGE`] if there is none.
-    replaceable_damage: AtomicI64,
-    /// End offset of the last segment that was loaded without recovery.
-    unchecked_end: i64,
+    /// No segment from this offset on has unchecked batches.
+    unchecked_end: AtomicI64,
     end: LogEnd,
     log_start: AtomicI64,
     high_watermark: AtomicI64,
@@ -127,8 +125,6 @@ struct Writer {
 
 /// Value of `first_unstable` if no transaction limits the last stable offset.
 const STABLE: i64 = i64::MAX;
-/// Value of `replaceable_damage` if there is none.
-const NO_DAMAGE: i64 = -1;
 
 /// State of a producer for DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -386,18 +382,6 @@ impl Log {
     /// Returns the first offset from the log start offset on that is known to be damaged.
     pub fn first_damaged_offset(&self) -> Option<i64> {
         first_damaged_offset(self.gaps.load().iter(), self.log_start_offset())
-    }
-
-    /// Returns the offset at which a follower may truncate the log in order to fetch damaged records again. This applies
-    /// only to damage found at startup: either no intact batch follows it, or its segment was not synced before an
-    /// unclean shutdown.
-    pub fn replaceable_damage(&self) -> Option<i64> {
-        Some(self.replaceable_damage.load(Ordering::Acquire)).filter(|offset| *offset != NO_DAMAGE)
-    }
-
-    /// Resets [`Log::replaceable_damage`]. Called before other replicas rely on the records of this log.
-    pub fn keep_damage(&self) {
-        self.replaceable_damage.store(NO_DAMAGE, Ordering::Release);
     }
 
     pub(crate) fn partition_dir(&self) -> &Arc<PartitionDir> {

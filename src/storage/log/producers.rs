@@ -3,26 +3,29 @@
 #![deny(clippy::indexing_slicing)]
 
 use std::collections::{BTreeSet, HashMap};
-use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::ops::Range;
 use std::sync::Arc;
 
+use super::integrity::merge;
 use super::read::index_of;
+use super::scan::find_damage;
 use super::{AppendError, Log, Segments, Writer, append, load};
-use crate::batch::{AnyBatch, BatchError, BatchHeader, control};
-use crate::batch_iter::{DamagedRange, PositionedBatch};
+use crate::batch::{AnyBatch, BatchHeader, control};
+use crate::batch_iter::{BatchIter, DamagedRange, PositionedBatch};
 use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
-use crate::producer_state::{CompletedTxn, ProducerState, TransactionStart, VerificationGuard};
+use crate::producer_state::{ProducerState, TransactionStart, VerificationGuard};
 use crate::reads::Blocking;
 use crate::segment::Segment;
+use crate::txn_index::AbortedTxn;
 
 /// Files from which the producer state is rebuilt.
 pub(super) struct Source<'a> {
     pub dir: &'a PartitionDir,
-    pub segments: &'a Segments,
-    pub gaps: &'a [DamagedRange],
+    pub segments: &'a [Arc<Segment>],
+    /// The replay adds the damage that it finds.
+    pub gaps: &'a mut Vec<DamagedRange>,
     pub log_start: i64,
     /// Offsets of the snapshots on disk.
     pub snapshots: &'a mut BTreeSet<i64>,
@@ -37,7 +40,12 @@ impl Source<'_> {
     ) -> Result<ProducerState> {
         let mut producers = newest_snapshot(self.dir, self.snapshots, self.log_start, offset)?;
         let from = producers.end_offset();
-        for segment in self.segments.iter().skip(index_of(self.segments, from)) {
+        for (index, segment) in self
+            .segments
+            .iter()
+            .enumerate()
+            .skip(index_of(self.segments, from))
+        {
             // A snapshot at `offset` needs no replay, which would fail if the segment before it is damaged.
             if segment.base_offset().max(from) >= offset {
                 break;
@@ -45,27 +53,44 @@ impl Source<'_> {
             if segment.base_offset() > from {
                 at_segment(segment.base_offset(), &producers)?;
             }
-            self.replay(segment, from, offset, &mut producers)?;
+            let end_offset = self
+                .segments
+                .get(index + 1)
+                .map_or(offset, |next| next.base_offset());
+            self.replay(segment, end_offset, offset, &mut producers)?;
         }
         producers.set_end_offset(offset);
         Ok(producers)
     }
 
-    fn replay(&self, segment: &Segment, from: i64, until: i64, producers: &mut ProducerState) -> Result<()> {
+    /// Applies the batches of a segment that `producers` lacks. The replay reads only headers, so unchecked batches are scanned first.
+    fn replay(
+        &mut self,
+        segment: &Segment,
+        end_offset: i64,
+        until: i64,
+        producers: &mut ProducerState,
+    ) -> Result<()> {
         let size = segment.size_bytes();
-        let Some(first) = segment.find(from, size, self.gaps, Blocking::Allowed)? else {
-            return Ok(());
+        let mut replay_rest = |gaps: &[DamagedRange]| {
+            let from = producers.end_offset();
+            let first = segment.find(from, size, gaps, Blocking::Allowed)?;
+            let start = first
+                .filter(|_| from > segment.base_offset())
+                .map_or(0, |first| first.position);
+            first.map_or(Ok(()), |_| {
+                replay_around(segment, start..size, until, gaps, producers, &mut Vec::new())
+            })
         };
-        let file = segment.open_log()?;
-        let mut walk = segment.walk_headers(&file, first.position, size, self.gaps);
-        while let Some(positioned) = walk.next_header() {
-            let positioned = positioned.map_err(|error| segment.walk_failed(error))?;
-            if positioned.batch.last_offset() >= until {
-                break;
+        if !segment.integrity().has_unchecked_batches() {
+            match replay_rest(self.gaps) {
+                Err(error) if error.is_damage() => {}
+                replayed => return replayed,
             }
-            replay_batch(&file, segment, &positioned, producers)?;
         }
-        Ok(())
+        merge(self.gaps, segment, find_damage(segment, size, end_offset)?);
+        segment.integrity().add_checked(0..u64::MAX);
+        replay_rest(self.gaps)
     }
 }
 
@@ -143,10 +168,11 @@ impl Log {
     }
 
     fn build_producers(&self, writer: &mut Writer, snapshots: &mut BTreeSet<i64>, offset: i64) -> Result<()> {
+        let mut gaps = self.gaps.load().to_vec();
         let mut source = Source {
             dir: &self.dir,
             segments: &self.segments.load(),
-            gaps: &self.gaps.load(),
+            gaps: &mut gaps,
             log_start: self.log_start_offset(),
             snapshots: &mut *snapshots,
         };
@@ -158,6 +184,9 @@ impl Log {
         writer.snapshot_offset = newest
             .or_else(|| snapshots.range(..=offset).next_back().copied())
             .unwrap_or(0);
+        // A snapshot does not show whether it was written after a replay that skipped damage.
+        producers.has_skipped_damage = !gaps.is_empty();
+        self.set_gaps(gaps);
         producers.on_high_watermark(self.high_watermark());
         self.publish_first_unstable(&producers);
         writer.producers = producers;
@@ -165,42 +194,96 @@ impl Log {
     }
 }
 
-/// Applies a batch to the producer state. If the batch completes a transaction, returns it with the resulting last
-/// stable offset.
+/// Applies a batch to the producer state. Returns the transaction that it aborts. `bytes` is only needed for control batches.
 pub(super) fn apply_batch(
     producers: &mut ProducerState,
     header: &BatchHeader,
     bytes: &[u8],
-) -> Result<Option<(CompletedTxn, i64)>, BatchError> {
-    let marker = control::end_txn_of(header, bytes)?.map(append::to_marker);
-    Ok(producers.apply(header, marker).map(|txn| {
-        let last_stable_offset = producers.last_stable_offset_after(&txn);
-        producers.complete(&txn);
-        (txn, last_stable_offset)
-    }))
+) -> Option<AbortedTxn> {
+    let marker = control::end_txn_of(header, bytes)
+        .inspect_err(
+            |error| tracing::warn!(offset = header.base_offset, %error, "skipped invalid control batch"),
+        )
+        .ok()?;
+    let txn = producers.apply(header, marker.map(append::to_marker))?;
+    let last_stable_offset = producers.last_stable_offset_after(&txn);
+    producers.complete(&txn);
+    txn.aborted.then_some(AbortedTxn {
+        producer_id: txn.producer_id,
+        first_offset: txn.first_offset,
+        last_offset: txn.last_offset,
+        last_stable_offset,
+    })
 }
 
-/// Applies a batch from the log. Only transaction markers require more than the header.
-fn replay_batch(
-    file: &File,
+/// Applies the batches at `positions` that end before the offset `until`, and adds the aborted transactions to `aborts`.
+pub(super) fn replay(
     segment: &Segment,
-    positioned: &PositionedBatch,
+    positions: Range<u64>,
+    until: i64,
     producers: &mut ProducerState,
+    aborts: &mut Vec<AbortedTxn>,
+    mut on_batch: impl FnMut(&PositionedBatch) -> Result<()>,
 ) -> Result<()> {
-    let AnyBatch::Current(header) = positioned.batch else {
+    if positions.is_empty() {
         return Ok(());
-    };
-    let path = || segment.log().path();
-    let mut bytes = Vec::new();
-    if header.is_control() && header.has_producer_id() {
-        bytes.resize(header.size_bytes(), 0);
-        file.read_exact_at(&mut bytes, positioned.position)
-            .map_err(|source| StorageError::io("read", &path())(source))?;
     }
-    if let Err(error) = apply_batch(producers, &header, &bytes) {
-        tracing::warn!(path = %path().display(), %error, "skipped invalid control batch");
+    let (file, failed) = (segment.open_log()?, |error| segment.walk_failed(error));
+    let mut walk = BatchIter::headers(&file, positions.start, positions.end);
+    while let Some(positioned) = walk.next_header().transpose().map_err(failed)?
+        && positioned.batch.last_offset() < until
+    {
+        on_batch(&positioned)?;
+        if let AnyBatch::Current(header) = positioned.batch {
+            let needed_bytes = if header.is_control() {
+                header.size_bytes()
+            } else {
+                0
+            };
+            let bytes = walk.front(&positioned, needed_bytes).map_err(failed)?;
+            aborts.extend(apply_batch(producers, &header, bytes));
+        }
     }
     Ok(())
+}
+
+/// Like [`replay`], for positions that may contain damaged ranges.
+pub(super) fn replay_around(
+    segment: &Segment,
+    mut positions: Range<u64>,
+    until: i64,
+    gaps: &[DamagedRange],
+    producers: &mut ProducerState,
+    aborts: &mut Vec<AbortedTxn>,
+) -> Result<()> {
+    for gap in gaps
+        .iter()
+        .filter(|gap| gap.segment_base == segment.base_offset())
+    {
+        if gap.position >= positions.start && gap.first_offset < until {
+            replay(
+                segment,
+                positions.start..gap.position,
+                until,
+                producers,
+                aborts,
+                |_| Ok(()),
+            )?;
+            (positions.start, producers.has_skipped_damage) = (gap.end, true);
+        }
+    }
+    let after = gaps
+        .iter()
+        .find(|gap| gap.segment_base == segment.base_offset() && gap.position >= positions.start);
+    let end = after.map_or(positions.end, |gap| gap.position);
+    replay(
+        segment,
+        positions.start..end,
+        until,
+        producers,
+        aborts,
+        |_| Ok(()),
+    )
 }
 
 /// Loads the latest valid snapshot up to `end`; without one, the state is empty at `log_start`. Removes invalid
@@ -258,24 +341,24 @@ fn remove_stray_snapshots(
     Ok(())
 }
 
-/// Returns the producer state at the start of a segment. Batches in deleted segments are not needed for it.
+/// Returns the producer state at the start of the last of `segments`. Batches in deleted segments are not needed for it.
 ///
-/// If the segment `is_synced`, later snapshots are kept: unlike a replay, they include the effects of damaged batches.
-pub(super) fn at_segment_start(
+/// If that segment `is_synced`, later snapshots are kept: unlike a replay, they include the effects of damaged batches.
+pub(super) fn at_last_segment(
     partition_dir: &PartitionDir,
-    kept: &Segments,
-    gaps: &[DamagedRange],
-    segment: &Arc<Segment>,
+    segments: &[Arc<Segment>],
+    gaps: &mut Vec<DamagedRange>,
     is_synced: bool,
 ) -> Result<ProducerState> {
+    let base_of = |segment: Option<&Arc<Segment>>| segment.map_or(0, |segment| segment.base_offset());
     let mut snapshots = load::offsets_of(partition_dir, FileKind::Snapshot)?;
-    snapshots.retain(|offset| !is_synced || *offset <= segment.base_offset());
+    snapshots.retain(|offset| !is_synced || *offset <= base_of(segments.last()));
     let mut source = Source {
         dir: partition_dir,
-        segments: kept,
+        segments,
         gaps,
-        log_start: kept.first().map_or(0, |first| first.base_offset()),
+        log_start: base_of(segments.first()),
         snapshots: &mut snapshots,
     };
-    source.producers_at(segment.base_offset(), |_, _| Ok(()))
+    source.producers_at(base_of(segments.last()), |_, _| Ok(()))
 }

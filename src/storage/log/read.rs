@@ -147,15 +147,11 @@ impl Log {
     /// Reads up to `max_bytes` from the batch that contains `offset`, below `bound`. Never skips a known damaged range.
     pub fn read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
         let is_gone = |error: &ReadError| matches!(error, ReadError::Storage(error) if error.is_not_found());
-        match retry_if_deleted(|| self.try_read(options), is_gone) {
-            // A header was damaged after it was written or checked. The verification records the damaged range.
-            Err(ReadError::Storage(StorageError::Corrupt { .. })) if !options.verify => {
-                self.read(&ReadOptions {
-                    verify: true,
-                    ..*options
-                })
+        loop {
+            match retry_if_deleted(|| self.try_read(options), is_gone) {
+                Err(ReadError::Storage(error)) if self.record_new_damage(&error, options.blocking)? => {}
+                read => return read,
             }
-            read => read,
         }
     }
 
@@ -257,7 +253,8 @@ impl Log {
         Ok(())
     }
 
-    fn empty_result(&self, options: &ReadOptions<'_>) -> ReadResult {
+    /// Returns the current offsets without records.
+    pub fn empty_result(&self, options: &ReadOptions<'_>) -> ReadResult {
         // Read the last stable offset first: if the high watermark advances in between, the result is too small, never
         // too large.
         let last_stable_offset = self.last_stable_offset();
@@ -310,7 +307,7 @@ pub(super) fn retry_if_deleted<T, E>(
 }
 
 /// Index of the segment that contains `offset`: the last one whose base offset is not greater.
-pub(crate) fn index_of(segments: &Segments, offset: i64) -> usize {
+pub(crate) fn index_of(segments: &[Arc<Segment>], offset: i64) -> usize {
     segments
         .partition_point(|segment| segment.base_offset() <= offset)
         .saturating_sub(1)
@@ -340,7 +337,7 @@ fn locate(
         // The position of the bound may be after a damaged range.
         let gap = gaps
             .iter()
-            .filter(|gap| gap.segment_base == segment.base_offset() && gap.position > first.position)
+            .filter(|gap| gap.segment_base == segment.base_offset() && gap.position >= first.end())
             .map(|gap| gap.position)
             .min();
         return Ok(Some(Found {

@@ -248,10 +248,15 @@ impl Log {
         if self.is_closed() {
             return Ok(());
         }
-        self.segments
-            .load()
-            .iter()
-            .try_for_each(|segment| segment.close_files_if_unused())
+        let active_base = self.end.load().segment_base;
+        for segment in self.segments.load().iter() {
+            let was_used = segment.log().is_open() || !segment.integrity().has_unchecked_batches();
+            if segment.close_files_if_unused()? && was_used && segment.base_offset() < active_base {
+                segment.integrity().set_unchecked(segment.size_bytes());
+                self.unchecked_end.fetch_max(active_base, Ordering::AcqRel);
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn is_deleted(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Replaces segments by their compacted version, atomically with respect to crashes:
+//! Replaces segments by their compacted or repaired version, atomically with respect to crashes:
 //!
 //! ```text
 //! <base>.log.cleaned   written and synced        the next start removes it
@@ -31,22 +31,22 @@ const FILES: [FileKind; 4] = [
 ];
 
 impl Log {
-    /// Replaces the segments `old` by the finished `.cleaned` files, unless the log was truncated since `truncations`
-    /// was read.
+    /// Replaces the segments `old` by the finished `.cleaned` files with the ascending base offsets `bases`, unless the log was
+    /// truncated since `truncations` was read.
     pub(crate) fn exchange_segments(
         &self,
         old: &[Arc<Segment>],
+        bases: &[i64],
         truncations: u64,
         now_ms: i64,
     ) -> Result<(), CleanError> {
-        let Some(base_offset) = old.first().map(|first| first.base_offset()) else {
-            return Ok(());
-        };
         self.check_unchanged(old, truncations)?;
         // All names must be durable before the first rename, because a segment without a transaction index is valid.
         self.disk().sync_dir(&self.dir.path())?;
-        self.rename_files(base_offset, CLEANED_SUFFIX, SWAP_SUFFIX)?;
-        let synced = self.disk().sync_dir(&self.dir.path());
+        // Startup discards the `.swap` files after a `.cleaned` one, so the last rename commits all segments.
+        let commit = |base: &i64| self.rename_files(*base, CLEANED_SUFFIX, SWAP_SUFFIX);
+        let renamed = bases.iter().rev().try_for_each(commit);
+        let synced = renamed.and_then(|()| self.disk().sync_dir(&self.dir.path()));
         let writer = self.lock_writer();
         let pin = || old.iter().try_for_each(|segment| segment.pin());
         let is_ready = self
@@ -55,11 +55,13 @@ impl Log {
         if let Err(error) = is_ready {
             // Startup discards all `.swap` files once a `.cleaned` file exists. If they were removed one by one instead, a crash
             // could leave the compacted indexes beside the old `.log` file. The caller removes the `.cleaned` files.
-            self.rename_files(base_offset, SWAP_SUFFIX, CLEANED_SUFFIX)?;
+            for base in bases {
+                self.rename_files(*base, SWAP_SUFFIX, CLEANED_SUFFIX)?;
+            }
             self.disk().sync_dir(&self.dir.path())?;
             return Err(error);
         }
-        let set_aside = self.swap(&writer, old, base_offset, now_ms)?;
+        let set_aside = self.swap(&writer, old, bases, now_ms)?;
         drop(writer);
         // Delete the old files even if there is no file descriptor for the sync. The `.swap` files are durable.
         let synced = self.disk().sync_dir(&self.dir.path());
@@ -85,33 +87,35 @@ impl Log {
         &self,
         _writer: &Writer,
         old: &[Arc<Segment>],
-        base_offset: i64,
+        bases: &[i64],
         now_ms: i64,
     ) -> Result<Vec<std::path::PathBuf>> {
         let mut set_aside = Vec::new();
         for segment in old {
             set_aside.extend(segment.mark_files_deleted(&FILES)?);
         }
-        self.rename_files(base_offset, SWAP_SUFFIX, "")?;
-        let indexes = Indexes::on_disk(&self.dir, base_offset);
-        let new = Arc::new(Segment::open(
-            &self.dir,
-            base_offset,
-            self.limits(),
-            now_ms,
-            indexes,
-        ));
+        let mut new = Vec::new();
+        for base in bases {
+            self.rename_files(*base, SWAP_SUFFIX, "")?;
+            let indexes = Indexes::on_disk(&self.dir, *base);
+            new.push(Arc::new(Segment::open(
+                &self.dir,
+                *base,
+                self.limits(),
+                now_ms,
+                indexes,
+            )));
+        }
         let mut segments = self.segments.load().to_vec();
         if let Some(at) = position_of(&segments, old) {
-            segments.splice(at..at + old.len(), [new]);
+            segments.splice(at..at + old.len(), new);
             self.segments.store(Arc::new(segments));
-            // A read may have found damage in the old files during the compaction.
             let mut gaps = self.gaps.load().to_vec();
             gaps.retain(|gap| {
                 old.iter()
                     .all(|segment| segment.base_offset() != gap.segment_base)
             });
-            self.gaps.store(Arc::new(gaps));
+            self.set_gaps(gaps);
         }
         Ok(set_aside)
     }

@@ -14,6 +14,7 @@ mod last_batches;
 mod model;
 mod old_formats;
 mod power;
+mod repair;
 mod threads;
 mod transactions;
 mod truncation;

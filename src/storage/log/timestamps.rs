@@ -32,10 +32,16 @@ impl Log {
     /// Returns the first record whose timestamp is at least `timestamp`. If a damaged range directly precedes it and may contain
     /// such a record, returns the start of that range, so that a consumer does not skip it without an error.
     pub fn offset_for_timestamp(&self, timestamp: i64, blocking: Blocking) -> Result<Option<FoundTimestamp>> {
-        let found = retry_if_deleted(
-            || self.find_timestamp(timestamp, blocking),
-            StorageError::is_not_found,
-        )?;
+        let find = || {
+            retry_if_deleted(
+                || self.find_timestamp(timestamp, blocking),
+                StorageError::is_not_found,
+            )
+        };
+        let found = match find() {
+            Err(error) if self.record_new_damage(&error, blocking)? => find()?,
+            found => found?,
+        };
         if found.is_some_and(|found| found.timestamp == timestamp) {
             return Ok(found);
         }

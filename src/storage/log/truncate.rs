@@ -11,6 +11,7 @@ use super::{Log, Writer, limits_of};
 use crate::dirs::DirCheckpoints;
 use crate::error::{Result, StorageError};
 use crate::names::{DELETED_SUFFIX, FileKind};
+use crate::reads::Blocking;
 use crate::segment::Segment;
 
 /// Disk space for the leader epoch checkpoint and the producer snapshot that a truncation writes.
@@ -25,7 +26,10 @@ impl Log {
         if offset < self.log_end_offset() {
             // Retention may remove the segment during the check.
             retry_if_deleted(
-                || self.check_segments(offset..offset + 1),
+                || {
+                    self.check_segments(offset..offset + 1)?;
+                    self.verify_before_read(offset, 1, Blocking::Allowed)
+                },
                 StorageError::is_not_found,
             )?;
         }

@@ -43,6 +43,8 @@ pub struct ProducerState {
     ending: BTreeMap<i64, i64>,
     /// All batches below this offset have been applied to this state.
     end_offset: i64,
+    /// Whether the state may lack the effects of damaged batches.
+    pub(crate) has_skipped_damage: bool,
 }
 
 impl ProducerState {

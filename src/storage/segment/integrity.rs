@@ -34,7 +34,8 @@ pub(crate) struct Integrity {
     /// Stays set when all batches are checked, because that check does not cover the index entries.
     has_unchecked_index: AtomicBool,
     has_unchecked_timestamp: AtomicBool,
-    has_damaged_index: AtomicBool,
+    /// See [`Log::request_rewrite`](crate::Log::request_rewrite).
+    requested_rewrite: Mutex<Option<Range<i64>>>,
 }
 
 impl Integrity {
@@ -90,8 +91,25 @@ impl Integrity {
         self.search.lock()
     }
 
-    pub fn has_damaged_index(&self) -> bool {
-        self.has_damaged_index.load(Ordering::Acquire)
+    /// Makes lookups check the index entries again. Returns false if they already do.
+    pub fn distrust_index(&self) -> bool {
+        !self.has_unchecked_index.swap(true, Ordering::AcqRel)
+    }
+
+    /// Extends the requested offsets. Returns whether this is the first request.
+    pub fn request_rewrite(&self, offsets: Range<i64>) -> bool {
+        self.distrust_index();
+        let mut requested = self.requested_rewrite.lock();
+        let extended = match requested.clone().filter(|old| !old.is_empty()) {
+            Some(old) if offsets.is_empty() => old,
+            Some(old) => old.start.min(offsets.start)..old.end.max(offsets.end),
+            None => offsets,
+        };
+        requested.replace(extended).is_none()
+    }
+
+    pub fn requested_rewrite(&self) -> Option<Range<i64>> {
+        self.requested_rewrite.lock().clone()
     }
 }
 
@@ -126,9 +144,9 @@ impl Segment {
     }
 
     pub(super) fn report_damaged_index(&self) {
-        if !self.integrity.has_damaged_index.swap(true, Ordering::AcqRel) {
-            tracing::warn!(segment = %self.log.path().display(),
-                "index does not match the segment; it is rebuilt after the next clean shutdown");
+        if self.integrity.request_rewrite(self.base_offset..self.base_offset) {
+            tracing::warn!(segment = %self.log.path().display(), "index does not match the segment; rebuilding it");
+            self.dir.disk.report_damage();
         }
     }
 

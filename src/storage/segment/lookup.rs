@@ -6,6 +6,7 @@ use std::fs::File;
 use std::sync::Arc;
 
 use super::Segment;
+use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, BatchIterError, DamagedRange, HEADER_CHUNK_BYTES, PositionedBatch};
 use crate::error::Result;
 use crate::reads::Blocking;
@@ -78,6 +79,20 @@ impl Segment {
             Some(Err(BatchIterError::Batch { .. })) | None => Ok(None),
             Some(found) => found.map(Some).map_err(|error| self.walk_failed(error)),
         }
+    }
+
+    /// Returns the offset of the first record of a batch. The header of a compressed message set of magic 0 or 1 contains only the
+    /// last offset.
+    pub(super) fn first_record_offset(&self, positioned: &PositionedBatch) -> Result<i64> {
+        if let AnyBatch::Current(header) = positioned.batch {
+            return Ok(header.base_offset);
+        }
+        let file = self.open_log()?;
+        let mut walk = BatchIter::one(&file, positioned.position, positioned.end());
+        let bytes = walk
+            .front(positioned, usize::MAX)
+            .map_err(|error| self.walk_failed(error))?;
+        Ok(positioned.batch.first_offset(bytes))
     }
 
     /// Iterates over all batches that end after `offset`, possibly starting with earlier ones.

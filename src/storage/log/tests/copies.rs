@@ -140,33 +140,15 @@ fn a_damaged_last_batch_keeps_its_offsets_after_a_clean_shutdown() {
     let (mut bench, bases) = written();
     let last = *bases.last().unwrap();
     restart_with_damage(&mut bench, last, "log", |bytes| bytes.truncate(bytes.len() - 10));
-    assert_eq!(bench.log.replaceable_damage(), Some(58));
     assert_eq!(bench.append(99, &["new"]).first_offset, 60);
     for restart in [Bench::restart_cleanly, Bench::restart_after_kill] {
         restart(&mut bench);
         assert_eq!(damaged_offsets(&bench.log), [(58, 60)]);
-        assert_eq!(bench.log.replaceable_damage(), None);
         assert_eq!(
             read_from(&bench.log, 60, 100, ReadBound::LogEnd),
             [(60, "new".to_owned())]
         );
     }
-}
-
-#[test]
-fn only_damage_in_unsynced_segments_is_replaceable() {
-    let (mut bench, bases) = written();
-    restart_with_damage(&mut bench, bases[1], "log", |bytes| bytes[70] ^= 1);
-    assert_eq!(read_up_to_damage(&bench.log, 0), bases[1]);
-    for restart in [Bench::restart_after_kill, Bench::restart_cleanly] {
-        restart(&mut bench);
-        assert_eq!(bench.log.first_damaged_offset(), Some(bases[1]));
-        assert_eq!(bench.log.replaceable_damage(), None);
-    }
-    let last = *bases.last().unwrap();
-    mutate(&bench, last, |bytes| bytes[70] ^= 1);
-    bench.restart_after_kill();
-    assert_eq!(bench.log.replaceable_damage(), Some(last));
 }
 
 #[test]

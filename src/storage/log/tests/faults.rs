@@ -10,10 +10,10 @@ use crate::disk::{DiskOp, Faults};
 use crate::error::Result;
 
 /// Lets `left` disk operations succeed, then fails only the next one or all later ones.
-struct FailFrom {
-    left: AtomicI64,
-    kind: io::ErrorKind,
-    only_once: bool,
+pub(super) struct FailFrom {
+    pub left: AtomicI64,
+    pub kind: io::ErrorKind,
+    pub only_once: bool,
 }
 
 impl Faults for FailFrom {

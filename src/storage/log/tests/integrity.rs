@@ -116,7 +116,12 @@ fn damaged_offset_index_entries_hide_no_records() {
             let records = read_from(&bench.log, offset, 100, ReadBound::LastStable);
             assert_eq!(records.len() as i64, 60 - offset);
         }
-        bench.restart_cleanly();
+        let [(offsets, Some(_))] = &bench.log.segments_to_repair()[..] else {
+            panic!()
+        };
+        let mut rewrite = bench.log.rewrite(offsets.clone(), 0).unwrap();
+        rewrite.copy(offsets.clone(), false).unwrap();
+        rewrite.finish(false).unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), intact);
     }
 }

@@ -105,15 +105,6 @@ fn a_misplaced_copy_is_detected_if_it_ends_in_the_length_of_a_batch() {
 }
 
 #[test]
-fn a_damaged_length_does_not_hide_the_batches_after_an_offset_gap() {
-    let mut damaged = containing(14, &[4, 6, 8].map(pair).concat());
-    // The declared size now ends inside the first inner batch.
-    damaged[10] ^= 1;
-    let bytes = [pair(0), pair(10), pair(12), damaged, pair(15), pair(17)].concat();
-    assert_eq!(recover(&bytes), (vec![(14, 15)], 19));
-}
-
-#[test]
 fn the_search_ignores_large_batches_after_many_false_headers() {
     let large = containing(3, &vec![0; 3 << 20]);
     for (false_headers, gap) in [(8, (2, 3)), (9, (2, 4))] {
@@ -130,15 +121,6 @@ fn headers_with_random_offsets_do_not_hide_large_batches() {
     let header = [&random_offset, &large[8..HEADER_BYTES]].concat();
     let bytes = [pair(0), with_damaged_header(2, &header.repeat(100)), large].concat();
     assert_eq!(recover(&bytes), (vec![(2, 3)], 4));
-}
-
-#[test]
-fn a_raised_offset_in_a_damaged_batch_does_not_hide_the_batches_after_an_offset_gap() {
-    // The offset should be 14.
-    let mut damaged = containing(30, &[4, 6, 8].map(pair).concat());
-    damaged[30] ^= 1;
-    let bytes = [pair(0), pair(10), pair(12), damaged, pair(15), pair(17)].concat();
-    assert_eq!(recover(&bytes), (vec![(14, 15)], 19));
 }
 
 /// Returns a batch with one record, whose header has a wrong record count.
@@ -161,11 +143,11 @@ fn a_part_of_a_segment_in_a_damaged_batch_does_not_hide_the_next_batches() {
 }
 
 #[test]
-fn batches_in_a_damaged_batch_do_not_hide_the_batches_after_an_offset_gap() {
-    let damaged = with_damaged_header(14, &[pair(4), pair(6)].concat());
+fn batches_in_a_damaged_batch_do_not_replace_the_start_of_the_segment() {
+    let damaged = with_damaged_header(2, &containing(0, &[0; 1000]));
     assert_eq!(
-        recover(&[pair(0), pair(10), pair(12), damaged].concat()),
-        (vec![], 14)
+        recover(&[pair(0), damaged, pair(3), pair(5)].concat()),
+        (vec![(2, 3)], 7)
     );
 }
 
@@ -234,10 +216,6 @@ fn stale_batches_after_damage_are_truncated() {
             (vec![], 2)
         );
     }
-    // The header of the damaged batch shows that offset 4 must follow.
-    let mut damaged = pair(2);
-    damaged[70] ^= 1;
-    assert_eq!(recover(&[pair(0), damaged, pair(5)].concat()), (vec![], 2));
 }
 
 #[test]
@@ -261,13 +239,6 @@ fn batches_in_the_records_of_a_damaged_batch_are_ignored() {
         let bytes = [pair(0), outer, pair(3)].concat();
         assert_eq!(recover(&bytes), (vec![(2, 3)], 5), "byte {byte}");
     }
-}
-
-#[test]
-fn a_batch_in_a_record_is_not_the_last_batch_if_the_outer_header_is_lost() {
-    let mut outer = containing(2, &pair(3));
-    outer[..HEADER_BYTES].fill(0);
-    assert_eq!(recover(&[pair(0), outer].concat()), (vec![], 2));
 }
 
 #[test]

@@ -1,0 +1,376 @@
+//! Repairs damaged segments with the records of other replicas (decision 4).
+//!
+//! ```text
+//! recovery, a read or the scrubber finds damage -> run -> round -> sources: Fetch from each replica -> Log::rewrite
+//! ```
+//! The Fetch requests have the replica id [`REPAIR_REPLICA_ID`]. Leaders and followers of Ottla and of Apache Kafka serve them up to
+//! their log end offset, and change no replication state. The damaged replica keeps its role: it replicates new records, and
+//! serves its intact ones to clients and to the repairs of other replicas.
+
+mod round;
+#[cfg(test)]
+mod sim_tests;
+mod sources;
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use ottla_base::retry::Backoff;
+use ottla_base::{ErrorCode, Uuid};
+use ottla_metadata::image;
+use ottla_peers::fetch::{Fetch, From};
+use ottla_supervisor::critical;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::task::{JoinSet, spawn_blocking};
+
+use crate::replication::{Connect, Leader};
+use crate::{NO_EPOCH, Partition, ReplicaManager};
+use round::{Outcome, Round, offsets_of, overlaps};
+use sources::{Response, Source, Sources};
+
+/// Replica id of a repair in Fetch requests. Apache Kafka uses it to copy a replica to another log directory.
+pub const REPAIR_REPLICA_ID: i32 = -3;
+
+/// Maximum number of partitions that a node repairs at the same time.
+const CONCURRENT_ROUNDS_MAX: usize = 4;
+const FETCH_BYTES: i32 = 1 << 20;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay after a round that a prompt retry cannot improve: records are lost, or the local disk is full.
+const SLOW_RETRY: Duration = Duration::from_secs(30);
+
+/// Damaged offsets of a replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    pub offsets: Range<i64>,
+    pub state: DamageState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DamageState {
+    Repairing,
+    /// The last attempt has failed, usually because a replica that may have the records is not reachable.
+    Waiting,
+    /// All replicas have responded, and none has an intact copy.
+    Lost,
+}
+
+/// Totals of a node since its start.
+#[derive(Debug, Default)]
+pub struct RepairCounts {
+    segments: AtomicU64,
+    fetched_bytes: AtomicU64,
+    dropped_offsets: AtomicU64,
+}
+
+impl RepairCounts {
+    /// Returns the number of rewritten segments.
+    pub fn segments(&self) -> u64 {
+        self.segments.load(Ordering::Relaxed)
+    }
+
+    /// Returns the size of the batches that were taken from other replicas.
+    pub fn fetched_bytes(&self) -> u64 {
+        self.fetched_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of lost offsets that were dropped at the request of an operator.
+    pub fn dropped_offsets(&self) -> u64 {
+        self.dropped_offsets.load(Ordering::Relaxed)
+    }
+
+    fn record_fetched(&self, bytes: usize) {
+        self.fetched_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    fn record_rewrite(&self, segments: usize, dropped: &[Range<i64>]) {
+        self.segments.fetch_add(segments as u64, Ordering::Relaxed);
+        let dropped = dropped.iter().map(|offsets| offsets.end.abs_diff(offsets.start));
+        self.dropped_offsets.fetch_add(dropped.sum(), Ordering::Relaxed);
+    }
+}
+
+/// State of the repair of a partition.
+#[derive(Default)]
+pub(crate) struct RepairState {
+    /// Whether a task repairs the partition.
+    is_running: AtomicBool,
+    /// Ends the delay before the next round.
+    retry: Notify,
+    last_round: Mutex<Outcome>,
+    accepted: Mutex<Vec<Range<i64>>>,
+}
+
+impl Partition {
+    /// Returns the damaged offsets from the log start offset on. Of a range that is partly lost, only the lost parts.
+    pub fn damage(&self) -> Vec<Damage> {
+        let (log, last_round) = (self.log(), self.repair.last_round.lock());
+        let is_blocked = last_round.is_waiting || last_round.has_failed || !last_round.lost.is_empty();
+        let state = if is_blocked {
+            DamageState::Waiting
+        } else {
+            DamageState::Repairing
+        };
+        let mut damage = Vec::new();
+        for gap in log.gaps().iter() {
+            let offsets = gap.first_offset.max(log.log_start_offset())..gap.next_offset;
+            let lost = last_round.lost.iter().filter(|lost| overlaps(lost, &offsets));
+            let before = damage.len();
+            damage.extend(lost.map(|lost| Damage {
+                offsets: lost.clone(),
+                state: DamageState::Lost,
+            }));
+            if damage.len() == before && !offsets.is_empty() {
+                damage.push(Damage { offsets, state });
+            }
+        }
+        damage
+    }
+
+    /// Permits the repair to drop the records at `offsets` if no replica has them. A segment is rewritten when all of its lost
+    /// offsets are accepted. The permission ends with the damage, or with the process.
+    pub fn accept_loss(&self, offsets: Range<i64>) {
+        self.repair.accepted.lock().push(offsets);
+        self.repair_if_damaged();
+    }
+
+    /// Starts the next round at once. Called when the role of the replica or the ISR has changed.
+    pub(crate) fn repair_if_damaged(&self) {
+        if !self.log().gaps().is_empty() {
+            self.repair.retry.notify_one();
+            self.cluster.damage_found.notify_one();
+        }
+    }
+
+    /// Returns whether a read of damaged records is expected to succeed later, without an operator.
+    pub(crate) fn expects_repair(&self) -> bool {
+        let has_others = self.state().is_some_and(|state| state.replicas.len() > 1);
+        has_others
+            && self
+                .damage()
+                .iter()
+                .all(|damage| damage.state != DamageState::Lost)
+    }
+
+    fn needs_repair(&self) -> bool {
+        let log = self.log();
+        !log.is_closed() && !log.is_offline() && !log.segments_to_repair().is_empty()
+    }
+
+    fn state(&self) -> Option<Arc<image::Partition>> {
+        let image = self.cluster.now().image;
+        image
+            .topics
+            .by_id(self.id().topic_id)?
+            .partitions
+            .get(&self.id().partition)
+            .cloned()
+    }
+
+    /// Runs a round with the replicas of `state`, and publishes its outcome. Blocks.
+    fn repair_round(&self, state: &image::Partition, fetch: &mut dyn FnMut(i32, i64) -> Response) {
+        let (log, own_id) = (self.log(), self.cluster.node_id);
+        let others = state.replicas.iter().filter(|id| **id != own_id);
+        let source = |id: &i32| Source {
+            broker_id: *id,
+            is_in_sync: state.isr.contains(id),
+        };
+        let mut replicas: Vec<_> = others.map(source).collect();
+        replicas.sort_by_key(|source| (source.broker_id != state.leader, !source.is_in_sync));
+        let undiverged_end = if state.leader == own_id {
+            i64::MAX
+        } else if state.isr.contains(&own_id) {
+            log.high_watermark()
+        } else {
+            i64::MIN
+        };
+        let accepted = self.repair.accepted.lock().clone();
+        let mut round = Round {
+            log: &log,
+            sources: Sources {
+                log: &log,
+                replicas,
+                undiverged_end,
+                fetch,
+            },
+            accepted: &accepted,
+            counts: &self.cluster.repair_counts,
+            now_ms: self.cluster.wall_ms(),
+        };
+        let (mut outcome, gaps) = (round.run(), log.gaps());
+        let is_damaged = |offsets: &Range<i64>| gaps.iter().any(|gap| overlaps(&offsets_of(gap), offsets));
+        self.repair.accepted.lock().retain(is_damaged);
+        outcome.lost.retain(is_damaged);
+        let mut last_round = self.repair.last_round.lock();
+        for offsets in outcome.lost.iter().filter(|lost| !last_round.lost.contains(lost)) {
+            tracing::error!(partition = %self.name(), ?offsets, "no replica has an intact copy of damaged records; see `ottla repair`");
+        }
+        if outcome.is_waiting && !last_round.is_waiting {
+            tracing::warn!(partition = %self.name(), "repair is waiting for another replica");
+        }
+        *last_round = outcome;
+        drop(last_round);
+        self.wake_waiters();
+    }
+}
+
+impl ReplicaManager {
+    pub fn repair_counts(&self) -> &RepairCounts {
+        &self.cluster.repair_counts
+    }
+}
+
+/// Shared by the repairs of a node.
+pub(crate) struct Repairs {
+    connect: Connect,
+    /// `inter.broker.listener.name`
+    listener: String,
+    rounds: Semaphore,
+}
+
+impl Repairs {
+    /// Starts a task for each damaged partition. Never returns.
+    pub async fn run(manager: Arc<ReplicaManager>, connect: Connect, listener: String) {
+        let rounds = Semaphore::new(CONCURRENT_ROUNDS_MAX);
+        let (repairs, mut tasks) = (
+            Arc::new(Self {
+                connect,
+                listener,
+                rounds,
+            }),
+            JoinSet::new(),
+        );
+        let found = manager.cluster.damage_found.clone();
+        for dir in manager.dirs.dirs() {
+            let found = found.clone();
+            dir.disk().on_damage(move || found.notify_one());
+        }
+        loop {
+            for partition in manager
+                .all()
+                .into_iter()
+                .filter(|partition| partition.needs_repair())
+            {
+                if !partition.repair.is_running.swap(true, Ordering::AcqRel) {
+                    tasks.spawn(critical("repair", repairs.clone().repair(partition)));
+                }
+            }
+            tokio::select! {
+                () = found.notified() => {}
+                Some(_) = tasks.join_next() => {}
+            }
+        }
+    }
+
+    async fn repair(self: Arc<Self>, partition: Arc<Partition>) {
+        let mut backoff = Backoff::default();
+        loop {
+            let before = partition.log().gaps();
+            if let Some(state) = partition.state() {
+                self.round(&partition, state).await;
+            }
+            if !partition.needs_repair() {
+                return partition.repair.is_running.store(false, Ordering::Release);
+            }
+            let is_slow = {
+                let last_round = partition.repair.last_round.lock();
+                last_round.has_failed || (!last_round.lost.is_empty() && !last_round.is_waiting)
+            };
+            let delay = if is_slow && partition.log().gaps() == before {
+                SLOW_RETRY
+            } else {
+                backoff.next_delay()
+            };
+            let _ = tokio::time::timeout(delay, partition.repair.retry.notified()).await;
+        }
+    }
+
+    /// Runs a round on a blocking thread, and sends its requests. If this future is dropped, they fail, and the round ends.
+    async fn round(&self, partition: &Arc<Partition>, state: Arc<image::Partition>) {
+        let _permit = self.rounds.acquire().await;
+        let (sender, mut requests) = mpsc::unbounded_channel::<(i32, i64, oneshot::Sender<Response>)>();
+        let (damaged, leader_epoch) = (partition.clone(), state.leader_epoch);
+        let round = spawn_blocking(move || {
+            damaged.repair_round(&state, &mut |broker_id, offset| {
+                let (respond, response) = oneshot::channel();
+                drop(sender.send((broker_id, offset, respond)));
+                response.blocking_recv().unwrap_or(Response::Unavailable)
+            });
+        });
+        // A broker that has failed once is not contacted again in this round.
+        let mut clients: HashMap<i32, Option<Arc<dyn Leader>>> = HashMap::new();
+        while let Some((broker_id, offset, respond)) = requests.recv().await {
+            let client = clients.entry(broker_id).or_insert_with(|| {
+                let image = partition.cluster.now().image;
+                let broker = image.brokers.get(&broker_id).filter(|broker| !broker.fenced)?;
+                Some((self.connect)(broker.endpoint(&self.listener)?))
+            });
+            let response = match client {
+                Some(client) => fetch(&**client, partition, leader_epoch, offset).await,
+                None => Response::Unavailable,
+            };
+            if matches!(response, Response::Unavailable) {
+                *client = None;
+            }
+            drop(respond.send(response));
+        }
+        if let Err(error) = round.await
+            && error.is_panic()
+        {
+            std::panic::resume_unwind(error.into_panic());
+        }
+    }
+}
+
+async fn fetch(client: &dyn Leader, partition: &Partition, leader_epoch: i32, offset: i64) -> Response {
+    let request = Fetch {
+        version_max: partition
+            .cluster
+            .now()
+            .image
+            .features
+            .metadata_version()
+            .fetch_version(),
+        cluster_id: None,
+        replica_id: REPAIR_REPLICA_ID,
+        replica_epoch: -1,
+        max_wait_ms: 0,
+        min_bytes: 0,
+        max_bytes: FETCH_BYTES,
+        partitions: vec![From {
+            partition: partition.id(),
+            current_leader_epoch: leader_epoch,
+            offset,
+            last_fetched_epoch: NO_EPOCH,
+            log_start_offset: -1,
+            max_bytes: FETCH_BYTES,
+            directory_id: Uuid::nil(),
+            high_watermark: None,
+        }],
+    };
+    let fetched = client.fetch_without_session(request, FETCH_TIMEOUT).await;
+    let Some(fetched) = fetched
+        .ok()
+        .and_then(|fetched| fetched.partitions.into_iter().next())
+    else {
+        return Response::Unavailable;
+    };
+    match fetched.error {
+        ErrorCode::None => Response::Records {
+            records: fetched.records,
+            high_watermark: fetched.high_watermark,
+        },
+        // Apache Kafka returns UNKNOWN_SERVER_ERROR for some damaged headers.
+        ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange | ErrorCode::UnknownServerError => {
+            Response::Missing
+        }
+        error @ ErrorCode::TopicAuthorizationFailed => {
+            tracing::warn!(partition = %partition.name(), error = error.name(), "replica rejected the fetch of a repair");
+            Response::Unavailable
+        }
+        _ => Response::Unavailable,
+    }
+}

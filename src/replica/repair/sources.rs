@@ -1,0 +1,181 @@
+//! Decides which batches of other replicas belong to the local log.
+//!
+//! A leader epoch and an offset identify a batch (KIP-101), so a batch of any replica is accepted if its epoch matches the local
+//! leader epoch cache. That cache can be damaged or incomplete, too. A batch is therefore also accepted if it is committed on an
+//! in-sync replica, at an offset where the local log cannot have diverged.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use ottla_storage::Log;
+use ottla_storage::batch::AnyBatch;
+
+/// Another replica of the partition.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Source {
+    pub broker_id: i32,
+    pub is_in_sync: bool,
+}
+
+/// Response of a replica to a Fetch request.
+pub(super) enum Response {
+    Records {
+        records: Bytes,
+        high_watermark: i64,
+    },
+    /// The offset is damaged or outside the log.
+    Missing,
+    /// The replica did not respond, or is in another leader epoch.
+    Unavailable,
+}
+
+pub(super) struct Sources<'a> {
+    pub log: &'a Log,
+    /// In the order of preference.
+    pub replicas: Vec<Source>,
+    /// Offset below which the local log is the same as the leader's.
+    pub undiverged_end: i64,
+    /// Fetches from a broker at an offset.
+    pub fetch: &'a mut dyn FnMut(i32, i64) -> Response,
+}
+
+/// Batches of another replica.
+#[derive(Default)]
+pub(super) struct Copy {
+    pub batches: Vec<(AnyBatch, Bytes)>,
+    /// Offset up to which the replica has no other batches.
+    pub next_offset: i64,
+    /// Whether offsets or records are missing.
+    pub is_compacted: bool,
+    has_other_epoch: bool,
+}
+
+/// Result of [`Sources::find`].
+pub(super) enum Found {
+    Copy(Copy),
+    /// All replicas have responded, and none has the offset.
+    Missing,
+    Unavailable,
+}
+
+impl Sources<'_> {
+    /// Returns the next batches of `offsets` from the first replica that has them. No batch with records starts before `floor`.
+    ///
+    /// In a log without compaction, an offset gap may be damage of that replica. It is accepted only if the local records
+    /// `are_damaged` and all replicas have the gap.
+    pub fn find(&mut self, offsets: Range<i64>, floor: i64, are_damaged: bool) -> Found {
+        let (mut other_epoch, mut gap_ends, mut is_unavailable) = (None, Vec::new(), false);
+        for source in self.replicas.clone() {
+            let found = match (self.fetch)(source.broker_id, offsets.start) {
+                Response::Records {
+                    records,
+                    high_watermark,
+                } => self.check(source, records, high_watermark, &offsets, floor),
+                Response::Missing => Found::Missing,
+                Response::Unavailable => Found::Unavailable,
+            };
+            match found {
+                Found::Copy(copy) if copy.batches.is_empty() && self.log.is_gapless() => {
+                    gap_ends.push(copy.next_offset)
+                }
+                Found::Copy(copy) if copy.has_other_epoch => other_epoch = other_epoch.or(Some(copy)),
+                Found::Copy(copy) => return Found::Copy(copy),
+                Found::Missing => {}
+                Found::Unavailable => is_unavailable = true,
+            }
+        }
+        let is_common_gap = are_damaged && gap_ends.len() == self.replicas.len();
+        let gap = gap_ends.into_iter().min().filter(|_| is_common_gap);
+        let gap = gap.map(|next_offset| Copy {
+            next_offset,
+            is_compacted: true,
+            ..Copy::default()
+        });
+        match other_epoch.or(gap) {
+            Some(copy) => Found::Copy(copy),
+            None if is_unavailable => Found::Unavailable,
+            None => Found::Missing,
+        }
+    }
+
+    /// Returns the acceptable batches at the start of a response. Apache Kafka sends damaged batches as they are.
+    fn check(
+        &self,
+        source: Source,
+        mut records: Bytes,
+        high_watermark: i64,
+        offsets: &Range<i64>,
+        floor: i64,
+    ) -> Found {
+        let committed_end = if source.is_in_sync {
+            high_watermark.min(self.undiverged_end)
+        } else {
+            i64::MIN
+        };
+        let mut copy = Copy {
+            next_offset: offsets.start,
+            ..Copy::default()
+        };
+        while copy.next_offset < offsets.end
+            && let Some((batch, bytes)) = split_valid_batch(&mut records)
+        {
+            let (first, is_first) = (batch.first_offset(&bytes), copy.batches.is_empty());
+            let record_count = match batch {
+                AnyBatch::Current(header) => i64::from(header.record_count),
+                AnyBatch::Legacy(_) => batch.next_offset() - first,
+            };
+            let lowest = if is_first { floor } else { copy.next_offset };
+            // The checksum does not cover the offset, so the next batch must not contradict it.
+            let is_contradicted = first > copy.next_offset
+                && AnyBatch::parse(&records).is_ok_and(|next| next.last_offset() < batch.next_offset());
+            if batch.next_offset() <= copy.next_offset
+                || (first < lowest && record_count > 0)
+                || is_contradicted
+            {
+                break;
+            }
+            let is_other_epoch = matches!(batch, AnyBatch::Current(_))
+                && self.log.expected_epoch(first) != batch.leader_epoch();
+            if is_other_epoch && batch.next_offset().min(offsets.end) > committed_end {
+                // An in-sync replica commits or truncates the batch soon.
+                return if is_first && source.is_in_sync {
+                    Found::Unavailable
+                } else {
+                    finished(copy, offsets)
+                };
+            }
+            if is_other_epoch && !is_first && !copy.has_other_epoch {
+                break;
+            }
+            copy.has_other_epoch |= is_other_epoch;
+            if first > copy.next_offset {
+                if self.log.is_gapless() && !is_first {
+                    break;
+                }
+                (copy.is_compacted, copy.next_offset) = (true, first.min(offsets.end));
+                if self.log.is_gapless() || first >= offsets.end {
+                    break;
+                }
+            }
+            copy.is_compacted |= record_count < batch.next_offset() - first;
+            copy.next_offset = batch.next_offset();
+            copy.batches.push((batch, bytes));
+        }
+        finished(copy, offsets)
+    }
+}
+
+fn finished(copy: Copy, offsets: &Range<i64>) -> Found {
+    if copy.next_offset > offsets.start {
+        Found::Copy(copy)
+    } else {
+        Found::Missing
+    }
+}
+
+/// Removes the first batch from `records`, if it is complete and has a valid checksum.
+fn split_valid_batch(records: &mut Bytes) -> Option<(AnyBatch, Bytes)> {
+    let batch = AnyBatch::parse(records).ok()?;
+    let is_valid = batch.crc_is_valid(records.get(..batch.size_bytes())?);
+    is_valid.then(|| (batch, records.split_to(batch.size_bytes())))
+}

@@ -1,0 +1,449 @@
+//! Rewrites damaged segments. The caller passes the batches in offset order, from this log or from other replicas
+//! (`replica/repair`). The new segments get new indexes, and replace the old ones [atomically](super::segment_swap).
+
+#![deny(clippy::indexing_slicing)]
+
+use std::ops::Range;
+
+use super::load::offsets_of;
+use super::producers::{self, apply_batch};
+use super::read::{aborted_txns, index_of};
+use super::{Log, Segments, Writer};
+use crate::batch::control::{ControlRecord, EndTxn, control_batch};
+use crate::batch::{AnyBatch, BatchBuilder, BatchOptions, header};
+use crate::batch_iter::{BatchIter, DamagedRange};
+use crate::cleaner::{CleanError, CompactionClaim, Output};
+use crate::disk::Durability;
+use crate::epoch_cache::EpochStart;
+use crate::error::StorageError;
+use crate::names::FileKind;
+use crate::producer_state::ProducerState;
+use crate::reads::Blocking;
+use crate::txn_index::AbortedTxn;
+
+type Result<T> = std::result::Result<T, CleanError>;
+
+/// Size of the reads and writes.
+const BUFFER_BYTES: usize = 1 << 20;
+/// Maximum size of a segment. The batches of a replica that is less compacted may need several.
+const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
+
+/// The replacement for consecutive segments. Dropping it leaves the log unchanged.
+pub struct Rewrite<'a> {
+    log: &'a Log,
+    old: Segments,
+    offsets: Range<i64>,
+    gaps: Vec<DamagedRange>,
+    truncations: u64,
+    /// Base offsets of the new segments. `output` is the last one.
+    bases: Vec<i64>,
+    output: Option<Output>,
+    /// Offset after the last batch.
+    next_offset: i64,
+    /// Position and offset after the last batch that was read from the old segments.
+    copied: Option<(u64, i64)>,
+    producers: ProducerState,
+    epochs: Vec<EpochStart>,
+    has_unknown_epoch: bool,
+    now_ms: i64,
+    _no_compaction: CompactionClaim<'a>,
+}
+
+impl Log {
+    /// Starts to rewrite the segments that contain `offsets`. Rolls the active segment if it is one of them. Blocks.
+    ///
+    /// Fails with [`CleanError::Aborted`] while the log is being compacted, and if it does not contain the offsets.
+    pub fn rewrite(&self, offsets: Range<i64>, now_ms: i64) -> Result<Rewrite<'_>> {
+        let claim = self.cleaning.claim_for_repair().ok_or(CleanError::Aborted)?;
+        let mut writer = self.lock_writer();
+        if self.is_closed() {
+            return Err(CleanError::Aborted);
+        }
+        if self.end.load().segment_base < offsets.end {
+            self.roll(&mut writer, self.log_end_offset(), now_ms)?;
+        }
+        let (segments, truncations) = (self.segments.load_full(), self.truncations());
+        drop(writer);
+        let (first, last) = (
+            index_of(&segments, offsets.start),
+            index_of(&segments, offsets.end - 1),
+        );
+        let (Some(old @ [oldest, ..]), Some(next)) = (segments.get(first..=last), segments.get(last + 1))
+        else {
+            return Err(CleanError::Aborted);
+        };
+        let offsets = oldest.base_offset()..next.base_offset();
+        self.disk()
+            .check_free_space(old.iter().map(|segment| segment.size_bytes()).sum())?;
+        self.check_segments(offsets.clone())?;
+        let (mut gaps, up_to_first) = (
+            self.gaps.load().to_vec(),
+            segments.get(..=first).unwrap_or_default(),
+        );
+        let known = gaps.len();
+        let producers = producers::at_last_segment(&self.dir, up_to_first, &mut gaps, true)?;
+        gaps.iter()
+            .skip(known)
+            .try_for_each(|found| self.rescan(found.segment_base))?;
+        self.lock_writer().producers.has_skipped_damage |= producers.has_skipped_damage;
+        gaps.retain(|gap| offsets.contains(&gap.segment_base));
+        Ok(Rewrite {
+            log: self,
+            old: old.to_vec(),
+            offsets,
+            gaps,
+            copied: None,
+            truncations,
+            bases: Vec::new(),
+            output: None,
+            next_offset: oldest.base_offset(),
+            producers,
+            epochs: Vec::new(),
+            has_unknown_epoch: false,
+            now_ms,
+            _no_compaction: claim,
+        })
+    }
+
+    /// Marks the segment that contains `offsets.start` for a repair, although it is readable. The repair rebuilds its indexes,
+    /// and takes `offsets` from another replica. An empty range takes all batches from this log.
+    pub fn request_rewrite(&self, offsets: Range<i64>) {
+        let segments = self.segments.load();
+        if let Some(segment) = segments.get(index_of(&segments, offsets.start)) {
+            segment.integrity().request_rewrite(offsets);
+            self.disk().report_damage();
+        }
+    }
+
+    /// Returns the offsets of the segments that are damaged or marked by [`Log::request_rewrite`], with the requested offsets.
+    pub fn segments_to_repair(&self) -> Vec<(Range<i64>, Option<Range<i64>>)> {
+        let (segments, gaps) = (self.segments.load(), self.gaps.load());
+        let damaged = segments.iter().filter_map(|segment| {
+            let (base, requested) = (segment.base_offset(), segment.integrity().requested_rewrite());
+            if requested.is_none() && gaps.iter().all(|gap| gap.segment_base != base) {
+                return None;
+            }
+            Some((base..self.extent_of(segment)?.1, requested))
+        });
+        damaged.filter(|(offsets, _)| !offsets.is_empty()).collect()
+    }
+
+    /// Returns the leader epoch of the batch at `offset` according to the leader epoch cache, or −1.
+    pub fn expected_epoch(&self, offset: i64) -> i32 {
+        self.epoch_of(offset.max(self.log_start_offset()))
+            .unwrap_or(header::NO_LEADER_EPOCH)
+    }
+
+    /// Scans the segment that contains `offset` again, and updates [`Log::gaps`]. Blocks.
+    pub fn rescan(&self, offset: i64) -> crate::error::Result<()> {
+        let segments = self.segments.load_full();
+        let segment = segments.get(index_of(&segments, offset));
+        segment.map_or(Ok(()), |segment| self.record_damage(segment))
+    }
+}
+
+impl Rewrite<'_> {
+    /// Returns the offsets of the old segments.
+    pub fn offsets(&self) -> Range<i64> {
+        self.offsets.clone()
+    }
+
+    /// Returns the offset after the last appended batch.
+    pub fn next_offset(&self) -> i64 {
+        self.next_offset
+    }
+
+    /// Returns the damaged ranges of the old segments.
+    pub fn gaps(&self) -> &[DamagedRange] {
+        &self.gaps
+    }
+
+    /// Appends the batches of the log that start in `offsets`, which must not be damaged. With `is_single_batch`, only the first
+    /// one. Returns the offset from which to continue. Does not use the indexes, which may be damaged as well.
+    pub fn copy(&mut self, offsets: Range<i64>, is_single_batch: bool) -> Result<i64> {
+        let segment = self
+            .old
+            .get(index_of(&self.old, offsets.start))
+            .ok_or(CleanError::Aborted)?
+            .clone();
+        let (size, end_offset) = self.log.extent_of(&segment).ok_or(CleanError::Aborted)?;
+        let (base, file) = (segment.base_offset(), segment.open_log()?);
+        let (position, mut expected) = self.copied.filter(|(_, next)| *next > base).unwrap_or((0, base));
+        let gaps = self.gaps.iter().filter(|gap| gap.segment_base == base);
+        let mut walk = BatchIter::batches(&file, position, size).skipping_gaps(gaps.copied().collect());
+        while let Some(next) = walk.next_complete() {
+            let (positioned, bytes) = next.map_err(|error| segment.walk_failed(error))?;
+            if positioned.first_offset() < expected || positioned.batch.next_offset() > end_offset {
+                return Err(out_of_order(&segment.log().path(), positioned.first_offset()));
+            }
+            if positioned.first_offset() >= offsets.end {
+                break;
+            }
+            expected = positioned.batch.next_offset();
+            self.copied = Some((positioned.end(), expected));
+            if expected > offsets.start {
+                self.append(&positioned.batch, bytes)?;
+                if is_single_batch {
+                    return Ok(expected);
+                }
+            }
+        }
+        Ok(end_offset.min(offsets.end).max(self.next_offset))
+    }
+
+    /// Appends a batch with a valid checksum. Fails if it does not follow the previous one or exceeds the old segments.
+    pub fn append(&mut self, batch: &AnyBatch, bytes: &[u8]) -> Result<()> {
+        let first_offset = match batch {
+            AnyBatch::Current(header) => header.base_offset,
+            AnyBatch::Legacy(message) => message.offset,
+        };
+        if first_offset < self.next_offset || batch.next_offset() > self.offsets.end {
+            return Err(out_of_order(&self.log.path(), first_offset));
+        }
+        self.open_segments(batch.last_offset())?;
+        if self
+            .output
+            .as_ref()
+            .is_some_and(|output| output.size_bytes() + bytes.len() as u64 > SEGMENT_BYTES_MAX)
+        {
+            self.open_segment(self.next_offset)?;
+        }
+        let output = self.output.as_mut().ok_or(CleanError::Aborted)?;
+        output.push(batch, bytes)?;
+        self.next_offset = batch.next_offset();
+        let AnyBatch::Current(header) = batch else {
+            return Ok(());
+        };
+        let (epoch, start_offset) = (header.leader_epoch, header.base_offset);
+        self.has_unknown_epoch |= self.log.expected_epoch(start_offset) != epoch;
+        if self.epochs.last().is_none_or(|last| last.epoch != epoch) {
+            self.epochs.push(EpochStart { epoch, start_offset });
+        }
+        apply_batch(&mut self.producers, header, bytes).map_or(Ok(()), |txn| output.push_aborted(&txn))
+    }
+
+    /// Replaces lost records by a batch without records, which consumers and followers pass. The lost range may have contained
+    /// transaction markers, so it gets one for each open transaction whose outcome this replica knows.
+    pub fn append_lost(&mut self, offsets: Range<i64>) -> Result<()> {
+        let mut options = BatchOptions {
+            base_offset: offsets.start,
+            leader_epoch: self.log.expected_epoch(offsets.start),
+            ..BatchOptions::default()
+        };
+        for (marker_options, marker) in self.markers_for(&offsets, options)? {
+            let marker_options = BatchOptions {
+                base_offset: options.base_offset,
+                ..marker_options
+            };
+            self.append_built(&control_batch(marker_options, self.now_ms, &[marker]))?;
+            options.base_offset += 1;
+        }
+        if options.base_offset < offsets.end {
+            let last_offset_delta = i32::try_from(offsets.end - options.base_offset - 1).unwrap_or(i32::MAX);
+            self.append_built(&BatchBuilder::empty(options, last_offset_delta))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the markers for [`Self::append_lost`], at most one for each offset. If a transaction continues after the range, its
+    /// marker splits it into two with the same outcome.
+    fn markers_for(
+        &self,
+        offsets: &Range<i64>,
+        options: BatchOptions,
+    ) -> Result<Vec<(BatchOptions, ControlRecord)>> {
+        let segments = self.log.segments();
+        let first = index_of(&segments, offsets.start);
+        let aborted = aborted_txns(&segments, first, offsets.start, offsets.start, Blocking::Allowed)?;
+        let writer = self.log.lock_writer();
+        let mut markers = Vec::new();
+        for entry in self
+            .producers
+            .entries()
+            .filter(|entry| entry.txn_first_offset.is_some())
+        {
+            let current = writer
+                .producers
+                .get(entry.producer_id)
+                .and_then(|now| now.txn_first_offset);
+            let has_ended =
+                !writer.producers.has_skipped_damage && current.is_none_or(|first| first >= offsets.start);
+            let (rank, kind) = match aborted.iter().find(|txn| txn.producer_id == entry.producer_id) {
+                Some(txn) if offsets.contains(&txn.last_offset) => (0, EndTxn::Abort),
+                None if has_ended => (1, EndTxn::Commit),
+                _ => continue,
+            };
+            let (producer_id, producer_epoch, coordinator_epoch) =
+                (entry.producer_id, entry.epoch, entry.coordinator_epoch.max(0));
+            let options = BatchOptions {
+                producer_id,
+                producer_epoch,
+                transactional: true,
+                ..options
+            };
+            markers.push((
+                rank,
+                options,
+                ControlRecord::EndTxn {
+                    kind,
+                    coordinator_epoch,
+                },
+            ));
+        }
+        markers.sort_by_key(|(rank, options, _)| (*rank, options.producer_id));
+        let markers = offsets.clone().zip(markers);
+        Ok(markers
+            .map(|(_, (_, options, marker))| (options, marker))
+            .collect())
+    }
+
+    fn append_built(&mut self, bytes: &[u8]) -> Result<()> {
+        let batch = AnyBatch::parse(bytes)
+            .map_err(|error| StorageError::corrupt(&self.log.path(), error.to_string()))?;
+        self.append(&batch, bytes)
+    }
+
+    /// Starts a new segment for each old one that starts at or before `offset`.
+    fn open_segments(&mut self, offset: i64) -> Result<()> {
+        loop {
+            let next = self.bases.last().map_or(0, |base| index_of(&self.old, *base) + 1);
+            match self.old.get(next).map(|old| old.base_offset()) {
+                Some(base) if base <= offset => self.open_segment(base)?,
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    fn open_segment(&mut self, base: i64) -> Result<()> {
+        self.finish_segment()?;
+        self.bases.push(base);
+        self.output = Some(Output::create(self.log, base, BUFFER_BYTES, self.now_ms)?);
+        Ok(())
+    }
+
+    fn finish_segment(&mut self) -> Result<()> {
+        let old = self
+            .bases
+            .last()
+            .and_then(|base| self.old.get(index_of(&self.old, *base)));
+        match (self.output.take(), old) {
+            (Some(output), Some(old)) => output.finish(old).map(drop),
+            _ => Ok(()),
+        }
+    }
+
+    /// Replaces the old segments and returns their number. `is_other_compaction` is set if the batches may be compacted differently than those of the
+    /// old segments. Fails with [`CleanError::Aborted`] if the log was truncated or has lost one of them.
+    pub fn finish(mut self, is_other_compaction: bool) -> Result<usize> {
+        self.open_segments(i64::MAX)?;
+        self.finish_segment()?;
+        let log = self.log;
+        // The state that depends on the repaired batches is corrected first, because only the damage causes a retry after a crash.
+        let has_skipped_damage = log.lock_writer().producers.has_skipped_damage;
+        if has_skipped_damage || is_other_compaction {
+            self.replay_later_segments(has_skipped_damage, is_other_compaction)?;
+        }
+        if self.has_unknown_epoch {
+            let _writer = self.lock_unchanged()?;
+            let mut epochs = log.epochs.lock();
+            epochs.correct(self.offsets(), &self.epochs)?;
+            log.publish_epoch(&epochs);
+        }
+        if is_other_compaction {
+            // The cleaner must see all records again. Otherwise, it could remove a tombstone and keep an older record of its key.
+            log.cleaning.truncated(self.offsets.start);
+            log.lower_checkpoints(&*self.lock_unchanged()?)?;
+        }
+        log.exchange_segments(&self.old, &self.bases, self.truncations, self.now_ms)?;
+        Ok(self.old.len())
+    }
+
+    fn lock_unchanged(&self) -> Result<impl std::ops::DerefMut<Target = Writer> + use<'_>> {
+        let writer = self.log.lock_writer();
+        self.log.check_unchanged(&self.old, self.truncations)?;
+        Ok(writer)
+    }
+
+    /// Rebuilds the transaction indexes of the later segments. With `replaces_state`, also their snapshots and the producer
+    /// state of the log. Appends wait only for the last batches.
+    fn replay_later_segments(&mut self, replaces_state: bool, is_other_compaction: bool) -> Result<()> {
+        let (log, mut producers, mut base) =
+            (self.log, std::mem::take(&mut self.producers), self.offsets.end);
+        log.check_segments(base..i64::MAX)?;
+        loop {
+            let segments = log.segments();
+            let segment = segments
+                .get(index_of(&segments, base))
+                .ok_or(CleanError::Aborted)?;
+            let (snapshot, mut aborts) = (producers.to_snapshot(), Vec::new());
+            let mut replay_from = |position, producers: &mut ProducerState| {
+                let (size, _) = log.extent_of(segment).ok_or(CleanError::Aborted)?;
+                producers::replay_around(
+                    segment,
+                    position..size,
+                    i64::MAX,
+                    &log.gaps_in(segment),
+                    producers,
+                    &mut aborts,
+                )?;
+                Ok::<_, CleanError>(size)
+            };
+            let position = replay_from(0, &mut producers)?;
+            let mut writer = self.lock_unchanged()?;
+            replay_from(position, &mut producers)?;
+            let old = segment.txn_index().entries().unwrap_or_default();
+            if producers.has_skipped_damage {
+                aborts = AbortedTxn::merged(old, aborts);
+            } else if is_other_compaction {
+                // The old segments may contain aborted records that the new ones do not.
+                aborts = AbortedTxn::merged(aborts, old);
+            }
+            segment.txn_index().replace(&aborts, Durability::Synced)?;
+            if replaces_state && log.dir.file(FileKind::Snapshot, base).exists() {
+                log.disk()
+                    .replace(&log.dir.file(FileKind::Snapshot, base), &snapshot)?;
+            }
+            let segments = log.segments();
+            if let Some(next) = segments.get(index_of(&segments, base) + 1) {
+                base = next.base_offset();
+                continue;
+            }
+            if replaces_state {
+                self.replace_producers(&mut writer, producers)?;
+            }
+            return Ok(());
+        }
+    }
+
+    /// Replaces the producer state of the log, and removes the snapshots that [`Self::replay_later_segments`] has not replaced.
+    fn replace_producers(&self, writer: &mut Writer, mut producers: ProducerState) -> Result<()> {
+        let (log, segments) = (self.log, self.log.segments());
+        for offset in offsets_of(&log.dir, FileKind::Snapshot)?.range(self.offsets.start + 1..) {
+            if *offset < self.offsets.end || segments.iter().all(|segment| segment.base_offset() != *offset) {
+                log.disk().remove(&log.dir.file(FileKind::Snapshot, *offset))?;
+            }
+        }
+        producers.has_skipped_damage = log
+            .gaps
+            .load()
+            .iter()
+            .any(|gap| !self.offsets.contains(&gap.segment_base));
+        writer.snapshot_offset = writer.snapshot_offset.min(log.end.load().segment_base);
+        writer.producers = producers;
+        log.settle(writer);
+        Ok(())
+    }
+}
+
+impl Drop for Rewrite<'_> {
+    fn drop(&mut self) {
+        // Startup discards all `.swap` files after the first `.cleaned` one, so that is removed last.
+        for base in self.bases.iter().rev() {
+            Output::discard(self.log, *base);
+        }
+    }
+}
+
+fn out_of_order(path: &std::path::Path, offset: i64) -> CleanError {
+    StorageError::corrupt(path, format!("the batch at offset {offset} is out of order")).into()
+}

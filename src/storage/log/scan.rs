@@ -1,0 +1,320 @@
+//! Finds the intact batches of a segment file.
+//!
+//! The checksum of a batch covers neither its offset nor its position. A valid batch may therefore have a damaged offset, be part
+//! of a record, or be at a position where the disk should not have written it. One rule decides: of the valid batches, the log
+//! consists of the largest sequence with increasing offsets. All other bytes are damaged.
+
+#![deny(clippy::indexing_slicing)]
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::ops::Range;
+
+use crc_fast::{CrcAlgorithm, Digest};
+use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
+
+use crate::batch::{self, AnyBatch, BatchHeader, HEADER_BYTES, header};
+use crate::batch_iter::{BatchIter, BatchIterError, DamagedRange, PositionedBatch};
+use crate::segment::Segment;
+
+type Result<T> = std::result::Result<T, BatchIterError>;
+
+/// Number of bytes that are read at a time during the search for a valid batch.
+const SEARCH_CHUNK_BYTES: usize = 1 << 20;
+/// Maximum size of a damaged batch whose records are not searched: eight times the default of `max.message.bytes`.
+const SKIPPED_BYTES_MAX: usize = 8 << 20;
+/// A record may contain thousands of headers that each declare the rest of the segment. When the search has verified invalid
+/// batches of this multiple of the segment size, it ignores batches above [`LARGE_BATCH_BYTES`].
+const INVALID_BYTES_FACTOR_MAX: u64 = 8;
+const LARGE_BATCH_BYTES: u64 = 2 << 20;
+/// From this number of runs on, an offset gap no longer starts a new one. This limits the memory for compacted segments.
+const RUNS_MAX: usize = 1 << 18;
+
+/// Adjacent valid batches with consecutive offsets.
+#[derive(Clone)]
+struct Run {
+    positions: Range<u64>,
+    offsets: Range<i64>,
+    is_single_batch: bool,
+}
+
+/// A segment file and the constraints for its batches.
+pub(super) struct Scan<'a> {
+    pub segment: &'a Segment,
+    pub size: u64,
+    /// Offset that no batch exceeds, if it is known. The segment was then synced or completed, so its end is not torn.
+    pub end_offset: Option<i64>,
+    /// Whether the log was never compacted.
+    pub is_gapless: bool,
+    /// Whether unreadable sectors count as damage. Otherwise they are an error, because the caller may truncate the file.
+    pub tolerates_read_errors: bool,
+}
+
+/// Result of a [`Scan`].
+pub(super) struct Scanned {
+    /// Damaged ranges before the last intact batch.
+    pub gaps: Vec<DamagedRange>,
+    /// Position and offset after the last intact batch.
+    pub end: (u64, i64),
+}
+
+impl Scan<'_> {
+    /// Reads the complete file. Blocks.
+    pub fn run(&self) -> crate::error::Result<Scanned> {
+        let file = self.segment.open_log()?;
+        let runs = self
+            .runs(&file)
+            .map_err(|error| self.segment.walk_failed(error))?;
+        let mut runs = largest_increasing(&runs).into_iter().peekable();
+        let (mut gaps, mut end) = (Vec::new(), (0, self.segment.base_offset()));
+        while let Some(run) = runs.next() {
+            // Nothing confirms the offset of the last batch of a log. Each offset that it skips needs a damaged byte.
+            let is_unconfirmed = runs.peek().is_none() && run.is_single_batch && self.end_offset.is_none();
+            let skipped = run.offsets.start.abs_diff(end.1);
+            if is_unconfirmed && self.is_gapless && skipped > run.positions.start - end.0 {
+                break;
+            }
+            if run.positions.start > end.0 {
+                let (positions, offsets) = (end.0..run.positions.start, end.1..run.offsets.start);
+                gaps.push(damaged(self.segment, positions, offsets));
+            }
+            end = (run.positions.end, run.offsets.end);
+        }
+        Ok(Scanned { gaps, end })
+    }
+
+    /// Returns all valid batches whose offsets can be in this segment.
+    fn runs(&self, file: &File) -> Result<Vec<Run>> {
+        let (mut runs, mut position, mut invalid_bytes) = (Vec::new(), 0, 0);
+        loop {
+            let mut walk = self.tolerant(BatchIter::batches(file, position, self.size));
+            while let Some((positioned, bytes)) = none_if_invalid(walk.next_complete())? {
+                if self.fits(&positioned) {
+                    self.add(&mut runs, &positioned, bytes);
+                }
+            }
+            let invalid = walk.position();
+            if invalid == self.size {
+                return Ok(runs);
+            }
+            // A header is trusted only if all bytes before it are intact.
+            let expected = match runs.as_slice() {
+                [] if invalid == 0 => Some(self.segment.base_offset()),
+                [only] if only.positions == (0..invalid) => Some(only.offsets.end),
+                _ => None,
+            };
+            match self.next_valid(file, invalid, expected, &mut invalid_bytes)? {
+                Some(next) => position = next,
+                None => return Ok(runs),
+            }
+        }
+    }
+
+    fn add(&self, runs: &mut Vec<Run>, positioned: &PositionedBatch, bytes: &[u8]) {
+        // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before the base offset.
+        let first = positioned
+            .batch
+            .first_offset(bytes)
+            .max(self.segment.base_offset());
+        let (next, is_full) = (positioned.batch.next_offset(), runs.len() >= RUNS_MAX);
+        let before_last = runs
+            .iter()
+            .nth_back(1)
+            .map_or(self.segment.base_offset(), |run| run.offsets.end);
+        // Sizes cannot decide between two single batches. If one skips offsets and the next is in order without it, it is wrong.
+        runs.pop_if(|last| {
+            let is_adjacent = last.is_single_batch && last.positions.end == positioned.position;
+            is_adjacent
+                && before_last < last.offsets.start
+                && (before_last + 1..last.offsets.end).contains(&first)
+        });
+        // The file name confirms the first run.
+        let is_confirmed =
+            |run: &&Run| run.positions.start == 0 && run.offsets.start == self.segment.base_offset();
+        if runs
+            .first()
+            .filter(is_confirmed)
+            .is_some_and(|run| first < run.offsets.end)
+        {
+            return;
+        }
+        match runs.last_mut() {
+            Some(last)
+                if last.positions.end == positioned.position
+                    && (last.offsets.end == first || (is_full && last.offsets.end < first)) =>
+            {
+                (last.positions.end, last.offsets.end, last.is_single_batch) =
+                    (positioned.end(), next, false);
+            }
+            _ => runs.push(Run {
+                positions: positioned.position..positioned.end(),
+                offsets: first..next,
+                is_single_batch: true,
+            }),
+        }
+    }
+
+    fn fits(&self, positioned: &PositionedBatch) -> bool {
+        let (base, last) = (self.segment.base_offset(), positioned.batch.last_offset());
+        (base..=last).contains(&positioned.first_offset())
+            && i32::try_from(last - base).is_ok()
+            && self.end_offset.is_none_or(|end| last < end)
+    }
+
+    /// Returns the position of the first valid batch after the invalid one at `invalid`, which should have the offset `expected`.
+    fn next_valid(
+        &self,
+        file: &File,
+        invalid: u64,
+        expected: Option<i64>,
+        invalid_bytes: &mut u64,
+    ) -> Result<Option<u64>> {
+        let mut bytes = self.tolerant(BatchIter::one(file, invalid, self.size));
+        let front_bytes = expected.map_or(HEADER_BYTES, |_| SKIPPED_BYTES_MAX);
+        let front = bytes.bytes_at(invalid, front_bytes)?;
+        let skipped = match AnyBatch::parse(front) {
+            // The search does not find messages of magic 0 and 1, because a compressed set may contain them verbatim.
+            Ok(AnyBatch::Legacy(message))
+                if self.is_valid_at(file, invalid + message.size_bytes() as u64)? =>
+            {
+                return Ok(Some(invalid + message.size_bytes() as u64));
+            }
+            Ok(AnyBatch::Current(header)) if Some(header.base_offset) == expected => {
+                damaged_size(&header, front)
+            }
+            _ => None,
+        };
+        for start in (invalid + skipped.unwrap_or(1) as u64..self.size).step_by(SEARCH_CHUNK_BYTES) {
+            let chunk = bytes.bytes_at(start, SEARCH_CHUNK_BYTES + HEADER_BYTES - 1)?;
+            let windows = (start..).zip(chunk.windows(HEADER_BYTES));
+            for (position, window) in windows.filter(|(_, window)| window.get(header::MAGIC_AT) == Some(&2)) {
+                let Ok(batch) = AnyBatch::parse(window) else {
+                    continue;
+                };
+                let (candidate, size_bytes) =
+                    (PositionedBatch { batch, position }, batch.size_bytes() as u64);
+                let is_exhausted =
+                    size_bytes > LARGE_BATCH_BYTES && *invalid_bytes > self.size * INVALID_BYTES_FACTOR_MAX;
+                if self.fits(&candidate) && candidate.end() <= self.size && !is_exhausted {
+                    if self.is_valid_at(file, position)? {
+                        return Ok(Some(position));
+                    }
+                    *invalid_bytes += size_bytes;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn is_valid_at(&self, file: &File, position: u64) -> Result<bool> {
+        let mut walk = self.tolerant(BatchIter::one(file, position, self.size));
+        Ok(none_if_invalid(walk.next_complete())?.is_some())
+    }
+
+    fn tolerant<'a>(&self, walk: BatchIter<'a>) -> BatchIter<'a> {
+        walk.tolerating_read_errors(self.tolerates_read_errors)
+    }
+}
+
+/// Returns the runs with increasing offsets that have the most bytes.
+fn largest_increasing(runs: &[Run]) -> Vec<&Run> {
+    // Size and last run of the best sequence for each end offset. Sizes increase with the offsets.
+    let mut best: BTreeMap<i64, (u64, usize)> = BTreeMap::new();
+    let mut previous = Vec::with_capacity(runs.len());
+    for (index, run) in runs.iter().enumerate() {
+        let up_to = |offset| best.range(..=offset).next_back().map(|(_, found)| *found);
+        let before = up_to(run.offsets.start);
+        previous.push(before.map(|(_, index)| index));
+        let size = before.map_or(0, |(size, _)| size) + run.positions.end - run.positions.start;
+        if up_to(run.offsets.end).is_none_or(|(other, _)| other < size) {
+            while let Some((&end, _)) = best
+                .range(run.offsets.end..)
+                .next()
+                .filter(|(_, (other, _))| *other <= size)
+            {
+                best.remove(&end);
+            }
+            best.insert(run.offsets.end, (size, index));
+        }
+    }
+    let last = best.last_key_value().map(|(_, (_, index))| *index);
+    let indexes = std::iter::successors(last, |index| *previous.get(*index)?);
+    let mut chosen: Vec<_> = indexes.filter_map(|index| runs.get(index)).collect();
+    chosen.reverse();
+    chosen
+}
+
+/// Returns the size of the damaged or torn batch at the start of `bytes`, unless its header looks damaged. Producers choose the
+/// content of records, so the search must not accept a batch inside them.
+fn damaged_size(header: &BatchHeader, bytes: &[u8]) -> Option<usize> {
+    if header.record_count <= 0 || header.last_offset_delta != header.record_count - 1 {
+        return None;
+    }
+    let size_bytes = size_by_checksum(*header, bytes).unwrap_or(header.size_bytes());
+    (size_bytes <= SKIPPED_BYTES_MAX).then_some(size_bytes)
+}
+
+/// Returns the actual size of a batch if only its length is damaged. It ends where the checksum matches and a later offset follows.
+fn size_by_checksum(mut header: BatchHeader, bytes: &[u8]) -> Option<usize> {
+    let later_offsets = header.next_offset()..=header.base_offset.saturating_add(i32::MAX.into());
+    let is_later_offset = |window: &[u8]| {
+        window
+            .try_into()
+            .is_ok_and(|offset| later_offsets.contains(&i64::from_be_bytes(offset)))
+    };
+    let windows = bytes.windows(size_of::<i64>()).enumerate().skip(HEADER_BYTES);
+    let (mut digest, mut digested) = (Digest::new(CrcAlgorithm::Crc32Iscsi), header::CRC_FROM);
+    for (end, _) in windows.filter(|(_, window)| is_later_offset(window)) {
+        digest.update(bytes.get(digested..end)?);
+        digested = end;
+        if digest.finalize() == u64::from(header.crc) {
+            // A producer can make the checksum match in the middle of a record.
+            header.set_body_bytes(end - HEADER_BYTES);
+            let whole = [header.encode().as_slice(), bytes.get(HEADER_BYTES..end)?].concat();
+            let mut records = batch::records(&whole, DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
+            return records.all(|record| record.is_ok()).then_some(end);
+        }
+    }
+    None
+}
+
+/// Converts an invalid batch to `None`. A read error remains an error, because the bytes on disk may be intact.
+fn none_if_invalid<T>(next: Option<Result<T>>) -> Result<Option<T>> {
+    match next {
+        Some(Err(BatchIterError::Batch { .. })) => Ok(None),
+        next => next.transpose(),
+    }
+}
+
+/// Logs and returns a damaged range.
+pub(super) fn damaged(segment: &Segment, positions: Range<u64>, offsets: Range<i64>) -> DamagedRange {
+    tracing::error!(segment = %segment.log().path().display(), ?positions, ?offsets, "segment contains damaged records");
+    DamagedRange {
+        segment_base: segment.base_offset(),
+        position: positions.start,
+        end: positions.end,
+        first_offset: offsets.start,
+        next_offset: offsets.end,
+        first_undecided_offset: offsets.start,
+    }
+}
+
+/// Returns the damaged ranges in the first `size` bytes of a segment that ends at `end_offset`. Changes no file.
+pub(super) fn find_damage(
+    segment: &Segment,
+    size: u64,
+    end_offset: i64,
+) -> crate::error::Result<Vec<DamagedRange>> {
+    let scan = Scan {
+        segment,
+        size,
+        end_offset: Some(end_offset),
+        is_gapless: false,
+        tolerates_read_errors: true,
+    };
+    let Scanned { mut gaps, end } = scan.run()?;
+    if end.0 < size || segment.indexes_refer_to(end.1, end_offset)? {
+        gaps.push(damaged(segment, end.0..size, end.1..end_offset));
+    }
+    Ok(gaps)
+}

@@ -1,0 +1,125 @@
+//! Tests of the replacement of segments. The simulation in `replica/repair` covers the choice of batches.
+
+use std::io;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use super::damage::{mutate, written};
+use super::faults::FailFrom;
+use super::integrity::{batch_bytes, damaged_offsets, restart_with_damage};
+use super::transactions::{data, end};
+use super::*;
+use crate::batch::control::EndTxn;
+use crate::cleaner::CleanError;
+
+/// Rewrites the segments with these offsets, and drops their damaged records.
+fn drop_damage(log: &Log, offsets: std::ops::Range<i64>) -> Result<usize, CleanError> {
+    let mut rewrite = log.rewrite(offsets, 0)?;
+    let (mut offset, end) = (rewrite.offsets().start, rewrite.offsets().end);
+    let gaps = rewrite.gaps().iter().map(|gap| gap.first_offset..gap.next_offset);
+    for lost in gaps.chain(std::iter::once(end..end)).collect::<Vec<_>>() {
+        while offset < lost.start {
+            offset = rewrite.copy(offset..lost.start, false)?;
+        }
+        rewrite.append_lost(lost.clone())?;
+        offset = lost.end;
+    }
+    rewrite.finish(false)
+}
+
+#[test]
+fn a_failure_or_a_crash_replaces_all_segments_or_none() {
+    for (kind, only_once) in [(io::ErrorKind::Other, false), (io::ErrorKind::StorageFull, true)] {
+        for operations in 0.. {
+            let (bench, bases) = written();
+            bench.log.close().unwrap();
+            for base in [bases[0], bases[2]] {
+                mutate(&bench, base, |bytes| bytes[70] ^= 1);
+            }
+            let left = AtomicI64::new(i64::MAX);
+            let faults = Arc::new(FailFrom {
+                left,
+                kind,
+                only_once,
+            });
+            let log = open_on(
+                Disk::with_faults(bench.dir.path(), faults.clone()),
+                Checkpointed::NOTHING,
+            );
+            faults.left.store(operations, Ordering::SeqCst);
+            let is_done = drop_damage(&log, 0..bases[3]).is_ok();
+            let log = open(bench.dir.path(), &bench.config, Checkpointed::NOTHING);
+            let damaged = damaged_offsets(&log);
+            assert!(
+                damaged.is_empty() || (!is_done && damaged.len() == 2),
+                "{operations}: {damaged:?}"
+            );
+            drop_damage(&log, 0..bases[3]).unwrap();
+            assert_eq!(
+                read_from(&log, 0, 1000, ReadBound::LogEnd).len(),
+                56,
+                "{operations}"
+            );
+            if faults.left.load(Ordering::SeqCst) > 0 {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn lost_markers_are_written_again_with_their_outcome() {
+    let bench = Bench::new(LogConfig::default());
+    data(&bench, 1, 0, 0, &["aborted"], true).unwrap();
+    data(&bench, 2, 0, 0, &["committed"], true).unwrap();
+    let first = bench.log.size_bytes() as usize;
+    end(&bench, 2, 1, EndTxn::Commit);
+    end(&bench, 1, 1, EndTxn::Abort);
+    let lost = first..bench.log.size_bytes() as usize;
+    for (producer_id, kind) in [(1, EndTxn::Commit), (2, EndTxn::Abort)] {
+        data(&bench, producer_id, 1, 0, &["next"], true).unwrap();
+        end(&bench, producer_id, 2, kind);
+    }
+    mutate(&bench, 0, |bytes| bytes[lost].fill(0));
+    bench.log.rescan(0).unwrap();
+    drop_damage(&bench.log, 0..8).unwrap();
+    let aborted = bench.log.aborted_transactions(0, 8).unwrap();
+    let aborted: Vec<_> = aborted
+        .iter()
+        .map(|txn| (txn.producer_id, txn.first_offset))
+        .collect();
+    assert_eq!(aborted, [(1, 0), (2, 6)]);
+}
+
+#[test]
+fn batches_that_are_missing_after_a_clean_shutdown_are_damage() {
+    let (mut bench, bases) = written();
+    let last = *bases.last().unwrap();
+    restart_with_damage(&mut bench, last, "log", |bytes| {
+        bytes.truncate(batch_bytes(bytes))
+    });
+    assert_eq!(
+        (damaged_offsets(&bench.log), bench.log.log_end_offset()),
+        (vec![(last + 2, 60)], 60)
+    );
+}
+
+#[test]
+fn a_log_is_loaded_if_its_producer_state_is_in_a_damaged_segment() {
+    let (mut bench, bases) = written();
+    bench.log.close().unwrap();
+    for offset in bases.iter().chain([&60]) {
+        drop(std::fs::remove_file(
+            bench.file(&format!("{offset:020}.snapshot")),
+        ));
+    }
+    restart_with_damage(&mut bench, bases[1], "log", |bytes| bytes[16] = 9);
+    assert_eq!(damaged_offsets(&bench.log), [(bases[1], bases[1] + 2)]);
+}
+
+#[test]
+fn an_idle_segment_is_checked_again() {
+    let (bench, bases) = written();
+    (0..2).for_each(|_| bench.log.close_unused_files().unwrap());
+    mutate(&bench, bases[1], |bytes| bytes[70] ^= 1);
+    assert_eq!(super::damage::read_up_to_damage(&bench.log, 0), bases[1]);
+}
