@@ -1,0 +1,120 @@
+"""Replicas repair each other without an operator."""
+
+import pytest
+from _cluster import Cluster, TransactionalProducer, stays, succeeded
+from _records import numbered
+
+from harness import eventually, expect_eq
+
+pytestmark = pytest.mark.ottla
+CORRUPT_MESSAGE, TOPIC_AUTHORIZATION_FAILED = 2, 29
+CLUSTER, LITERAL, CLUSTER_ACTION, ALLOW = 4, 3, 9, 3
+REPAIR = -3
+
+
+def restart_damaged(cluster, node_id, *offsets, topic="t", is_killed=False):
+    node = cluster[node_id]
+    node.kill9() if is_killed else node.stop()
+    for offset in offsets:
+        node.flip_bit(topic, offset)
+    node.start()
+    cluster.wait_for(topic, isr=sorted(cluster.state(topic).replicas))
+
+
+def log_bytes(node, topic="t"):
+    return b"".join(segment.read_bytes() for segment in node.segments(topic))
+
+
+def expect_repaired(node, values, original):
+    eventually(lambda: expect_eq(node.read("t"), (values, 0), "values and error code") or True, f"broker {node.id} serves all records")
+    assert log_bytes(node) == original, f"the files of broker {node.id} differ from the original ones"
+
+
+@pytest.mark.ci
+def test_all_replicas_damaged(ctx):
+    """Three replicas are damaged at different offsets, including transaction markers."""
+    cluster = Cluster(ctx, 4)
+    cluster.create("t", [1, 2, 3], min_insync_replicas=2)
+    producer = TransactionalProducer(cluster)
+    for value, commit in (("aborted", False), ("committed", True)):
+        producer.write("t", value)
+        producer.end(commit)
+        eventually(lambda commit=commit: cluster.offsets("t")[1] == 2 + 2 * commit, "the marker is written")
+    cluster.write("t", *numbered(6))
+    original = log_bytes(cluster[1])
+    for node_id, offsets in ((1, (1, 3, 5)), (2, (0, 5, 9)), (3, (1, 2, 9))):
+        restart_damaged(cluster, node_id, *offsets)
+    for node_id in (1, 2, 3):
+        expect_repaired(cluster[node_id], ["committed", *numbered(6)], original)
+
+
+def test_apache_kafka_has_the_copy(ctx):
+    """The intact copies are on a leader and a follower of Apache Kafka, which also serve damaged batches. It can load the repaired files."""
+    cluster = Cluster(ctx, 3, start=False)
+    cluster[1].kind = cluster[2].kind = "kafka"
+    cluster.start()
+    cluster.create("t", [1, 2, 3])
+    cluster.write("t", *numbered(10))
+    original = log_bytes(cluster[3])
+    cluster[1].flip_bit("t", 2)
+    cluster[2].flip_bit("t", 7)
+    restart_damaged(cluster, 3, 2, 7, is_killed=True)
+    expect_repaired(cluster[3], numbered(10), original)
+    cluster[3].stop()
+    cluster[3].kind = "kafka"
+    cluster[3].start()
+    expect_repaired(cluster[3], numbered(10), original)
+
+
+def test_consumers_wait_for_the_copy(ctx):
+    """While the only intact copy is offline, consumers receive no error and no later records, and producers continue."""
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster.write("t", *numbered(5))
+    cluster[2].stop()
+    cluster[1].stop()
+    cluster[1].flip_bit("t", 2)
+    cluster[1].start()
+    cluster.wait_for("t", leader=1)
+    cluster.write("t", "v5")
+    stays(lambda: cluster[1].read("t") == (numbered(2), 0), "consumers wait before the damaged batch", 3)
+    cluster[2].start()
+    cluster.expect_values("t", numbered(6))
+
+
+def test_no_copy(ctx):
+    """Without an intact copy, consumers receive an error, and no replica drops the batch."""
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster.write("t", *numbered(5))
+    for node_id in (1, 2):
+        restart_damaged(cluster, node_id, 2)
+    damaged = log_bytes(cluster[1])
+    for node_id in (1, 2):
+        eventually(lambda node=cluster[node_id]: node.read("t") == (numbered(2), CORRUPT_MESSAGE), "consumers receive an error")
+    stays(lambda: log_bytes(cluster[1]) == log_bytes(cluster[2]) == damaged, "the files are unchanged", 2)
+    cluster.expect_values("t", numbered(5)[3:], offset=3)
+
+
+def test_coordinator(ctx):
+    """A coordinator loads its offsets after the repair of their partition."""
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster.commit("first", "t", 7)
+    cluster.commit("second", "t", 9)
+    damaged, intact = cluster.state("__consumer_offsets").replicas
+    restart_damaged(cluster, damaged, 0, topic="__consumer_offsets")
+    cluster.move("__consumer_offsets", [damaged, intact])
+    assert [cluster.committed(group, "t") for group in ("first", "second")] == [7, 9]
+
+
+def test_permission(ctx):
+    """The fetch of a repair requires the permission of a follower."""
+    cluster = Cluster(ctx, 2)
+    cluster.create("t", [1, 2])
+    cluster.write("t", "secret")
+    acl = {"ResourceType": CLUSTER, "ResourceName": "kafka-cluster", "ResourcePatternType": LITERAL, "Principal": "User:alice", "Host": "*",
+           "Operation": CLUSTER_ACTION, "PermissionType": ALLOW}
+    succeeded(cluster[2].call("CreateAcls", Creations=[acl])["Results"][0])
+    eventually(lambda: b"secret" in (cluster[2].fetch("t", 0, user="alice", ReplicaId=REPAIR)["Records"] or b""), "the follower serves the batch")
+    assert cluster[2].fetch("t", 0, user="bob", ReplicaId=REPAIR)["ErrorCode"] == TOPIC_AUTHORIZATION_FAILED
