@@ -50,6 +50,14 @@ pub(super) struct Copy {
     has_other_epoch: bool,
 }
 
+/// State of the local batches that [`Sources::find`] replaces.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Local {
+    Damaged,
+    /// Only an in-sync replica replaces them, because another one may have missed tombstones.
+    Readable,
+}
+
 /// Result of [`Sources::find`].
 pub(super) enum Found {
     Copy(Copy),
@@ -60,12 +68,10 @@ pub(super) enum Found {
 
 impl Sources<'_> {
     /// Returns the next batches of `offsets` from the first replica that has them. No batch with records starts before `floor`.
-    ///
-    /// In a log without compaction, an offset gap may be damage of that replica. It is accepted only if the local records
-    /// `are_damaged` and all replicas have the gap.
-    pub fn find(&mut self, offsets: Range<i64>, floor: i64, are_damaged: bool) -> Found {
+    pub fn find(&mut self, offsets: Range<i64>, floor: i64, local: Local) -> Found {
         let (mut other_epoch, mut gap_ends, mut is_unavailable) = (None, Vec::new(), false);
-        for source in self.replicas.clone() {
+        let replicas = self.replicas.iter().copied();
+        for source in replicas.filter(|source| source.is_in_sync || local == Local::Damaged) {
             let found = match (self.fetch)(source.broker_id, offsets.start) {
                 Response::Records {
                     records,
@@ -84,7 +90,8 @@ impl Sources<'_> {
                 Found::Unavailable => is_unavailable = true,
             }
         }
-        let is_common_gap = are_damaged && gap_ends.len() == self.replicas.len();
+        // In a log without compaction, an offset gap may be damage of that replica.
+        let is_common_gap = local == Local::Damaged && gap_ends.len() == self.replicas.len();
         let gap = gap_ends.into_iter().min().filter(|_| is_common_gap);
         let gap = gap.map(|next_offset| Copy {
             next_offset,

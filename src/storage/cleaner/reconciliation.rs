@@ -97,8 +97,12 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
             output.push_aborted(&txn)?;
         }
         output.finish(segment)?;
-        self.log
-            .exchange_segments(std::slice::from_ref(segment), self.truncations, self.now_ms)
+        self.log.exchange_segments(
+            std::slice::from_ref(segment),
+            &[segment.base_offset()],
+            self.truncations,
+            self.now_ms,
+        )
     }
 
     fn filter_batch(
