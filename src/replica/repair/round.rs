@@ -16,7 +16,7 @@ use ottla_storage::log::Rewrite;
 use ottla_storage::{Blocking, Log};
 
 use super::RepairCounts;
-use super::sources::{Copy, Found, Sources};
+use super::sources::{Copy, Found, Local, Sources};
 
 /// Maximum number of Fetch requests per replica for each level of the search for the end of a lost range.
 const PROBES_MAX: usize = 1024;
@@ -184,7 +184,7 @@ impl Round<'_> {
                 offset = if preferred.contains(&offset) {
                     match self
                         .sources
-                        .find(offset..gap.start.min(preferred.end), offset, false)
+                        .find(offset..gap.start.min(preferred.end), offset, Local::Readable)
                     {
                         Found::Copy(copy) => self.append(&mut rewrite, &copy, offset..offsets.end)?,
                         Found::Missing => rewrite.copy(offset..gap.start, true)?,
@@ -216,7 +216,7 @@ impl Round<'_> {
         let (mut floor, mut offset) = (offsets.start, offsets.start.max(self.log.log_start_offset()));
         while offset < offsets.end {
             offset = match (
-                self.sources.find(offset..offsets.end, floor, true),
+                self.sources.find(offset..offsets.end, floor, Local::Damaged),
                 rewrite.as_deref_mut(),
             ) {
                 (Found::Unavailable, _) => return Err(Stop::Waiting),
@@ -250,7 +250,7 @@ impl Round<'_> {
         let stride = offsets.size_hint().0.div_ceil(PROBES_MAX).max(1);
         let mut unknown_from = offsets.start;
         for offset in offsets.clone().step_by(stride) {
-            match self.sources.find(offset..end, i64::MIN, false) {
+            match self.sources.find(offset..end, i64::MIN, Local::Damaged) {
                 Found::Unavailable => return Err(Stop::Waiting),
                 Found::Copy(_) => return self.first_available(unknown_from..offset, end),
                 Found::Missing => unknown_from = offset + 1,
