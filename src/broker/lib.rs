@@ -342,6 +342,9 @@ impl LogDirSet {
         } else {
             None
         };
+        let online = (data.dirs().iter()).filter(|dir| !dir.is_offline());
+        let online = online.map(|dir| dir.path()).chain([own_dir.as_path()]);
+        online.for_each(ottla_kraft::format::meta_copy::save);
         Ok(Self {
             data: Arc::new(data),
             metadata,

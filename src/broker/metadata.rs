@@ -7,9 +7,9 @@ use std::time::Duration;
 use ottla_base::{Clock, Uuid};
 use ottla_config::{BrokerConfig, Listener, Settings, keys};
 use ottla_kraft::controller_client::{ControllerLink, Controllers};
-use ottla_kraft::controller_loop::{self, ControllerHandle, ControllerLoop};
+use ottla_kraft::controller_loop::{self, ControllerHandle, ControllerLoop, OpenError};
 use ottla_kraft::format::BOOTSTRAP_FILE;
-use ottla_kraft::metadata_log::store::log_config;
+use ottla_kraft::metadata_log::repair;
 use ottla_kraft::metadata_publisher::Publisher;
 use ottla_kraft::observer::{self, Observer};
 use ottla_metadata::Image;
@@ -155,7 +155,7 @@ fn open_controller(
 ) -> Result<(Source, ControllerLink), BrokerError> {
     let cluster_id = first.identity().cluster_id.clone();
     let options = controller_loop::Options {
-        log: dirs.open_metadata_log(Arc::new(log_config(config)), clock.now_ms())?,
+        log: repair::open(config, dirs, clock.now_ms()).map_err(OpenError::from)?,
         cluster_id: cluster_id.clone(),
         directory_id: first.id(),
         bootstrap: first.path().join(BOOTSTRAP_FILE),
@@ -203,7 +203,7 @@ fn open_observer(
     let options = observer::Options {
         config: config.clone(),
         cluster_id: cluster_id.clone(),
-        log: dirs.open_metadata_log(Arc::new(log_config(config)), clock.now_ms())?,
+        log: repair::open(config, dirs, clock.now_ms()).map_err(OpenError::from)?,
         directory_id: first.id(),
         clock: clock.clone(),
         controllers: settings.clone(),

@@ -6,12 +6,15 @@
 //! partition segments, and errors from other nodes.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use ottla_base::{Clock, SystemClock};
 use ottla_config::{BrokerConfig, EffectiveConfig};
 use ottla_kraft::controller_loop::{OpenError, check_stored_voters};
+use ottla_kraft::format::meta_copy;
 use ottla_kraft::metadata_log::inspection::StoredMetadata;
+use ottla_kraft::metadata_log::repair::RepairPlan;
 use ottla_metadata::Image;
 use ottla_replica::log_config::effective;
 use ottla_replica::{startup, tiered};
@@ -32,8 +35,9 @@ pub struct Preflight {
     pub notes: Vec<String>,
 }
 
-/// Runs the checks that must pass before startup writes to disk. Blocks.
+/// Runs the checks that must pass before startup writes to disk. Only a damaged `meta.properties` is restored first. Blocks.
 pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerError> {
+    meta_copy::restore(config)?;
     check_directories(config)?;
     // Check for tiered topics early only if this node is the only voter; otherwise the stored metadata may be stale.
     // Recovery handles an unreadable metadata log. The replicas are checked again before they are loaded.
@@ -48,6 +52,7 @@ pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerEr
 }
 
 fn check_directories(config: &BrokerConfig) -> Result<Inspection, BrokerError> {
+    meta_copy::check(config)?;
     dir_identity::check(config)?;
     Ok(Inspection::open(&config.log_dirs, &config.metadata_log_dir)?)
 }
@@ -93,8 +98,17 @@ impl Preflight {
     /// Returns the metadata on disk, if the node is formatted and it can be read. Blocks.
     fn check_disk(&mut self, config: &Arc<BrokerConfig>) -> Option<StoredMetadata> {
         let controllers = self.passed(to_controllers(config));
+        if let Some((path, _)) = meta_copy::restorable(config).first() {
+            return self.skip_until_repaired(path);
+        }
         let dirs = self.passed(check_directories(config))?;
         let meta = self.passed(MetaProperties::read(&config.metadata_log_dir))??;
+        if let Some(plan) = self.passed(RepairPlan::make(config).map_err(OpenError::from))? {
+            self.passed(plan.check(config).map_err(OpenError::from))?;
+            if let Some(path) = plan.lost_records() {
+                return self.skip_until_repaired(path);
+            }
+        }
         let stored = self.passed(StoredMetadata::read(config).map_err(OpenError::from))?;
         let image = &stored.image;
         if let Some(controllers) = controllers.filter(|_| config.is_controller) {
@@ -119,6 +133,14 @@ impl Preflight {
             }));
         }
         Some(stored)
+    }
+
+    fn skip_until_repaired(&mut self, damaged: &Path) -> Option<StoredMetadata> {
+        let path = damaged.display();
+        self.warnings.push(format!(
+            "{path} is damaged, and the next start repairs it. The checks that need the metadata were skipped"
+        ));
+        None
     }
 
     fn passed<T>(&mut self, result: Result<T, impl Into<BrokerError>>) -> Option<T> {

@@ -332,6 +332,14 @@ impl BrokerConfig {
     pub fn locate(&self, error: SettingError) -> SettingError {
         locate(&self.originals, error)
     }
+
+    /// Returns the configuration file, if any setting comes from one.
+    pub fn file(&self) -> Option<&Path> {
+        self.originals.values().find_map(|value| match &value.location {
+            ValueLocation::File { path, .. } => Some(&**path),
+            _ => None,
+        })
+    }
 }
 
 impl Settings for BrokerConfig {

@@ -9,6 +9,7 @@
 
 pub mod controller_client;
 pub mod controller_loop;
+mod doubled_file;
 pub mod failed_dirs;
 pub mod format;
 pub mod lifecycle;

@@ -21,6 +21,7 @@ mod logging;
 mod man;
 mod open_file_limit;
 mod ready;
+mod repair_metadata;
 mod serve;
 mod server_stop;
 mod system_error;
@@ -65,6 +66,7 @@ pub fn main() -> ExitCode {
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
         Command::Serve(arguments) => serve::run(&arguments),
         Command::Format(arguments) => format::run(&arguments),
+        Command::RepairMetadata(arguments) => repair_metadata::run(&arguments),
         Command::Info(arguments) => info::run(&arguments),
         Command::RandomUuid => {
             println!("{}", uuid_to_string(random_id()));
@@ -181,6 +183,8 @@ enum Command {
     Demo(demo::Demo),
     /// Format the log directories of a node, like kafka-storage.sh format.
     Format(format::Format),
+    /// Repair damaged KRaft files of a stopped node, if its start asks for that.
+    RepairMetadata(repair_metadata::RepairMetadata),
     /// Show the metadata of the log directories. For a running cluster, use 'ottla cluster info'.
     Info(info::Info),
     /// Generate a random id for a cluster or a directory.

@@ -240,7 +240,10 @@ fn refused_directories_are_reported() {
             "topic-partition",
         ),
         (
-            |folder| folder.write(&format!("{METADATA_LOG}/quorum-state"), "{"),
+            |folder| {
+                folder.set(THREE_VOTERS);
+                folder.write(&format!("{METADATA_LOG}/quorum-state"), "{");
+            },
             "quorum-state",
         ),
         (
@@ -315,19 +318,66 @@ fn partitions_without_their_metadata_are_reported() {
 }
 
 #[test]
-fn damage_in_the_metadata_log_is_reported_unless_it_is_a_torn_tail() {
-    let (folder, segment) = (Folder::used(), format!("{METADATA_LOG}/00000000000000000000.log"));
-    let mut bytes = fs::read(folder.path(&segment)).unwrap();
-    folder.write(&segment, &bytes[..bytes.len() - 1]);
-    let (passed, report) = folder.run(&["check", FILE]);
-    assert!(passed, "{report}");
-    // The first record of the first batch, and then its magic byte.
-    for position in [ottla_storage::batch::HEADER_BYTES, 16] {
-        bytes[position] ^= 1;
-        folder.write(&segment, &bytes);
+fn refusals_for_damaged_metadata_print_the_command_that_solves_them() {
+    type Change = fn(&Folder);
+    let cases: [(Change, &str, &str); 4] = [
+        (truncate_metadata_log, "--accept-loss", ""),
+        (truncate_metadata_log, "--fetch-from-quorum", ""),
+        (
+            |folder| {
+                folder.set(THREE_VOTERS);
+                folder.write(&format!("{METADATA_LOG}/quorum-state"), "{");
+                folder.write(&format!("{METADATA_LOG}/quorum-state.copy"), "{");
+            },
+            "--leader-epoch",
+            "7",
+        ),
+        (
+            |folder| {
+                folder.write("a/meta.properties", [0xff; 20]);
+                folder.write("a/meta.properties.copy", "{");
+            },
+            "--cluster-id",
+            "it-cluster-0000000000w",
+        ),
+    ];
+    for (change, option, value) in cases {
+        let folder = Folder::used();
+        change(&folder);
+        let command = format!("repair-metadata --config {FILE} {option}");
+        folder.assert_refused(&format!("ottla {command}"));
+        let (passed, output) = folder.run(
+            &format!("{command} {value}")
+                .split_whitespace()
+                .collect::<Vec<_>>(),
+        );
+        assert!(passed, "{option}: {output}");
         let (passed, report) = folder.run(&["check", FILE]);
-        assert!(!passed && report.contains(".log is damaged"), "{report}");
+        assert!(passed, "{option}: {report}");
     }
+}
+
+fn truncate_metadata_log(folder: &Folder) {
+    let segment = format!("{METADATA_LOG}/00000000000000000000.log");
+    let bytes = fs::read(folder.path(&segment)).unwrap();
+    folder.write(&segment, &bytes[..bytes.len() - 1]);
+}
+
+#[test]
+fn damage_that_a_start_repairs_is_a_warning() {
+    let folder = Folder::used();
+    let original = fs::read(folder.path("a/meta.properties")).unwrap();
+    for position in 0..original.len() {
+        let mut damaged = original.clone();
+        damaged[position] ^= 1;
+        folder.write("a/meta.properties", damaged);
+        let (passed, report) = folder.run(&["check", FILE]);
+        assert!(passed && report.contains("the next start repairs it"), "{report}");
+    }
+    // The operator has assigned another id.
+    folder.write("a/meta.properties", &original);
+    folder.replace("a/meta.properties", "cluster.id=", "cluster.id=another-");
+    assert!(!folder.run(&["check", FILE]).1.contains("is damaged"));
 }
 
 #[test]

@@ -26,6 +26,7 @@ mod hostile;
 mod invalid_records;
 mod librdkafka;
 mod links;
+mod metadata_damage;
 mod monitoring;
 mod node;
 mod node_connections;

@@ -99,6 +99,10 @@ impl Node {
         self.broker.is_some()
     }
 
+    pub fn config(&self) -> &BrokerConfig {
+        &self.config
+    }
+
     pub fn data(&self) -> PathBuf {
         self.folder.path().join(DATA)
     }

@@ -62,7 +62,7 @@ fn pass_on(node: &Node) -> i16 {
     client.call(0, &request).error_code
 }
 
-fn wait_until_all_keep_up(node: &Node) {
+pub fn wait_until_all_keep_up(node: &Node) {
     until("every voter has the log", || {
         let described = quorum(node);
         let keeps_up = |voter: &describe_quorum_response::ReplicaState| {
@@ -78,7 +78,7 @@ fn start_three() -> Vec<Node> {
     start_three_with(&[])
 }
 
-fn start_three_with(settings: &[(&str, &str)]) -> Vec<Node> {
+pub fn start_three_with(settings: &[(&str, &str)]) -> Vec<Node> {
     let at = IDS.map(|_| free_address());
     let voters: Vec<String> = IDS.iter().zip(&at).map(|(id, at)| format!("{id}@{at}")).collect();
     let voters = voters.join(",");
@@ -207,7 +207,7 @@ fn lose_two_disks(settings: &[(&str, &str)]) -> (Vec<Node>, Topic) {
     (nodes, topic)
 }
 
-fn start_together(nodes: &mut [Node]) {
+pub fn start_together(nodes: &mut [Node]) {
     std::thread::scope(|scope| {
         for node in nodes {
             scope.spawn(|| node.try_start().unwrap());

@@ -9,7 +9,7 @@ use ottla_config::{Address, BrokerConfig, Key, SettingError, Settings as _, keys
 use ottla_metadata::Image;
 use ottla_metadata::features::{KRAFT_VERSION, SUPPORTED};
 use ottla_metadata::image::{Endpoint, FeatureRange, Voter};
-use ottla_metadata::raft::{EpochStart, PersistedState, QuorumHistory, ReplicaKey, Settings};
+use ottla_metadata::raft::{EpochStart, LogPosition, PersistedState, QuorumHistory, ReplicaKey, Settings};
 use ottla_metadata::records::{AbortTransactionRecord, Record, RegisterControllerRecord};
 use ottla_peers::PeerSettings;
 use ottla_storage::batch::control::{ControlRecord, LeaderChange};
@@ -56,7 +56,11 @@ pub(super) fn become_active(
             .bootstrap_records(&options.bootstrap)
             .map_err(OpenError::Bootstrap)?
     } else {
-        metadata.log.missing_bootstrap_records()?
+        // Damage in old records or in the first snapshot must not stop a leader, which has them in its image.
+        metadata.log.missing_bootstrap_records().unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to check the bootstrap records of the metadata log");
+            Vec::new()
+        })
     };
     active.bootstrap(missing, now_ms)?;
     active.register_controller(registration, now_ms)?;
@@ -203,7 +207,7 @@ pub(super) fn own_key(options: &Options) -> ReplicaKey {
 }
 
 /// Returns the election settings of this node.
-pub(super) fn settings(options: &Options) -> Settings {
+pub(super) fn settings(options: &Options, lost_end: Option<LogPosition>) -> Settings {
     let ms = |key: Key<i32>| i64::from(options.config.get(key));
     Settings {
         me: own_voter(options),
@@ -215,6 +219,7 @@ pub(super) fn settings(options: &Options) -> Settings {
         retry_backoff_ms: ms(keys::CONTROLLER_QUORUM_RETRY_BACKOFF_MS),
         auto_join: options.config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE),
         first_election_requires_all: options.config.get(keys::OTTLA_FIRST_ELECTION_REQUIRES_ALL_VOTERS),
+        lost_end,
         seed: options.seed,
     }
 }

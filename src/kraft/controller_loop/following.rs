@@ -22,6 +22,7 @@ use super::quorum_member::QuorumMember;
 use super::{OpenError, election};
 use crate::metadata_log::fetching::{FETCH_FAILED, MetadataFetcher, SnapshotFetchError};
 use crate::metadata_log::history::LeaderCheck;
+use crate::metadata_log::repair;
 use crate::metadata_log::snapshot_file::SnapshotId;
 use crate::metadata_log::store::{MetadataLogError, QuorumChange, quorum_changes};
 
@@ -32,8 +33,8 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum time to find a leader that accepts the registration.
 const REGISTRATION_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Interval of the warning that the first election waits for other voters.
-const FIRST_ELECTION_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval of the warning that this node waits for other voters.
+const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Result of a request. Fetch results contain the `generation` in which the request was sent; results of earlier
 /// generations are ignored.
@@ -53,15 +54,14 @@ pub(super) struct Following {
     not_before: Option<Instant>,
     /// Index of the controller that receives the next request to find the leader.
     next: usize,
-    /// Whether the leader did not respond. Only set on a node that is not a voter: it cannot start an election, so it
-    /// looks for a new leader.
+    /// Whether the leader did not respond. A node that cannot start an election then looks for a new leader.
     is_silent: bool,
     /// Address to which the last request was sent.
     target: Option<Address>,
     failures: FailureLog,
     is_registering: bool,
     register_after: Option<Instant>,
-    /// When to log that the first election is still waiting for other voters.
+    /// When to log that this node is still waiting for other voters.
     report_wait_at: Option<Instant>,
 }
 
@@ -106,7 +106,7 @@ impl QuorumMember {
     /// Sends the next Fetch request to the leader, unless one is in flight.
     pub(super) fn follow(&mut self) {
         self.register();
-        self.report_first_election();
+        self.report_wait();
         let is_early = |not_before: Instant| Instant::now() < not_before;
         if self.active.is_some()
             || self.following.is_pending
@@ -135,24 +135,37 @@ impl QuorumMember {
         }));
     }
 
-    fn report_first_election(&mut self) {
-        if !self.quorum.needs_all_voters() {
+    /// Explains at intervals why this node cannot be elected.
+    fn report_wait(&mut self) {
+        let lost_end = self.quorum.lost_end();
+        if !self.quorum.needs_all_voters() && lost_end.is_none() {
             return;
         }
-        let next = Instant::now() + FIRST_ELECTION_REPORT_INTERVAL;
-        if *self.following.report_wait_at.get_or_insert(next) <= Instant::now() {
-            self.following.report_wait_at = Some(next);
-            warn!(
+        let next = Instant::now() + WAIT_REPORT_INTERVAL;
+        if *self.following.report_wait_at.get_or_insert(next) > Instant::now() {
+            return;
+        }
+        self.following.report_wait_at = Some(next);
+        match lost_end {
+            Some(lost_end) => warn!(
+                end_offset = self.now().end_offset,
+                lost_end_offset = lost_end.end_offset,
+                "metadata log was damaged; waiting for a quorum leader that has the removed records. Start all controllers. If they \
+                 elect no leader, stop those that log this message and give up the records: {}",
+                repair::command(&self.options.config, "--accept-loss")
+            ),
+            None => warn!(
                 voters = ?self.quorum.voters().iter().map(|voter| voter.id).collect::<Vec<_>>(),
                 "metadata log is empty; waiting until all voters are running, because one of them may have the data of \
                  this cluster (ottla.first.election.requires.all.voters)"
-            );
+            ),
         }
     }
 
     fn fetch_target(&mut self) -> Option<Address> {
+        let starts_elections = self.quorum.is_voter() && self.quorum.lost_end().is_none();
         match self.quorum.fetch_from() {
-            FetchFrom::Leader { address, .. } if self.quorum.is_voter() || !self.following.is_silent => {
+            FetchFrom::Leader { address, .. } if starts_elections || !self.following.is_silent => {
                 return Some(address);
             }
             FetchFrom::Nowhere => return None,

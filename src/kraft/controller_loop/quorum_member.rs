@@ -48,6 +48,8 @@ pub(super) struct QuorumMember {
     pub(super) registration: RegisterControllerRecord,
     /// Voter change with a pending response.
     pub(super) change: Option<Change>,
+    /// Whether the log directory still records a loss of records.
+    is_repairing: bool,
     /// Start time of the monotonic clock that the consensus module uses.
     since: Instant,
     pub(super) calls_under_way: usize,
@@ -96,13 +98,15 @@ impl QuorumMember {
         let metadata = CommittedMetadata::new(&options.config, log, at_snapshot, options.clock.now_ms());
         let since = Instant::now();
         let saved = saved.as_ref().map(election::saved);
-        let settings = election::settings(&options);
+        let lost_end = metadata.log.lost_end();
+        let settings = election::settings(&options, lost_end);
         let (quorum, actions) = Quorum::start(settings, saved, history, now(since, &metadata));
         let mut this = Self {
             following: Following::default(),
             connections: VoterConnections::default(),
             registration: election::registration(&options),
             change: None,
+            is_repairing: lost_end.is_some(),
             quorum,
             active: None,
             events,
@@ -220,6 +224,10 @@ impl QuorumMember {
         };
         let actions = self.quorum.tick(self.now());
         self.perform(actions)?;
+        if self.is_repairing && self.quorum.lost_end().is_none() {
+            self.metadata.log.complete_repair()?;
+            self.is_repairing = false;
+        }
         self.extend_leadership();
         self.follow();
         self.time_out_change();
@@ -429,9 +437,9 @@ impl QuorumMember {
         });
     }
 
-    /// Returns whether this node is the only voter, as far as it knows.
+    /// Returns whether this node is the only voter, as far as it knows. Lost records may have added other voters.
     pub(super) fn is_only_voter(&self) -> bool {
-        self.quorum.voters().len() == 1 && self.quorum.is_voter()
+        self.quorum.voters().len() == 1 && self.quorum.is_voter() && self.quorum.lost_end().is_none()
     }
 
     fn confirmations(&self, epoch: i32) -> Confirmations {

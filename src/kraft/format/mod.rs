@@ -6,6 +6,7 @@
 //! directory is formatted last, so that an interrupted format can be detected.
 
 mod levels;
+pub mod meta_copy;
 
 use std::fs;
 use std::io;
@@ -259,12 +260,14 @@ fn format_dir(
         cluster_id: options.cluster_id.clone(),
         node_id: options.node_id,
     };
+    let disk = Disk::new(path);
+    disk.remove(&path.join(meta_copy::COPY_NAME))?;
     // Write `meta.properties` last, because a directory that contains it counts as formatted.
     MetaProperties {
         identity,
         directory_id,
     }
-    .write(&Disk::new(path))?;
+    .write(&disk)?;
     Ok(())
 }
 

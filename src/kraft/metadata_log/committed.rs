@@ -147,7 +147,8 @@ impl CommittedMetadata {
         now_ms: i64,
         sync: impl FnOnce() -> Result<i64, MetadataLogError>,
     ) {
-        self.snapshots.maintain(&self.loaded.replay, now_ms, sync);
+        self.snapshots
+            .maintain(&self.log, &self.loaded.replay, now_ms, sync);
         // Setting the clock back must not delay the cleanup for long.
         self.next_cleaning_ms = self.next_cleaning_ms.min(now_ms + CLEANING_INTERVAL_MS);
         if now_ms >= self.next_cleaning_ms {

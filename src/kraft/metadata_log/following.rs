@@ -35,27 +35,6 @@ impl MetadataLog {
         Ok((this, loaded))
     }
 
-    /// Truncates damage after the snapshot `loaded`, so that the records are fetched again. A power failure can leave a later batch
-    /// on disk without an earlier one. Not for voters: the quorum relies on the records that they have acknowledged.
-    pub(crate) fn truncate_damage(&self, loaded: &Loaded) -> Result<(), MetadataLogError> {
-        let (log, snapshot_end) = (self.log(), loaded.replay.image().offset + 1);
-        let gaps = log.gaps();
-        let Some(gap) = gaps.iter().find(|gap| gap.next_offset > snapshot_end) else {
-            return Ok(());
-        };
-        let offset = gap.first_offset.max(snapshot_end);
-        tracing::warn!(
-            offset,
-            "metadata log is damaged; truncating to fetch the records again"
-        );
-        if offset == snapshot_end {
-            log.truncate_fully_and_start_at(offset)?;
-        } else {
-            log.truncate_to(offset)?;
-        }
-        Ok(())
-    }
-
     /// Returns the epoch of the last record in this log, committed or not.
     pub fn last_epoch(&self, loaded: &Loaded) -> i32 {
         // After the installation of a snapshot, the log has no epoch.
@@ -108,7 +87,8 @@ impl MetadataLog {
             return Err(MetadataLogError::OtherHistory { committed });
         }
         tracing::info!(from = log.log_end_offset(), to, "truncated uncommitted metadata");
-        self.retry(|| log.truncate_to(to))
+        self.retry(|| log.truncate_to(to))?;
+        self.sync().map(drop)
     }
 
     /// Returns the path of the file for a snapshot that is being fetched.
@@ -174,32 +154,6 @@ mod tests {
         ));
         log.truncate_diverging(1, 49, 49).unwrap();
         assert_eq!((log.log().log_end_offset(), log.last_epoch(&loaded)), (49, 1));
-    }
-
-    #[test]
-    fn damage_after_the_snapshot_is_truncated() {
-        let records = golden(LOG);
-        let (mut position, mut ends) = (0, Vec::new());
-        while let Ok(header) = BatchHeader::parse(&records[position..]) {
-            let dir = tempfile::tempdir().unwrap();
-            let (log, _) = follow(dir.path());
-            log.append_fetched(&records, 2, 0).unwrap();
-            let path = log.dir().to_owned();
-            drop(log);
-            let mut damaged = records.clone();
-            damaged[position..position + header.size_bytes()].fill(0);
-            fs::write(path.join(LOG), damaged).unwrap();
-            fs::write(path.join(SNAPSHOT.file_name()), golden(&SNAPSHOT.file_name())).unwrap();
-
-            let (log, loaded) = follow(dir.path());
-            log.truncate_damage(&loaded).unwrap();
-            let end = log.read_to_end(&loaded).unwrap().replay.image().offset + 1;
-            let is_needed = header.next_offset() > SNAPSHOT.end_offset;
-            assert_eq!(end, if is_needed { header.base_offset } else { 88 });
-            ends.push(end);
-            position += header.size_bytes();
-        }
-        assert!(ends.contains(&SNAPSHOT.end_offset) && ends.contains(&88));
     }
 
     /// A disk that is full for one write, after this number of successful ones.

@@ -6,10 +6,11 @@
 //! the Fetch request is not sufficient.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::fs::File;
+use std::io;
 
 use ottla_base::Uuid;
+use ottla_metadata::raft::LogPosition;
 use ottla_metadata::{Image, Record};
 use ottla_peers::fetch::FetchedPartition;
 use ottla_storage::batch::{BatchHeader, crc_is_valid};
@@ -17,29 +18,18 @@ use ottla_storage::{ReadBound, ReadOptions};
 
 use super::batches::Entry;
 use super::committed::CommittedMetadata;
+use super::positions::{self, COMMITTED};
 use super::store::{MetadataLog, MetadataLogError, batches, read_slice};
-
-/// File next to the log with the end offset of the committed records and the epoch of the last one. Apache Kafka ignores
-/// it. It is overwritten in place and contains the same line twice, so that a torn or damaged file is detected.
-const FILE_NAME: &str = "committed-offset";
 
 impl MetadataLog {
     /// Records that the log is committed up to `end_offset`. The file is not synced: an outdated offset is still correct.
     pub(super) fn write_committed_end(&self, end_offset: i64, epoch: i32) -> io::Result<File> {
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(false);
-        let mut file = options.open(self.dir().join(FILE_NAME))?;
-        file.write_all(format!("{end_offset:020} {epoch:010}\n").repeat(2).as_bytes())?;
-        Ok(file)
+        positions::overwrite(self.dir(), COMMITTED, LogPosition { epoch, end_offset })
     }
 
     /// Returns the end offset of the records in this log that were committed in an earlier run; `None` if it is unknown.
     pub(super) fn read_committed_end(&self) -> Option<i64> {
-        let text = fs::read_to_string(self.dir().join(FILE_NAME)).ok()?;
-        let mut lines = text.lines();
-        let line = lines.next().filter(|first| lines.next() == Some(first))?;
-        let (end_offset, epoch) = line.split_once(' ')?;
-        let (end_offset, epoch): (i64, i32) = (end_offset.parse().ok()?, epoch.parse().ok()?);
+        let LogPosition { epoch, end_offset } = positions::read(self.dir(), COMMITTED)?;
         // After a power failure, the file may be ahead of the log.
         let (found, end_of_epoch) = self.log().end_offset_for_epoch(epoch)?;
         (found == epoch).then_some(end_offset.min(end_of_epoch))

@@ -8,14 +8,15 @@ use std::sync::Arc;
 use ottla_base::TopicPartition;
 use ottla_base::ids::METADATA_TOPIC;
 use ottla_config::BrokerConfig;
-use ottla_metadata::{Image, Replay};
+use ottla_metadata::{Image, Record, Replay};
 use ottla_storage::batch::{BatchHeader, HEADER_BYTES, crc_is_valid};
 use ottla_storage::names::FileKind;
 
 use super::batches::{BATCH_BYTES_MAX, decode_first};
-use super::quorum_state::QuorumState;
-use super::snapshot_file;
-use super::store::{Loaded, MetadataLog, MetadataLogError, apply, apply_entry, image_voter, list_snapshots};
+use super::snapshot_file::{self, SnapshotId};
+use super::store::{
+    Loaded, MetadataLog, MetadataLogError, apply, apply_entry, image_voter, io_error, list_snapshots,
+};
 use crate::format::BOOTSTRAP_FILE;
 
 /// The metadata on the disk of a node. It may be outdated, and may include uncommitted records.
@@ -26,88 +27,94 @@ pub struct StoredMetadata {
 }
 
 impl StoredMetadata {
-    /// Reads the newest snapshot of a node, and the records after it. Blocks.
+    /// Reads the newest intact snapshot of a node, and the records after it up to the first damage. Blocks.
     pub fn read(config: &BrokerConfig) -> Result<Self, MetadataLogError> {
-        let root = &config.metadata_log_dir;
-        let dir = root.join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
-        let mut loaded = Loaded {
-            replay: Replay::new(Image::empty()),
-            epoch: 0,
-            last_timestamp_ms: 0,
-            bytes_since_snapshot: 0,
+        let dir = (config.metadata_log_dir).join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
+        let mut snapshots = if dir.exists() {
+            list_snapshots(&dir)?
+        } else {
+            Vec::new()
         };
-        let mut bootstrap = Vec::new();
+        while let Some((_, path)) = snapshots.last()
+            && !snapshot_file::is_intact(path).map_err(io_error(path))?
+        {
+            snapshots.pop();
+        }
+        let (mut loaded, bootstrap) = read_snapshot(snapshots.last())?;
         if dir.exists() {
-            QuorumState::read(&dir)?;
-            let mut offset = 0;
-            if let Some((id, path)) = list_snapshots(&dir)?.pop() {
-                let mut snapshot = snapshot_file::read(&path)?;
-                offset = id.end_offset;
-                if offset == 0 {
-                    bootstrap = std::mem::take(&mut snapshot.records);
-                }
-                for record in &snapshot.records {
-                    apply(&mut loaded.replay, record, offset - 1, id.epoch)?;
-                }
-                if let Some(quorum) = &snapshot.quorum {
-                    let image = loaded.replay.image_mut();
-                    image.features.kraft_version = quorum.kraft_version;
-                    image.voters = Arc::new(quorum.voters.iter().map(image_voter).collect());
-                }
-            }
-            match replay(&dir, offset, &mut loaded) {
-                // An observer truncates the log at the damage.
-                Err(MetadataLogError::Damaged { .. }) if !config.is_controller => {}
-                replayed => replayed?,
-            }
+            replay(&dir, &mut loaded)?;
         }
         let is_new = loaded.replay.image().features.is_empty();
         if is_new {
             MetadataLog::check_levels(&dir, &bootstrap)?;
-            let file = root.join(BOOTSTRAP_FILE);
-            if bootstrap.is_empty() && file.exists() {
-                bootstrap = snapshot_file::read(&file)?.records;
-            }
-            for record in &bootstrap {
-                apply(&mut loaded.replay, record, 0, 0)?;
-            }
+            apply_bootstrap(config, bootstrap, &mut loaded)?;
         }
         let image = loaded.replay.image().clone();
         Ok(Self { image, is_new })
     }
 }
 
-/// Applies the records from `offset` on. Damage is an error only if intact batches follow it, because recovery truncates a
-/// torn tail.
-fn replay(dir: &Path, mut offset: i64, loaded: &mut Loaded) -> Result<(), MetadataLogError> {
-    let io_error = |path: &Path, source| MetadataLogError::Io {
-        path: path.to_owned(),
-        source,
+/// Returns the state in a snapshot, and its records if they are bootstrap records.
+pub(super) fn read_snapshot(
+    snapshot: Option<&(SnapshotId, PathBuf)>,
+) -> Result<(Loaded, Vec<Record>), MetadataLogError> {
+    let mut loaded = Loaded {
+        replay: Replay::new(Image::empty()),
+        epoch: 0,
+        last_timestamp_ms: 0,
+        bytes_since_snapshot: 0,
     };
-    let segments = segments(dir).map_err(|error| io_error(dir, error))?;
+    let mut bootstrap = Vec::new();
+    if let Some((id, path)) = snapshot {
+        let mut snapshot = snapshot_file::read(path)?;
+        if id.end_offset == 0 {
+            bootstrap = std::mem::take(&mut snapshot.records);
+        }
+        for record in &snapshot.records {
+            apply(&mut loaded.replay, record, id.end_offset - 1, id.epoch)?;
+        }
+        loaded.replay.advance(id.end_offset - 1, id.epoch);
+        if let Some(quorum) = &snapshot.quorum {
+            let image = loaded.replay.image_mut();
+            image.features.kraft_version = quorum.kraft_version;
+            image.voters = Arc::new(quorum.voters.iter().map(image_voter).collect());
+        }
+    }
+    Ok((loaded, bootstrap))
+}
+
+/// Applies the bootstrap records, or those of `bootstrap.checkpoint` if there are none.
+pub(super) fn apply_bootstrap(
+    config: &BrokerConfig,
+    mut records: Vec<Record>,
+    loaded: &mut Loaded,
+) -> Result<(), MetadataLogError> {
+    let file = config.metadata_log_dir.join(BOOTSTRAP_FILE);
+    if records.is_empty() && file.exists() {
+        records = snapshot_file::read(&file)?.records;
+    }
+    (records.iter()).try_for_each(|record| apply(&mut loaded.replay, record, 0, 0))
+}
+
+/// Applies the records after `loaded`, up to the first missing one.
+fn replay(dir: &Path, loaded: &mut Loaded) -> Result<(), MetadataLogError> {
+    let mut offset = loaded.replay.image().offset + 1;
+    let segments = segments(dir).map_err(io_error(dir))?;
     let first = segments
         .iter()
         .rposition(|(base_offset, _)| *base_offset <= offset);
-    if let (None, Some((log_start, _))) = (first, segments.first()) {
-        let (log_start, dir) = (*log_start, dir.to_owned());
-        return Err(MetadataLogError::NoSnapshot { log_start, dir });
-    }
     for (base_offset, path) in segments.iter().skip(first.unwrap_or(0)) {
-        let mut reader = IntactBatches::open(path, *base_offset).map_err(|error| io_error(path, error))?;
-        while let Some(header) = reader.next_batch().map_err(|error| io_error(path, error))? {
+        let mut reader = IntactBatches::open(path, *base_offset).map_err(io_error(path))?;
+        while let Some(header) = reader.next_batch().map_err(io_error(path))? {
+            if header.base_offset > offset {
+                return Ok(());
+            }
             if header.next_offset() <= offset {
                 continue;
             }
             let Some((_, entries)) = decode_first(&reader.batch)? else {
                 continue;
             };
-            if header.base_offset > offset {
-                return Err(MetadataLogError::Damaged {
-                    path: path.clone(),
-                    first_offset: offset,
-                    next_offset: header.base_offset,
-                });
-            }
             for (at, entry) in (header.base_offset..)
                 .zip(entries)
                 .filter(|(at, _)| *at >= offset)
@@ -121,7 +128,7 @@ fn replay(dir: &Path, mut offset: i64, loaded: &mut Loaded) -> Result<(), Metada
 }
 
 /// Returns the segments by base offset.
-fn segments(dir: &Path) -> io::Result<Vec<(i64, PathBuf)>> {
+pub(super) fn segments(dir: &Path) -> io::Result<Vec<(i64, PathBuf)>> {
     let mut segments = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
@@ -134,8 +141,9 @@ fn segments(dir: &Path) -> io::Result<Vec<(i64, PathBuf)>> {
 }
 
 /// Reader for the batches of a segment that skips damaged bytes.
-struct IntactBatches {
+pub(super) struct IntactBatches {
     file: BufReader<File>,
+    size_bytes: u64,
     /// Unread bytes, without those that a running node has appended since the file was opened.
     remaining_bytes: u64,
     next_offset: i64,
@@ -144,18 +152,29 @@ struct IntactBatches {
 }
 
 impl IntactBatches {
-    fn open(path: &Path, base_offset: i64) -> io::Result<Self> {
+    pub fn open(path: &Path, base_offset: i64) -> io::Result<Self> {
         let file = File::open(path)?;
+        let size_bytes = file.metadata()?.len();
         Ok(Self {
-            remaining_bytes: file.metadata()?.len(),
+            size_bytes,
+            remaining_bytes: size_bytes,
             file: BufReader::new(file),
             next_offset: base_offset,
             batch: Vec::new(),
         })
     }
 
+    pub fn batch(&self) -> &[u8] {
+        &self.batch
+    }
+
+    /// Returns the position of [`Self::batch`] in the file.
+    pub fn batch_position(&self) -> u64 {
+        self.size_bytes - self.remaining_bytes - self.batch.len() as u64
+    }
+
     /// Reads the next batch that has a valid checksum. Returns `None` at the end of the file.
-    fn next_batch(&mut self) -> io::Result<Option<BatchHeader>> {
+    pub fn next_batch(&mut self) -> io::Result<Option<BatchHeader>> {
         let mut skipped_bytes = 0;
         while self.remaining_bytes >= HEADER_BYTES as u64 {
             // Each lost record had at least one byte, which bounds the next base offset. The bound rejects most false

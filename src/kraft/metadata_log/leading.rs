@@ -7,16 +7,18 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_base::ErrorCode;
 use ottla_metadata::raft::ReplicaKey;
-use ottla_storage::batch::BatchHeader;
-use ottla_storage::{Log, ReadBound, ReadOptions};
+use ottla_storage::batch::{BatchHeader, crc_is_valid};
+use ottla_storage::{Log, ReadBound, ReadError, ReadOptions};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -25,7 +27,7 @@ use tracing::warn;
 
 use super::batches::BATCH_BYTES_MAX;
 use super::followers::{Followers, Progress};
-use super::snapshot_file::SnapshotId;
+use super::snapshot_file::{self, SnapshotId};
 use super::store::{MetadataLog, MetadataLogError, list_snapshots, read_slice};
 
 /// Largest part of a snapshot in a response, whatever size was requested.
@@ -102,6 +104,8 @@ pub type Confirmations = Box<dyn Fn(ReplicaKey, Option<i64>) + Send + Sync>;
 pub struct LeaderLog {
     log: Arc<Log>,
     dir: PathBuf,
+    /// See [`MetadataLog::served_damage`].
+    damage: Arc<AtomicI64>,
     epoch: i32,
     limits: watch::Sender<ReadLimits>,
     followers: Mutex<Followers>,
@@ -113,6 +117,7 @@ impl LeaderLog {
         Self {
             log: Arc::clone(log.log()),
             dir: log.dir().to_owned(),
+            damage: Arc::clone(&log.served_damage),
             epoch,
             limits: watch::Sender::new(ReadLimits {
                 durable_end: 0,
@@ -222,7 +227,16 @@ impl LeaderLog {
             return Err(ErrorCode::SnapshotNotFound);
         }
         let path = self.dir.join(id.file_name());
-        let read = spawn_blocking(move || read_piece(&path, position, max_bytes.min(PIECE_BYTES_MAX)));
+        let damage = Arc::clone(&self.damage);
+        let read = spawn_blocking(move || {
+            // Verify the snapshot before its first part: Apache Kafka's nodes store it unverified, and then fail to load it.
+            if position == 0 && snapshot_file::is_intact(&path).is_ok_and(|is_intact| !is_intact) {
+                warn!(file = %path.display(), "metadata snapshot is damaged; writing a new one");
+                damage.fetch_max(id.end_offset - 1, Ordering::AcqRel);
+                return Err(ErrorCode::SnapshotNotFound);
+            }
+            read_piece(&path, position, max_bytes.min(PIECE_BYTES_MAX))
+        });
         read.await.unwrap_or(Err(ErrorCode::UnknownServerError))
     }
 
@@ -303,34 +317,54 @@ impl LeaderLog {
         Ok((!is_same).then_some(FetchResult::Diverging { epoch, end_offset }))
     }
 
-    /// Returns whole batches before `bound`; at least one if there is any.
+    /// Returns whole, intact batches before `bound`; at least one if there is any. Reports damage to the controller thread, which
+    /// replaces it with a snapshot.
     fn read(&self, offset: i64, max_bytes: usize, bound: i64) -> Result<Bytes, MetadataLogError> {
         if offset >= bound {
             return Ok(Bytes::new());
         }
         let read = self
             .log
-            .read(&ReadOptions::new(offset, max_bytes, ReadBound::LogEnd))?;
-        let Some(slice) = &read.slice else {
-            return Err(MetadataLogError::Stuck { from: offset });
+            .read(&ReadOptions::new(offset, max_bytes, ReadBound::LogEnd));
+        let bytes = read
+            .map_err(MetadataLogError::from)
+            .and_then(|read| match &read.slice {
+                Some(slice) => read_slice(slice, &self.dir),
+                None => Ok(Vec::new()),
+            });
+        let bytes = match bytes {
+            Ok(bytes) => Bytes::from(bytes),
+            Err(MetadataLogError::Read(ReadError::Corrupt { .. }) | MetadataLogError::Io { .. }) => {
+                Bytes::new()
+            }
+            Err(error) => return Err(error),
         };
-        let bytes = Bytes::from(read_slice(slice, &self.dir)?);
-        let len = complete_batches_bytes(&bytes, bound);
-        Ok(bytes.slice(..len))
+        match self.intact_batches_bytes(&bytes, offset..bound) {
+            0 => {
+                self.damage.fetch_max(offset, Ordering::AcqRel);
+                Err(MetadataLogError::NeedsSnapshot { offset })
+            }
+            len => Ok(bytes.slice(..len)),
+        }
     }
-}
 
-/// Returns the total size of the complete batches before `bound`.
-fn complete_batches_bytes(bytes: &[u8], bound: i64) -> usize {
-    let mut len = 0;
-    while let Some(rest) = bytes.get(len..)
-        && let Ok(header) = BatchHeader::parse(rest)
-        && header.size_bytes() <= rest.len()
-        && header.base_offset < bound
-    {
-        len += header.size_bytes();
+    /// Returns the total size of the consecutive intact batches at the start of `offsets`.
+    fn intact_batches_bytes(&self, bytes: &[u8], mut offsets: Range<i64>) -> usize {
+        let mut len = 0;
+        while let Some(rest) = bytes.get(len..)
+            && let Ok(header) = BatchHeader::parse(rest)
+            && rest.get(..header.size_bytes()).is_some_and(crc_is_valid)
+            && !offsets.is_empty()
+            // Only a client that reads can ask for an offset inside a batch.
+            && (header.base_offset == offsets.start || len == 0 && header.base_offset < offsets.start)
+            && header.next_offset() > offsets.start
+            && self.log.epoch_of(offsets.start) == Some(header.leader_epoch)
+        {
+            len += header.size_bytes();
+            offsets.start = header.next_offset();
+        }
+        len
     }
-    len
 }
 
 fn read_piece(path: &std::path::Path, position: i64, max_bytes: usize) -> Result<Piece, ErrorCode> {

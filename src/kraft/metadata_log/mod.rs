@@ -1,5 +1,5 @@
 //! `__cluster_metadata-0` on disk: its batches, its snapshots and the quorum state. `leading` serves the log to
-//! followers; `fetching` requests it from the leader.
+//! followers; `fetching` requests it from the leader; `repair` removes damage before the log is opened.
 
 pub mod batches;
 mod bootstrap;
@@ -10,7 +10,9 @@ mod following;
 pub(super) mod history;
 pub mod inspection;
 pub mod leading;
+mod positions;
 pub mod quorum_state;
+pub mod repair;
 mod resources;
 pub mod snapshot_file;
 pub(super) mod snapshots;

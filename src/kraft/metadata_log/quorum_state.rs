@@ -2,7 +2,7 @@
 //!
 //! There are two layouts: version 0 if the voters are configured on every node (`kraft.version` 0), and version 1 if
 //! they are stored in the log. The stored epoch must never decrease: a node that forgot it could vote twice in the same
-//! epoch.
+//! epoch. The file has no checksum, so Ottla keeps a copy of it (decision 27).
 
 use std::fs;
 use std::io;
@@ -10,13 +10,17 @@ use std::path::{Path, PathBuf};
 
 use ottla_base::Uuid;
 use ottla_base::ids::{uuid_from_string, uuid_to_string};
+use ottla_metadata::raft::ReplicaKey;
 use ottla_storage::StorageError;
 use ottla_storage::disk::Disk;
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::doubled_file;
+
 pub const FILE_NAME: &str = "quorum-state";
+const COPY_NAME: &str = "quorum-state.copy";
 const NOBODY: i32 = -1;
 
 /// Quorum state that must survive a restart.
@@ -78,21 +82,63 @@ impl QuorumState {
         }
     }
 
+    /// Returns the state of a node that may have voted in `epoch`, or may have been its leader.
+    pub(super) fn abstaining(epoch: i32, static_voters: Option<Vec<i32>>) -> Self {
+        Self {
+            leader_epoch: epoch,
+            voted_id: ReplicaKey::ABSTENTION.id,
+            ..Self::unattached(static_voters)
+        }
+    }
+
+    /// Returns the state to continue with, from the file and its copy. `log_epoch` is the epoch of the last record in the log. Fails
+    /// if the file is damaged and there is no current copy.
+    pub(super) fn restored(
+        dir: &Path,
+        log_epoch: i32,
+        may_vote: bool,
+    ) -> Result<Option<Self>, QuorumStateError> {
+        // Apache Kafka does not update the copy.
+        let copy = Self::read_copy(dir).filter(|copy| copy.leader_epoch >= log_epoch);
+        match (Self::read(dir), copy) {
+            (Err(error @ QuorumStateError::Io { .. }), _) => Err(error),
+            (file, None) => file,
+            // Either the file is damaged, or Apache Kafka has written it.
+            (Ok(Some(file)), Some(copy))
+                if may_vote && file != copy && file.leader_epoch >= copy.leader_epoch =>
+            {
+                Ok(Some(Self::abstaining(file.leader_epoch, copy.static_voters)))
+            }
+            (_, copy) => Ok(copy),
+        }
+    }
+
+    /// Returns whether both the file and its copy contain this state.
+    pub(super) fn is_stored(&self, dir: &Path) -> bool {
+        let both = [Self::read(dir).ok().flatten(), Self::read_copy(dir)];
+        both.iter().all(|state| state.as_ref() == Some(self))
+    }
+
+    fn read_copy(dir: &Path) -> Option<Self> {
+        let text = doubled_file::read(&dir.join(COPY_NAME))?;
+        serde_json::from_slice(&text).and_then(Self::from_layout).ok()
+    }
+
     /// Reads the state from the directory of the metadata log. `None` if it has never been written.
     pub fn read(dir: &Path) -> Result<Option<Self>, QuorumStateError> {
         let path = dir.join(FILE_NAME);
-        let text = match fs::read_to_string(&path) {
+        let text = match fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(QuorumStateError::Io { path, source }),
         };
-        let state = serde_json::from_str(&text).and_then(Self::from_layout);
+        let state = serde_json::from_slice(&text).and_then(Self::from_layout);
         state
             .map(Some)
             .map_err(|source| QuorumStateError::Content { path, source })
     }
 
-    /// Replaces the file and syncs it. Must complete before any response that depends on the new state.
+    /// Replaces the copy and the file, and syncs them. Must complete before any response that depends on the new state.
     pub fn write(&self, disk: &Disk, dir: &Path) -> Result<(), StorageError> {
         let path = dir.join(FILE_NAME);
         let text = serde_json::to_vec(&self.layout()).map_err(|error| StorageError::Io {
@@ -100,6 +146,8 @@ impl QuorumState {
             path: path.clone(),
             source: error.into(),
         })?;
+        // The copy comes first, so that it is never older than a state that other nodes have seen.
+        doubled_file::replace(disk, &dir.join(COPY_NAME), &text)?;
         disk.replace(&path, &text)
     }
 

@@ -7,13 +7,14 @@
 //! always complete.
 
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use ottla_metadata::raft::LogPosition;
 use ottla_metadata::{MetadataVersion, Record, RecordError};
 use ottla_storage::batch::control::{ControlRecord, Voter, control_batch};
-use ottla_storage::batch::{BatchOptions, HEADER_BYTES};
+use ottla_storage::batch::{BatchHeader, BatchOptions, HEADER_BYTES, crc_is_valid};
 use thiserror::Error;
 
 use super::batches::{BATCH_BYTES_MAX, Entry, MetadataBatchError, data_batch, decode_first};
@@ -76,6 +77,13 @@ pub enum ShapeError {
 }
 
 impl SnapshotId {
+    pub(super) fn position(self) -> LogPosition {
+        LogPosition {
+            epoch: self.epoch,
+            end_offset: self.end_offset,
+        }
+    }
+
     pub fn file_name(self) -> String {
         format!("{:020}-{:010}.checkpoint", self.end_offset, self.epoch)
     }
@@ -160,6 +168,31 @@ pub fn read(path: &Path) -> Result<Snapshot, SnapshotError> {
         (true, true) => Ok(reader.snapshot()),
         (false, _) => Err(shape(ShapeError::MissingHeader)),
         (true, false) => Err(shape(ShapeError::MissingFooter)),
+    }
+}
+
+/// Returns whether the file consists of batches with valid checksums, and ends with the footer. Decodes no metadata records.
+pub(super) fn is_intact(path: &Path) -> io::Result<bool> {
+    let mut file = BufReader::new(File::open(path)?);
+    let (mut batch, mut has_footer) = (Vec::new(), false);
+    loop {
+        batch.clear();
+        if (&mut file).take(HEADER_BYTES as u64).read_to_end(&mut batch)? == 0 {
+            return Ok(has_footer);
+        }
+        let header = BatchHeader::parse(&batch).ok();
+        let Some(header) = header.filter(|header| !has_footer && header.size_bytes() <= 2 * BATCH_BYTES_MAX)
+        else {
+            return Ok(false);
+        };
+        let rest_bytes = header.size_bytes().saturating_sub(HEADER_BYTES);
+        if (&mut file).take(rest_bytes as u64).read_to_end(&mut batch)? < rest_bytes || !crc_is_valid(&batch)
+        {
+            return Ok(false);
+        }
+        let footer = Entry::Control(ControlRecord::SnapshotFooter);
+        has_footer = header.is_control()
+            && matches!(decode_first(&batch), Ok(Some((_, entries))) if entries.contains(&footer));
     }
 }
 

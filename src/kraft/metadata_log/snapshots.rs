@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
 use ottla_config::{BrokerConfig, Settings as _, keys};
@@ -16,6 +17,8 @@ use super::store::{Loaded, MetadataLog, MetadataLogError, control_voters};
 
 /// Interval of the check for old snapshots and segments.
 pub(crate) const CLEANING_INTERVAL_MS: i64 = 60_000;
+/// Minimum time between a snapshot and the next one that replaces damage.
+const REPAIR_INTERVAL_MS: i64 = 500;
 
 pub(crate) struct Snapshots {
     dir: PathBuf,
@@ -25,7 +28,10 @@ pub(crate) struct Snapshots {
     last_timestamp_ms: i64,
     /// End offset of the newest snapshot.
     end_offset: i64,
-    writing: Option<JoinHandle<()>>,
+    /// Thread that writes a snapshot, and returns whether it has succeeded.
+    writing: Option<JoinHandle<bool>>,
+    /// Whether the snapshot in progress replaces damaged records.
+    is_repairing: bool,
 }
 
 struct Limits {
@@ -51,6 +57,7 @@ impl Snapshots {
             last_timestamp_ms: loaded.last_timestamp_ms,
             end_offset: loaded.replay.image().offset + 1,
             writing: None,
+            is_repairing: false,
         }
     }
 
@@ -59,9 +66,11 @@ impl Snapshots {
         self.last_timestamp_ms = written_ms;
     }
 
-    /// Starts to write a snapshot if one is due, after `sync` has made the log durable.
+    /// Starts to write a snapshot if one is due, after `sync` has made the log durable. A snapshot is also due if a follower
+    /// needs damaged records that are committed: it then replaces them (decision 27).
     pub(crate) fn maintain(
         &mut self,
+        log: &MetadataLog,
         replay: &Replay,
         now_ms: i64,
         sync: impl FnOnce() -> Result<i64, MetadataLogError>,
@@ -74,10 +83,16 @@ impl Snapshots {
         {
             return;
         }
+        if std::mem::take(&mut self.is_repairing) && self.wait() {
+            self.replace_damage(log);
+        }
         let is_large = self.bytes_since >= self.limits.bytes_between;
         let is_old = self.limits.interval_ms > 0 && now_ms - self.last_ms >= self.limits.interval_ms;
         let image = replay.image();
-        if !(is_large || is_old) || image.offset < self.end_offset {
+        let has_damage = (0..=image.offset).contains(&log.served_damage.load(Ordering::Acquire));
+        // The interval limits the attempts if the snapshot cannot be written.
+        let repairs = has_damage && !(0..REPAIR_INTERVAL_MS).contains(&(now_ms - self.last_ms));
+        if !repairs && (!(is_large || is_old) || image.offset < self.end_offset) {
             return;
         }
         // The records of a snapshot must be durable in the log too. Otherwise a crash could leave a snapshot that is
@@ -89,12 +104,16 @@ impl Snapshots {
         self.bytes_since = 0;
         self.last_ms = now_ms;
         self.end_offset = image.offset + 1;
-        let (image, path, head) = (image.clone(), self.path_of(image), self.head(image, now_ms));
+        let (image, path, head) = (
+            image.clone(),
+            self.path_of(image),
+            head(image, self.last_timestamp_ms, now_ms),
+        );
         let spawned = std::thread::Builder::new()
             .name("metadata-snapshot".into())
             .spawn(move || write(&image, &path, &head));
         match spawned {
-            Ok(writing) => self.writing = Some(writing),
+            Ok(writing) => (self.writing, self.is_repairing) = (Some(writing), has_damage),
             Err(error) => warn!(%error, "metadata snapshot skipped: failed to start thread"),
         }
     }
@@ -107,12 +126,28 @@ impl Snapshots {
         }
     }
 
-    /// Waits until the snapshot in progress has been written.
-    pub(crate) fn wait(&mut self) {
-        if let Some(writing) = self.writing.take()
-            && writing.join().is_err()
-        {
+    /// Waits until the snapshot in progress has been written. Returns whether there was one, and it has succeeded.
+    pub(crate) fn wait(&mut self) -> bool {
+        let written = self.writing.take().map(JoinHandle::join);
+        if matches!(written, Some(Err(_))) {
             warn!("metadata snapshot thread panicked");
+        }
+        matches!(written, Some(Ok(true)))
+    }
+
+    /// Advances the log start offset to the newest snapshot, so that followers before it fetch the snapshot.
+    fn replace_damage(&self, log: &MetadataLog) {
+        let end_offset = self.end_offset;
+        if let Err(error) = log.log().delete_records_before(end_offset) {
+            return warn!(%error, "failed to delete metadata log segments before the snapshot");
+        }
+        let replaced = |offset| (offset < end_offset).then_some(-1);
+        if (log
+            .served_damage
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, replaced))
+        .is_ok()
+        {
+            info!(end_offset, "replaced damaged metadata with a new snapshot");
         }
     }
 
@@ -151,24 +186,25 @@ impl Snapshots {
         };
         self.dir.join(id.file_name())
     }
+}
 
-    fn head(&self, image: &Image, now_ms: i64) -> Head {
-        let kraft_version = image.features.kraft_version;
-        Head {
-            epoch: image.epoch,
-            quorum: (kraft_version > 0).then(|| Quorum {
-                kraft_version,
-                voters: control_voters(&image.voters),
-            }),
-            last_contained_log_timestamp: self.last_timestamp_ms,
-            metadata_version: image.features.metadata_version(),
-            now_ms,
-        }
+pub(super) fn head(image: &Image, last_timestamp_ms: i64, now_ms: i64) -> Head {
+    let kraft_version = image.features.kraft_version;
+    Head {
+        epoch: image.epoch,
+        quorum: (kraft_version > 0).then(|| Quorum {
+            kraft_version,
+            voters: control_voters(&image.voters),
+        }),
+        last_contained_log_timestamp: last_timestamp_ms,
+        metadata_version: image.features.metadata_version(),
+        now_ms,
     }
 }
 
-fn write(image: &Image, path: &Path, head: &Head) {
-    match snapshot_file::write(path, head, image.records()) {
+fn write(image: &Image, path: &Path, head: &Head) -> bool {
+    let written = snapshot_file::write(path, head, image.records());
+    match &written {
         Ok(()) => info!(path = %path.display(), "metadata snapshot written"),
         Err(error) => {
             warn!(%error, "failed to write metadata snapshot");
@@ -176,6 +212,7 @@ fn write(image: &Image, path: &Path, head: &Head) {
             let _ = fs::remove_file(snapshot_file::part_path(path));
         }
     }
+    written.is_ok()
 }
 
 /// Renames the file before it is deleted, as in Kafka, so that a crash in between leaves no file with the name of a
@@ -256,6 +293,7 @@ mod tests {
             last_timestamp_ms: 0,
             end_offset: 0,
             writing: None,
+            is_repairing: false,
         };
         let mut replay = loaded.replay;
         let mut append = |record: Record, snapshots: &mut Snapshots| {
@@ -265,7 +303,7 @@ mod tests {
             log.commit().unwrap();
             replay.apply(&record, appended.first_offset, 1).unwrap();
             snapshots.record_commit(appended.size_bytes, 0);
-            snapshots.maintain(&replay, 0, || log.sync());
+            snapshots.maintain(&log, &replay, 0, || log.sync());
             snapshots.wait();
         };
         let name = "metadata.version".to_owned();

@@ -9,10 +9,12 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 
 use ottla_base::FileSlice;
 use ottla_config::{BrokerConfig, Settings as _, keys};
 use ottla_metadata::image::{ImageError, Voter as ImageVoter};
+use ottla_metadata::raft::LogPosition;
 use ottla_metadata::{Image, MetadataVersion, Record, RecordError, Replay};
 use ottla_storage::batch::control::{ControlRecord, Voter, control_batch};
 use ottla_storage::batch::{BatchError, BatchHeader, BatchOptions, ValidBatch};
@@ -23,6 +25,7 @@ use ottla_storage::{
 use thiserror::Error;
 
 use super::batches::{BATCH_BYTES_MAX, Entry, MetadataBatchError, data_batch, decode_first};
+use super::positions::{self, SYNCED};
 use super::quorum_state::{QuorumState, QuorumStateError};
 use super::resources::ResourceState;
 use super::snapshot_file::{self, SnapshotError, SnapshotId};
@@ -67,14 +70,22 @@ pub enum MetadataLogError {
     )]
     NoSnapshot { log_start: i64, dir: PathBuf },
     #[error(
-        "{path} is damaged: the metadata records from offset {first_offset} to {next_offset} are unreadable"
+        "{path} is damaged: the metadata records from offset {first_offset} to {next_offset} are unreadable. Start the node \
+         again to repair the log"
     )]
     Damaged {
         path: PathBuf,
         first_offset: i64,
         next_offset: i64,
     },
-    #[error("failed to read the metadata log from offset {from}")]
+    #[error(
+        "the metadata log is damaged at offset {offset}; a new snapshot replaces the records once they are committed"
+    )]
+    NeedsSnapshot { offset: i64 },
+    /// The message says what the operator has to do.
+    #[error("{0}")]
+    NeedsOperator(String),
+    #[error("failed to read the metadata log from offset {from}. Start the node again to repair the log")]
     Stuck { from: i64 },
     #[error("the metadata log ends at offset {end}, but the quorum leader continues at {first}")]
     Gap { end: i64, first: i64 },
@@ -156,6 +167,8 @@ pub struct MetadataLog {
     log: Arc<Log>,
     dir: PathBuf,
     pub(super) resources: Arc<ResourceState>,
+    /// Highest offset at which a follower's request has hit damage in the log or in a snapshot, or -1.
+    pub(super) served_damage: Arc<AtomicI64>,
 }
 
 impl MetadataLog {
@@ -220,6 +233,7 @@ impl MetadataLog {
             log,
             dir,
             resources: Arc::default(),
+            served_damage: Arc::new(AtomicI64::new(-1)),
         }
     }
 
@@ -261,6 +275,14 @@ impl MetadataLog {
     pub fn sync(&self) -> Result<i64, MetadataLogError> {
         let end = self.log.log_end_offset();
         self.retry(|| self.log.flush())?;
+        let synced = LogPosition {
+            epoch: self.log.latest_epoch().unwrap_or(0),
+            end_offset: end,
+        };
+        // An outdated position only limits the detection of damage.
+        if let Err(error) = positions::overwrite(&self.dir, SYNCED, synced) {
+            tracing::debug!(%error, "failed to store the synced offset of the metadata log");
+        }
         Ok(end)
     }
 
@@ -371,6 +393,10 @@ impl MetadataLog {
             };
             let from = offset;
             for_each_batch(&bytes, |header, entries, size_bytes| {
+                // The checksum does not cover the offset.
+                if header.base_offset > offset {
+                    return Err(MetadataLogError::Stuck { from: offset });
+                }
                 // Skip records that the snapshot already contains: it may end in the middle of the first batch that is
                 // read.
                 for (at, entry) in (header.base_offset..).zip(entries) {
@@ -451,13 +477,9 @@ pub fn control_voters(voters: &[ImageVoter]) -> Vec<Voter> {
 }
 
 pub fn list_snapshots(dir: &Path) -> Result<Vec<(SnapshotId, PathBuf)>, MetadataLogError> {
-    let io_error = |source| MetadataLogError::Io {
-        path: dir.to_owned(),
-        source,
-    };
     let mut found = Vec::new();
-    for entry in fs::read_dir(dir).map_err(io_error)? {
-        let entry = entry.map_err(io_error)?;
+    for entry in fs::read_dir(dir).map_err(io_error(dir))? {
+        let entry = entry.map_err(io_error(dir))?;
         if let Some(id) = entry.file_name().to_str().and_then(SnapshotId::parse) {
             found.push((id, entry.path()));
         }
@@ -540,11 +562,15 @@ pub(super) fn read_slice(slice: &FileSlice, dir: &Path) -> Result<Vec<u8>, Metad
     slice
         .file
         .read_exact_at(&mut bytes, slice.position)
-        .map_err(|source| MetadataLogError::Io {
-            path: dir.to_owned(),
-            source,
-        })?;
+        .map_err(io_error(dir))?;
     Ok(bytes)
+}
+
+pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> MetadataLogError {
+    |source| MetadataLogError::Io {
+        path: path.to_owned(),
+        source,
+    }
 }
 
 #[cfg(test)]

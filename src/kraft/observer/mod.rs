@@ -166,7 +166,6 @@ impl Observer {
 impl Follower {
     fn open(options: Options) -> Result<Self, ObserverError> {
         let (log, loaded) = MetadataLog::open_to_follow(options.log)?;
-        log.truncate_damage(&loaded)?;
         let now_ms = options.clock.now_ms();
         Ok(Self {
             quorum: Quorum::new(loaded.epoch, bootstrap(&options.config)),

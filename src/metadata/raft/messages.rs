@@ -21,6 +21,12 @@ pub struct ReplicaKey {
 }
 
 impl ReplicaKey {
+    /// The stored vote of a node that does not know whether it has voted in its epoch. It matches no candidate.
+    pub const ABSTENTION: Self = Self {
+        id: i32::MAX,
+        directory_id: Uuid::nil(),
+    };
+
     pub fn of(voter: &Voter) -> Self {
         Self {
             id: voter.id,
@@ -57,6 +63,22 @@ pub struct Now {
     pub last_epoch: i32,
 }
 
+impl Now {
+    pub fn log_end(&self) -> LogPosition {
+        LogPosition {
+            epoch: self.last_epoch,
+            end_offset: self.end_offset,
+        }
+    }
+}
+
+/// End of a log, with the epoch of its last record. In an election, the log with the greater position is the more complete one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogPosition {
+    pub epoch: i32,
+    pub end_offset: i64,
+}
+
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// This node's entry among the voters.
@@ -73,6 +95,8 @@ pub struct Settings {
     pub auto_join: bool,
     /// `ottla.first.election.requires.all.voters`: see [`Quorum::needs_all_voters`](super::Quorum::needs_all_voters).
     pub first_election_requires_all: bool,
+    /// End of the log before damaged records were removed: see [`Quorum::lost_end`](super::Quorum::lost_end).
+    pub lost_end: Option<LogPosition>,
     pub seed: u64,
 }
 

@@ -21,6 +21,7 @@
 //! - A voter's Fetch acknowledges all records before its offset, so they must be synced before it is sent. The leader
 //!   counts its own log only up to [`Quorum::synced`].
 //! - Records of older epochs are not committed before a record of the leader's own epoch is.
+//! - A node that has lost acknowledged records votes as if it still had them, and is no candidate: [`Quorum::lost_end`].
 //! - Voters change one at a time, after the previous change is committed.
 //!
 //! Differences from Apache Kafka, with which it can share a quorum:
@@ -56,8 +57,8 @@ mod state_tests;
 pub use follower_fetches::Replica;
 pub use leading::Progress;
 pub use messages::{
-    Action, Call, EpochStart, FetchFrom, LeaderAnnouncement, Now, PartitionResponse, PersistedState,
-    ReplicaKey, Request, Response, Settings, VoteRequest,
+    Action, Call, EpochStart, FetchFrom, LeaderAnnouncement, LogPosition, Now, PartitionResponse,
+    PersistedState, ReplicaKey, Request, Response, Settings, VoteRequest,
 };
 use ottla_config::Address;
 pub use voter_changes::VOTERS_IN_LOG;
@@ -130,6 +131,7 @@ impl Quorum {
                 ..ReportedState::default()
             },
         };
+        quorum.set_now(now);
         quorum.resume(saved);
         let actions = quorum.finish();
         (quorum, actions)
@@ -164,6 +166,14 @@ impl Quorum {
     /// a candidate with an empty log, so a majority with new disks cannot replace the log of a voter that is down.
     pub fn needs_all_voters(&self) -> bool {
         self.settings.first_election_requires_all && self.now.end_offset == 0 && self.is_voter()
+    }
+
+    /// Returns where the log ended before damaged records were removed, until it has reached that position again.
+    ///
+    /// A leader may have committed these records with the acknowledgement of this node. The node therefore rejects candidates with a
+    /// shorter log, and is no candidate itself. Every leader of that epoch or a later one takes its log to this position or beyond.
+    pub fn lost_end(&self) -> Option<LogPosition> {
+        self.settings.lost_end
     }
 
     pub fn voters(&self) -> &[Voter] {
@@ -230,6 +240,7 @@ impl Quorum {
             ms: now.ms.max(self.now.ms),
             ..now
         };
+        self.settings.lost_end.take_if(|end| *end <= now.log_end());
     }
 
     fn commit(&mut self, high_watermark: i64) {

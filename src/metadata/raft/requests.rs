@@ -128,7 +128,8 @@ impl Quorum {
 
     /// A candidate gets a vote only if its log is at least as complete as this node's, whose records may be committed.
     fn would_grant(&self, request: &VoteRequest) -> bool {
-        let has_all = (request.last_epoch, request.end_offset) >= (self.now.last_epoch, self.now.end_offset);
+        let own = self.lost_end().unwrap_or(self.now.log_end());
+        let has_all = (request.last_epoch, request.end_offset) >= (own.epoch, own.end_offset);
         let is_free = match (&self.state, self.term.voted) {
             (State::Leader(_), _) => false,
             // An observer keeps following an unresponsive leader, but may be a voter in the candidate's log, so it can

@@ -350,7 +350,7 @@ impl Quorum {
     /// that lack the record of the removal need its vote, but its log is longer than theirs, so it cannot vote for
     /// them. It does not count itself towards the majority, and resigns once the record is committed.
     fn can_be_candidate(&self) -> bool {
-        self.history.is_recent_voter(&self.me)
+        self.history.is_recent_voter(&self.me) && self.lost_end().is_none()
     }
 
     pub(super) fn has_other_voters(&self) -> bool {

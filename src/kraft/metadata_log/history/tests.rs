@@ -90,7 +90,7 @@ fn the_file_only_covers_records_that_the_log_has() {
     assert_eq!(log.read_committed_end(), Some(4));
     log.write_committed_end(9, EPOCH + 1).unwrap();
     assert_eq!(log.read_committed_end(), None);
-    fs::write(log.dir().join(FILE_NAME), "4 1\n3 1\n").unwrap();
+    std::fs::write(log.dir().join(positions::COMMITTED), "4 1\n3 1\n").unwrap();
     assert_eq!(log.read_committed_end(), None);
 }
 

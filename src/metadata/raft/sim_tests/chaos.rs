@@ -6,7 +6,7 @@ use ottla_base::ErrorCode;
 
 use super::super::{Action, Now, Quorum, ReplicaKey, Request};
 use super::Bug;
-use super::node::Body;
+use super::node::{Body, Node};
 use super::simulated_quorum::{Faults, SimulatedQuorum};
 use crate::Problem;
 use crate::controller::Random;
@@ -16,7 +16,7 @@ type Disruption = fn(&mut SimulatedQuorum);
 
 /// Possible events and their maximum weights. Each run chooses its own weights, so that some runs have constant power
 /// failures and others constant voter changes.
-const DEEDS: [(u64, Disruption); 10] = [
+const DEEDS: [(u64, Disruption); 12] = [
     (40, SimulatedQuorum::write),
     (30, SimulatedQuorum::change_voters),
     (12, SimulatedQuorum::crash_one),
@@ -27,6 +27,8 @@ const DEEDS: [(u64, Disruption); 10] = [
     (6, SimulatedQuorum::freeze),
     (6, SimulatedQuorum::resign),
     (4, SimulatedQuorum::replace_disk),
+    (6, SimulatedQuorum::damage_log),
+    (3, SimulatedQuorum::damage_quorum_state),
 ];
 
 pub type DisruptionRates = [u64; DEEDS.len()];
@@ -74,11 +76,19 @@ impl SimulatedQuorum {
         }
     }
 
-    /// Returns whether a majority of every known set of voters still has its disk.
+    /// Returns whether a majority of every known set of voters still has its disk and all its records.
     pub fn can_elect(&self) -> bool {
         self.nodes
             .iter()
             .all(|node| self.has_majority(node.history().voters()))
+    }
+
+    /// Returns whether all intact voters have empty logs, and must not start a new log without a damaged voter (decision 14).
+    pub fn waits_for_damaged_voter(&self) -> bool {
+        let is_damaged = |node: &Node| node.lost_end.is_some();
+        let waits = |node: &Node| node.first_election_requires_all && node.log.is_empty();
+        let voters = &self.nodes[..self.nodes[0].first.1.len()];
+        voters.iter().any(is_damaged) && voters.iter().all(|node| is_damaged(node) || waits(node))
     }
 
     /// Returns the newest epoch that has a leader, and its leader.
@@ -103,7 +113,7 @@ impl SimulatedQuorum {
         let has_disk = |voter: &&Voter| {
             self.nodes
                 .iter()
-                .any(|node| ReplicaKey::of(voter).matches(&node.key()))
+                .any(|node| ReplicaKey::of(voter).matches(&node.key()) && node.lost_end.is_none())
         };
         voters.is_empty() || voters.iter().filter(has_disk).count() > voters.len() / 2
     }
@@ -179,6 +189,34 @@ impl SimulatedQuorum {
             self.nodes[index].first = (first.0, Vec::new());
             self.counts.disks += 1;
         }
+    }
+
+    /// Damages the log of a node, even if the quorum cannot elect a leader afterwards.
+    fn damage_log(&mut self) {
+        let index = self.pick(self.nodes.len());
+        self.crash(index);
+        let len = self.nodes[index].log.len();
+        if len > 0 {
+            let offset = self.pick(len);
+            self.nodes[index].remove_damage(offset);
+            if self.bug == Some(Bug::VotesWithoutLostRecords) {
+                self.nodes[index].lost_end = None;
+            }
+            self.counts.damaged_logs += 1;
+        }
+        if self.chance(700) {
+            self.start(index);
+        }
+    }
+
+    /// Loses the vote and the leader of a node. It keeps its epoch, and has no vote left in it.
+    fn damage_quorum_state(&mut self) {
+        let index = self.pick(self.nodes.len());
+        self.crash(index);
+        if let Some(saved) = &mut self.nodes[index].saved {
+            (saved.leader_id, saved.voted) = (None, Some(ReplicaKey::ABSTENTION));
+        }
+        self.start(index);
     }
 
     /// Adds a node as a voter, or removes a voter.

@@ -64,7 +64,7 @@ impl SimulatedQuorum {
         // Sync the log before the fetch, because the fetch acknowledges all records before its offset. Records that
         // this node appended as a leader may not be synced yet.
         if self.bug != Some(Bug::FollowerConfirmsUnsynced) {
-            node.durable = node.log.len();
+            node.sync();
         }
         node.fetching = Some(Fetching {
             number,
@@ -195,7 +195,7 @@ impl SimulatedQuorum {
             return self.crash(index);
         }
         if self.bug != Some(Bug::FollowerConfirmsUnsynced) {
-            self.nodes[index].durable = self.nodes[index].log.len();
+            self.nodes[index].sync();
         }
         self.act(index, |quorum, now| quorum.fetched(now, high_watermark));
     }

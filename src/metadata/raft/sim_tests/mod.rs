@@ -1,6 +1,6 @@
 //! Simulation of up to six controllers with random failures. Messages are lost, delayed, duplicated and reordered, the
 //! network is partitioned, and clocks differ. Nodes freeze, crash at any point and lose their unsynced records, or lose
-//! their disks. Voters are added and removed at the same time.
+//! their disks. Their logs and quorum states are damaged. Voters are added and removed at the same time.
 //!
 //! The state machine is the real one; the environment is simulated and determined by a seed. The invariants are in
 //! [`checks`]. Deliberately planted bugs prove that the simulation finds them: see [`Bug`].
@@ -40,10 +40,14 @@ enum Bug {
     ChangesOverlap,
     /// Voters remain in effect after their record was truncated.
     VotersNotReverted,
+    /// A node truncates its log at damage, and takes part in elections with the shorter log.
+    VotesWithoutLostRecords,
+    /// Like the previous bug, but only after a second restart.
+    LossForgotten,
 }
 
 impl Bug {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 11] = [
         Self::VotesTwice,
         Self::VoteForgotten,
         Self::AnyLogElected,
@@ -53,6 +57,8 @@ impl Bug {
         Self::OldHighWatermarkSent,
         Self::ChangesOverlap,
         Self::VotersNotReverted,
+        Self::VotesWithoutLostRecords,
+        Self::LossForgotten,
     ];
 
     fn meddle(self, quorum: &mut Quorum) {
@@ -75,8 +81,9 @@ struct Counts {
     voter_changes: u32,
     upgrades: u32,
     disks: u32,
+    damaged_logs: u32,
     committed: usize,
-    /// Runs in which a majority of the disks was lost.
+    /// Runs in which a majority of the disks was lost or damaged.
     hopeless: u32,
 }
 
@@ -90,6 +97,7 @@ impl AddAssign for Counts {
         self.voter_changes += other.voter_changes;
         self.upgrades += other.upgrades;
         self.disks += other.disks;
+        self.damaged_logs += other.damaged_logs;
         self.committed += other.committed;
         self.hopeless += other.hopeless;
     }
@@ -103,6 +111,7 @@ impl Counts {
             self.snapshots,
             self.resignations,
             self.disks,
+            self.damaged_logs,
         ];
         let changes = [self.leaders, self.voter_changes, self.upgrades];
         faults.into_iter().chain(changes).all(|count| count > 0) && self.committed > 0
@@ -120,7 +129,7 @@ fn play(seed: u64, bug: Option<Bug>, is_traced: bool) -> Counts {
     }
     world.heal();
     world.counts.committed = world.checks.committed.len();
-    if !world.can_elect() {
+    if !world.can_elect() || world.waits_for_damaged_voter() {
         world.counts.hopeless = 1;
         return world.counts;
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_base::Uuid;
 
-use super::super::{Now, PersistedState, Quorum, QuorumHistory, ReplicaKey, Settings};
+use super::super::{LogPosition, Now, PersistedState, Quorum, QuorumHistory, ReplicaKey, Settings};
 use crate::controller::Random;
 use crate::image::Voter;
 
@@ -53,6 +53,8 @@ pub struct Node {
     /// Length of the log that certainly survives a crash.
     pub durable: usize,
     pub saved: Option<PersistedState>,
+    /// Stored end of the log before damaged records were removed.
+    pub lost_end: Option<LogPosition>,
     /// Initial `kraft.version` and voters.
     pub first: (i16, Vec<Voter>),
     pub high_watermark: usize,
@@ -82,6 +84,7 @@ impl Node {
             log: Vec::new(),
             durable: 0,
             saved: None,
+            lost_end: None,
             first,
             high_watermark: 0,
             sync_ms: None,
@@ -130,6 +133,7 @@ impl Node {
             retry_backoff_ms: 5,
             auto_join: self.auto_join,
             first_election_requires_all: self.first_election_requires_all,
+            lost_end: self.lost_end,
             seed,
         }
     }
@@ -171,11 +175,34 @@ impl Node {
         self.life += 1;
     }
 
+    /// Removes the batch of a stopped node that contains `offset`, and all later ones.
+    pub fn remove_damage(&mut self, offset: usize) {
+        self.lost_end = self.lost_end.max(Some(self.now(0).log_end()));
+        self.log.truncate(offset);
+        while self.log.last().is_some_and(|record| !record.ends_batch) {
+            self.log.pop();
+        }
+        self.durable = self.log.len();
+    }
+
+    /// Syncs the log. The stored end of lost records is deleted once they are durable again.
+    pub fn sync(&mut self) {
+        self.durable = self.log.len();
+        if self
+            .quorum
+            .as_ref()
+            .is_some_and(|quorum| quorum.lost_end().is_none())
+        {
+            self.lost_end = None;
+        }
+    }
+
     /// Replaces the disk with an empty one.
     pub fn lose_disk(&mut self) {
         self.log.clear();
         self.durable = 0;
         self.saved = None;
+        self.lost_end = None;
         self.directory_id = directory(self.id, self.life);
     }
 }

@@ -139,6 +139,9 @@ impl SimulatedQuorum {
         let now = node.now(self.ms);
         let (quorum, actions) = Quorum::start(node.settings(seed), node.saved.clone(), node.history(), now);
         node.quorum = Some(quorum);
+        if self.bug == Some(Bug::LossForgotten) {
+            node.lost_end = None;
+        }
         node.fetch_ms = self.ms;
         self.perform(index, actions);
     }

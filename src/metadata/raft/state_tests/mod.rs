@@ -57,6 +57,7 @@ fn settings() -> Settings {
         request_timeout_ms: 2000,
         retry_backoff_ms: 20,
         auto_join: false,
+        lost_end: None,
         first_election_requires_all: false,
         seed: 1,
     }

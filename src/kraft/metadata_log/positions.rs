@@ -1,0 +1,48 @@
+//! Files next to the metadata log that each contain one position in it.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use ottla_metadata::raft::LogPosition;
+use ottla_storage::StorageError;
+use ottla_storage::disk::Disk;
+
+use crate::doubled_file;
+
+/// End of the committed records (decision 14). It may be outdated, or ahead of the log after a power failure.
+pub(super) const COMMITTED: &str = "committed-offset";
+/// End of the synced records, which the node may have acknowledged. It is written after each sync of the log, so it distinguishes
+/// a damaged last batch from a torn write (decision 27).
+pub(super) const SYNCED: &str = "synced-offset";
+/// End of the log before damaged records were removed. The file exists until the controller has fetched them again.
+pub(super) const LOST: &str = "lost-offset";
+
+/// Returns the position in the file `name`; `None` if the file is missing or damaged.
+pub(super) fn read(dir: &Path, name: &str) -> Option<LogPosition> {
+    let line = String::from_utf8(doubled_file::read(&dir.join(name))?).ok()?;
+    let (end_offset, epoch) = line.trim_end().split_once(' ')?;
+    Some(LogPosition {
+        epoch: epoch.parse().ok()?,
+        end_offset: end_offset.parse().ok()?,
+    })
+}
+
+/// Writes the position without a sync.
+pub(super) fn overwrite(dir: &Path, name: &str, position: LogPosition) -> io::Result<File> {
+    doubled_file::overwrite(&dir.join(name), line(position).as_bytes())
+}
+
+/// Writes the position atomically and syncs it.
+pub(super) fn replace(
+    disk: &Disk,
+    dir: &Path,
+    name: &str,
+    position: LogPosition,
+) -> Result<(), StorageError> {
+    doubled_file::replace(disk, &dir.join(name), line(position).as_bytes())
+}
+
+fn line(LogPosition { epoch, end_offset }: LogPosition) -> String {
+    format!("{end_offset:020} {epoch:010}\n")
+}

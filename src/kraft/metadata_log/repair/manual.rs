@@ -1,0 +1,152 @@
+//! The repairs of `ottla repair-metadata`, which need information or consent from the operator. The node must be stopped. Each
+//! function blocks, and returns a description of its changes.
+
+use std::sync::Arc;
+
+use ottla_base::{Clock as _, SystemClock};
+use ottla_config::BrokerConfig;
+use ottla_metadata::Record;
+use ottla_metadata::raft::LogPosition;
+use ottla_metadata::records::AbortTransactionRecord;
+use ottla_storage::LogDirs;
+use ottla_storage::disk::Disk;
+
+use super::super::batches::decode_first;
+use super::super::inspection::{IntactBatches, apply_bootstrap, read_snapshot};
+use super::super::positions::{self, LOST, SYNCED};
+use super::super::quorum_state::QuorumState;
+use super::super::snapshot_file::{self, SnapshotId};
+use super::super::snapshots::head;
+use super::super::store::{MetadataLogError, apply, apply_entry, io_error};
+use super::{RepairPlan, log_dir, remove_from};
+
+/// Replaces `quorum-state` with a state that has no vote left in `epoch`. Safe if no other controller has a higher epoch.
+pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, MetadataLogError> {
+    let (plan, disk, _lock) = prepare(config)?;
+    let known = plan.quorum_state.as_ref().ok().and_then(Option::as_ref);
+    let known = known
+        .map_or(0, |state| state.leader_epoch)
+        .max(plan.scan.end().epoch);
+    if epoch < known {
+        return Err(MetadataLogError::NeedsOperator(format!(
+            "this controller already knows epoch {known}, so {epoch} is not the current epoch of the quorum"
+        )));
+    }
+    let voters = config.voters.iter().map(|voter| voter.id);
+    let voters = (!config.voters.is_empty()).then(|| voters.collect());
+    QuorumState::abstaining(epoch, voters).write(&disk, &plan.dir)?;
+    Ok(format!(
+        "Wrote quorum-state. This controller votes again after epoch {epoch}."
+    ))
+}
+
+/// Lets the next start fetch the lost records, although the files show no other voter.
+pub fn fetch_from_quorum(config: &BrokerConfig) -> Result<String, MetadataLogError> {
+    let (plan, disk, _lock) = prepare(config)?;
+    positions::replace(&disk, &plan.dir, LOST, lost_end(&plan)?)?;
+    Ok("The next start fetches the damaged records from the quorum leader.".to_owned())
+}
+
+/// Gives up the damaged records. One of several voters continues with the intact start of its log. The only voter also keeps the
+/// intact records after the damage.
+pub fn accept_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
+    let (plan, disk, _lock) = prepare(config)?;
+    let lost_end = lost_end(&plan)?;
+    if !plan.has_other_voters(config) {
+        return salvage(config, &plan, lost_end, &disk);
+    }
+    plan.check(config)?;
+    plan.apply(config, &disk)?;
+    disk.remove(&plan.dir.join(LOST))?;
+    disk.sync_dir(&plan.dir)?;
+    Ok(format!(
+        "This controller takes part in elections again. Its log ends at offset {}; later changes are lost unless the next leader has them.",
+        plan.scan.end().end_offset
+    ))
+}
+
+fn prepare(config: &BrokerConfig) -> Result<(RepairPlan, Arc<Disk>, LogDirs), MetadataLogError> {
+    let missing = || MetadataLogError::NeedsOperator(format!("{} does not exist", log_dir(config).display()));
+    if !log_dir(config).exists() {
+        return Err(missing());
+    }
+    let lock = LogDirs::open(std::slice::from_ref(&config.metadata_log_dir), None)?;
+    let plan = RepairPlan::make(config)?.ok_or_else(missing)?;
+    Ok((plan, Arc::new(Disk::new(&config.metadata_log_dir)), lock))
+}
+
+fn lost_end(plan: &RepairPlan) -> Result<LogPosition, MetadataLogError> {
+    let intact = || format!("the metadata log in {} has lost no records", plan.dir.display());
+    plan.lost_end
+        .ok_or_else(|| MetadataLogError::NeedsOperator(intact()))
+}
+
+/// Replaces the log with a snapshot of all records that are intact and can still be applied. The snapshot ends at `end`, so that
+/// no offset is used twice.
+fn salvage(
+    config: &BrokerConfig,
+    plan: &RepairPlan,
+    end: LogPosition,
+    disk: &Disk,
+) -> Result<String, MetadataLogError> {
+    let (mut loaded, bootstrap) = read_snapshot(plan.scan.snapshot.as_ref())?;
+    let first = loaded.replay.image().offset + 1;
+    if first == 0
+        && plan
+            .scan
+            .segments
+            .first()
+            .is_none_or(|segment| segment.base_offset > 0)
+    {
+        return Err(MetadataLogError::NeedsOperator(format!(
+            "{} has no intact snapshot for the start of its log. Restore the directory from a backup, or replace it with a copy from a \
+             stopped broker of this cluster",
+            plan.dir.display()
+        )));
+    }
+    let (mut next, mut applied) = (first, 0);
+    for segment in &plan.scan.segments {
+        let failed = || io_error(&segment.path);
+        let mut reader = IntactBatches::open(&segment.path, segment.base_offset).map_err(failed())?;
+        while let Some(header) = reader.next_batch().map_err(failed())? {
+            let entries = decode_first(reader.batch())?.map(|(_, entries)| entries);
+            for (offset, entry) in (header.base_offset..).zip(entries.unwrap_or_default()) {
+                if offset >= next {
+                    next = offset + 1;
+                    // A record fails if it changes something that a lost record has created.
+                    applied += i64::from(apply_entry(&mut loaded, &entry, offset, end.epoch).is_ok());
+                }
+            }
+        }
+    }
+    if loaded.replay.in_transaction() {
+        let abort = Record::from(AbortTransactionRecord { reason: None });
+        apply(&mut loaded.replay, &abort, next, end.epoch)?;
+    }
+    if loaded.replay.image().features.is_empty() {
+        apply_bootstrap(config, bootstrap, &mut loaded)?;
+    }
+    let id = SnapshotId {
+        end_offset: end.end_offset.max(next),
+        epoch: end.epoch,
+    };
+    loaded.replay.advance(id.end_offset - 1, id.epoch);
+    let (image, now_ms) = (loaded.replay.image(), SystemClock.now_ms());
+    for (_, path) in &plan.scan.damaged_snapshots {
+        remove_from(disk, path, 0, true)?;
+    }
+    snapshot_file::write(
+        &plan.dir.join(id.file_name()),
+        &head(image, now_ms, now_ms),
+        image.records(),
+    )?;
+    for segment in &plan.scan.segments {
+        remove_from(disk, &segment.path, 0, true)?;
+    }
+    disk.remove(&plan.dir.join(SYNCED))?;
+    Ok(format!(
+        "Wrote a snapshot without {} lost records. The old files have the suffix .damaged. Check the topics, configurations and ACLs. \
+         Delete __cluster_metadata-0 on the other brokers, if there are any, and restart them.",
+        id.end_offset - first - applied
+    ))
+}
