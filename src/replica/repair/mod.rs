@@ -30,7 +30,8 @@ use tokio::task::{JoinSet, spawn_blocking};
 use crate::replication::{Connect, Leader};
 use crate::{NO_EPOCH, Partition, ReplicaManager};
 use round::{Outcome, Round, offsets_of, overlaps};
-use sources::{Response, Source, Sources};
+pub(crate) use sources::Response;
+use sources::{Source, Sources};
 
 /// Replica id of a repair in Fetch requests. Apache Kafka uses it to copy a replica to another log directory.
 pub const REPAIR_REPLICA_ID: i32 = -3;
@@ -160,7 +161,7 @@ impl Partition {
         !log.is_closed() && !log.is_offline() && !log.segments_to_repair().is_empty()
     }
 
-    fn state(&self) -> Option<Arc<image::Partition>> {
+    pub(crate) fn state(&self) -> Option<Arc<image::Partition>> {
         let image = self.cluster.now().image;
         image
             .topics
@@ -171,7 +172,7 @@ impl Partition {
     }
 
     /// Runs a round with the replicas of `state`, and publishes its outcome. Blocks.
-    fn repair_round(&self, state: &image::Partition, fetch: &mut dyn FnMut(i32, i64) -> Response) {
+    pub(crate) fn repair_round(&self, state: &image::Partition, fetch: &mut dyn FnMut(i32, i64) -> Response) {
         let (log, own_id) = (self.log(), self.cluster.node_id);
         let others = state.replicas.iter().filter(|id| **id != own_id);
         let source = |id: &i32| Source {

@@ -18,7 +18,7 @@ pub(super) struct Source {
 }
 
 /// Response of a replica to a Fetch request.
-pub(super) enum Response {
+pub(crate) enum Response {
     Records {
         records: Bytes,
         high_watermark: i64,

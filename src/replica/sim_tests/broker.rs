@@ -7,8 +7,9 @@ use bytes::Bytes;
 use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_metadata::Image;
 use ottla_storage::batch::BatchHeader;
-use ottla_storage::{Log, ReadBound, ReadOptions};
+use ottla_storage::{Log, ReadBound, ReadOptions, ReadResult};
 
+use crate::repair::Response;
 use crate::test_node::{TOPIC_ID, TestNode};
 use crate::{FetchPosition, FollowerFetch, LeaderData, Partition, ReadRequest};
 
@@ -41,6 +42,42 @@ impl Broker {
         self.node.manager.get(&ID).filter(|_| self.is_up)
     }
 
+    /// Runs a round of the repair. A broker responds if it is up and in the same leader epoch.
+    pub fn repair(&self, brokers: &[Broker]) {
+        let Some((state, partition)) = self
+            .partition()
+            .and_then(|partition| Some((partition.state()?, partition)))
+        else {
+            return;
+        };
+        partition.repair_round(&state, &mut |id, offset| {
+            let request = ReadRequest {
+                current_leader_epoch: state.leader_epoch,
+                leader_only: false,
+                ..ReadRequest::new(ReadOptions::new(offset, FETCH_BYTES, ReadBound::LogEnd))
+            };
+            let read = brokers[id as usize - 1]
+                .partition()
+                .map(|source| source.read(&request));
+            match read.map(|read| read.map_err(|error| error.code())) {
+                Some(Ok(found)) => Response::Records {
+                    records: records_of(&found),
+                    high_watermark: found.high_watermark,
+                },
+                Some(Err(ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange)) => Response::Missing,
+                _ => Response::Unavailable,
+            }
+        });
+    }
+
+    /// Returns whether the log has damage that the broker knows, or knew when it stopped.
+    pub fn is_damaged(&self) -> bool {
+        self.node
+            .manager
+            .get(&ID)
+            .is_some_and(|partition| !partition.damage().is_empty())
+    }
+
     /// Returns the response to a follower's fetch, or `None` if the broker is down.
     pub fn respond(
         &self,
@@ -70,11 +107,7 @@ impl Broker {
                 return Ok(Found::Diverging(diverging));
             }
             partition.follower_fetched(&fetch, found.log_end_offset, at.leader_epoch)?;
-            let records = found.slice.map_or_else(Bytes::new, |slice| {
-                let mut records = vec![0; slice.len];
-                slice.file.read_exact_at(&mut records, slice.position).unwrap();
-                records.into()
-            });
+            let records = records_of(&found);
             Ok(Found::Data(LeaderData {
                 high_watermark: found.high_watermark,
                 log_start_offset: found.log_start_offset,
@@ -83,6 +116,14 @@ impl Broker {
         });
         Some(found.map_err(|error| error.code()))
     }
+}
+
+fn records_of(found: &ReadResult) -> Bytes {
+    let mut records = vec![0; found.records_bytes()];
+    if let Some(slice) = &found.slice {
+        slice.file.read_exact_at(&mut records, slice.position).unwrap();
+    }
+    records.into()
 }
 
 /// Returns whether this broker is in neither the ISR nor the ELR. The simulation may then destroy any of its data,
@@ -94,12 +135,13 @@ pub(super) fn is_dispensable(image: &Image, id: i32) -> bool {
     })
 }
 
-/// Returns the batches of a log from `offset` on.
+/// Returns the batches of a log from `offset` on, up to the first damage.
 pub(super) fn batches(log: &Log, mut offset: i64, bound: ReadBound) -> Vec<BatchHeader> {
     let mut found = Vec::new();
-    while let Some(slice) = log.read(&ReadOptions::new(offset, 1 << 20, bound)).unwrap().slice {
-        let mut bytes = vec![0; slice.len];
-        slice.file.read_exact_at(&mut bytes, slice.position).unwrap();
+    while let Ok(read) = log.read(&ReadOptions::new(offset, 1 << 20, bound))
+        && read.slice.is_some()
+    {
+        let bytes = records_of(&read);
         let mut rest = &bytes[..];
         while let Ok(header) = BatchHeader::parse(rest)
             && rest.len() >= header.size_bytes()

@@ -1,5 +1,7 @@
 //! Simulated cluster: brokers, controller, and the messages between them.
 
+mod checks;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -189,7 +191,8 @@ impl SimulatedCluster {
         match self.below(100) {
             0..25 => self.produce(id),
             25..45 => self.fetch(id),
-            45..80 => (0..few).for_each(|_| self.deliver_any()),
+            45..48 => self.brokers[id as usize - 1].repair(&self.brokers),
+            48..80 => (0..few).for_each(|_| self.deliver_any()),
             80..90 => self.hear(id, few),
             90..92 => self.pass(7_000, None),
             92..94 => self.pass(SILENCE_MS, Some(id)),
@@ -440,7 +443,7 @@ impl SimulatedCluster {
         self.write(registered.records);
         self.counts.restarts += u32::from(self.broker(id).epoch >= 0);
         let (image, applied_records) = (self.image.clone(), self.records.len());
-        if is_dispensable(&image, id) && self.below(4) > 0 {
+        if is_dispensable(&image, id) && !self.brokers.iter().any(Broker::is_damaged) && self.below(4) > 0 {
             let (kind, at) = (self.random.next_u64(), self.random.next_u64());
             let is_damaged = self.broker(id).node.damage_log(kind, at);
             self.counts.damaged += u32::from(is_damaged);
@@ -496,28 +499,6 @@ impl SimulatedCluster {
         self.check_committed();
     }
 
-    fn check_committed(&mut self) {
-        for broker in self.brokers.iter_mut().filter(|broker| broker.is_up) {
-            let Some(partition) = broker.partition() else {
-                continue;
-            };
-            let log = partition.log();
-            // `checked_to` can be above the high watermark if the replica was recreated or its log truncated.
-            let known = broker.checked_to.min(log.high_watermark());
-            let from = known.max(log.log_start_offset());
-            for batch in batches(&log, from, ReadBound::HighWatermark) {
-                let known = *self.committed.entry(batch.last_offset()).or_insert(batch.crc);
-                let id = broker.id;
-                assert_eq!(
-                    known, batch.crc,
-                    "broker {id} has another batch at {}",
-                    batch.base_offset
-                );
-                broker.checked_to = batch.next_offset();
-            }
-        }
-    }
-
     /// Ends all faults and runs until the cluster has settled.
     pub fn heal(&mut self) {
         for _ in 0..SETTLE_ROUNDS_MAX {
@@ -529,6 +510,7 @@ impl SimulatedCluster {
                 for id in 1..=BROKERS {
                     self.hear(id, usize::MAX / 2);
                     self.fetch(id);
+                    self.brokers[id as usize - 1].repair(&self.brokers);
                 }
                 self.ask_for_changes();
                 while let Some(mail) = self.mail.pop() {
@@ -551,6 +533,7 @@ impl SimulatedCluster {
         let end = logs[0].log_end_offset();
         state.isr.len() == state.replicas.len()
             && !state.is_reassigning()
+            && !self.brokers.iter().any(Broker::is_damaged)
             && logs.len() == state.replicas.len()
             && logs
                 .iter()
@@ -560,27 +543,6 @@ impl SimulatedCluster {
     fn logs(&self) -> Vec<Arc<Log>> {
         let partitions = self.brokers.iter().filter_map(Broker::partition);
         partitions.map(|partition| partition.log()).collect()
-    }
-
-    /// Verifies that all replicas are identical and contain all committed records that were not deleted.
-    pub fn check_replicas(&mut self) {
-        let logs = self.logs();
-        let start = logs.iter().map(|log| log.log_start_offset()).max().unwrap();
-        let all: Vec<_> = logs
-            .iter()
-            .map(|log| batches(log, start, ReadBound::LogEnd))
-            .collect();
-        assert!(
-            all.windows(2).all(|pair| pair[0] == pair[1]),
-            "the replicas differ"
-        );
-        let there: BTreeMap<i64, u32> = all[0]
-            .iter()
-            .map(|batch| (batch.last_offset(), batch.crc))
-            .collect();
-        for (last_offset, checksum) in self.committed.range(start..) {
-            assert_eq!(there.get(last_offset), Some(checksum), "lost: {last_offset}");
-        }
     }
 }
 

@@ -250,9 +250,9 @@ impl Log {
         self.cleaning().is_in_progress()
     }
 
-    /// Returns whether compaction failed, which excludes the log until the next start.
+    /// Returns whether the log is excluded from compaction: until the next start after a failure, or until it is repaired.
     pub fn is_uncleanable(&self) -> bool {
-        self.cleaning().is_uncleanable()
+        self.cleaning().is_uncleanable() || (self.config().cleanup_compact && !self.gaps().is_empty())
     }
 }
 

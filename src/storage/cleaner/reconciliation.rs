@@ -42,8 +42,8 @@ impl Log {
     /// Removes all data records whose offsets are not in `retained`, which must ascend and end with `i64::MAX`. If it ends
     /// earlier, or the cleaner is compacting the log, the result is [`CleanError::Aborted`]. Blocks.
     pub fn reconcile(&self, retained: impl Iterator<Item = i64>, now_ms: i64) -> Result<(), CleanError> {
-        let claim = self.cleaning().claim();
-        if self.is_closed() || (claim.is_none() && !self.is_uncleanable()) {
+        let claim = self.cleaning().claim_for_repair();
+        if self.is_closed() || claim.is_none() {
             return Err(CleanError::Aborted);
         }
         let mut pass = Reconciliation {
