@@ -108,6 +108,20 @@ def test_coordinator(ctx):
     assert [cluster.committed(group, "t") for group in ("first", "second")] == [7, 9]
 
 
+def test_move_to_another_disk(ctx):
+    """A move to another log directory waits for the repair."""
+    cluster = Cluster(ctx, 2, log_dirs=2)
+    cluster.create("t", [1, 2])
+    cluster.write("t", *numbered(5))
+    original, source = log_bytes(cluster[1]), cluster[1].replica_dir("t").parent
+    cluster[1].flip_bit("t", 2)
+    target = next(log_dir for log_dir in cluster[1].log_dirs if log_dir != source)
+    response = cluster[1].call("AlterReplicaLogDirs", Dirs=[{"Path": str(target), "Topics": [{"Name": "t", "Partitions": [0]}]}])
+    succeeded(response["Results"][0]["Partitions"][0])
+    eventually(lambda: (target / "t-0").is_dir(), "the replica has moved")
+    expect_repaired(cluster[1], numbered(5), original)
+
+
 def test_permission(ctx):
     """The fetch of a repair requires the permission of a follower."""
     cluster = Cluster(ctx, 2)

@@ -197,6 +197,7 @@ impl Move {
                 // Retention or DeleteRecords has advanced the log start offset past the read. Retry.
                 Err(ReplicaError::Read(ReadError::OffsetOutOfRange { .. }))
                     if current.log_start_offset() > log_start => {}
+                Err(error) if self.partition.awaits_repair(&error) => std::thread::sleep(PAUSE_MAX),
                 Err(error) => return Err(error),
             }
         }

@@ -1,7 +1,7 @@
 //! Reads from a partition. Fetches that wait at the log end receive the new batch directly from memory.
 
 use ottla_storage::batch::ValidBatch;
-use ottla_storage::{AppendInfo, Log, ReadBound, ReadError, ReadOptions, ReadResult};
+use ottla_storage::{AppendInfo, Log, ReadBound, ReadOptions, ReadResult};
 
 use super::{NO_EPOCH, Partition, Role, check_epoch};
 use crate::error::ReplicaError;
@@ -102,9 +102,7 @@ impl Partition {
     /// Like [`Self::read`], for Fetch requests. While damaged records are being repaired, the result is empty, so the request waits.
     pub fn read_or_wait(&self, request: &ReadRequest<'_>) -> Result<ReadResult, ReplicaError> {
         match self.read(request) {
-            Err(ReplicaError::Read(ReadError::Corrupt { .. })) if self.expects_repair() => {
-                Ok(self.log.load().empty_result(&request.options))
-            }
+            Err(error) if self.awaits_repair(&error) => Ok(self.log.load().empty_result(&request.options)),
             read => read,
         }
     }

@@ -22,13 +22,14 @@ use ottla_base::retry::Backoff;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_metadata::image;
 use ottla_peers::fetch::{Fetch, From};
+use ottla_storage::ReadError;
 use ottla_supervisor::critical;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::replication::{Connect, Leader};
-use crate::{NO_EPOCH, Partition, ReplicaManager};
+use crate::{NO_EPOCH, Partition, ReplicaError, ReplicaManager};
 use round::{Outcome, Round, offsets_of, overlaps};
 pub(crate) use sources::Response;
 use sources::{Source, Sources};
@@ -146,8 +147,12 @@ impl Partition {
         }
     }
 
-    /// Returns whether a read of damaged records is expected to succeed later, without an operator.
-    pub(crate) fn expects_repair(&self) -> bool {
+    /// Returns whether a read has failed because of damage that is expected to be repaired without an operator.
+    pub(crate) fn awaits_repair(&self, error: &ReplicaError) -> bool {
+        matches!(error, ReplicaError::Read(ReadError::Corrupt { .. })) && self.expects_repair()
+    }
+
+    fn expects_repair(&self) -> bool {
         let has_others = self.state().is_some_and(|state| state.replicas.len() > 1);
         has_others
             && self

@@ -71,6 +71,7 @@ impl SharePartition {
             // Either the log start offset has advanced, which is taken into account before the next read, or the log
             // was truncated and will reach this offset again.
             Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Ok(None),
+            Err(error) if partition.awaits_repair(&error) => return Ok(None),
             found => found?,
         };
         // Up to `record_locks_max` offsets after the first available record may already be acquired by other members.

@@ -4,6 +4,7 @@
 #![deny(clippy::indexing_slicing)]
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use super::load::offsets_of;
 use super::producers::{self, apply_batch};
@@ -355,6 +356,10 @@ impl Rewrite<'_> {
             log.lower_checkpoints(&*self.lock_unchanged()?)?;
         }
         log.exchange_segments(&self.old, &self.bases, self.truncations, self.now_ms)?;
+        if is_other_compaction {
+            // A move to another log directory must not combine the old batches with the new ones.
+            log.truncations.fetch_add(1, Ordering::AcqRel);
+        }
         Ok(self.old.len())
     }
 
