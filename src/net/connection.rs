@@ -5,7 +5,7 @@
 //! occupies a limited amount of memory. The duration of a loop iteration is limited, so that other connections on the same
 //! thread are not delayed.
 
-use std::future::ready;
+use std::future::{poll_fn, ready};
 use std::io;
 use std::mem;
 use std::pin::{Pin, pin};
@@ -218,11 +218,12 @@ impl<T: Transport> Connection<T> {
         if deadline < alarm.deadline() {
             alarm.as_mut().reset(deadline);
         }
-        let may_respond = !self.in_flight.is_empty() && self.outbound.bytes() < self.limits.backlog_bytes_max;
+        let has_in_flight = !self.in_flight.is_empty();
+        let may_respond = self.outbound.bytes() < self.limits.backlog_bytes_max;
         let is_buffered = matches!(self.admission, Admission::Buffered);
         tokio::select! {
             biased;
-            Some(response) = self.in_flight.next(), if may_respond => Event::Response(response),
+            Some(response) = poll_fn(|context| self.in_flight.poll_response(may_respond, context)), if has_in_flight => Event::Response(response),
             loaded = loaded(&mut self.loading), if self.loading.is_some() => Event::Loaded(loaded),
             () = writable(&self.transport), if self.may_write() => Event::Writable,
             () = yield_now(), if is_buffered && self.may_start() => Event::NextTurn,

@@ -8,14 +8,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures::future::BoxFuture;
-use futures::stream::{FuturesOrdered, Stream};
-use ottla_wire::Response;
+use futures::stream::{FuturesOrdered, Stream, StreamExt};
+use ottla_wire::{Body, Response};
 
 #[derive(Default)]
 pub struct InFlight {
     /// The oldest pending response.
     first: Option<PendingResponse>,
-    /// Completed responses behind the first one, with the sizes of their requests.
+    /// Completed responses that wait for the first one or for the socket, with the sizes of their requests.
     done: VecDeque<(Response, usize)>,
     others: FuturesOrdered<PendingResponse>,
     request_bytes: usize,
@@ -59,6 +59,29 @@ impl InFlight {
         });
     }
 
+    /// Returns the next response. Without `may_respond`, only runs the requests and never completes: other connections may
+    /// depend on them, because the fetches of followers wake each other.
+    pub fn poll_response(&mut self, may_respond: bool, context: &mut Context<'_>) -> Poll<Option<Response>> {
+        if may_respond {
+            return self.poll_next_unpin(context);
+        }
+        if let Some(Poll::Ready((mut response, request_bytes))) =
+            self.first.as_mut().map(|first| Pin::new(first).poll(context))
+        {
+            response.body.iter_mut().for_each(Body::release_buffers);
+            self.first = None;
+            self.done.push_front((response, request_bytes));
+        }
+        self.poll_others(context);
+        Poll::Pending
+    }
+
+    fn poll_others(&mut self, context: &mut Context<'_>) {
+        while let Poll::Ready(Some(response)) = self.others.poll_next_unpin(context) {
+            self.done.push_back(response);
+        }
+    }
+
     fn finish_response(&mut self, (response, request_bytes): (Response, usize)) -> Response {
         self.request_bytes -= request_bytes;
         response
@@ -75,9 +98,7 @@ impl Stream for InFlight {
                 this.first = None;
                 return Poll::Ready(Some(this.finish_response(response)));
             }
-            while let Poll::Ready(Some(response)) = Pin::new(&mut this.others).poll_next(context) {
-                this.done.push_back(response);
-            }
+            this.poll_others(context);
             return Poll::Pending;
         }
         let next = match this.done.pop_front() {
@@ -125,7 +146,7 @@ mod tests {
     use ottla_wire::Next;
 
     use super::*;
-    use futures::{FutureExt, StreamExt};
+    use futures::FutureExt;
     use tokio::sync::oneshot;
 
     fn close(text: &str) -> Response {

@@ -38,6 +38,7 @@ mod records;
 mod refusals;
 mod registration;
 mod sasl;
+mod slow_follower;
 mod start;
 mod tls;
 mod tokens;
