@@ -43,7 +43,7 @@ impl LogDirs {
     }
 
     /// Creates an empty log in the directory `wanted`. Without one, selects an online directory that is not cordoned: the
-    /// preferred one, or the one with the fewest logs.
+    /// preferred one, or the one with the fewest logs among those with enough free space.
     pub fn create_log(
         &self,
         partition: &TopicPartition,
@@ -141,12 +141,22 @@ impl LogDirs {
                 (
                     dir.is_cordoned(),
                     Some(dir.id()) != preferred,
+                    fullness(dir.path()),
                     dir.log_count.load(Ordering::Relaxed),
                 )
             })
             .cloned()
             .ok_or_else(|| StorageError::Directory("no log directory is online".to_owned()))
     }
+}
+
+/// Returns 0 if at least 10 % of a file system are free, 1 if at least 1 %, and otherwise 2. With finer steps, all new
+/// logs would go to one directory.
+fn fullness(path: &Path) -> usize {
+    nix::sys::statvfs::statvfs(path).map_or(0, |volume| {
+        let is_below = |part: &u64| volume.blocks_available() < volume.blocks() / part;
+        [10, 100].into_iter().filter(is_below).count()
+    })
 }
 
 /// Removes the directory that a failed creation has left, because the next attempt may choose another log directory.
