@@ -1,5 +1,6 @@
 //! Retries after the operating system has run out of a resource.
 
+use std::fs::File;
 use std::io;
 use std::time::Duration;
 
@@ -8,6 +9,8 @@ use nix::errno::Errno;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// Limits the time until a node resumes its work after the resource is available again.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// A process near its limit has some free descriptors at times, but cannot rely on them.
+const SPARE_DESCRIPTORS: usize = 8;
 
 /// Returns whether the error is a lack of disk space, file descriptors or memory, which can end without a restart.
 pub fn is_transient(error: &io::Error) -> bool {
@@ -21,6 +24,15 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
         error.raw_os_error().map(Errno::from_raw),
         Some(Errno::EMFILE | Errno::ENFILE)
     )
+}
+
+/// Returns whether the process can open a few more files or connections.
+pub fn has_spare_descriptors() -> bool {
+    let open = || -> io::Result<Vec<File>> {
+        let file = File::open("/dev/null")?;
+        (1..SPARE_DESCRIPTORS).map(|_| file.try_clone()).collect()
+    };
+    !open().is_err_and(|error| is_out_of_descriptors(&error))
 }
 
 /// Exponential backoff without a limit on the number of attempts.

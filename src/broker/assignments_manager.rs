@@ -5,10 +5,12 @@
 //! Without this report, the controller would not know which replicas a failed log directory contained, and would keep
 //! them as leaders. Replicas that cannot write, for example on a full disk, are reported as lost for the same reason.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_api::Node;
+use ottla_base::retry::has_spare_descriptors;
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_kraft::ControllerLink;
 use ottla_kraft::metadata_publisher::Subscriber;
@@ -22,8 +24,12 @@ use tracing::warn;
 /// Delay before a rejected assignment is sent again. During startup, the controller rejects it until this broker is
 /// registered.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Interval between checks of whether unwritable replicas can write again.
+/// Controllers limit the number of records that one request may cause.
+const ASSIGNMENTS_PER_REQUEST_MAX: usize = 2000;
+/// Interval between checks of whether unwritable replicas can write again, and of the file descriptors.
 const WRITE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of successive checks without spare file descriptors after which the broker hands over its partitions.
+const FAILED_CHECKS_MAX: u32 = 3;
 
 /// Metadata subscriber that sends AssignReplicasToDirs requests. It runs after the replica manager has applied a change.
 pub struct AssignmentsManager {
@@ -52,8 +58,10 @@ impl AssignmentsManager {
     pub async fn report_unwritable(self) {
         // The check runs in its own task, so that a disk that hangs does not delay the reports for other disks.
         let mut checks = JoinSet::new();
+        let mut descriptors = pin!(watch_descriptors(&self.replicas));
         loop {
             tokio::select! {
+                () = &mut descriptors => {}
                 () = self.replicas.writability_changed() => self.send(self.replicas.pending_assignments()),
                 Some(_) = checks.join_next() => {}
             }
@@ -76,12 +84,42 @@ impl AssignmentsManager {
         }
         let (broker_id, controller) = (self.replicas.node_id(), self.controller.clone());
         self.runtime.spawn(critical("directory assignments", async move {
-            let send = || controller.assign_replicas_to_dirs(broker_id, assignments.clone());
+            let send_all = async {
+                for chunk in assignments.chunks(ASSIGNMENTS_PER_REQUEST_MAX) {
+                    retry_until_accepted(|| controller.assign_replicas_to_dirs(broker_id, chunk.to_vec()))
+                        .await;
+                }
+            };
             tokio::select! {
-                () = retry_until_accepted(send) => {}
+                () = send_all => {}
                 () = controller.stopped() => {}
             }
         }));
+    }
+}
+
+/// Closes idle files if this process lacks file descriptors. If that does not help, hands over all partitions: the broker
+/// cannot accept connections, and may never see the request that would fail (decision 25). Never returns.
+async fn watch_descriptors(replicas: &ReplicaManager) {
+    let mut failed_checks = 0_u32;
+    loop {
+        sleep(WRITE_CHECK_INTERVAL).await;
+        let dirs = replicas.log_dirs().clone();
+        let close_and_check = move || {
+            dirs.close_idle_files();
+            has_spare_descriptors()
+        };
+        if has_spare_descriptors() || spawn_blocking(close_and_check).await.unwrap_or(true) {
+            failed_checks = 0;
+            continue;
+        }
+        failed_checks = failed_checks.saturating_add(1);
+        if failed_checks == FAILED_CHECKS_MAX {
+            warn!("too many open files; leaving all ISRs that have another member");
+        }
+        if failed_checks >= FAILED_CHECKS_MAX {
+            replicas.set_all_unwritable();
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ottla_base::retry::has_spare_descriptors;
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_metadata::controller::{
     CreateTopic, CreateTopicsResult, Heartbeat, HeartbeatResponse, ProducerIdBlock, RegisterBroker,
@@ -383,9 +384,15 @@ impl ControllerLink {
                 assigned.map(drop).map_err(|problem| problem.code)
             }
             ControllerRoute::Remote(controllers) => {
-                let (requests, epoch) = (&controllers.requests, controllers.broker_epoch().await);
+                let epoch = controllers.broker_epoch().await;
+                // Only the connection for heartbeats is always open.
+                let connection = if has_spare_descriptors() {
+                    &controllers.requests
+                } else {
+                    &controllers.heartbeats
+                };
                 let assigned =
-                    requests.assign_replicas_to_dirs(broker_id, epoch, &replicas, RESPONSE_WAIT_MAX);
+                    connection.assign_replicas_to_dirs(broker_id, epoch, &replicas, RESPONSE_WAIT_MAX);
                 assigned.await.map_err(|problem| problem.code)
             }
         }

@@ -4,6 +4,8 @@
 //! directory stays online, and the broker assigns each affected replica to the reserved directory LOST (KIP-858). The
 //! controller then removes it from the ISR and elects another leader. When the replica can write again, the broker
 //! assigns it to its actual directory, and it catches up as a follower. See decision 19.
+//!
+//! A broker without file descriptors does the same with all its replicas. See decision 25.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,6 +47,15 @@ impl ReplicaManager {
     /// Waits until a replica has become unwritable or writable. Returns at once if that has happened since the last call.
     pub async fn writability_changed(&self) {
         self.cluster.writability_changed.notified().await;
+    }
+
+    /// Marks all replicas as unwritable, because this process cannot open their files.
+    pub fn set_all_unwritable(&self) {
+        for partition in self.all() {
+            if !partition.unwritable.0.swap(true, Ordering::AcqRel) {
+                self.cluster.writability_changed.notify_one();
+            }
+        }
     }
 
     /// Returns whether there are replicas for [`Self::check_unwritable`].

@@ -1,8 +1,12 @@
 //! Events that other threads send to the controller thread, except for commands to the active controller.
 
+use ottla_base::ErrorCode;
+use ottla_base::retry::has_spare_descriptors;
 use ottla_metadata::Problem;
 use ottla_metadata::image::Voter;
-use ottla_metadata::raft::{Call, LeaderAnnouncement, PartitionResponse, ReplicaKey, Response, VoteRequest};
+use ottla_metadata::raft::{
+    Call, FetchFrom, LeaderAnnouncement, PartitionResponse, ReplicaKey, Response, VoteRequest,
+};
 use tokio::sync::oneshot;
 use tracing::info;
 
@@ -56,9 +60,7 @@ impl QuorumMember {
                 let _ = response_sender.send(response);
             }
             Event::End(claim, preferred, response_sender) => {
-                let (response, actions) = self.quorum.end_quorum_epoch(now, &claim, &preferred);
-                self.perform(actions)?;
-                let _ = response_sender.send(response);
+                let _ = response_sender.send(self.end_quorum_epoch(&claim, &preferred)?);
             }
             Event::Update(epoch, voter, response_sender) => {
                 let response = self.update_voter(epoch, voter)?;
@@ -94,5 +96,24 @@ impl QuorumMember {
             })?,
         }
         Ok(())
+    }
+
+    fn end_quorum_epoch(
+        &mut self,
+        claim: &LeaderAnnouncement,
+        preferred: &[ReplicaKey],
+    ) -> Result<PartitionResponse, OpenError> {
+        if !has_spare_descriptors() && preferred.is_empty() {
+            // The leader may only be offering its leadership. This node may be unable to store a vote, so it keeps
+            // rejecting pre-votes until its fetch timeout.
+            return Ok(self.quorum.partition_response(ErrorCode::None));
+        }
+        let (response, actions) = self.quorum.end_quorum_epoch(self.now(), claim, preferred);
+        if self.quorum.fetch_from() == FetchFrom::Nowhere {
+            // The response to the fetch in flight would end the pre-vote.
+            self.following.restart();
+        }
+        self.perform(actions)?;
+        Ok(response)
     }
 }

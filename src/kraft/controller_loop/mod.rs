@@ -14,10 +14,11 @@
 //! loses its leadership, its uncommitted proposals are discarded, and their callers get NOT_CONTROLLER at once.
 //!
 //! Reading order: `quorum_member` (the thread), `events`, `active` (as leader), `ended_brokers`, `following` (as
-//! follower), `election`, `voters`.
+//! follower), `election`, `voters`, `descriptors`.
 
 mod active;
 mod clock_jumps;
+mod descriptors;
 mod election;
 pub mod ended_brokers;
 mod events;

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, info};
 
 use super::active::Active;
+use super::descriptors::DescriptorCheck;
 use super::election;
 use super::events::Event;
 use super::following::Following;
@@ -44,6 +45,7 @@ pub(super) struct QuorumMember {
     pub(super) active: Option<Active>,
     pub(super) following: Following,
     pub(super) connections: VoterConnections,
+    pub(super) descriptors: DescriptorCheck,
     pub(super) events: mpsc::Sender<Event>,
     pub(super) registration: RegisterControllerRecord,
     /// Voter change with a pending response.
@@ -104,6 +106,7 @@ impl QuorumMember {
         let mut this = Self {
             following: Following::default(),
             connections: VoterConnections::default(),
+            descriptors: DescriptorCheck::default(),
             registration: election::registration(&options),
             change: None,
             is_repairing: lost_end.is_some(),
@@ -228,6 +231,7 @@ impl QuorumMember {
             self.metadata.log.complete_repair()?;
             self.is_repairing = false;
         }
+        self.check_descriptors_if_due()?;
         self.extend_leadership();
         self.follow();
         self.time_out_change();
@@ -284,7 +288,13 @@ impl QuorumMember {
         let mut actions = VecDeque::from(actions);
         while let Some(action) = actions.pop_front() {
             match action {
-                Action::Save(saved) => self.save(&saved)?,
+                Action::Save(saved) => {
+                    // The write may wait for disk space or a file descriptor. Brokers must look for the new leader meanwhile.
+                    if self.active.is_some() && !self.quorum.is_leader() {
+                        self.step_down();
+                    }
+                    self.save(&saved)?;
+                }
                 Action::Lead(start) => actions.extend(self.lead(start)?),
                 Action::Follow { epoch, leader_id, .. } => {
                     info!(epoch, leader_id, "following quorum leader");

@@ -67,6 +67,15 @@ impl VoterConnections {
         }));
     }
 
+    /// Sends an ApiVersions request, so that the connection to a voter exists and is not closed as idle.
+    pub fn keep_open(&mut self, options: &Options, address: &Address) {
+        if let Some(peer) = self.voter(options, address) {
+            let limit = limit(options);
+            let request = async move { drop(peer.feature_levels(KRAFT_VERSION, limit).await) };
+            options.runtime.spawn(critical("quorum request", request));
+        }
+    }
+
     fn voter(&mut self, options: &Options, address: &Address) -> Option<Arc<Peer>> {
         let key = address.to_string();
         if !self.voters.contains_key(&key) {

@@ -72,8 +72,12 @@ impl Quorum {
 
     /// Switches to the next controller, because the current one did not provide metadata.
     pub fn switch_controller(&mut self) {
-        self.target = None;
+        let failed = self.target.take();
         self.next = self.next.wrapping_add(1);
+        if failed.as_ref() == self.fetch_target() {
+            // Another attempt could take the whole request timeout, while the session of this broker runs out.
+            self.next = self.next.wrapping_add(1);
+        }
     }
 
     /// Processes the leader (-1 for none) and the epoch that the node at `sender` has returned, and the leader's
@@ -118,6 +122,14 @@ mod tests {
             host: "c".to_owned(),
             port,
         }
+    }
+
+    #[test]
+    fn another_controller_is_asked_after_the_leader_has_failed() {
+        let mut quorum = Quorum::new(3, vec![at(1), at(2)]);
+        quorum.keep_controller(&at(2));
+        quorum.switch_controller();
+        assert_eq!(quorum.fetch_target(), Some(&at(1)));
     }
 
     #[test]

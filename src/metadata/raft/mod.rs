@@ -32,6 +32,7 @@
 //! - After a pre-vote without any response the node pauses, and looks for a leader among all nodes that it can reach.
 //! - Followers vote for a successor as soon as the leader resigns or refuses connections, and observers as soon as it stops
 //!   responding.
+//! - A leader can offer its leadership, and keeps it if the other voters cannot elect a successor (decision 25).
 //! - Other nodes never receive data that makes Apache Kafka's nodes terminate: that they are the leader themselves, a
 //!   leader without an address, or a decreasing high watermark.
 //!
@@ -92,6 +93,8 @@ struct Term {
     voted: Option<ReplicaKey>,
     /// Number of times since the last fetch that a refused connection to the leader has shortened the fetch timeout.
     refusals: u32,
+    /// Whether the leader has sent EndQuorumEpoch without preferred successors since the last fetch.
+    is_offered: bool,
 }
 
 #[derive(Clone, Debug)]

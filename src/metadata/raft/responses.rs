@@ -51,7 +51,7 @@ impl Quorum {
         {
             *fetch_by_ms = next_ms;
             *has_fetched = true;
-            self.term.refusals = 0;
+            (self.term.refusals, self.term.is_offered) = (0, false);
             if let Some(high_watermark) = high_watermark {
                 self.commit(high_watermark.min(now.end_offset));
             }

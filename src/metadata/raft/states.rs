@@ -289,9 +289,11 @@ impl Quorum {
         self.finish()
     }
 
-    /// Handles the pre-vote of another voter during this node's own, after the leader has refused connections.
+    /// Handles the pre-vote of another voter during this node's own, after the leader has refused connections or has
+    /// asked all voters to start an election.
     pub(super) fn resolve_competing_pre_votes(&mut self, candidate: &ReplicaKey, is_granted: bool) {
-        if !matches!(self.state, State::Prospective { .. }) || self.term.refusals == 0 {
+        let may_compete = self.term.refusals > 0 || self.term.is_offered;
+        if !matches!(self.state, State::Prospective { .. }) || !may_compete {
             return;
         }
         if !is_granted {
@@ -308,6 +310,29 @@ impl Quorum {
     pub fn resign(&mut self, now: Now) -> Vec<Action> {
         self.set_now(now);
         self.resign_leadership();
+        self.finish()
+    }
+
+    /// Asks the other voters to elect a new leader, but remains the leader until they have. If their pre-votes fail, they
+    /// continue to follow this node. Does nothing unless the other voters that fetch are a majority.
+    pub fn offer_leadership(&mut self, now: Now) -> Vec<Action> {
+        self.set_now(now);
+        if let State::Leader(leading) = &self.state {
+            let since_ms = self.now.ms - self.settings.fetch_timeout_ms;
+            let mut others = leading.successors(&self.history, &self.me);
+            others
+                .retain(|voter| (leading.followers.get(voter)).is_some_and(|p| p.last_fetch_ms >= since_ms));
+            if others.len() > self.history.voters().len() / 2 {
+                // Without preferred successors, all voters start at once. One that waited would get another Fetch
+                // response from this node, and then reject the pre-votes.
+                let (epoch, preferred) = (self.term.epoch, Vec::new());
+                let request = Request::EndQuorumEpoch { epoch, preferred };
+                self.calls.extend(others.into_iter().map(|to| Call {
+                    to,
+                    request: request.clone(),
+                }));
+            }
+        }
         self.finish()
     }
 

@@ -197,6 +197,11 @@ impl LogDirs {
         }
     }
 
+    /// Closes the files of all logs that are not being written to. They are opened again when they are needed.
+    pub fn close_idle_files(&self) {
+        release_idle(&self.logs)();
+    }
+
     /// Removes a log immediately and deletes its files after `file.delete.delay.ms`.
     pub fn delete_log(&self, log: &Arc<Log>, now_ms: i64) -> Result<()> {
         let before = log.path();

@@ -168,7 +168,8 @@ impl SimulatedQuorum {
     fn resign(&mut self) {
         let index = self.pick(self.nodes.len());
         if self.leads(index).is_some() {
-            self.act(index, Quorum::resign);
+            let resign = [Quorum::resign, Quorum::offer_leadership][self.pick(2)];
+            self.act(index, resign);
             self.counts.resignations += 1;
         }
     }

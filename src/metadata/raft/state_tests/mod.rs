@@ -3,6 +3,7 @@
 mod addresses;
 mod leading;
 mod nonsense;
+mod offers;
 mod voting;
 
 use ottla_base::{ErrorCode, Uuid};

@@ -1,0 +1,56 @@
+//! Hands over the leadership of the quorum if this node has no file descriptors, and therefore cannot accept the
+//! connections of brokers (decision 25).
+//!
+//! The leader does not resign, because a voter without file descriptors cannot store a vote: if the other voters lack
+//! them too, the quorum would have no leader at all. It offers the leadership, and only healthy voters act on that.
+
+use std::time::{Duration, Instant};
+
+use ottla_base::retry::has_spare_descriptors;
+use tracing::warn;
+
+use super::OpenError;
+use super::quorum_member::QuorumMember;
+
+/// Interval between checks. It is longer than a failed pre-vote, during which a voter does not fetch. The first offer
+/// follows the second failed check, so that the broker of this node can hand over its partitions first.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct DescriptorCheck {
+    checked_at: Option<Instant>,
+    has_failed: bool,
+}
+
+impl QuorumMember {
+    pub(super) fn check_descriptors_if_due(&mut self) -> Result<(), OpenError> {
+        if self.active.is_none() || self.is_only_voter() {
+            self.descriptors = DescriptorCheck::default();
+            return Ok(());
+        }
+        if self
+            .descriptors
+            .checked_at
+            .is_some_and(|at| at.elapsed() < CHECK_INTERVAL)
+        {
+            return Ok(());
+        }
+        let had_failed = self.descriptors.has_failed;
+        self.descriptors = DescriptorCheck {
+            checked_at: Some(Instant::now()),
+            has_failed: !has_spare_descriptors(),
+        };
+        if had_failed && self.descriptors.has_failed {
+            warn!("too many open files; asking the other voters to elect a new quorum leader");
+            let actions = self.quorum.offer_leadership(self.now());
+            return self.perform(actions);
+        }
+        // The offer needs connections to the voters, which cannot be opened when it is due.
+        let own_id = self.options.config.node_id;
+        let others = self.quorum.voters().iter().filter(|voter| voter.id != own_id);
+        for address in others.filter_map(|voter| self.quorum.address_of(voter.id)) {
+            self.connections.keep_open(&self.options, &address);
+        }
+        Ok(())
+    }
+}
