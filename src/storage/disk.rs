@@ -18,6 +18,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use ottla_base::retry::is_out_of_descriptors;
 
 use crate::error::{Result, StorageError};
+use crate::names::DELETED_SUFFIX;
 
 pub use reserve::{RESERVE_BYTES, RESERVE_FILE};
 
@@ -181,20 +182,25 @@ impl Disk {
     }
 
     /// Renames a file or directory. The new name may need space on a full disk. It is taken from the reserve, if there is
-    /// one, because topics and segments are renamed before they are deleted.
+    /// one, because topics are renamed before they are deleted. A file that is renamed for deletion is otherwise removed.
     pub fn rename(&self, from: &Path, to: &Path) -> Result<()> {
         self.check()?;
-        loop {
-            match self
-                .inject(DiskOp::Rename, from)
-                .and_then(|()| fs::rename(from, to))
-            {
-                Err(error) if error.kind() == io::ErrorKind::StorageFull && self.release_reserve() => {}
-                renamed => {
-                    return renamed.map_err(|source| self.failed(DiskOp::Rename, "rename", from, source));
+        let ends_with = |path: &Path, suffix| path.to_string_lossy().ends_with(suffix);
+        while let Err(error) = self
+            .inject(DiskOp::Rename, from)
+            .and_then(|()| fs::rename(from, to))
+        {
+            match error.kind() {
+                io::ErrorKind::StorageFull if self.release_reserve() => {}
+                io::ErrorKind::StorageFull if ends_with(to, DELETED_SUFFIX) => return self.remove(from),
+                // For the caller, this is the same as a failed write to the temporary file.
+                io::ErrorKind::StorageFull if ends_with(from, ".tmp") => {
+                    return Err(StorageError::io("rename", from)(error));
                 }
+                _ => return Err(self.failed(DiskOp::Rename, "rename", from, error)),
             }
         }
+        Ok(())
     }
 
     /// Removes a file. A missing file is not an error.

@@ -114,6 +114,16 @@ fn compaction_is_repeated() {
 }
 
 #[test]
+fn retention_needs_no_space_for_new_file_names() {
+    let fixture = Fixture::new();
+    fixture.while_failing(DiskOp::Rename, Errno::ENOSPC, || {
+        fixture.log.delete_records_before(30).unwrap();
+        assert!(fixture.log.apply_retention(0).unwrap() > 0);
+    });
+    assert!(!fixture.has_file("00000.log"));
+}
+
+#[test]
 fn truncations_fail_before_they_change_the_log() {
     for (op, errno) in [(DiskOp::Write, Errno::ENOSPC), (DiskOp::Create, Errno::EMFILE)] {
         let fixture = Fixture::new();
