@@ -63,7 +63,7 @@ impl MetadataLog {
 
     /// Returns the bootstrap records that a non-empty log lacks. Empty unless the log starts without feature levels.
     pub fn missing_bootstrap_records(&self) -> Result<Vec<Record>, MetadataLogError> {
-        let mut missing = self.first_snapshot()?.records;
+        let mut missing = self.retry(|| self.first_snapshot())?.records;
         if missing.is_empty() || !self.begins_without_levels()? {
             return Ok(Vec::new());
         }

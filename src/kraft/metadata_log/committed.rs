@@ -123,7 +123,9 @@ impl CommittedMetadata {
         let whole_log = self.log.read_to_end(&self.loaded);
         let known = whole_log.as_ref().unwrap_or(&self.loaded).replay.image();
         // An unreadable snapshot is reported later, when it is installed.
-        let snapshot = snapshot_file::read(&self.log.snapshot_part(id));
+        let snapshot = self
+            .log
+            .retry(|| snapshot_file::read(&self.log.snapshot_part(id)));
         if id.end_offset < committed
             || snapshot.is_ok_and(|new| is_unrelated(known, &new.records, self.node_id))
         {

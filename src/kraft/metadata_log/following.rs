@@ -98,13 +98,15 @@ impl MetadataLog {
 
     /// Replaces the contents of this log with a completely fetched snapshot.
     pub fn install_snapshot(&self, id: SnapshotId) -> Result<Loaded, MetadataLogError> {
-        let adopted = snapshot_file::adopt(&self.dir().join(id.file_name()));
-        adopted.map_err(|error| match error {
-            SnapshotError::Io { .. } => MetadataLogError::Snapshot(error),
-            _ => MetadataLogError::FetchedSnapshot(error),
+        let path = self.dir().join(id.file_name());
+        self.retry(|| {
+            snapshot_file::adopt(&path).map_err(|error| match error {
+                SnapshotError::Io { .. } => MetadataLogError::Snapshot(error),
+                _ => MetadataLogError::FetchedSnapshot(error),
+            })
         })?;
         self.retry(|| self.log().truncate_fully_and_start_at(id.end_offset))?;
-        self.load_snapshot()
+        self.retry(|| self.load_snapshot())
     }
 }
 

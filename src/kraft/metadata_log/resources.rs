@@ -6,13 +6,14 @@
 //! and closes the connections of clients if there are other brokers.
 //! A failed fsync takes the log directory offline and is never retried.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use ottla_base::retry::Backoff;
+use ottla_base::retry::{Backoff, is_transient};
 use ottla_storage::{AppendError, ReadError, StorageError};
 use tracing::{debug, info, warn};
 
+use super::snapshot_file::SnapshotError;
 use super::store::{MetadataLog, MetadataLogError};
 
 /// Interval at which the reserve is refilled. It also delays the creation of the reserve until after the startup.
@@ -64,9 +65,7 @@ impl MetadataLog {
     pub(crate) fn fill_reserve(&self) {
         match self.log().disk().fill_reserve() {
             Ok(()) => self.set_disk_full(false),
-            Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-                self.set_disk_full(true);
-            }
+            Err(error) if is_disk_full(&error) => self.set_disk_full(true),
             // For example, the file system does not support `fallocate`.
             Err(error) => {
                 debug!(%error, "failed to reserve disk space for the metadata log");
@@ -87,11 +86,11 @@ impl MetadataLog {
                 Ok(done) => return Ok(done),
                 Err(error) => error.into(),
             };
-            let cause = storage_error(&error).filter(|cause| cause.is_transient());
+            let cause = io_error(&error).filter(|cause| is_transient(cause));
             let Some(cause) = cause.filter(|_| !self.log().is_offline()) else {
                 return Err(error);
             };
-            if cause.is_disk_full() && self.log().disk().release_reserve() {
+            if is_disk_full(cause) && self.log().disk().release_reserve() {
                 self.set_disk_full(true);
             } else if self.resources.may_wait.load(Ordering::Acquire) {
                 warn!(%error, "metadata log is blocked; retrying");
@@ -116,11 +115,38 @@ impl MetadataLog {
     }
 }
 
-fn storage_error(error: &MetadataLogError) -> Option<&StorageError> {
+fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+fn io_error(error: &MetadataLogError) -> Option<&io::Error> {
     match error {
-        MetadataLogError::Storage(error)
-        | MetadataLogError::Append(AppendError::Storage(error))
-        | MetadataLogError::Read(ReadError::Storage(error)) => Some(error),
+        MetadataLogError::Storage(StorageError::Io { source, .. })
+        | MetadataLogError::Append(AppendError::Storage(StorageError::Io { source, .. }))
+        | MetadataLogError::Read(ReadError::Storage(StorageError::Io { source, .. }))
+        | MetadataLogError::Snapshot(SnapshotError::Io { source, .. })
+        | MetadataLogError::Io { source, .. } => Some(source),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ottla_replica::test_dirs;
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_is_read_again_after_a_lack_of_file_descriptors() {
+        const EMFILE: i32 = 24;
+        let dir = tempfile::tempdir().unwrap();
+        let dirs = test_dirs::open(dir.path());
+        let log = MetadataLog::of(dirs.open_metadata_log(Arc::default(), 0).unwrap());
+        log.set_waits_for_resources(true);
+        let (path, source) = (dir.path().to_owned(), io::Error::from_raw_os_error(EMFILE));
+        let mut failure = Some(SnapshotError::Io { path, source });
+        log.retry(|| failure.take().map_or(Ok(()), Err)).unwrap();
     }
 }
