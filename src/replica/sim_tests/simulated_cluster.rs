@@ -530,7 +530,7 @@ impl SimulatedCluster {
             return false;
         };
         let logs: Vec<_> = self.logs();
-        let end = logs[0].log_end_offset();
+        let end = logs.first().map_or(0, |log| log.log_end_offset());
         state.isr.len() == state.replicas.len()
             && !state.is_reassigning()
             && !self.brokers.iter().any(Broker::is_damaged)
