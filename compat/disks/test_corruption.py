@@ -156,7 +156,6 @@ class ThreeNodes:
         self.nodes = Cluster(ctx, 3, "ottla", BOTH, settings).brokers
         self.victim = self.nodes[0]
         # Position in the victim's log after the last replacement of a replica.
-        self.log_start = 0
         with Client(self.victim) as client:
             eventually(lambda: len(client.call("Metadata", 12, {"Topics": []})["Brokers"]) == 3, "three brokers", interval_s=0.02)
             writer = Writer(client, chance, replicas=(1, 2, 3))
@@ -175,11 +174,9 @@ class ThreeNodes:
             self.contents[0] = Content(client, PLAIN)
 
     def lead(self):
-        """Waits until the victim is in sync, and makes it the leader. Replaces a replica that cannot follow because of a damaged leader epoch."""
+        """Waits until the victim is in sync, and makes it the leader."""
         with Client(self.victim) as client:
             def is_leader():
-                for topic in set(re.findall(r"damaged leader epoch.*partition=(\w+)-0", self.victim.log_text()[self.log_start:])):
-                    self.replace_replica(topic)
                 partitions = [client.topics().get(topic, [{}])[0] for topic, _ in PARTITIONS]
                 if any(len(partition.get("IsrNodes", ())) < 3 for partition in partitions):
                     return False
@@ -195,7 +192,6 @@ class ThreeNodes:
                 client.call("AlterPartitionReassignments", 0, request, lambda response: response["Responses"][0]["Partitions"][0])
                 eventually(lambda: sorted(client.topics()[topic][0]["IsrNodes"]) == ids and (self.victim.data_dir / f"{topic}-0").exists() == (1 in ids),
                            f"the replicas of {topic} are {ids}", interval_s=0.02)
-        self.log_start = len(self.victim.log_text())
 
     def examine(self, damaged, findings):
         """Starts the victim and follows the procedures in docs/disk-failures.md until it serves all batches."""

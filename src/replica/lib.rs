@@ -46,6 +46,8 @@ pub use topic_metrics::{PartitionTraffic, ReadBy, TrafficCounts};
 pub use verification::{TransactionVerifier, VerifyTransaction};
 
 #[cfg(test)]
+mod checkpoint_damage_tests;
+#[cfg(test)]
 mod damage_tests;
 #[cfg(test)]
 mod group_commit_tests;

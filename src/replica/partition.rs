@@ -248,7 +248,7 @@ impl Partition {
             log.flush()?;
         }
         log.try_lower_checkpoints();
-        log.assign_epoch(state.leader_epoch, epoch_start);
+        log.start_leader_epoch(state.leader_epoch)?;
         let (node_id, now_ms) = (self.cluster.node_id, self.cluster.now_ms());
         let isr = Isr::new(node_id, state, epoch_start, before, now_ms);
         self.traffic.lead(epoch_start);

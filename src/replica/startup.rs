@@ -6,7 +6,7 @@ use ottla_base::TopicPartition;
 use ottla_config::{EffectiveConfig, Settings as _, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::Partition;
-use ottla_storage::dirs::LoadOptions;
+use ottla_storage::dirs::{Assignment, LoadOptions};
 use ottla_storage::{LogDirs, StorageError};
 
 use super::log_config::log_config;
@@ -30,10 +30,14 @@ pub fn with_load_options<T>(
             let state = topic.and_then(|topic| topic.partitions.get(&partition.partition));
             !state.is_some_and(|state| state.replicas.contains(&node_id))
         },
-        irreplaceable_topic_id: &|partition| {
+        assignment: &|partition, found| {
             let topic = image.topics.by_name(&partition.topic)?;
             let state = topic.partitions.get(&partition.partition)?;
-            (state.replicas.contains(&node_id) && !is_replaceable(state, node_id)).then_some(topic.id)
+            let is_deleted = found.is_some_and(|id| image.topics.by_id(id).is_none());
+            state.replicas.contains(&node_id).then(|| Assignment {
+                topic_id: topic.id,
+                is_replaceable: is_deleted || is_replaceable(state, node_id),
+            })
         },
         file_delete_delay_ms: config.get(keys::LOG_SEGMENT_DELETE_DELAY_MS),
     })

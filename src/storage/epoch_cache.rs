@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::checkpoints;
-use crate::error::Result;
+use crate::error::{Result, StorageError};
 use crate::partition_dir::PartitionDir;
 
 pub const FILE_NAME: &str = "leader-epoch-checkpoint";
@@ -48,9 +48,10 @@ impl EpochCache {
     pub fn load(partition_dir: Arc<PartitionDir>) -> Result<Self> {
         let mut cache = Self::empty(partition_dir);
         for [epoch, start_offset] in checkpoints::read_lines::<2>(&cache.path())? {
-            if let (Ok(epoch), Ok(start_offset)) = (epoch.parse(), start_offset.parse()) {
-                cache.insert(EpochStart { epoch, start_offset });
-            }
+            let (Ok(epoch), Ok(start_offset)) = (epoch.parse(), start_offset.parse()) else {
+                return Err(StorageError::corrupt(&cache.path(), "a line is not two numbers"));
+            };
+            cache.insert(EpochStart { epoch, start_offset });
         }
         cache.persisted = cache.entries.len();
         Ok(cache)
@@ -107,10 +108,23 @@ impl EpochCache {
     /// Removes the epochs that ended before `offset`. The epoch that contains `offset` then starts there.
     pub fn truncate_from_start(&mut self, offset: i64) -> Result<()> {
         if self.drop_to_start(offset) {
+            // If the write fails, the next flush repeats it.
+            self.persisted = 0;
             self.write()
         } else {
             Ok(())
         }
+    }
+
+    /// Replaces the epochs of the log with these `offsets`, and writes the file. On a full disk, the next flush writes it.
+    pub fn replace(&mut self, offsets: std::ops::Range<i64>, found: Vec<EpochStart>) -> Result<()> {
+        let old = std::mem::take(&mut self.entries);
+        let later = old.iter().filter(|entry| entry.start_offset >= offsets.end);
+        found.iter().chain(later).for_each(|entry| self.insert(*entry));
+        self.drop_to_start(offsets.start);
+        self.persisted = 0;
+        self.write()
+            .or_else(|error| if error.is_disk_full() { Ok(()) } else { Err(error) })
     }
 
     /// Removes epochs outside the log, in memory only, so that a start with many logs does not sync a file for each.

@@ -41,11 +41,15 @@ pub fn read(dir: &Path) -> Result<Option<Uuid>> {
         .ok_or_else(|| StorageError::corrupt(&path, "it names no topic id"))
 }
 
-/// Returns whether all bytes of the file were written. After a power failure, a file that was not synced may be missing,
-/// too short or filled with zeros.
-pub(crate) fn is_fully_written(dir: &Path) -> bool {
-    std::fs::read(dir.join(FILE_NAME))
-        .is_ok_and(|bytes| bytes.len() >= text_of(Uuid::nil()).len() && !bytes.contains(&0))
+/// Returns whether the file has at least half of the 22 characters of `topic_id` at their positions. The random id of another topic
+/// never has. Reserved ids consist mostly of `A`.
+pub(crate) fn resembles(dir: &Path, topic_id: Uuid) -> bool {
+    let (bytes, text) = (
+        std::fs::read(dir.join(FILE_NAME)).unwrap_or_default(),
+        text_of(topic_id),
+    );
+    let pairs = text.bytes().zip(bytes).skip(text.len() - 22);
+    pairs.filter(|(a, b)| a == b && *a != b'A').count() >= 11
 }
 
 pub fn write(disk: &Disk, dir: &Path, topic_id: Uuid) -> Result<()> {

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use ottla_storage::batch::AnyBatch;
-use ottla_storage::{AppendError, AppendInfo, Log, StorageError};
+use ottla_storage::{AppendError, AppendInfo, Blocking, Log, StorageError};
 
 use super::{NO_EPOCH, Partition, Role};
 use crate::error::ReplicaError;
@@ -44,10 +44,11 @@ impl Partition {
             return None;
         };
         let log = self.log.load();
+        let (last_fetched_epoch, offset) = fetched_end(&log, *epoch);
         (*current_leader == leader && !log.is_offline()).then(|| FetchPosition {
             leader_epoch: *epoch,
-            offset: log.log_end_offset(),
-            last_fetched_epoch: log.latest_epoch().unwrap_or(NO_EPOCH),
+            offset,
+            last_fetched_epoch,
             log_start_offset: log.log_start_offset(),
         })
     }
@@ -86,6 +87,11 @@ impl Partition {
         self.if_unchanged(position, |log| {
             let mut appended = None;
             if !data.records.is_empty() {
+                let is_usable = |first: AnyBatch| first.leader_epoch() <= position.leader_epoch && first.crc_is_valid(data.records.get(..first.size_bytes()).unwrap_or_default());
+                if position.offset < log.log_end_offset() && AnyBatch::parse(&data.records).is_ok_and(is_usable) {
+                    tracing::warn!(partition = %self.name, offset = position.offset, "replacing a batch with a damaged leader epoch");
+                    log.truncate_to(position.offset)?;
+                }
                 appended = Some(append(log, &data.records, position.leader_epoch, now_ms)?);
                 self.traffic.replicated(data.records.len());
                 if self.throttled.as_follower() {
@@ -109,6 +115,10 @@ impl Partition {
         diverging: (i32, i64),
     ) -> Result<(), ReplicaError> {
         self.if_unchanged(position, |log| {
+            if log.verify_epochs(diverging.0, Blocking::Allowed)? {
+                // The leader may have responded to a wrong epoch.
+                return Ok(());
+            }
             let to = common_end(log, diverging);
             tracing::info!(partition = %self.name, ?position, ?diverging, to, "log diverged from the leader; truncating");
             Ok(log.truncate_to(to)?)
@@ -124,11 +134,6 @@ impl Partition {
         leader_start: i64,
         leader_end: i64,
     ) -> Result<bool, ReplicaError> {
-        // Followers never append batches of a later epoch than the leader's, so such an epoch is damaged: the checksum
-        // of a batch does not cover it.
-        if position.last_fetched_epoch > position.leader_epoch {
-            tracing::error!(partition = %self.name, ?position, "log contains a damaged leader epoch; replace this replica");
-        }
         let changed = self.if_unchanged(position, |log| {
             let end = log.log_end_offset();
             if leader_end >= end && leader_start <= end {
@@ -150,7 +155,7 @@ impl Partition {
         let role = self.role.read();
         let log = self.log.load();
         let is_current = matches!(&*role, Role::Follower { epoch, .. } if *epoch == position.leader_epoch)
-            && log.log_end_offset() == position.offset;
+            && fetched_end(&log, position.leader_epoch).1 == position.offset;
         if !is_current {
             return Ok(None);
         }
@@ -162,9 +167,10 @@ impl Partition {
         Ok(Some(done))
     }
 
-    /// Whether the next append may sync checkpoint files, so that it must not run on a runtime thread.
-    pub(crate) fn has_outdated_checkpoints(&self) -> bool {
-        self.log.load().has_outdated_checkpoints()
+    /// Whether the append at `position` may sync files, so that it must not run on a runtime thread.
+    pub(crate) fn append_may_sync(&self, position: &FetchPosition) -> bool {
+        let log = self.log.load();
+        log.has_outdated_checkpoints() || position.offset < log.log_end_offset()
     }
 
     /// Whether the response contains records or new offsets.
@@ -175,6 +181,14 @@ impl Partition {
             || high_watermark > log.high_watermark()
             || data.log_start_offset > log.log_start_offset()
     }
+}
+
+/// Returns the last leader epoch and the end offset of the log. A follower never appends batches of a later epoch than `leader_epoch`, so
+/// such an epoch is damaged: the checksum does not cover it. That batch is fetched again, and stays until its replacement arrives.
+fn fetched_end(log: &Log, leader_epoch: i32) -> (i32, i64) {
+    let latest = log.latest_epoch().unwrap_or(NO_EPOCH);
+    let before_damage = (latest > leader_epoch).then(|| log.end_offset_for_epoch(leader_epoch));
+    before_damage.flatten().unwrap_or((latest, log.log_end_offset()))
 }
 
 fn append(log: &Log, records: &[u8], leader_epoch: i32, now_ms: i64) -> Result<AppendInfo, ReplicaError> {

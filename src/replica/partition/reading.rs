@@ -136,6 +136,7 @@ fn diverging_epoch(log: &Log, request: &ReadRequest<'_>) -> Result<Option<(i32, 
     if request.last_fetched_epoch == NO_EPOCH {
         return Ok(None);
     }
+    log.verify_epochs(request.last_fetched_epoch, request.options.blocking)?;
     let (epoch, end) = log
         .end_offset_for_epoch(request.last_fetched_epoch)
         .ok_or(ReplicaError::OffsetOutOfRange)?;

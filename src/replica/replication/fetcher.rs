@@ -402,7 +402,7 @@ impl Fetcher {
             return Ok(());
         }
         let append = move || here.append_fetched(&position, &data, now_ms);
-        let taken = if partition.has_outdated_checkpoints() {
+        let taken = if partition.append_may_sync(&position) {
             SubmittedJob::Queued(partition.queue(append))
         } else {
             partition.run_in_dir_queue(append)

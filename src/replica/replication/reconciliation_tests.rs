@@ -246,3 +246,21 @@ async fn a_leader_retains_tombstones_while_a_follower_makes_progress() {
         assert_eq!(keys(&pair.leader), expected);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cleaner_checkpoint_that_is_too_high_restores_no_deleted_key() {
+    let mut pair = disconnected();
+    for (key, value) in [("a", Some("deleted")), ("a", None), ("k", Some("kept"))] {
+        pair.write(&[(key, value)]);
+    }
+    let checkpoint = pair
+        .leader
+        .partition(0)
+        .log()
+        .path()
+        .with_file_name("cleaner-offset-checkpoint");
+    std::fs::write(checkpoint, "0\n1\nt 0 2\n").unwrap();
+    pair.leader.restart(pair.leader.image.clone());
+    pair.compact(&[0, DAY_MS, DAY_MS]);
+    assert_eq!(keys(&pair.leader), "k");
+}

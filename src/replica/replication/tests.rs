@@ -16,7 +16,6 @@ use ottla_metadata::records::RegisterBrokerRecord;
 use ottla_peers::PeerError;
 use ottla_peers::fetch::{Fetch, Fetched, FetchedPartition, From};
 use ottla_peers::list_offsets::OffsetSpec;
-use ottla_storage::batch::{BatchBuilder, BatchOptions};
 use ottla_storage::disk::Disk;
 use ottla_storage::{AppendOrigin, ReadBound, ReadOptions};
 use parking_lot::Mutex;
@@ -416,20 +415,17 @@ async fn damaged_records_are_not_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn followers_keep_batches_with_a_damaged_leader_epoch() {
+async fn followers_replace_a_batch_with_a_damaged_leader_epoch() {
     let pair = Pair::with_connection(1, true);
-    let damaged_epoch: i32 = 5 | 32;
-    let mut builder = BatchBuilder::new(BatchOptions::default());
-    builder.append(0, None, Some(b"x"), &[]);
-    let mut damaged = builder.build().to_vec();
-    damaged[12..16].copy_from_slice(&damaged_epoch.to_be_bytes());
+    pair.append(0, 1);
+    let mut damaged = batch(1);
+    damaged.assign_offsets(0, 5 | 32);
+    let damaged = [&damaged.header_bytes()[..], &damaged.body].concat();
     let log = pair.follower.partition(0).log();
-    log.append_as_follower(&damaged, damaged_epoch, 0).unwrap();
-    assert_eq!(log.latest_epoch(), Some(damaged_epoch));
-    let follower = pair.follower.partition(0);
-    let position = follower.fetch_position(1).unwrap();
-    assert!(!follower.move_into_leader_range(&position, 0, 20).unwrap());
-    assert_eq!(log.log_end_offset(), 1);
+    log.append_as_follower(&damaged, i32::MAX, 0).unwrap();
+    pair.connection.is_cut.store(false, Ordering::SeqCst);
+    until(|| log.latest_epoch() == Some(5)).await;
+    pair.wait_alike(0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,6 +9,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+use std::cell::Cell;
 use std::collections::HashMap;
 
 use bytes::Bytes;
@@ -48,6 +49,10 @@ pub(super) struct Filter<'a> {
     pub keeps_legacy_tombstones: bool,
     /// Base offset of the new segment.
     pub segment_base: i64,
+    /// First offset in the offset map.
+    pub first_dirty: i64,
+    /// Lowered to the first tombstone that no compaction has applied although it is before `first_dirty`. The checkpoint is then wrong.
+    pub cleaned_to: &'a Cell<i64>,
 }
 
 /// The records to retain: a flag for each record of the batch, and their number.
@@ -91,7 +96,11 @@ impl Filter<'_> {
         if choice.kept_count == 0 {
             return self.emptied(header);
         }
-        let sets_horizon = choice.keeps_tombstone && header.delete_horizon_ms().is_none();
+        let mut sets_horizon = choice.keeps_tombstone && header.delete_horizon_ms().is_none();
+        if sets_horizon && header.last_offset() < self.first_dirty {
+            self.cleaned_to.update(|offset| offset.min(header.base_offset));
+            sets_horizon = false;
+        }
         if choice.kept_count == choice.kept.len() && !sets_horizon {
             return Ok(BatchRetention::Keep);
         }

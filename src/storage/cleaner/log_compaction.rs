@@ -3,6 +3,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -73,6 +74,7 @@ impl<'a> LogCompaction<'a> {
         if cleaned_to <= self.dirty.start {
             return Err(CleanError::BufferTooSmall(self.memory.dedupe_buffer_bytes));
         }
+        self.done.cleaned_to = cleaned_to;
         self.log.remove_snapshots_before(self.dirty.end)?;
         let sources = self.segments_in(0, cleaned_to);
         let legacy_horizon_ms = self.legacy_horizon_ms()?;
@@ -84,7 +86,6 @@ impl<'a> LogCompaction<'a> {
             }
             self.ignore_removed_segment(cleaned, &group)?;
         }
-        self.done.cleaned_to = cleaned_to;
         Ok(self.done)
     }
 
@@ -203,7 +204,7 @@ impl<'a> LogCompaction<'a> {
             self.memory.write_buffer_bytes(),
             self.now_ms,
         )?;
-        let last_records = self.log.last_records();
+        let (last_records, cleaned_to) = (self.log.last_records(), Cell::new(self.done.cleaned_to));
         let mut filter = Filter {
             map,
             last_records: &last_records,
@@ -213,12 +214,15 @@ impl<'a> LogCompaction<'a> {
             high_watermark: self.log.high_watermark(),
             keeps_legacy_tombstones: true,
             segment_base: base_offset,
+            first_dirty: self.dirty.start,
+            cleaned_to: &cleaned_to,
         };
         let mut is_changed = group.len() > 1;
         for segment in group {
             filter.keeps_legacy_tombstones = segment.modified_ms()? > legacy_horizon_ms;
             is_changed |= self.filter_segment(segment, &filter, &mut output, transactions)?;
         }
+        self.done.cleaned_to = cleaned_to.get();
         if !is_changed {
             self.done.bytes_written += output.bytes_written();
             // No record was removed, so keep the original segment.

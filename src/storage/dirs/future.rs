@@ -159,7 +159,7 @@ mod tests {
             now_ms: 0,
             config_of: &|_| Arc::default(),
             is_stray: &|_, _| false,
-            irreplaceable_topic_id: &|_| None,
+            assignment: &|_, _| None,
             file_delete_delay_ms: 60_000,
         })
         .unwrap();

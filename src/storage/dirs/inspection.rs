@@ -65,7 +65,8 @@ fn check_dir(
         };
         let recovery_point = recovery_points.get(&partition).copied().unwrap_or(0);
         if &*partition.topic != ids::METADATA_TOPIC
-            && let Identified::Replica(_) = identify(&path, &partition, recovery_point, options)?
+            && let Identified::Replica(_) | Identified::Damaged(_) =
+                identify(&path, &partition, recovery_point, options)?
             && let Some(other) = replicas.insert(partition.clone(), path.clone())
         {
             return Err(in_two_directories(&partition, &other, &path));

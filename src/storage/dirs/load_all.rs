@@ -24,10 +24,17 @@ pub struct LoadOptions<'a> {
     /// Returns whether a partition does not exist in the cluster with this topic id (`None` if the directory contains
     /// no id). Stray partitions are renamed to `-stray`.
     pub is_stray: &'a (dyn Fn(&TopicPartition, Option<Uuid>) -> bool + Sync),
-    /// Returns the topic id of a partition, unless this node could fetch its records from another replica.
-    pub irreplaceable_topic_id: &'a (dyn Fn(&TopicPartition) -> Option<Uuid> + Sync),
+    /// Returns the assignment of a partition to this node, if there is one. Also receives the topic id in the directory.
+    pub assignment: &'a (dyn Fn(&TopicPartition, Option<Uuid>) -> Option<Assignment> + Sync),
     /// Delay before deleted directories are removed.
     pub file_delete_delay_ms: i64,
+}
+
+/// A replica that the cluster metadata assigns to this node.
+pub struct Assignment {
+    pub topic_id: Uuid,
+    /// Whether an empty log may replace a directory with another topic id, or without one.
+    pub is_replaceable: bool,
 }
 
 /// Summary of the loaded logs.
@@ -163,6 +170,11 @@ impl LogDirs {
     ) -> Result<()> {
         let topic_id = match identify(&path, &partition, known.of(&partition).recovery_point, options)? {
             Identified::Replica(topic_id) => topic_id,
+            Identified::Damaged(topic_id) => {
+                tracing::warn!(path = %path.display(), "restoring the topic id in a damaged partition.metadata");
+                partition_metadata::write(dir.disk(), &path, topic_id)?;
+                topic_id
+            }
             Identified::Stray(topic_id) => {
                 return self.rename_stray(dir, &partition, &path, topic_id, loaded);
             }
@@ -221,7 +233,7 @@ impl Known {
     }
 
     fn of(&self, partition: &TopicPartition) -> Checkpointed {
-        let offset = |offsets: &Offsets| offsets.get(partition).copied().unwrap_or(0);
+        let offset = |offsets: &Offsets| offsets.get(partition).map_or(0, |offset| *offset.max(&0));
         Checkpointed {
             clean_shutdown: self.clean_shutdown,
             recovery_point: offset(&self.recovery_points),
@@ -235,6 +247,8 @@ impl Known {
 /// A partition directory by its relation to the cluster metadata, with the topic id in its `partition.metadata`.
 pub(super) enum Identified {
     Replica(Uuid),
+    /// A replica whose file still has enough of this id to restore it.
+    Damaged(Uuid),
     Stray(Option<Uuid>),
 }
 
@@ -250,13 +264,36 @@ pub(super) fn identify(
         Err(StorageError::Corrupt { .. }) => None,
         Err(error) => return Err(error),
     };
-    if let Some(topic_id) = topic_id.filter(|id| !(options.is_stray)(partition, Some(*id))) {
-        return Ok(Identified::Replica(topic_id));
+    let known = topic_id.filter(|id| !(options.is_stray)(partition, Some(*id)));
+    let Some(assigned) = (options.assignment)(partition, topic_id) else {
+        return Ok(known.map_or(Identified::Stray(topic_id), Identified::Replica));
+    };
+    if topic_id == Some(assigned.topic_id) {
+        return Ok(Identified::Replica(assigned.topic_id));
     }
-    if let Some(expected) = (options.irreplaceable_topic_id)(partition) {
-        check_topic_id(path, topic_id, expected, recovery_point)?;
+    if partition_metadata::resembles(path, assigned.topic_id) {
+        return Ok(Identified::Damaged(assigned.topic_id));
+    }
+    // The file is synced before any record, so a power failure cannot have caused this.
+    if !assigned.is_replaceable && (recovery_point > 0 || has_records(path)?) {
+        let file = path.join(partition_metadata::FILE_NAME);
+        let what = format!(
+            "the topic id is lost, and this may be the only replica with all records. Start again when another replica is the leader. Or, unless \
+             the directory is left from a deleted topic of the same name, run: printf 'version: 0\\ntopic_id: {}' >'{}'",
+            ids::uuid_to_string(assigned.topic_id),
+            file.display()
+        );
+        return Err(StorageError::corrupt(&file, what));
     }
     Ok(Identified::Stray(topic_id))
+}
+
+fn has_records(path: &Path) -> Result<bool> {
+    let entries = std::fs::read_dir(path).map_err(StorageError::io("list", path))?;
+    let mut segments = entries
+        .flatten()
+        .filter(|entry| entry.path().extension().is_some_and(|suffix| suffix == "log"));
+    Ok(segments.any(|segment| segment.metadata().is_ok_and(|file| file.len() > 0)))
 }
 
 pub(super) fn in_two_directories(partition: &TopicPartition, first: &Path, second: &Path) -> StorageError {
@@ -264,33 +301,6 @@ pub(super) fn in_two_directories(partition: &TopicPartition, first: &Path, secon
         "{partition} lies in two log directories: {} and {}",
         first.display(),
         second.display()
-    ))
-}
-
-/// Fails if a directory only appears to be stray because its `partition.metadata` is damaged. Otherwise, an empty log
-/// would replace it and reuse its offsets.
-fn check_topic_id(path: &Path, found: Option<Uuid>, expected: Uuid, recovery_point: i64) -> Result<()> {
-    let is_damaged = match found {
-        // The file is synced before the recovery point advances, so a power failure cannot have caused this. The
-        // recovery point of a log with records may still be 0 after a crash.
-        None => recovery_point > 0 || partition_metadata::is_fully_written(path),
-        // The random ids of two topics never have half of their bytes in common. Reserved ids consist mostly of zeros.
-        Some(found) => {
-            let pairs = found.as_bytes().iter().zip(expected.as_bytes());
-            found != expected && pairs.filter(|(a, b)| a == b && **a != 0).count() >= 8
-        }
-    };
-    if !is_damaged {
-        return Ok(());
-    }
-    let what = format!(
-        "expected the lines \"version: 0\" and \"topic_id: {}\". Restore them, or remove the directory to start with an \
-         empty partition",
-        ids::uuid_to_string(expected)
-    );
-    Err(StorageError::corrupt(
-        &path.join(partition_metadata::FILE_NAME),
-        what,
     ))
 }
 

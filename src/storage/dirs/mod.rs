@@ -39,7 +39,7 @@ pub(crate) use checkpointing::DirCheckpoints;
 pub use clean_shutdown::{CleanShutdown, was_closed_cleanly};
 pub use dir::LogDir;
 pub use inspection::Inspection;
-pub use load_all::{LoadOptions, Loaded};
+pub use load_all::{Assignment, LoadOptions, Loaded};
 pub use lock::lock_holder;
 pub use meta_properties::{ClusterIdentity, MetaProperties, Owner, new_directory_id};
 

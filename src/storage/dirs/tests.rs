@@ -26,7 +26,7 @@ pub(super) fn load(dirs: &LogDirs, is_stray: bool) -> Result<Loaded> {
         now_ms: 0,
         config_of: &|_| Arc::default(),
         is_stray: &|_, _| is_stray,
-        irreplaceable_topic_id: &|_| None,
+        assignment: &|_, _| None,
         file_delete_delay_ms: 60_000,
     })
 }
@@ -216,75 +216,6 @@ fn strays_are_set_aside_and_not_deleted() {
     assert_eq!((loaded.logs, loaded.strays.len()), (0, 1));
     assert!(file_name(&loaded.strays[0]).ends_with("-stray"));
     assert!(loaded.strays[0].exists());
-}
-
-#[test]
-fn a_damaged_topic_id_does_not_make_the_only_replica_a_stray() {
-    let topic_id = Uuid::from_bytes([7; 16]);
-    let text = |id: Uuid| format!("version: 0\ntopic_id: {}", ottla_base::ids::uuid_to_string(id));
-    let flipped = Uuid::from_u128(topic_id.as_u128() ^ 1 << 40);
-    let of_deleted_topic = Uuid::from_bytes([8; 16]);
-    for (content, is_refused) in [
-        (String::new(), true),
-        (text(flipped), true),
-        (text(of_deleted_topic), false),
-    ] {
-        let a = tempfile::tempdir().unwrap();
-        format(a.path(), 1);
-        let dirs = open(&[a.path()]).unwrap();
-        load(&dirs, false).unwrap();
-        append(
-            &dirs
-                .create_log(&partition(0), topic_id, None, Arc::default(), 0)
-                .unwrap(),
-            1,
-        );
-        dirs.close_cleanly(1).unwrap();
-        std::fs::write(a.path().join("t-0/partition.metadata"), content).unwrap();
-        let loaded = open(&[a.path()]).unwrap().load_all(&LoadOptions {
-            threads_per_dir: 1,
-            now_ms: 0,
-            config_of: &|_| Arc::default(),
-            is_stray: &|_, found| found != Some(topic_id),
-            irreplaceable_topic_id: &|_| Some(topic_id),
-            file_delete_delay_ms: 60_000,
-        });
-        let names_file = |error: StorageError| error.to_string().contains("t-0/partition.metadata");
-        assert_eq!(loaded.is_err_and(names_file), is_refused);
-        assert_eq!(a.path().join("t-0").exists(), is_refused);
-    }
-}
-
-#[test]
-fn a_damaged_topic_id_is_detected_without_a_recovery_point() {
-    let text = format!(
-        "version: 1\ntopic_id: {}",
-        ottla_base::ids::uuid_to_string(TOPIC_ID)
-    );
-    // A power failure can cause the last two.
-    for (content, is_refused) in [
-        (&*text, true),
-        (&text[..20], false),
-        (&"\0".repeat(text.len()), false),
-    ] {
-        let a = tempfile::tempdir().unwrap();
-        format(a.path(), 1);
-        let dirs = open(&[a.path()]).unwrap();
-        load(&dirs, false).unwrap();
-        let log = dirs.create_log(&partition(0), TOPIC_ID, None, Arc::default(), 0);
-        append(&log.unwrap(), 1);
-        drop(dirs);
-        std::fs::write(a.path().join("t-0/partition.metadata"), content).unwrap();
-        let loaded = open(&[a.path()]).unwrap().load_all(&LoadOptions {
-            threads_per_dir: 1,
-            now_ms: 0,
-            config_of: &|_| Arc::default(),
-            is_stray: &|_, found| found != Some(TOPIC_ID),
-            irreplaceable_topic_id: &|_| Some(TOPIC_ID),
-            file_delete_delay_ms: 60_000,
-        });
-        assert_eq!(loaded.is_err(), is_refused);
-    }
 }
 
 #[test]

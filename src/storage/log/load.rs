@@ -115,19 +115,17 @@ impl UnrecoveredLog {
     /// Recovers the log if necessary and makes it available.
     pub(crate) fn recover(
         mut self,
-        known: Checkpointed,
+        mut known: Checkpointed,
         deferred_io: Arc<DeferredIo>,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
         let marked = integrity::marked_segments(&self.dir)?;
-        let loaded_epochs = self.load_epochs()?;
-        let has_invalid_epochs = loaded_epochs.is_none();
-        let mut epochs = loaded_epochs.unwrap_or_else(|| EpochCache::empty(Arc::clone(&self.dir)));
+        let (mut epochs, has_invalid_epochs) = self.load_epochs()?;
+        known.log_start = self.confirmed_log_start(&known, &epochs);
         let limits = limits_of(&self.config);
         let was_compacted = self.config.cleanup_compact || known.cleaned_to.is_some();
         let mut recovery = Recovery::new(&self.dir, limits, &mut epochs, was_compacted, known);
-        let distrusted_from = if has_invalid_epochs { i64::MIN } else { i64::MAX };
-        let mut segments = recovery.run(self.segments.clone(), &marked, distrusted_from)?;
+        let mut segments = recovery.run(self.segments.clone(), &marked)?;
         let (mut gaps, mut end_offset) = (recovery.gaps, recovery.end_offset);
         let mut is_as_found = !recovery.may_have_removed;
         let partition = &self.identity.topic_partition;
@@ -155,9 +153,6 @@ impl UnrecoveredLog {
         let first_base = segments.first().map_or(0, |first| first.base_offset());
         let log_start = known.log_start.max(first_base);
         let removed_epoch = epochs.confine(log_start, end_offset);
-        if has_invalid_epochs {
-            replace_invalid_file(&mut epochs)?;
-        }
         let recovered = Recovered {
             segments,
             gaps,
@@ -176,6 +171,9 @@ impl UnrecoveredLog {
             log.restore_cleaned_offset(offset);
         }
         log.load_producers(snapshots, now_ms)?;
+        if has_invalid_epochs || !log.has_cached_epoch(end_offset - 1)? {
+            log.rebuild_epochs()?;
+        }
         if !log.gaps().is_empty() || !marked.is_empty() {
             log.try_mark_damaged_segments();
         }
@@ -202,18 +200,31 @@ impl UnrecoveredLog {
         }
     }
 
-    /// Loads the leader epochs. If the file is damaged, returns `None`, and recovery restores
-    /// the epochs from the batches. The file stays until then, because a missing file is valid, and a follower without epochs would
-    /// truncate its log at the high watermark.
-    fn load_epochs(&self) -> Result<Option<EpochCache>> {
+    /// Loads the leader epochs. If the file is invalid, returns an empty cache and true.
+    fn load_epochs(&self) -> Result<(EpochCache, bool)> {
         match EpochCache::load(Arc::clone(&self.dir)) {
-            Err(error @ StorageError::Corrupt { .. }) => {
+            Err(error) if error.is_damage() => {
                 let partition = &self.identity.topic_partition;
                 tracing::warn!(%partition, %error, "discarded invalid leader epoch checkpoint");
-                Ok(None)
+                Ok((EpochCache::empty(Arc::clone(&self.dir)), true))
             }
-            loaded => loaded.map(Some),
+            loaded => Ok((loaded?, false)),
         }
+    }
+
+    /// Returns the checkpointed log start offset, as far as the first leader epoch confirms it. A damaged one would delete records on
+    /// all replicas. Raising it writes the epochs, so a log without them was either synced before, or has no deleted records.
+    fn confirmed_log_start(&self, known: &Checkpointed, epochs: &EpochCache) -> i64 {
+        let confirmed = match epochs.entries().first() {
+            Some(first) => known.log_start.min(first.start_offset),
+            None if known.recovery_point > 0 => known.log_start,
+            None => 0,
+        };
+        if confirmed < known.log_start {
+            tracing::warn!(partition = %self.identity.topic_partition, checkpointed = known.log_start, confirmed,
+                "log start offset contradicts the leader epoch checkpoint; using the lower offset");
+        }
+        confirmed
     }
 
     fn build(
@@ -272,6 +283,7 @@ impl UnrecoveredLog {
             known_epochs: ArcSwap::new(Arc::clone(parts.epochs.entries())),
             epochs: Mutex::new(parts.epochs),
             latest_epoch: AtomicI64::new(latest_epoch),
+            first_verified_epoch: AtomicI64::new(latest_epoch),
             flushing: Mutex::new(()),
             writer: Mutex::new(Writer {
                 removed_epoch: parts.removed_epoch,
@@ -306,14 +318,6 @@ impl Recovered {
             let next = self.segments.get(last + 1);
             next.map_or(self.end_offset, |next| next.base_offset())
         })
-    }
-}
-
-fn replace_invalid_file(epochs: &mut EpochCache) -> Result<()> {
-    match epochs.write() {
-        // The next flush writes the file, or the next start restores the epochs again.
-        Err(error) if error.is_disk_full() => Ok(()),
-        written => written,
     }
 }
 

@@ -19,6 +19,7 @@
 pub mod append;
 mod close;
 mod end;
+mod epochs;
 mod integrity;
 pub mod load;
 mod producers;
@@ -102,6 +103,8 @@ pub struct Log {
     /// Latest epoch in `epochs`, or −1. Appends compare it with the epoch of the batch, so that they rarely need to
     /// lock `epochs`.
     latest_epoch: AtomicI64,
+    /// The entries of `epochs` before this epoch are from the file, and not verified against the batches yet.
+    first_verified_epoch: AtomicI64,
     flushing: Mutex<()>,
     writer: Mutex<Writer>,
     cleaning: CompactionState,

@@ -67,14 +67,8 @@ impl<'a> Recovery<'a> {
     }
 
     /// Recovers the segments and returns the remaining ones. Afterwards, `end_offset` is the log end offset and `gaps`
-    /// contains the damaged ranges. `marked` are the base offsets of segments with known damage. Segments from the offset
-    /// `distrusted_from` on are recovered even if they were synced.
-    pub fn run(
-        &mut self,
-        mut segments: Segments,
-        marked: &BTreeSet<i64>,
-        distrusted_from: i64,
-    ) -> Result<Segments> {
+    /// contains the damaged ranges. `marked` are the base offsets of segments with known damage.
+    pub fn run(&mut self, mut segments: Segments, marked: &BTreeSet<i64>) -> Result<Segments> {
         let trusted = trusted_count(&segments, &self.known);
         self.unclean_from = segments
             .get(trusted)
@@ -86,10 +80,7 @@ impl<'a> Recovery<'a> {
                 segments.get(index + 1).map(|next| next.base_offset()),
             );
             let is_marked = marked.contains(&base);
-            let is_trusted = index < trusted
-                && next_base.unwrap_or(i64::MAX) <= distrusted_from
-                && !is_marked
-                && has_usable_indexes(segment);
+            let is_trusted = index < trusted && !is_marked && has_usable_indexes(segment);
             let trusted_end = match next_base {
                 _ if !is_trusted => None,
                 None => verified_log_end(segment, &self.known)?,

@@ -138,6 +138,8 @@ impl Log {
         if self.is_flushed(offset) || self.is_deleted() {
             return Ok(());
         }
+        // Startup does not accept records without their topic id.
+        self.dir.sync_new_dir()?;
         let from = self.recovery_point();
         // Read the log end before the segment list: if the log rolls in between, the list contains one more segment,
         // but always the one with this log end.
@@ -160,10 +162,8 @@ impl Log {
             Some(next) => next.base_offset(),
             None => end.offset,
         };
-        // Recovery does not read the synced batches again, so leader epochs and the partition directory must also be
-        // durable before the recovery point advances.
+        // Recovery does not read the synced batches again, so leader epochs must be durable before the recovery point advances.
         self.epochs.lock().persist(synced)?;
-        self.dir.sync_new_dir()?;
         self.indexed_point.fetch_max(indexed, Ordering::AcqRel);
         self.recovery_point.fetch_max(synced, Ordering::AcqRel);
         Ok(())

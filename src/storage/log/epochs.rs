@@ -1,0 +1,158 @@
+//! Verifies the leader epoch cache against the batches. Neither `leader-epoch-checkpoint` nor the epoch of a batch has a checksum, and a
+//! wrong epoch makes replicas truncate records or keep diverging ones.
+//!
+//! Startup compares only the last batch. The other entries are verified before they first decide about a truncation. After a mismatch,
+//! the cache is rebuilt from the batches, and the epoch of a single batch that contradicts both neighbours is corrected in its segment.
+
+#![deny(clippy::indexing_slicing)]
+
+use std::io::IoSlice;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::Log;
+use super::read::{index_of, retry_if_deleted};
+use crate::batch_iter::PositionedBatch;
+use crate::epoch_cache::EpochStart;
+use crate::error::{Result, StorageError};
+use crate::reads::Blocking;
+use crate::segment::Segment;
+
+/// Position of the leader epoch in a batch.
+const EPOCH_AT: u64 = 12;
+
+/// A batch and its segment.
+type Located = (Arc<Segment>, PositionedBatch);
+
+impl Log {
+    /// Verifies the cache if the end offset of `epoch` depends on unverified entries. Returns true if it was rebuilt.
+    pub fn verify_epochs(&self, epoch: i32, blocking: Blocking) -> Result<bool> {
+        if i64::from(epoch) >= self.first_verified_epoch.load(Ordering::Acquire) {
+            return Ok(false);
+        }
+        blocking.check()?;
+        let entries = self.epoch_entries();
+        let boundaries = entries
+            .iter()
+            .flat_map(|entry| [entry.start_offset - 1, entry.start_offset]);
+        for offset in boundaries.chain([self.log_start_offset()]) {
+            if !self.has_cached_epoch(offset)? {
+                return self.rebuild_epochs().map(|()| true);
+            }
+        }
+        self.first_verified_epoch.store(i64::MIN, Ordering::Release);
+        Ok(false)
+    }
+
+    /// Starts the epoch of this leader at the log end. If the last batch has a later epoch, which followers reject, that is damaged.
+    /// The batch then gets `epoch`, so that followers replace their batch at this offset.
+    pub fn start_leader_epoch(&self, epoch: i32) -> Result<()> {
+        let mut start = self.log_end_offset();
+        if self.latest_epoch() > Some(epoch)
+            && let Some(last) = self.batch_from(start - 1)?
+            && self.epoch_of(last.1.first_offset() - 1) <= Some(epoch)
+        {
+            self.correct_epoch(&last, epoch)?;
+            start = last.1.first_offset().max(self.log_start_offset());
+        }
+        self.assign_epoch(epoch, start);
+        Ok(())
+    }
+
+    /// Returns false if the first batch from `offset` on has another epoch than the cache.
+    pub(super) fn has_cached_epoch(&self, offset: i64) -> Result<bool> {
+        Ok(self.batch_from(offset)?.is_none_or(|(_, found)| {
+            let epoch = found.batch.leader_epoch();
+            epoch < 0 || self.epoch_of(offset.max(found.first_offset())) == Some(epoch)
+        }))
+    }
+
+    /// Returns the first batch from `offset` on, or `None` if the offset is outside the log or the segment is damaged.
+    fn batch_from(&self, offset: i64) -> Result<Option<Located>> {
+        let find = || {
+            let (segments, gaps) = (self.segments.load(), self.gaps.load());
+            for segment in segments.iter().skip(index_of(&segments, offset)) {
+                if let Some(found) = segment.find(offset, segment.size_bytes(), &gaps, Blocking::Allowed)? {
+                    return Ok(Some((Arc::clone(segment), found)));
+                }
+            }
+            Ok(None)
+        };
+        if !(self.log_start_offset()..self.log_end_offset()).contains(&offset) {
+            return Ok(None);
+        }
+        retry_if_deleted(find, StorageError::is_not_found)
+            .or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })
+    }
+
+    /// Reads the whole log, and replaces the cache and its file. Blocks.
+    pub(super) fn rebuild_epochs(&self) -> Result<()> {
+        tracing::warn!(partition = %self.topic_partition, "rebuilding the leader epoch checkpoint from the batches");
+        let (truncations, end) = (self.truncations(), self.log_end_offset());
+        self.check_segments(0..end)?;
+        let (mut found, mut damaged) = (Vec::<EpochStart>::new(), Vec::new());
+        let mut add = |batch: Located, next_epoch: i32| {
+            let (mut epoch, start_offset) = (batch.1.batch.leader_epoch(), batch.1.first_offset());
+            let previous = found.last().map_or(0, |last| last.epoch);
+            if previous <= next_epoch && !(previous..=next_epoch).contains(&epoch) {
+                epoch = self
+                    .epoch_of(start_offset)
+                    .unwrap_or(0)
+                    .clamp(previous, next_epoch);
+                damaged.push((batch, epoch));
+            }
+            if found.is_empty() || epoch != previous {
+                found.push(EpochStart { epoch, start_offset });
+            }
+        };
+        let mut pending = None;
+        for segment in self.segments().iter().filter(|segment| segment.size_bytes() > 0) {
+            let file = segment.open_log()?;
+            let mut walk = segment.walk_headers(&file, 0, segment.size_bytes(), &self.gaps.load());
+            while let Some(next) = walk.next_header() {
+                let next = next.map_err(|error| segment.walk_failed(error))?;
+                if next.batch.leader_epoch() >= 0
+                    && next.first_offset() < end
+                    && let Some(batch) = pending.replace((Arc::clone(segment), next))
+                {
+                    add(batch, next.batch.leader_epoch());
+                }
+            }
+        }
+        pending.into_iter().for_each(|last| add(last, i32::MAX));
+        // Without the epochs of damaged batches, followers would truncate their intact copies.
+        let gaps = self.gaps();
+        let is_damaged = |offset| {
+            gaps.iter()
+                .any(|gap| (gap.first_offset..gap.next_offset).contains(&offset))
+        };
+        found.extend(
+            self.epoch_entries()
+                .iter()
+                .filter(|old| is_damaged(old.start_offset)),
+        );
+        found.sort_by_key(|entry| entry.start_offset);
+        let _writer = self.lock_writer();
+        if self.truncations() == truncations {
+            damaged
+                .iter()
+                .try_for_each(|(batch, epoch)| self.correct_epoch(batch, *epoch))?;
+            let mut epochs = self.epochs.lock();
+            let written = epochs.replace(self.log_start_offset()..end, found);
+            self.publish_epoch(&epochs);
+            self.first_verified_epoch.store(i64::MIN, Ordering::Release);
+            written?;
+        }
+        Ok(())
+    }
+
+    /// Overwrites the leader epoch of a batch. The log must not be truncated meanwhile.
+    fn correct_epoch(&self, (segment, batch): &Located, epoch: i32) -> Result<()> {
+        tracing::warn!(partition = %self.topic_partition, offset = batch.first_offset(), epoch, "correcting the damaged leader epoch of a batch");
+        let (file, path, bytes) = (segment.open_log()?, segment.log().path(), epoch.to_be_bytes());
+        let position = batch.position + EPOCH_AT;
+        self.disk()
+            .write_at(&file, &|| path.clone(), position, &mut [IoSlice::new(&bytes)])?;
+        self.disk().sync(&file, &path)
+    }
+}
