@@ -8,6 +8,7 @@ import json
 import os
 import resource
 import time
+from pathlib import Path
 
 import pytest
 from _raw_client import Client, Rejected, now_ms
@@ -70,6 +71,20 @@ def quorum_leader(node):
 
 def active(cluster, node):
     return eventually(lambda: next((voter for voter in cluster.controllers if voter.node_id == quorum_leader(node)[0]), None), "an active controller", timeout_s=60)
+
+
+def metadata_log(node):
+    return b"".join(path.read_bytes() for path in (node.data_dir / METADATA).glob("*.log"))
+
+
+def is_connected(node, port):
+    """Returns whether the node has an established connection to this port."""
+    sockets = set()
+    for descriptor in Path(f"/proc/{node.pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            sockets.add(os.readlink(descriptor))
+    rows = (line.split() for table in ("tcp", "tcp6") if (path := Path("/proc/net", table)).exists() for line in path.read_text().splitlines())
+    return any(row[2].endswith(f":{port:04X}") and row[3] == "01" and f"socket:[{row[9]}]" in sockets for row in rows)
 
 
 def fill_metadata_log(cluster):
@@ -203,6 +218,11 @@ def test_controllers_of_kafka_take_over(ctx):
     fill_metadata_log(cluster)
     while (leader := active(cluster, broker)) is not sick:
         leader.restart()
+    # A restarted voter and the leader need a connection in each direction.
+    for voter in cluster.controllers[1:]:
+        eventually(lambda voter=voter: is_connected(sick, voter.controller_port), "a connection to the voter", timeout_s=60)
+    create(broker, "orders", (1,))
+    eventually(lambda: all(b"orders" in metadata_log(voter) for voter in cluster.controllers), "all voters fetch", timeout_s=60)
     with without_descriptors(sick):
         eventually(lambda: active(cluster, broker) is not sick, "another active controller", timeout_s=60)
         cluster.broker("ottla", 2)
