@@ -48,8 +48,21 @@ groups:
         annotations: {summary: "A log directory of {{ $labels.instance }} has failed."}
       - alert: ReplicaDamaged
         expr: ottla_log_damaged_replicas{job="kafka"} > 0
+        for: 5m
         labels: {severity: critical}
-        annotations: {summary: "A replica on {{ $labels.instance }} has damaged records."}
+        annotations: {summary: "A replica on {{ $labels.instance }} has damaged records that are not repaired."}
+      - alert: RecordsLost
+        expr: ottla_log_lost_offsets{job="kafka"} > 0
+        labels: {severity: critical}
+        annotations: {summary: "No replica has an intact copy of {{ $value }} offsets on {{ $labels.instance }}."}
+      - alert: SegmentsRepaired
+        expr: increase(ottla_log_repaired_segments_total{job="kafka"}[1h]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has repaired damaged segments. Its disk may be failing."}
+      - alert: ScrubOverdue
+        expr: ottla_scrub_pass_age_seconds{job="kafka"} > 14 * 86400
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.logDirectory }} on {{ $labels.instance }} has not been scrubbed for 14 days."}
       - alert: DiskSpaceLow
         expr: ottla_log_directory_usable_bytes{job="kafka"} / ottla_log_directory_total_bytes{job="kafka"} < 0.1
         for: 5m

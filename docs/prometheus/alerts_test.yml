@@ -12,6 +12,10 @@ tests:
       - {series: 'kafka_server_replicamanager_underminisrpartitioncount{job="kafka", instance="a"}', values: 0x30}
       - {series: 'kafka_server_replicamanager_underreplicatedpartitions{job="kafka", instance="a"}', values: 0x30}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{job="kafka", instance="a"}', values: 0x30}
+      - {series: 'ottla_log_damaged_replicas{job="kafka", instance="a"}', values: 0x30}
+      - {series: 'ottla_log_lost_offsets{job="kafka", instance="a"}', values: 0x30}
+      - {series: 'ottla_log_repaired_segments_total{job="kafka", instance="a"}', values: 3x30}
+      - {series: 'ottla_scrub_pass_age_seconds{job="kafka", instance="a", logDirectory="/data"}', values: 604800x30}
       - {series: 'ottla_log_directory_total_bytes{job="kafka", instance="a", logDirectory="/data"}', values: 100x30}
       - {series: 'ottla_log_directory_usable_bytes{job="kafka", instance="a", logDirectory="/data"}', values: 50x30}
       - {series: 'process_max_fds{job="kafka", instance="a"}', values: 100x30}
@@ -106,6 +110,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="ConsumerGroupLag"}', value: 1}
 
+  - name: damage that is repaired at once is only a warning
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'ottla_log_damaged_replicas{job="kafka", instance="a"}', values: 0x5 1 1 0x20}
+      - {series: 'ottla_log_repaired_segments_total{job="kafka", instance="a"}', values: 0x6 1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="SegmentsRepaired"}', value: 1}
+
   - name: all other thresholds are exceeded
     interval: 1m
     input_series:
@@ -117,6 +134,9 @@ tests:
       - {series: 'kafka_server_replicamanager_underreplicatedpartitions{job="kafka", instance="a"}', values: 1x30}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{job="kafka", instance="a"}', values: 1x30}
       - {series: 'ottla_log_damaged_replicas{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'ottla_log_lost_offsets{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'ottla_log_repaired_segments_total{job="kafka", instance="a"}', values: 0x10 1x20}
+      - {series: 'ottla_scrub_pass_age_seconds{job="kafka", instance="a", logDirectory="/data"}', values: 1300000x30}
       - {series: 'ottla_log_directory_total_bytes{job="kafka", instance="a", logDirectory="/data"}', values: 100x30}
       - {series: 'ottla_log_directory_usable_bytes{job="kafka", instance="a", logDirectory="/data"}', values: 5x30}
       - {series: 'process_max_fds{job="kafka", instance="a"}', values: 100x30}
@@ -136,6 +156,9 @@ tests:
           - {labels: '{alertname="UnderReplicatedPartitions"}', value: 1}
           - {labels: '{alertname="LogDirectoryOffline"}', value: 1}
           - {labels: '{alertname="ReplicaDamaged"}', value: 1}
+          - {labels: '{alertname="RecordsLost"}', value: 1}
+          - {labels: '{alertname="SegmentsRepaired"}', value: 1}
+          - {labels: '{alertname="ScrubOverdue"}', value: 1}
           - {labels: '{alertname="DiskSpaceLow"}', value: 1}
           - {labels: '{alertname="FileDescriptorsLow"}', value: 1}
           - {labels: '{alertname="CertificateExpires"}', value: 1}

@@ -16,6 +16,7 @@ use ottla_kraft::producer_ids::ProducerIds;
 use ottla_metadata::image::ConfigKind;
 use ottla_metadata::{Delta, Image};
 use ottla_quota::ClientQuotas;
+use ottla_replica::scrub::Scrubber;
 use ottla_replica::{ReplicaManager, TransactionVerifier};
 use ottla_wire::header::ResponseHeader;
 use ottla_wire::service::ConnectionInfo;
@@ -43,6 +44,7 @@ pub struct Node {
     /// `None` if no authorizer is configured, so everything is allowed.
     pub authorizer: Option<Authorizer>,
     pub replicas: Arc<ReplicaManager>,
+    pub scrubber: Arc<Scrubber>,
     pub controller: ControllerLink,
     /// Reason why this broker cannot connect to other brokers, if it cannot. Other brokers are then not allowed to join
     /// the cluster.

@@ -9,7 +9,7 @@ use ottla_base::ErrorCode;
 use ottla_metadata::image::ConfigKind;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::service::{ConnectionInfo, Service};
-use ottla_wire::{IntoResponse, MaybeReady, RequestBody, Response, WireError};
+use ottla_wire::{IntoResponse, MaybeReady, RequestBody, Response, WireError, repair};
 use tracing::error;
 
 use super::authorizer::Operation;
@@ -17,7 +17,7 @@ use super::cpu_permits::poll_blocking;
 use super::ctx::{Ctx, Node};
 use super::request_log::LoggedRequest;
 use super::table::{Class, Forwarding, Handler, Row};
-use super::{activity, cluster, forwarding, request_metrics, sasl, table, throttle};
+use super::{activity, cluster, forwarding, repairs, request_metrics, sasl, table, throttle};
 
 /// Requests above this size can contain so many elements that parsing and handling them takes long.
 const QUICK_BYTES: usize = 64 << 10;
@@ -148,16 +148,16 @@ impl Dispatch {
         body: &[u8],
     ) -> Result<MaybeReady<Response>, WireError> {
         let (key, version) = (header.api_key, header.api_version);
-        if key != ottla_wire::activity::KEY || connection.listener.is_controller {
-            return Err(WireError::UnknownApiKey(key));
-        }
-        if version != ottla_wire::activity::VERSION {
+        let (handle, supported): (fn(Ctx, &[u8]) -> _, _) = match key {
+            _ if connection.listener.is_controller => return Err(WireError::UnknownApiKey(key)),
+            ottla_wire::activity::KEY => (activity::handle, ottla_wire::activity::VERSION),
+            repair::DESCRIBE_KEY | repair::ALTER_KEY => (repairs::handle, repair::VERSION),
+            _ => return Err(WireError::UnknownApiKey(key)),
+        };
+        if version != supported {
             return Err(WireError::UnsupportedVersion { key, version });
         }
-        Ok(activity::handle(
-            context(&self.node, connection, header, body.len()),
-            body,
-        ))
+        Ok(handle(context(&self.node, connection, header, body.len()), body))
     }
 }
 

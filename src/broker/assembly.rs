@@ -32,6 +32,7 @@ use ottla_peers::fetch_session::FollowedPeer;
 use ottla_peers::{Peer, PeerSettings};
 use ottla_quota::{ClientQuotas, Windows};
 use ottla_replica::replication::{self, Leader, Replication};
+use ottla_replica::scrub::Scrubber;
 use ottla_replica::share::SharePartitions;
 use ottla_replica::{ReplicaManager, TransactionVerifier};
 
@@ -90,6 +91,7 @@ pub(super) fn assemble(
         image: ArcSwap::from_pointee(Image::empty()),
         authorizer: Authorizer::of(config),
         end_offsets: end_offsets(config, controller, brokers, &replicas),
+        scrubber: Scrubber::of(&replicas),
         replicas,
         controller: controller.clone(),
         unreachable_peers: brokers.as_ref().err().cloned(),

@@ -20,6 +20,7 @@ use ottla_kraft::metadata_publisher::membership::Membership;
 use ottla_replica::log_cleaner::{CleanerSettings, CleanerStats, LogCleaner};
 use ottla_replica::log_manager::{Intervals, LogManager};
 use ottla_replica::replication::Replication;
+use ottla_replica::scrub::ScrubTasks;
 use ottla_supervisor::critical;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -89,6 +90,7 @@ pub(super) struct BrokerRole {
     log_manager: LogManager,
     /// `None` when `log.cleaner.enable` is false.
     log_cleaner: Option<LogCleaner>,
+    scrubber: ScrubTasks,
 }
 
 impl BrokerRole {
@@ -115,6 +117,7 @@ impl BrokerRole {
         let log_cleaner = config
             .get(keys::LOG_CLEANER_ENABLE)
             .then(|| start_cleaner(node, log_dirs, clock));
+        let initial_delay = Duration::from_millis(config.get(keys::LOG_INITIAL_TASK_DELAY_MS).unsigned_abs());
         Self {
             membership,
             lifecycle,
@@ -127,6 +130,7 @@ impl BrokerRole {
             replication,
             log_manager,
             log_cleaner,
+            scrubber: node.scrubber.spawn(initial_delay),
         }
     }
 
@@ -210,6 +214,7 @@ impl BrokerRole {
     /// registration.
     pub async fn end(self) -> i64 {
         self.unwritable_reports.abort();
+        self.scrubber.stop().await;
         if let Some(log_cleaner) = self.log_cleaner {
             log_cleaner.stop().await;
         }

@@ -18,6 +18,7 @@
 //! - [`signals`]: SIGINT and SIGTERM in commands and tools
 //! - [`terminal`]: control characters in the output of commands and tools
 //! - `activity`: clients, refusals and history of Ottla's brokers
+//! - [`repairs`]: damage and scrubs of Ottla's brokers
 //! - `versions`: requests that old brokers do not support
 
 pub mod acls;
@@ -33,6 +34,7 @@ pub mod partitions;
 pub mod producer;
 pub mod quorum;
 pub mod quotas;
+pub mod repairs;
 pub mod retention;
 pub mod scram;
 pub mod settings;

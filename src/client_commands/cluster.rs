@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ottla_client::{Client, ClientError, join};
 use ottla_client_operations::cluster;
+use ottla_client_operations::groups::duration_text;
 use ottla_client_operations::health::{Health, State};
 use serde::Serialize;
 use serde_json::json;
@@ -37,7 +38,7 @@ Reported are offline, under-replicated and under-min-ISR partitions, fenced brok
 directories, damaged replicas, and a missing or lagging controller. Nodes that cannot be stopped now without
 an interruption are listed, too; they only affect the exit code with --can-stop.
 
-The check reads no records: it lists only the damage that a broker has already detected."
+The check reads no records: it lists only the damage that a broker has already detected. 'ottla scrub' searches for more."
     )]
     Health(HealthCheck),
     /// List the brokers.
@@ -290,6 +291,22 @@ fn print_health(health: &Health) {
             .problems
             .iter()
             .for_each(|problem| println!("  {}", problem.message));
+    }
+    for warning in &health.warnings {
+        println!("Warning: {}", warning.message);
+    }
+    if let Some(age_ms) = health.repairs.scrub_age_ms {
+        println!(
+            "The least recent scrub of a log directory ended {} ago.",
+            duration_text(age_ms)
+        );
+    }
+    if health.repairs.repaired_segments > 0 {
+        let segments = count(
+            usize::try_from(health.repairs.repaired_segments).unwrap_or(0),
+            "segment",
+        );
+        println!("The brokers have repaired {segments} since they started.");
     }
     if health.brokers == 1 && health.healthy {
         println!("There is only one broker, so stopping it interrupts all clients.");

@@ -119,8 +119,8 @@ fn advice(error: &ClientError, is_bootstrap: bool) -> Option<&'static str> {
              still be applied later."
         }
         ClientError::Records { .. } => {
-            "The replica on this broker may be damaged, even if the cluster is reported as healthy. Check its segment with \
-             'ottla dump-log --files FILE', and see \"Replace a damaged replica\" in docs/disk-failures.md."
+            "The replica on this broker may be damaged, even if the cluster is reported as healthy. Find and repair the damage \
+             with: ottla scrub TOPIC"
         }
         ClientError::Peer(PeerError::Login { .. }) => {
             "Check the credentials: sasl.mechanism, and sasl.username and sasl.password or sasl.jaas.config."

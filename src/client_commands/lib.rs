@@ -33,7 +33,9 @@ mod reassign;
 mod record_format;
 mod record_input;
 mod record_printer;
+mod repair;
 mod schema_registry;
+mod scrub;
 mod times;
 mod token;
 mod top;
@@ -75,6 +77,10 @@ pub enum Command {
     Cluster(Noun<cluster::Verb>),
     /// Show the disk usage of brokers and topics.
     LogDirs(log_dirs::LogDirs),
+    /// Search the replicas for damage now, or compare them with each other.
+    Scrub(scrub::Scrub),
+    /// Show damaged records, and accept the loss of those that no replica has.
+    Repair(repair::Repair),
     /// Move partitions to other brokers.
     #[command(after_help = reassign::EXAMPLES)]
     Reassign(Noun<reassign::Verb>),
@@ -112,6 +118,8 @@ impl Command {
             Self::Config(noun) => noun.run(),
             Self::Cluster(noun) => noun.run(),
             Self::LogDirs(log_dirs) => log_dirs.run(),
+            Self::Scrub(scrub) => scrub.run(),
+            Self::Repair(repair) => repair.run(),
             Self::Reassign(noun) => noun.run(),
             Self::Txn(noun) => noun.run(),
             Self::Acl(noun) => noun.run(),
@@ -139,6 +147,8 @@ impl Command {
             Self::Topic(noun) => return noun.verb.permissions(),
             Self::Produce(produce) => return produce.permissions(),
             Self::Consume(consume) => return consume.permissions(),
+            Self::Scrub(scrub) => return scrub.permissions(),
+            Self::Repair(repair) => return repair.permissions(),
             Self::Group(noun) => return noun.verb.permissions(),
             Self::Config(noun) => return noun.verb.permissions(),
             Self::Cluster(_) | Self::Reassign(_) | Self::Acl(_) | Self::User(_) => {

@@ -18,6 +18,8 @@ pub mod lookup;
 pub mod measurement;
 pub mod reassignment;
 pub mod records;
+pub mod repairs;
+pub mod replica_comparison;
 pub mod replication_factor;
 pub mod seek;
 pub mod transactions;

@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_config::Address;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::service::{ConnectionInfo, Service};
-use ottla_wire::{Body, Chunk, Next, NodeApiVersions, WireError, activity, peer_call};
+use ottla_wire::{Body, Chunk, Next, NodeApiVersions, PRIVATE_APIS, WireError, peer_call};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
@@ -65,7 +65,7 @@ impl InProcess {
     }
 
     /// Requests the API versions, which for forwarded requests depend on the active controller. The response omits the
-    /// private API, which every Ottla broker has.
+    /// private APIs, which every Ottla broker has.
     async fn request_versions(&self, address: &Address) -> Result<NodeApiVersions, PeerError> {
         let request = ApiVersionsRequest::default();
         let body = self
@@ -74,10 +74,9 @@ impl InProcess {
         let response = peer_call::read_response::<ApiVersionsRequest>(0, body);
         let response = response.map_err(|source| wire_error(address, source))?;
         let mut apis = response.api_keys;
-        apis.push(
-            ApiVersion::default()
-                .with_api_key(activity::KEY)
-                .with_max_version(activity::VERSION),
+        apis.extend(
+            PRIVATE_APIS
+                .map(|(_, key, version)| ApiVersion::default().with_api_key(key).with_max_version(version)),
         );
         Ok(NodeApiVersions::new(apis))
     }

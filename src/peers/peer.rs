@@ -17,7 +17,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_config::Address;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
-use ottla_wire::{NodeApiVersions, PeerRequest, WireError, activity, peer_call};
+use ottla_wire::{NodeApiVersions, PRIVATE_APIS, PeerRequest, WireError, activity, peer_call};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -446,12 +446,10 @@ impl Peer {
         let response = self.read::<ApiVersionsRequest>(VERSIONS_VERSION, body)?;
         if response.error_code == ErrorCode::None.code() {
             let mut apis = response.api_keys;
-            if response.unknown_tagged_fields.contains_key(&activity::TAG) {
-                apis.push(
-                    ApiVersion::default()
-                        .with_api_key(activity::KEY)
-                        .with_max_version(activity::VERSION),
-                );
+            for (tag, key, version) in PRIVATE_APIS {
+                if response.unknown_tagged_fields.contains_key(&tag) {
+                    apis.push(ApiVersion::default().with_api_key(key).with_max_version(version));
+                }
             }
             Ok(apis)
         } else {

@@ -5,7 +5,7 @@
 //! whose disk hangs), `group_commit` (shared fsync), [`purgatory`] (requests that wait for records or replicas),
 //! [`verification`] (transaction verification, KIP-890), [`dir_moves`] (moves between log directories), `throttle`
 //! (replication quotas), [`log_manager`] (retention and flushing), [`log_cleaner`] (compaction), `topic_metrics`,
-//! `repair` (damaged segments), `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
+//! `repair` (damaged segments), [`scrub`], `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
 //!
 //! The crate reads the metadata image and never changes it. Its requests to the controller go through traits that the caller
 //! implements.
@@ -26,6 +26,7 @@ pub mod purgatory;
 mod repair;
 pub mod replication;
 pub mod scheduler;
+pub mod scrub;
 pub mod share;
 pub mod startup;
 mod sync;

@@ -6,19 +6,21 @@
 
 mod metrics;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ottla_base::Clock;
+use ottla_base::{Clock, TopicPartition, Uuid};
 use ottla_config::{Settings, keys};
-use ottla_storage::LogDirs;
 use ottla_storage::cleaner::{self, CleanerMemory, CleanerThrottle};
+use ottla_storage::{Log, LogDirs};
 use ottla_supervisor::critical;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
+use crate::scrub::VerifiedAborts;
 pub use metrics::{CleanerMetrics, CleanerPass, CleanerStats, Uncleanable};
 
 /// Effective values of the `log.cleaner.*` settings.
@@ -76,6 +78,7 @@ struct Shared {
     settings: ReadSettings,
     throttle: Throttle,
     metrics: CleanerMetrics,
+    verified_aborts: Mutex<HashMap<(Uuid, TopicPartition), Arc<VerifiedAborts>>>,
     is_stopping: AtomicBool,
 }
 
@@ -89,6 +92,7 @@ impl LogCleaner {
             settings,
             throttle: Throttle::default(),
             metrics: CleanerMetrics::default(),
+            verified_aborts: Mutex::default(),
             is_stopping: AtomicBool::new(false),
         });
         let task = tokio::spawn(critical(
@@ -170,6 +174,7 @@ impl Shared {
             return false;
         };
         let started_at = Instant::now();
+        self.verify_transactions(job.log());
         let throttle = WithinLimits {
             shared: self,
             bytes_per_second_max: settings.io_bytes_per_second_max,
@@ -196,6 +201,19 @@ impl Shared {
             self.metrics.cleaned(thread, pass);
         }
         cleaned.is_some()
+    }
+
+    fn verify_transactions(&self, log: &Log) {
+        if log.log_start_offset() < log.unchecked_end() {
+            let mut all = self.verified_aborts.lock();
+            all.retain(|(id, name), _| self.dirs.get(name).is_some_and(|log| log.topic_id() == *id));
+            let verified = all
+                .entry((log.topic_id(), log.topic_partition().clone()))
+                .or_default()
+                .clone();
+            drop(all);
+            verified.verify_all(log);
+        }
     }
 
     /// Applies retention to compacted logs: deletes whole segments before the log start offset and, with

@@ -25,6 +25,8 @@ pub enum StorageError {
     /// the look-up on a thread that may block.
     #[error("the look-up would block")]
     WouldBlock,
+    #[error("a transaction index is damaged and not rebuilt yet")]
+    WrongTxnIndex,
 }
 
 impl StorageError {

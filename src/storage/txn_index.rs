@@ -10,7 +10,7 @@
 
 use std::io::IoSlice;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use thiserror::Error;
 
@@ -86,6 +86,8 @@ impl AbortedTxn {
 pub struct TxnIndex {
     file: LazyFile,
     size_bytes: AtomicU64,
+    /// Whether the entries are known to differ from the markers.
+    pub(crate) is_wrong: AtomicBool,
 }
 
 impl TxnIndex {
@@ -95,6 +97,7 @@ impl TxnIndex {
         Self {
             file,
             size_bytes: AtomicU64::new(size_bytes),
+            is_wrong: AtomicBool::new(false),
         }
     }
 
@@ -174,6 +177,9 @@ impl TxnIndex {
         found: &mut Vec<AbortedTxn>,
         blocking: Blocking,
     ) -> Result<bool> {
+        if self.is_wrong.load(Ordering::Acquire) {
+            return Err(StorageError::WrongTxnIndex);
+        }
         let count = self.size_bytes.load(Ordering::Acquire) / ENTRY_BYTES as u64;
         // Skip the transactions that ended before `from`.
         let mut next = self.first_ending_at_or_after(from, count, blocking)?;

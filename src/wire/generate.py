@@ -41,11 +41,6 @@ SHARED = {
     "AcknowledgeTopic": ("super::share_fetch", "FetchTopic"),
     "TaskIds": ("super::streams_group_heartbeat", "TaskIds"),
 }
-# Tagged fields that only Ottla has, by struct. Other clients and brokers ignore unknown tags. The tags are far above those of
-# Apache Kafka, and above the range from 10000 on that other vendors use.
-EXTENSIONS = {
-    "DescribeLogDirsPartition": [{"name": "FirstDamagedOffset", "type": "int64", "versions": "2+", "default": "-1", "tag": 20308}],
-}
 
 
 def main():
@@ -308,7 +303,7 @@ def add_struct(schema, name, fields, structs):
     if name == schema.name:
         head += f": versions {first}..={last}"
         head += f", flexible {schema.flexible.start}.." if schema.flexible else ""
-    fields = [field for field in fields if schema.range(field)] + EXTENSIONS.get(name, [])
+    fields = [field for field in fields if schema.range(field)]
     lines = "".join(f"        {declaration(schema, field)};\n" for field in fields)
     text = f"    pub struct {head} {{\n{lines}    }}\n"
     assert structs.setdefault(name, text) == text, f"{schema.name} has another struct {name} than the request"

@@ -12,12 +12,20 @@ pub mod header;
 pub mod messages;
 mod node_api_versions;
 pub mod peer_call;
+pub mod repair;
 mod response;
 pub mod schema;
 pub mod service;
 mod throttle;
 mod topic;
 mod writer;
+
+/// The requests that only Ottla has: the tagged field of ApiVersions that announces each, its API key and its version.
+pub const PRIVATE_APIS: [(i32, i16, i16); 3] = [
+    (activity::TAG, activity::KEY, activity::VERSION),
+    (repair::TAG, repair::DESCRIBE_KEY, repair::VERSION),
+    (repair::TAG, repair::ALTER_KEY, repair::VERSION),
+];
 
 pub use body::{Body, Chunk};
 pub use codec::{EncodedResponse, RequestBody, ResponseBody, decode, encode};

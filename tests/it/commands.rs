@@ -5,6 +5,7 @@ mod expressions;
 mod hints;
 mod metadata;
 pub mod schemas;
+mod scrub;
 mod terminal;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -234,10 +235,11 @@ fn a_consumer_stops_at_damaged_records() {
     assert_eq!((code, out.as_str()), (Some(1), "a\n"), "{error}");
     assert!(error.contains("t-0 is damaged at offset 1"), "{error}");
     assert_eq!(ottla.ok("consume t --exit --from 2"), "c\n");
+    wait_until(|| ottla.ok("repair").contains("lost"));
     let (code, out, _) = ottla.spawn("cluster health").finish();
     assert_eq!(code, Some(1));
     assert!(out.contains("t-0 on broker 1 is damaged at offset 1"), "{out}");
-    assert!(out.contains("Replace a damaged replica"), "{out}");
+    assert!(out.contains("ottla repair"), "{out}");
 }
 
 #[test]
@@ -250,7 +252,7 @@ fn a_consumer_names_the_broker_that_has_sent_an_invalid_batch() {
     let first_record = ottla_storage::batch::HEADER_BYTES as u64;
     std::os::unix::fs::FileExt::write_all_at(&file, b"x", first_record + 6).unwrap();
     let error = ottla.fails("consume t --exit", 1, "t-0 at offset 0 from broker 1: checksum");
-    assert!(error.contains("ottla dump-log"), "{error}");
+    assert!(error.contains("ottla scrub"), "{error}");
 }
 
 #[test]

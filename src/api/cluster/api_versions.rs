@@ -6,7 +6,7 @@
 //! Version 5 can name the cluster and the node that the client expects. A broker with other ids responds with
 //! REBOOTSTRAP_REQUIRED (KIP-1242).
 //!
-//! For Ottla's own clients, a tagged field announces the private request of [`ottla_wire::activity`].
+//! For Ottla's own clients, tagged fields announce the private requests of [`ottla_wire::activity`] and [`ottla_wire::repair`].
 
 use bytes::Bytes;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
@@ -16,7 +16,7 @@ use ottla_base::ErrorCode;
 use ottla_config::{Listener, Settings, keys};
 use ottla_metadata::{Image, features};
 use ottla_wire::messages::api_versions::ApiVersionsRequest;
-use ottla_wire::{Body, NodeApiVersions, WireError, activity};
+use ottla_wire::{Body, NodeApiVersions, WireError, activity, repair};
 
 use crate::table::{self, Class, Row};
 use crate::{Ctx, MaybeReady};
@@ -46,6 +46,7 @@ pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> MaybeReady<ApiVersionsR
     let mut response = response(&ctx.image(), apis, ctx.api_version);
     if is_ottla && !listener.is_controller {
         response.unknown_tagged_fields.insert(activity::TAG, Bytes::new());
+        response.unknown_tagged_fields.insert(repair::TAG, Bytes::new());
     }
     MaybeReady::Now(response)
 }

@@ -2,8 +2,6 @@
 //!
 //! Version 3 adds a top-level error, version 4 the total and usable bytes of the volume (KIP-827), version 5 whether
 //! the directory is cordoned.
-//!
-//! A damaged replica has the tagged field `first_damaged_offset`, which only Ottla defines. Other clients ignore it.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -94,7 +92,6 @@ impl Topics {
                 partition_size: i64::try_from(log.size_bytes()).unwrap_or(i64::MAX),
                 offset_lag,
                 is_future_key,
-                first_damaged_offset: log.first_damaged_offset().unwrap_or(-1),
             });
     }
 }

@@ -149,6 +149,23 @@ impl Client {
             .collect())
     }
 
+    /// Returns the log start offset of the replica on a broker, which may be a follower. Does not retry.
+    pub async fn replica_start_offset(
+        &self,
+        broker: i32,
+        partition: &TopicPartition,
+    ) -> Result<i64, ClientError> {
+        let mut request =
+            self.list_offsets_request(vec![(partition, OffsetSpec::Earliest)], Isolation::default());
+        request.request.replica_id = super::replica_fetch::DEBUGGING;
+        let mut offset = 0;
+        for (_, (code, found)) in found_offsets(self.broker(broker, &request).await?) {
+            crate::check(code, None)?;
+            offset = found.offset.unwrap_or(offset);
+        }
+        Ok(offset)
+    }
+
     fn list_offsets_request(
         &self,
         specs: Vec<(&TopicPartition, OffsetSpec)>,

@@ -6,14 +6,14 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse, TopicName};
-use ottla_base::{TopicPartition, Uuid};
+use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_wire::{PeerRequest, WireError};
 
 use super::by_topic;
-use crate::{Client, ClientError, check, millis};
+use crate::{ApiError, Client, ClientError, Topic, check, millis};
 
 /// Replica id of tools that read from any replica.
-const DEBUGGING: BrokerId = BrokerId(-2);
+pub(super) const DEBUGGING: BrokerId = BrokerId(-2);
 /// First Fetch version that identifies topics by id, and first version that carries the replica id in `ReplicaState`.
 const TOPIC_IDS_SINCE: i16 = 13;
 const REPLICA_STATE_SINCE: i16 = 15;
@@ -21,6 +21,7 @@ const REPLICA_STATE_SINCE: i16 = 15;
 /// Part of a replica's log.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaRecords {
+    pub log_start_offset: i64,
     pub high_watermark: i64,
     /// Record batches. The last one may be incomplete.
     pub batches: Bytes,
@@ -42,6 +43,46 @@ impl Client {
         topic_ids: &BTreeMap<String, Uuid>,
         limits: FetchLimits,
     ) -> Result<BTreeMap<TopicPartition, ReplicaRecords>, ClientError> {
+        let results = self
+            .try_fetch_replicas(broker, offsets, topic_ids, limits)
+            .await?
+            .into_iter();
+        Ok(results
+            .filter_map(|(partition, result)| Some((partition, result.ok()?)))
+            .collect())
+    }
+
+    /// Fetches records from one replica without waiting for new ones. Does not retry.
+    pub async fn fetch_replica(
+        &self,
+        broker: i32,
+        topic: &Topic,
+        index: i32,
+        offset: i64,
+        partition_bytes: i32,
+    ) -> Result<ReplicaRecords, ClientError> {
+        let offsets = BTreeMap::from([(TopicPartition::new(topic.name.as_str(), index), offset)]);
+        let ids = BTreeMap::from([(topic.name.clone(), topic.id)]);
+        let limits = FetchLimits {
+            partition_bytes,
+            max_wait: Duration::ZERO,
+        };
+        let result = self
+            .try_fetch_replicas(broker, &offsets, &ids, limits)
+            .await?
+            .into_values()
+            .next();
+        // The response is empty if a quota is exceeded.
+        Ok(result.unwrap_or_else(|| Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, None)))?)
+    }
+
+    async fn try_fetch_replicas(
+        &self,
+        broker: i32,
+        offsets: &BTreeMap<TopicPartition, i64>,
+        topic_ids: &BTreeMap<String, Uuid>,
+        limits: FetchLimits,
+    ) -> Result<BTreeMap<TopicPartition, Result<ReplicaRecords, ApiError>>, ClientError> {
         let topics = by_topic(offsets.iter().map(|(partition, offset)| {
             let from = FetchPartition::default()
                 .with_partition(partition.partition)
@@ -64,11 +105,12 @@ impl Client {
                 Some((name, _)) if !topic.topic_id.is_nil() => name.clone(),
                 _ => topic.topic.to_string(),
             };
-            for data in topic.partitions.into_iter().filter(|data| data.error_code == 0) {
-                let fetched = ReplicaRecords {
+            for data in topic.partitions {
+                let fetched = check(data.error_code, None).map(|()| ReplicaRecords {
+                    log_start_offset: data.log_start_offset,
                     high_watermark: data.high_watermark,
                     batches: data.records.unwrap_or_default(),
-                };
+                });
                 records.insert(TopicPartition::new(name.as_str(), data.partition_index), fetched);
             }
         }

@@ -1,5 +1,6 @@
 //! Cluster health check: finds problems, and the nodes that cannot be stopped safely.
 
+mod repairs;
 #[cfg(test)]
 mod tests;
 
@@ -9,10 +10,12 @@ use std::time::Duration;
 use futures::future::{OptionFuture, join_all};
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::quorum::{Quorum, QuorumReplica};
+use ottla_client::repairs::Status;
 use ottla_client::{Client, ClientError, Partition, Reassignment, Topic, count, join};
 use serde::{Serialize, Serializer};
 use tokio::time::{sleep, timeout};
 
+pub use self::repairs::RepairSummary;
 use super::controller_addresses;
 
 const MIN_INSYNC: &str = "min.insync.replicas";
@@ -36,6 +39,11 @@ pub struct Health {
     pub controller: Option<i32>,
     #[serde(serialize_with = "messages")]
     pub problems: Vec<Problem>,
+    /// Conditions that need attention, but do not make the cluster unhealthy.
+    #[serde(serialize_with = "messages")]
+    pub warnings: Vec<Problem>,
+    #[serde(flatten)]
+    pub repairs: RepairSummary,
     pub required_nodes: Vec<RequiredNode>,
     /// Parts of the cluster that could not be checked. If there are any, `required_nodes` may be incomplete.
     pub unchecked: Vec<String>,
@@ -62,7 +70,11 @@ pub enum ProblemKind {
     Fenced,
     Unresponsive,
     UnwritableDir,
+    /// A replica is being repaired, or waits for another one.
     DamagedReplica,
+    /// No replica has an intact copy of some records.
+    LostRecords,
+    ScrubOverdue,
 }
 
 impl Problem {
@@ -80,13 +92,6 @@ fn messages<S: Serializer>(problems: &[Problem], serializer: S) -> Result<S::Ok,
     serializer.collect_seq(problems.iter().map(|problem| &problem.message))
 }
 
-#[derive(Clone, Debug)]
-pub struct DamagedReplica {
-    pub broker: i32,
-    pub partition: TopicPartition,
-    pub offset: i64,
-}
-
 /// A node that cannot be stopped now without making partitions or the controller quorum unavailable.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct RequiredNode {
@@ -100,7 +105,8 @@ pub struct State {
     pub topics: Vec<Topic>,
     /// Whether the cluster is known to have topics that the user may not describe.
     pub has_hidden_topics: bool,
-    pub damaged_replicas: Vec<DamagedReplica>,
+    /// Damage and scrubs of the Ottla brokers that have responded.
+    pub repairs: BTreeMap<i32, Status>,
     pub min_insync: BTreeMap<String, usize>,
     pub reassignments: BTreeMap<TopicPartition, Reassignment>,
     pub brokers: Vec<i32>,
@@ -159,11 +165,12 @@ impl State {
         let brokers = with_state(false);
         // Brokers also forward ListPartitionReassignments, so skip it if there is no active controller.
         let reassignments = (!has_no_controller).then(|| timeout(RESPONSE_TIMEOUT, client.reassignments()));
-        let (unresponsive, silent_voters, reassignments, dirs) = tokio::join!(
+        let (unresponsive, silent_voters, reassignments, dirs, repairs) = tokio::join!(
             unresponsive_brokers(client, &brokers),
             silent_voters(client, quorum.as_ref()),
             OptionFuture::from(reassignments),
             join_all(brokers.iter().map(|id| check_log_dirs(client, *id))),
+            repairs::read(client, &brokers),
         );
         let reassignments = reassignments.and_then(|result| result.ok()?.ok());
         let responsive = brokers.iter().find(|id| !unresponsive.contains(id));
@@ -171,9 +178,8 @@ impl State {
             Some(id) if has_no_controller => controller_addresses::unreachable(client, *id).await,
             _ => Vec::new(),
         };
-        let (dirs, damaged): (Vec<_>, Vec<_>) = dirs.into_iter().unzip();
         Ok(Self {
-            damaged_replicas: damaged.concat(),
+            repairs,
             unwritable_dirs: dirs.concat(),
             brokers,
             fenced: with_state(true),
@@ -278,9 +284,9 @@ async fn silent_voters(client: &Client, quorum: Option<&Quorum>) -> BTreeSet<i32
     silent
 }
 
-/// Returns the log directories of a broker that have failed or are full, and its damaged replicas. Both lists are empty
-/// if the broker does not answer, or if the user may not describe the cluster.
-async fn check_log_dirs(client: &Client, broker: i32) -> (Vec<(i32, String)>, Vec<DamagedReplica>) {
+/// Returns the log directories of a broker that have failed or are full. The list is empty if the broker does not
+/// answer, or if the user may not describe the cluster.
+async fn check_log_dirs(client: &Client, broker: i32) -> Vec<(i32, String)> {
     let Ok(Ok(dirs)) = timeout(RESPONSE_TIMEOUT, client.log_dirs(broker)).await else {
         return Default::default();
     };
@@ -288,19 +294,7 @@ async fn check_log_dirs(client: &Client, broker: i32) -> (Vec<(i32, String)>, Ve
         .iter()
         .filter(|dir| dir.error_code != 0 || (0..FULL_BELOW_BYTES).contains(&dir.usable_bytes))
         .map(|dir| (broker, dir.log_dir.to_string()));
-    let mut damaged = Vec::new();
-    for topic in dirs.iter().flat_map(|dir| &dir.topics) {
-        for replica in &topic.partitions {
-            if replica.first_damaged_offset >= 0 {
-                damaged.push(DamagedReplica {
-                    broker,
-                    partition: TopicPartition::new(topic.name.as_str(), replica.partition_index),
-                    offset: replica.first_damaged_offset,
-                });
-            }
-        }
-    }
-    (unwritable.collect(), damaged)
+    unwritable.collect()
 }
 
 /// Partitions with the same problem.
@@ -343,6 +337,7 @@ impl Health {
         }
         let partitions = check_partitions(state, &mut problems);
         check_brokers(state, &mut problems);
+        problems.extend(repairs::damage(&state.repairs));
         let mut required = required_brokers(state);
         if let Some(quorum) = &state.quorum {
             check_quorum(quorum, &state.silent_voters, &mut problems, &mut required);
@@ -356,6 +351,8 @@ impl Health {
             partitions,
             controller: state.quorum.as_ref().map(|quorum| quorum.leader),
             problems,
+            warnings: repairs::overdue_scrubs(&state.repairs),
+            repairs: RepairSummary::of(&state.repairs),
             required_nodes: required_nodes.collect(),
             unchecked: state.unchecked(),
         }
@@ -381,21 +378,6 @@ fn check_brokers(state: &State, problems: &mut Vec<Problem>) {
     for (id, path) in &state.unwritable_dirs {
         let message = format!("The log directory {path} of broker {id} is full or has failed.");
         problems.push(Problem::new(ProblemKind::UnwritableDir, Some(*id), message));
-    }
-    for DamagedReplica {
-        broker,
-        partition,
-        offset,
-    } in &state.damaged_replicas
-    {
-        let message = format!(
-            "The replica of {partition} on broker {broker} is damaged at offset {offset}. See \
-             \"Replace a damaged replica\" in docs/disk-failures.md."
-        );
-        problems.push(Problem {
-            partitions: vec![partition.clone()],
-            ..Problem::new(ProblemKind::DamagedReplica, Some(*broker), message)
-        });
     }
 }
 

@@ -147,7 +147,7 @@ fn everything_that_is_wrong_is_reported() {
         min_insync: BTreeMap::from([("b".to_owned(), 2), ("c".to_owned(), 2)]),
         brokers: vec![1, 2],
         fenced: vec![3],
-        damaged_replicas: Vec::new(),
+        repairs: BTreeMap::new(),
         unwritable_dirs: vec![(2, "/data".to_owned())],
         quorum: Some(quorum(&[90_000, 90_000, 10_000])),
         ..State::default()
@@ -168,4 +168,41 @@ fn everything_that_is_wrong_is_reported() {
     let nodes: Vec<&[i32]> = health.problems.iter().map(|problem| &*problem.nodes).collect();
     assert_eq!(nodes, [[3], [3], [3], [3], [2], [3]]);
     assert_eq!(required(&health), [1, 2]);
+}
+
+#[test]
+fn damage_is_a_problem_and_an_overdue_scrub_is_a_warning() {
+    use ottla_client::repairs::{Damage, DamageState, Offsets};
+
+    let damage = |first_offset, state| Damage {
+        offsets: Offsets {
+            topic: "t".to_owned(),
+            partition: 0,
+            first_offset,
+            last_offset: first_offset,
+        },
+        state,
+    };
+    let mut state = State::default();
+    let overdue = Status {
+        pass_age_ms: Some(15 * 86_400_000),
+        is_pass_overdue: true,
+        ..Status::default()
+    };
+    state.repairs.insert(1, overdue);
+    let health = Health::of(&state);
+    assert!(health.healthy && health.warnings[0].message.contains("for 15 d"));
+    assert_eq!(health.repairs.scrub_age_ms, None);
+
+    state.repairs.entry(2).or_default().damage =
+        vec![damage(3, DamageState::Waiting), damage(7, DamageState::Lost)];
+    let health = Health::of(&state);
+    let [problem] = health.problems.as_slice() else {
+        panic!("{health:?}")
+    };
+    assert_eq!(
+        (problem.kind, problem.nodes.as_slice()),
+        (ProblemKind::LostRecords, &[2][..])
+    );
+    assert!(problem.message.contains("offset 7"));
 }

@@ -27,6 +27,15 @@ config_defs! { OTTLA for Broker:
     OTTLA_CONSOLE_LISTENERS "ottla.console.listeners" List = "", HostPorts, Medium ReadOnly Used,
         "Addresses of the web console and `/metrics`, as `host:port`. Empty disables the console. If a port is in use, the broker logs \
          a warning and starts without it.";
+    OTTLA_SCRUB_ENABLE "ottla.scrub.enable" Boolean = null, Any, Medium ReadOnly Used,
+        "Whether the broker regularly reads all logs from the disk to find damage. By default, it does if the cluster has \
+         more than one broker. `ottla scrub` works in either case.";
+    OTTLA_SCRUB_INTERVAL_MS "ottla.scrub.interval.ms" Long = "604800000", AtLeast(1), Low ReadOnly Used,
+        "Time between the starts of two passes of the scrubber over a log directory. A pass is spread over half of this \
+         time, but reads at least 1 MiB per second.";
+    OTTLA_SCRUB_IO_MAX_BYTES_PER_SECOND
+        "ottla.scrub.io.max.bytes.per.second" Long = "52428800", AtLeast(65536), Low ReadOnly Used,
+        "Maximum rate at which the scrubber reads each log directory. `ottla scrub` reads at this rate.";
     OTTLA_CONSOLE_LOGIN_LISTENERS "ottla.console.login.listeners" List = "", Distinct, Low ReadOnly Used,
         "Names of the listeners whose PLAIN and SCRAM users can log in to the console. Empty means all listeners except those \
          of controllers.";

@@ -146,7 +146,21 @@ families! {
     OFFLINE_DIRS Gauge "kafka_log_logmanager_offlinelogdirectorycount" []
         "Failed log directories.";
     DAMAGED_REPLICAS Gauge "ottla_log_damaged_replicas" []
-        "Replicas of this node in which damaged records were found.";
+        "Replicas of this node with damaged records that are not repaired yet.";
+    LOST_OFFSETS Gauge "ottla_log_lost_offsets" []
+        "Damaged offsets in the replicas of this node of which no replica has an intact copy.";
+    REPAIRED_SEGMENTS Counter "ottla_log_repaired_segments_total" []
+        "Segments that were rewritten because of damage.";
+    REPAIR_BYTES Counter "ottla_log_repair_fetched_bytes_total" []
+        "Bytes that repairs have fetched from other replicas.";
+    DROPPED_OFFSETS Counter "ottla_log_dropped_offsets_total" []
+        "Lost offsets that were dropped with `ottla repair --accept-loss`.";
+    SCRUB_BYTES Counter "ottla_scrub_read_bytes_total" []
+        "Bytes that the scrubber has read.";
+    SCRUB_FINDINGS Counter "ottla_scrub_findings_total" ["kind"]
+        "Segments in which the scrubber has found a problem.";
+    SCRUB_AGE Gauge "ottla_scrub_pass_age_seconds" ["logDirectory"]
+        "Time since the scrubber completed its last pass, or started the first one. Only served if background passes are enabled.";
 
     CLEANER_DIRTY Gauge "kafka_log_logcleanermanager_max_dirty_percent" []
         "Highest share of uncompacted data among all logs. This and the next six families are served while the log cleaner runs.";

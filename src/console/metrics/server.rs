@@ -45,13 +45,38 @@ pub(super) fn write(page: &mut Page, sources: &Sources, idle_share: f64) {
     }
     let dirs = node.replicas.log_dirs().dirs();
     page.one(&OFFLINE_DIRS, dirs.iter().filter(|dir| dir.is_offline()).count());
-    let logs = node.replicas.log_dirs().logs();
-    let damaged = logs.iter().filter(|log| log.first_damaged_offset().is_some());
-    page.one(&DAMAGED_REPLICAS, damaged.count());
+    repairs(page, node);
     if let Some(cleaner) = &sources.cleaner {
         self::cleaner(page, &cleaner());
     }
     page.family(&BUILD).with(&[env!("CARGO_PKG_VERSION")], 1);
+}
+
+fn repairs(page: &mut Page, node: &Node) {
+    let logs = node.replicas.log_dirs().logs();
+    let damaged = logs.iter().filter(|log| log.first_damaged_offset().is_some());
+    page.one(&DAMAGED_REPLICAS, damaged.count());
+    let partitions = node.replicas.all();
+    page.one(
+        &LOST_OFFSETS,
+        partitions
+            .iter()
+            .map(|partition| partition.lost_offsets())
+            .sum::<u64>(),
+    );
+    let counts = node.replicas.repair_counts();
+    page.one(&REPAIRED_SEGMENTS, counts.segments());
+    page.one(&REPAIR_BYTES, counts.fetched_bytes());
+    page.one(&DROPPED_OFFSETS, counts.dropped_offsets());
+    page.one(&SCRUB_BYTES, node.scrubber.read_bytes());
+    let mut findings = page.family(&SCRUB_FINDINGS);
+    for (kind, count) in node.scrubber.finding_counts() {
+        findings.with(&[kind.name()], count);
+    }
+    let mut ages = page.family(&SCRUB_AGE);
+    for dir in node.scrubber.progress() {
+        ages.with(&[&dir.path.to_string_lossy()], dir.age_ms / 1000);
+    }
 }
 
 fn requests(page: &mut Page, node: &Node) {

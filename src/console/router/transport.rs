@@ -12,8 +12,8 @@ use ottla_config::{Address, SettingError, Settings, keys};
 use ottla_peers::brokers::BrokerPeers;
 use ottla_peers::{InProcess, Peer, PeerError, PeerSettings, Transport, UntypedRequest};
 use ottla_quota::Measured;
-use ottla_wire::activity;
 use ottla_wire::service::Service;
+use ottla_wire::{activity, repair};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -191,7 +191,7 @@ impl Transport for UserTransport {
 /// Returns the permission that another broker requires for this API, if the route has declared it.
 fn check_declared(declared: &[Permission], key: i16) -> Result<Permission, String> {
     let needs = match key {
-        activity::KEY | API_VERSIONS => Some((Operation::Describe, Resource::Cluster)),
+        activity::KEY | repair::DESCRIBE_KEY | API_VERSIONS => Some((Operation::Describe, Resource::Cluster)),
         // Brokers accept Alter instead of ClusterAction, so that administrators can abort hanging transactions.
         WRITE_TXN_MARKERS => Some((Operation::Alter, Resource::Cluster)),
         _ => table::row(key).and_then(|row| row.needs),

@@ -82,7 +82,10 @@ impl Partition {
         options.new_batch = options
             .new_batch
             .filter(|new| new.header.leader_epoch == role.epoch());
-        let mut result = log.read(&options)?;
+        let mut result = match options.bound {
+            ReadBound::LastStable => self.repair.verified_aborts.read(&log, &options)?,
+            _ => log.read(&options)?,
+        };
         // Verify committed batches before a follower copies them: the follower cannot detect a corrupt offset, and may be
         // replacing an intact replica. In-sync followers read above the high watermark and skip this. The first read
         // avoids verifying a batch that does not fit into the response.

@@ -29,6 +29,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::replication::{Connect, Leader};
+use crate::scrub::VerifiedAborts;
 use crate::{NO_EPOCH, Partition, ReplicaError, ReplicaManager};
 use round::{Outcome, Round, offsets_of, overlaps};
 pub(crate) use sources::Response;
@@ -104,6 +105,7 @@ pub(crate) struct RepairState {
     retry: Notify,
     last_round: Mutex<Outcome>,
     accepted: Mutex<Vec<Range<i64>>>,
+    pub verified_aborts: VerifiedAborts,
 }
 
 impl Partition {
@@ -130,6 +132,16 @@ impl Partition {
             }
         }
         damage
+    }
+
+    /// Returns the number of offsets in the state [`DamageState::Lost`].
+    pub fn lost_offsets(&self) -> u64 {
+        let lost = self
+            .damage()
+            .into_iter()
+            .filter(|damage| damage.state == DamageState::Lost);
+        lost.map(|damage| damage.offsets.end.abs_diff(damage.offsets.start))
+            .sum()
     }
 
     /// Permits the repair to drop the records at `offsets` if no replica has them. A segment is rewritten when all of its lost

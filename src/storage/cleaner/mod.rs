@@ -171,7 +171,7 @@ impl Job {
                 }
                 Some(cleaned)
             }
-            Err(CleanError::Aborted) => None,
+            Err(CleanError::Aborted | CleanError::Storage(StorageError::WrongTxnIndex)) => None,
             Err(_) if !self.log.gaps().is_empty() => None,
             Err(error) if self.log.is_closed() => {
                 tracing::debug!(partition = %self.log.topic_partition(), %error, "log closed during compaction");

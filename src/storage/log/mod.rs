@@ -20,6 +20,7 @@ pub mod append;
 mod close;
 mod end;
 mod epochs;
+mod extent;
 mod integrity;
 pub mod load;
 mod producers;
@@ -58,6 +59,7 @@ use crate::segment::{Segment, SegmentLimits};
 use end::LogEnd;
 
 pub use append::{AppendError, AppendInfo};
+pub use extent::SegmentExtent;
 pub(crate) use producers::LastRecord;
 pub use read::{AbortedRange, ReadBound, ReadError, ReadOptions, ReadResult};
 pub use repair::Rewrite;

@@ -445,8 +445,7 @@ pub(crate) fn aborted_txns(
 ) -> Result<Vec<AbortedTxn>, StorageError> {
     let mut found = Vec::new();
     for segment in segments.iter().skip(first_segment) {
-        let txn_index = segment.txn_index();
-        if !txn_index.is_empty() && txn_index.collect(from, upper, &mut found, blocking)? {
+        if segment.txn_index().collect(from, upper, &mut found, blocking)? {
             break;
         }
     }

@@ -121,7 +121,6 @@ fn describe_log_dirs_5_contains_cordoned_directories() {
                     partition_size: 5,
                     offset_lag: 6,
                     is_future_key: true,
-                    first_damaged_offset: -1,
                 }],
             }],
             total_bytes: 7,

@@ -146,11 +146,18 @@ fn damaged_replicas_are_counted() {
         std::fs::write(segment, &bytes[..bytes.len() - 1]).unwrap();
     });
     assert_eq!(metrics(&node)["ottla_log_damaged_replicas"], 1.0);
+    crate::cluster::until("the record is lost", || {
+        metrics(&node)["ottla_log_lost_offsets"] == 1.0
+    });
 }
 
 #[test]
 fn docs_list_all_metrics() {
-    let node = Node::start_with(&[HERE, ("offsets.topic.num.partitions", "1")]);
+    let node = Node::start_with(&[
+        HERE,
+        ("offsets.topic.num.partitions", "1"),
+        ("ottla.scrub.enable", "true"),
+    ]);
     let mut client = node.client();
     create_topic(&mut client, "t");
     commit(&mut client, "t", 0);

@@ -1,6 +1,6 @@
 //! A node of Apache Kafka 3.5 with the oldest supported `metadata.version`.
 
-use super::{Archive, consume, tool};
+use super::{Archive, assert_intact, consume, tool};
 use crate::cluster::{create, free_address, read, until, write};
 use crate::groups::fetch_offset;
 
@@ -17,6 +17,7 @@ fn the_node_serves_its_data_and_can_be_upgraded() {
         ],
     );
     assert!(tool(&node, "kafka-features describe").contains("FinalizedVersionLevel: 3.3-IV3"));
+    assert_intact(&node);
     for topic in ["plain", "old-key", "small-segments", "twice"] {
         assert_eq!(consume(&node, topic, 60).len(), 60, "{topic}");
     }

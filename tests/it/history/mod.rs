@@ -65,6 +65,13 @@ fn try_tool(node: &Node, arguments: &str) -> Result<String, String> {
     }
 }
 
+/// Checks that the scrubber finds nothing in the logs of a node.
+#[track_caller]
+fn assert_intact(node: &Node) {
+    let report = tool(node, "scrub");
+    assert!(report.contains("found no damage"), "{report}");
+}
+
 #[track_caller]
 fn tool(node: &Node, arguments: &str) -> String {
     try_tool(node, arguments).unwrap_or_else(|error| panic!("{arguments}: {error}"))

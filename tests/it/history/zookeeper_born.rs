@@ -15,7 +15,7 @@ use ottla_base::ErrorCode;
 use ottla_kraft::format::{FormatOptions, format};
 use ottla_security::scram::Mechanism;
 
-use super::{Archive, GOLDEN, consume, segments, tool, try_tool};
+use super::{Archive, GOLDEN, assert_intact, consume, segments, tool, try_tool};
 use crate::client::Client;
 use crate::cluster::{free_address, until};
 use crate::groups::fetch_offset;
@@ -311,4 +311,18 @@ fn the_log_start_offset_may_be_inside_a_compressed_message_set() {
     cluster.reassign(&[1]);
     new.restart();
     assert_rest(&new);
+}
+
+#[test]
+fn scrubs_and_comparisons_find_nothing_in_old_messages() {
+    let cluster = Cluster::start();
+    assert_intact(&cluster.broker);
+    let _second = cluster.add_broker();
+    cluster.reassign(&[0, 1]);
+    assert_intact(&cluster.broker);
+    let report = tool(&cluster.broker, &format!("scrub --compare {}", TOPICS.join(" ")));
+    assert!(
+        report.contains("6 partitions") && report.contains("no difference"),
+        "{report}"
+    );
 }

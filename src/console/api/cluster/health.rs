@@ -80,16 +80,23 @@ fn evaluate(call: &Call, mut state: State) -> Checked {
                 .insert(topic.name.clone(), usize::try_from(min_insync).unwrap_or(1));
         }
     }
-    state
-        .damaged_replicas
-        .retain(|replica| call.allows(Describe, Resource::Topic, &replica.partition.topic));
+    for status in state.repairs.values_mut() {
+        status
+            .damage
+            .retain(|damage| call.allows(Describe, Resource::Topic, &damage.offsets.topic));
+    }
     let health = Health::of(&state);
     Checked {
         brokers: health.brokers,
         fenced_brokers: state.fenced.len(),
         topics: state.topics.iter().filter(|topic| !topic.is_internal).count(),
         partitions: health.partitions,
-        problems: health.problems.into_iter().map(ProblemRow::from).collect(),
+        problems: health
+            .problems
+            .into_iter()
+            .chain(health.warnings)
+            .map(ProblemRow::from)
+            .collect(),
         required_nodes: health.required_nodes,
         unchecked: health.unchecked,
     }

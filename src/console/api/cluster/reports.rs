@@ -1,4 +1,4 @@
-//! Product, version, disks and certificates, as each broker reports them.
+//! Product, version, disks, repairs and certificates, as each broker reports them.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use ottla_client::Client;
 use ottla_client_operations::log_dirs::{self, Directory, TopicUsage};
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::{is_fenced, on_cluster};
 use crate::error::Error;
@@ -46,6 +47,16 @@ struct Report {
     certificates: Option<Vec<Certificate>>,
     disks: Option<Vec<Directory>>,
     largest_topics: Option<Vec<TopicUsage>>,
+    repairs: Option<Repairs>,
+}
+
+#[derive(Serialize)]
+struct Repairs {
+    /// Segments that the broker has repaired since it started.
+    repaired_segments: u64,
+    is_scrub_enabled: bool,
+    /// Time since the least recent scrub of a log directory. `None` during the first pass.
+    scrub_age_ms: Option<i64>,
 }
 
 #[derive(Serialize)]
@@ -74,15 +85,22 @@ async fn list(call: Call, selection: Selection) -> Result<Reports, Error> {
     })
 }
 
-/// Returns at most one gap, because both requests usually fail for the same reason.
+/// Returns at most one gap, because the requests usually fail for the same reason.
 async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Gap>) {
     let (query, brokers) = (log_dirs::history_query(), [broker]);
-    let (activity, usage) = tokio::join!(
+    let (activity, usage, repairs) = tokio::join!(
         client.activity(broker, &query, RESPONSE_WAIT_MAX),
-        log_dirs::usage(client, &brokers, &[])
+        log_dirs::usage(client, &brokers, &[]),
+        timeout(RESPONSE_WAIT_MAX, client.describe_repairs(broker))
     );
+    let repairs = repairs.ok().and_then(Result::ok).flatten();
     let mut report = Report {
         broker,
+        repairs: repairs.map(|status| Repairs {
+            repaired_segments: status.repaired_segments,
+            is_scrub_enabled: status.pass_age_ms.is_some(),
+            scrub_age_ms: status.pass_age_ms.filter(|_| status.has_complete_pass),
+        }),
         ..Report::default()
     };
     let (mut history, mut gap) = (Vec::new(), None);

@@ -28,6 +28,14 @@ import {
  * @property {(operation: string) => string | null} denied
  */
 
+function LastScrub({ repairs }) {
+  const ageMs = repairs.scrub_age_ms;
+  const withoutPass = repairs.is_scrub_enabled ? "In progress" : "Disabled";
+  const repaired = `${plural(Number(repairs.repaired_segments), "segment")} repaired since the start`;
+  return html`<${Stat} label="Last scrub" detail=${repaired}>
+    ${ageMs === null ? withoutPass : `${duration(Math.max(1000, Number(ageMs)))} ago`}<//>`;
+}
+
 /** @param {TabProps} props */
 function Figures({ broker, reports, health }) {
   const report = reports.data?.reports[0];
@@ -40,6 +48,7 @@ function Figures({ broker, reports, health }) {
     <${Stat} label="Leaders" detail=${elsewhere || "Partitions that it leads"}>${integer(broker.leaders)}<//>
     <${Stat} label="Replicas" detail=${broker.out_of_sync ? `${integer(broker.out_of_sync)} out of sync` : "All in sync"}>
       ${integer(broker.replicas)}<//>
+    ${report?.repairs && html`<${LastScrub} repairs=${report.repairs} />`}
     ${
       broker.state !== "fenced" &&
       html`<${Stat} label="Safe to stop?" tone=${verdict?.tone} detail=${verdict?.reason}>

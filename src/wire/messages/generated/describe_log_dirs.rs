@@ -28,6 +28,5 @@ record_schema! {
         partition_size: i64;
         offset_lag: i64;
         is_future_key: bool;
-        first_damaged_offset: i64 = -1, versions 2.., tag 20308;
     }
 }

@@ -42,6 +42,8 @@ const NODE_KINDS = {
   unresponsive: (id) => ["bad", `Broker ${id} does not respond`],
   unwritable_dir: (id) => ["bad", `A disk of broker ${id} accepts no writes`],
   damaged_replica: (id) => ["bad", `A replica on broker ${id} is damaged`],
+  lost_records: (id) => ["bad", `Records on broker ${id} are damaged on every replica`],
+  scrub_overdue: (id) => ["warn", `The scrub of broker ${id} is overdue`],
 };
 
 /** @returns {Finding} */

@@ -1,0 +1,156 @@
+//! DescribeRepairs and AlterRepairs, private requests: see [`ottla_wire::repair`].
+//!
+//! DescribeRepairs requires Describe on the cluster, and omits the topics that the client may not describe. A client with
+//! ClusterAction gets everything: it is another node, whose console filters the response for its user. AlterRepairs requires Alter on
+//! the cluster. To accept a loss, it also requires Delete on the topic, like DeleteRecords.
+
+use std::ops::Range;
+
+use ottla_base::ErrorCode;
+use ottla_replica::scrub::RequestedScrub;
+use ottla_wire::repair::{
+    self, Action, DAMAGED_RANGES_MAX, Damage, DamageState, Finding, Offsets, Scrub, Status,
+};
+
+use crate::authorizer::{Operation, Resource};
+use crate::{Ctx, MaybeReady, Response};
+
+pub(crate) fn handle(ctx: Ctx, body: &[u8]) -> MaybeReady<Response> {
+    let is_node = ctx.allows_on_cluster(Operation::ClusterAction);
+    let action = if ctx.api_key == repair::ALTER_KEY {
+        authorized_action(&ctx, body).map(Some)
+    } else if is_node || ctx.authorize_cluster(Operation::Describe) {
+        Ok(None)
+    } else {
+        Err(ErrorCode::ClusterAuthorizationFailed)
+    };
+    let action = match action {
+        Ok(action) => action,
+        Err(error) => return MaybeReady::Now(respond(&ctx, error, &Status::default())),
+    };
+    MaybeReady::exclusive(async move {
+        let node = ctx.node.clone();
+        let work = move || match action.map_or(Ok(()), |action| perform(&ctx, action)) {
+            Ok(()) => respond(&ctx, ErrorCode::None, &status(&ctx, is_node)),
+            Err(error) => respond(&ctx, error, &Status::default()),
+        };
+        let response = node.cpu_permits.run(work).await;
+        response.unwrap_or_else(|| Response::close("request handler was cancelled"))
+    })
+}
+
+fn authorized_action(ctx: &Ctx, body: &[u8]) -> Result<Action, ErrorCode> {
+    if !ctx.authorize_cluster(Operation::Alter) {
+        return Err(ErrorCode::ClusterAuthorizationFailed);
+    }
+    match repair::decode_action(body).ok_or(ErrorCode::InvalidRequest)? {
+        Action::AcceptLoss(lost) if !ctx.authorize(Operation::Delete, Resource::Topic, &lost.topic) => {
+            Err(ErrorCode::TopicAuthorizationFailed)
+        }
+        action => Ok(action),
+    }
+}
+
+fn perform(ctx: &Ctx, action: Action) -> Result<(), ErrorCode> {
+    match action {
+        Action::Scrub { topics } => {
+            ctx.node.scrubber.request(topics.into_iter().collect());
+            Ok(())
+        }
+        Action::AcceptLoss(lost) => {
+            let partition = ctx.node.replicas.by_name(&lost.topic, lost.partition);
+            let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            let offsets = lost.first_offset..lost.last_offset.saturating_add(1);
+            let state = ottla_replica::DamageState::Lost;
+            // The operator has confirmed exactly this range.
+            if !partition
+                .damage()
+                .iter()
+                .any(|damage| damage.offsets == offsets && damage.state == state)
+            {
+                return Err(ErrorCode::OffsetOutOfRange);
+            }
+            let principal: &str = &ctx.connection.principal;
+            tracing::warn!(partition = %partition.name(), ?offsets, %principal, "operator accepted the loss of records");
+            partition.accept_loss(offsets);
+            Ok(())
+        }
+    }
+}
+
+fn status(ctx: &Ctx, is_node: bool) -> Status {
+    let is_visible = |topic: &str| is_node || ctx.allows(Operation::Describe, Resource::Topic, topic);
+    let mut damage = Vec::new();
+    for partition in ctx.node.replicas.all() {
+        let (name, found) = (partition.name(), partition.damage());
+        if !found.is_empty() && is_visible(&name.topic) {
+            damage.extend(found.iter().map(|found| Damage {
+                offsets: offsets(&name.topic, name.partition, &found.offsets),
+                state: match found.state {
+                    ottla_replica::DamageState::Repairing => DamageState::Repairing,
+                    ottla_replica::DamageState::Waiting => DamageState::Waiting,
+                    ottla_replica::DamageState::Lost => DamageState::Lost,
+                },
+            }));
+        }
+    }
+    let omitted_damage = damage.len().saturating_sub(DAMAGED_RANGES_MAX);
+    damage.truncate(DAMAGED_RANGES_MAX);
+    let scrubber = &ctx.node.scrubber;
+    let (progress, interval_ms) = (scrubber.progress(), scrubber.settings().interval_ms);
+    let pass_age_ms = progress.iter().map(|dir| dir.age_ms).max();
+    Status {
+        damage,
+        omitted_damage,
+        repaired_segments: ctx.node.replicas.repair_counts().segments(),
+        dropped_offsets: ctx.node.replicas.repair_counts().dropped_offsets(),
+        pass_age_ms,
+        has_complete_pass: progress.iter().all(|dir| dir.completed_ms.is_some()),
+        is_pass_overdue: pass_age_ms > Some(interval_ms.saturating_mul(2)),
+        scrub: scrubber
+            .requested()
+            .map(|requested| scrub(&requested, is_visible)),
+    }
+}
+
+fn scrub(requested: &RequestedScrub, is_visible: impl Fn(&str) -> bool) -> Scrub {
+    let visible = requested
+        .findings
+        .iter()
+        .filter(|found| is_visible(&found.partition.topic));
+    let findings: Vec<Finding> = visible
+        .map(|found| Finding {
+            offsets: offsets(&found.partition.topic, found.partition.partition, &found.offsets),
+            kind: found.kind.name().to_owned(),
+        })
+        .collect();
+    let offline = requested
+        .failed_dirs
+        .iter()
+        .map(|path| path.display().to_string());
+    Scrub {
+        id: requested.id,
+        is_complete: requested.remaining_dirs == 0,
+        replicas: requested.replicas,
+        read_bytes: requested.read_bytes,
+        omitted_findings: requested.omitted_findings + (requested.findings.len() - findings.len()) as u64,
+        findings,
+        offline_log_dirs: offline.collect(),
+    }
+}
+
+fn offsets(topic: &str, partition: i32, range: &Range<i64>) -> Offsets {
+    Offsets {
+        topic: topic.to_owned(),
+        partition,
+        first_offset: range.start,
+        last_offset: range.end - 1,
+    }
+}
+
+fn respond(ctx: &Ctx, error: ErrorCode, status: &Status) -> Response {
+    match repair::encode_response(error, status) {
+        Ok(body) => body.with_header(ctx.response_header()).into(),
+        Err(error) => Response::close(format!("DescribeRepairs: {error}")),
+    }
+}

@@ -1,0 +1,159 @@
+//! `ottla repair`: shows damaged records, and accepts the loss of those that no replica has.
+
+use clap::Args;
+use ottla_client::Client;
+use ottla_client::repairs::{DamageState, Offsets};
+use ottla_client_operations::repairs::{self, DamageRow, Selection, Unchecked};
+
+use super::connection::block_on;
+use super::error::{fail_if_any, permission};
+use super::output::{Output, Table, count};
+use super::{CommandError, Confirm, Connection};
+
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  ottla repair                              # damaged offsets on all brokers
+  ottla repair orders --accept-loss         # drop the records that no replica has
+  ottla repair orders -p 3 --accept-loss --dry-run
+
+Brokers repair damaged records from other replicas by themselves. A range is 'repairing', 'waiting' for a replica that
+is unreachable, or 'lost' if every replica is damaged there. Consumers and followers stop at a lost range until you
+restore the segment from a backup or accept the loss.")]
+pub struct Repair {
+    /// Only these topics.
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Only this partition.
+    #[arg(short, long, value_name = "NUMBER", requires = "topics")]
+    partition: Option<i32>,
+    /// Drop the lost records of the topics for good, so that consumers and followers continue after them.
+    #[arg(long, requires = "topics")]
+    accept_loss: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
+    connection: Connection,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl Repair {
+    pub fn run(self) -> Result<(), CommandError> {
+        block_on(async {
+            let client = self.connection.connect().await?;
+            let selection = Selection::new(&client, &self.topics, &[]).await?;
+            if let Some(index) = self.partition
+                && let Some(topic) = selection
+                    .topics
+                    .iter()
+                    .find(|topic| topic.partition(index).is_none())
+            {
+                return Err(CommandError::Usage(format!(
+                    "topic {} has no partition {index}",
+                    topic.name
+                )));
+            }
+            let mut report = repairs::damage(&client, &selection).await?;
+            let is_selected =
+                |row: &DamageRow| self.partition.is_none_or(|index| index == row.offsets.partition);
+            report.damage.retain(is_selected);
+            if self.accept_loss {
+                self.accept(&client, &selection, &report.damage).await?;
+            } else {
+                self.output.print(&report, || print_damage(&report.damage))?;
+            }
+            fail_if_any(&report_unchecked(&report.unchecked, &selection))
+        })
+    }
+
+    pub fn permissions(&self) -> String {
+        if self.accept_loss {
+            format!(
+                "alter on cluster, and {}",
+                permission("delete", "topic", &self.topics)
+            )
+        } else {
+            "describe on cluster and on the topics".to_owned()
+        }
+    }
+
+    async fn accept(
+        &self,
+        client: &Client,
+        selection: &Selection,
+        damage: &[DamageRow],
+    ) -> Result<(), CommandError> {
+        let lost = repairs::plan_losses(selection, damage);
+        if lost.is_empty() && !damage.is_empty() {
+            let why = "the damaged records are not lost yet: another replica may have them. Show them with: ottla repair";
+            return Err(CommandError::Failed(why.to_owned()));
+        }
+        if lost.is_empty() {
+            return self.output.print(&lost, || println!("No records are lost."));
+        }
+        let line = |DamageRow { offsets, .. }: &DamageRow| {
+            let range = offsets_text(offsets);
+            format!(
+                "drop the records at offsets {range} of {}-{}",
+                offsets.topic, offsets.partition
+            )
+        };
+        let lines: Vec<String> = lost.iter().map(line).collect();
+        if self.confirm.ask(client, self.output, &lost, &lines)? {
+            repairs::accept_losses(client, &lost).await?;
+            self.output
+                .print(&lost, || println!("dropped {}", count(lost.len(), "range")))?;
+        }
+        Ok(())
+    }
+}
+
+fn print_damage(damage: &[DamageRow]) {
+    if damage.is_empty() {
+        return println!("No damaged records are known. Search for them with: ottla scrub");
+    }
+    Table::new(damage)
+        .column("TOPIC", |row| &row.offsets.topic)
+        .column("PARTITION", |row| row.offsets.partition)
+        .column("BROKER", |row| row.broker)
+        .column("OFFSETS", |row| offsets_text(&row.offsets))
+        .column("STATE", |row| match row.state {
+            DamageState::Repairing => "repairing",
+            DamageState::Waiting => "waiting for an unreachable replica",
+            DamageState::Lost => "lost: no replica has an intact copy",
+        })
+        .print();
+    if let Some(lost) = damage.iter().find(|row| row.state == DamageState::Lost) {
+        let topic = &lost.offsets.topic;
+        println!(
+            "Restore the lost records from a backup, or drop them with: ottla repair {topic} --accept-loss"
+        );
+    }
+}
+
+/// Formats the first and the last offset.
+pub fn offsets_text(offsets: &Offsets) -> String {
+    format!("{}-{}", offsets.first_offset, offsets.last_offset)
+}
+
+/// Returns a failure for each broker that was not checked. Brokers of Apache Kafka only cause a warning, unless there are no others.
+pub fn report_unchecked(unchecked: &[Unchecked], selection: &Selection) -> Vec<String> {
+    let unsupported = unchecked.iter().filter(|unchecked| unchecked.is_unsupported);
+    let has_ottla_broker = unsupported.count() < selection.brokers.len();
+    let mut failures = Vec::new();
+    for unchecked in unchecked {
+        let message = format!(
+            "failed to check broker {}: {}",
+            unchecked.broker, unchecked.reason
+        );
+        if !unchecked.is_unsupported {
+            failures.push(message);
+        } else if has_ottla_broker {
+            eprintln!("warning: {message}");
+        } else {
+            failures.push(format!("{message}. Use: ottla scrub TOPIC --compare"));
+        }
+    }
+    failures
+}

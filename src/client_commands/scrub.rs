@@ -1,0 +1,164 @@
+//! `ottla scrub`: verifies the replicas on the disks of the brokers, or compares them with each other.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use ottla_client::Client;
+use ottla_client_operations::repairs::{self, ScrubReport, Selection};
+use ottla_client_operations::replica_comparison::{self, Comparison, DifferenceKind};
+
+use super::connection::block_on;
+use super::error::{fail_if_any, permission};
+use super::log_dirs::size;
+use super::output::{Output, Table, count, ids};
+use super::repair::{offsets_text, report_unchecked};
+use super::{CommandError, Connection};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// The finding that is no failure, because all replicas of a topic that was once compacted have gaps.
+const OFFSET_GAP: &str = "offset_gap";
+
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  ottla scrub                        # all replicas on all brokers
+  ottla scrub orders --broker 2
+  ottla scrub orders --compare       # also works with brokers of Apache Kafka
+
+The brokers read the replicas from their disks, verify checksums, offsets, leader epochs and indexes, and repair what
+they find. They continue after Ctrl-C, until they are done or another scrub starts. The exit code is 1 if there is
+damage or a difference, or if a replica cannot be checked.")]
+pub struct Scrub {
+    /// Topics to check. Default: all.
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Only the replicas on these brokers.
+    #[arg(id = "broker_ids", long = "broker", value_name = "ID", value_delimiter = ',')]
+    brokers: Vec<i32>,
+    /// Fetch the records of all replicas to this machine and compare them. Changes nothing.
+    #[arg(long, requires = "topics", conflicts_with = "broker_ids")]
+    compare: bool,
+    #[command(flatten)]
+    connection: Connection,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl Scrub {
+    pub fn run(self) -> Result<(), CommandError> {
+        block_on(async {
+            let client = self.connection.connect().await?;
+            let selection = Selection::new(&client, &self.topics, &self.brokers).await?;
+            if self.compare {
+                self.compare(&client, &selection).await
+            } else {
+                self.scrub(&client, &selection).await
+            }
+        })
+    }
+
+    pub fn permissions(&self) -> String {
+        if self.compare {
+            permission("read and describe-configs", "topic", &self.topics)
+        } else {
+            "alter on cluster, and describe on the topics".to_owned()
+        }
+    }
+
+    async fn scrub(&self, client: &Client, selection: &Selection) -> Result<(), CommandError> {
+        let (read, printed_at) = (RefCell::new(BTreeMap::new()), Cell::new(Instant::now()));
+        let progress = |broker, bytes| {
+            read.borrow_mut().insert(broker, bytes);
+            if printed_at.get().elapsed() >= PROGRESS_INTERVAL {
+                printed_at.set(Instant::now());
+                eprintln!("scrubbing: {} read", bytes_text(read.borrow().values().sum()));
+            }
+        };
+        let report = repairs::scrub(client, selection, progress).await?;
+        self.output.print(&report, || print_report(&report))?;
+        let mut failures = report_unchecked(&report.unchecked, selection);
+        let damaged = report.findings.iter().filter(|found| found.kind != OFFSET_GAP);
+        let problems = damaged.count() + usize::try_from(report.omitted_findings).unwrap_or(0);
+        if problems > 0 {
+            failures.push(format!("the scrub found {}", count(problems, "problem")));
+        }
+        fail_if_any(&failures)
+    }
+
+    async fn compare(&self, client: &Client, selection: &Selection) -> Result<(), CommandError> {
+        let comparison = replica_comparison::compare(client, &selection.topics).await?;
+        self.output.print(&comparison, || print_comparison(&comparison))?;
+        let unchecked = comparison
+            .unchecked
+            .iter()
+            .map(|what| format!("failed to compare {what}"));
+        let mut failures: Vec<String> = unchecked.collect();
+        if !comparison.differences.is_empty() {
+            let differences = count(comparison.differences.len(), "difference");
+            failures.push(format!("the replicas have {differences}"));
+        }
+        fail_if_any(&failures)
+    }
+}
+
+fn print_report(report: &ScrubReport) {
+    let replicas = count(usize::try_from(report.replicas).unwrap_or(0), "replica");
+    let (brokers, read) = (count(report.brokers, "broker"), bytes_text(report.read_bytes));
+    if report.findings.is_empty() && report.omitted_findings == 0 {
+        return println!("Scrubbed {replicas} on {brokers} ({read}), and found no damage.");
+    }
+    println!("Scrubbed {replicas} on {brokers} ({read}).");
+    Table::new(&report.findings)
+        .column("TOPIC", |row| &row.offsets.topic)
+        .column("PARTITION", |row| row.offsets.partition)
+        .column("BROKER", |row| row.broker)
+        .column("OFFSETS", |row| offsets_text(&row.offsets))
+        .column("FINDING", |row| row.kind.replace('_', " "))
+        .print();
+    if report.omitted_findings > 0 {
+        println!("The logs of the brokers list {} more.", report.omitted_findings);
+    }
+    println!("The brokers repair these segments. Show what remains with: ottla repair");
+    if report.findings.iter().any(|found| found.kind == OFFSET_GAP) {
+        println!(
+            "An offset gap is filled if another replica has the records. A topic that was once compacted keeps its gaps."
+        );
+    }
+}
+
+fn print_comparison(comparison: &Comparison) {
+    let (partitions, read) = (
+        count(comparison.partitions, "partition"),
+        bytes_text(comparison.read_bytes),
+    );
+    if comparison.partitions == 0 {
+        return println!("There is nothing to compare, because no partition has more than one replica.");
+    }
+    if comparison.differences.is_empty() {
+        return println!("Compared the replicas of {partitions} ({read}), and found no difference.");
+    }
+    println!("Compared the replicas of {partitions} ({read}).");
+    Table::new(&comparison.differences)
+        .column("TOPIC", |row| &row.offsets.topic)
+        .column("PARTITION", |row| row.offsets.partition)
+        .column("BROKERS", |row| ids(&row.brokers))
+        .column("OFFSETS", |row| offsets_text(&row.offsets))
+        .column("DIFFERENCE", |row| match row.kind {
+            DifferenceKind::Missing => "missing records",
+            DifferenceKind::LeaderEpoch => "other leader epoch",
+            DifferenceKind::Records => "other records",
+            DifferenceKind::Damaged => "damaged batch",
+        })
+        .print();
+    println!(
+        "Run 'ottla scrub TOPIC' and compare again: Ottla's brokers repair damaged batches, wrong leader epochs, and gaps in\n\
+         topics without compaction. If a difference remains, decide which replica is right, and replace the others.\n\
+         See \"Fix a difference\" in docs/scrubbing.md."
+    );
+}
+
+fn bytes_text(bytes: u64) -> String {
+    size(i64::try_from(bytes).unwrap_or(i64::MAX))
+}

@@ -1,0 +1,93 @@
+//! The part of the health check about damaged records and scrubs, which only Ottla's brokers report.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use ottla_base::TopicPartition;
+use ottla_client::Client;
+use ottla_client::repairs::{Damage, DamageState, Status};
+use serde::Serialize;
+use tokio::time::timeout;
+
+use super::{Problem, ProblemKind, RESPONSE_TIMEOUT};
+use crate::groups::duration_text;
+
+#[derive(Debug, Default, Serialize)]
+pub struct RepairSummary {
+    /// Segments that the running brokers have repaired since they started.
+    pub repaired_segments: u64,
+    /// Time since the least recent scrub of a log directory. `None` unless all Ottla brokers scrub in the background and have
+    /// completed a pass.
+    pub scrub_age_ms: Option<i64>,
+}
+
+impl RepairSummary {
+    pub(super) fn of(brokers: &BTreeMap<i32, Status>) -> Self {
+        let age_ms = |status: &Status| status.pass_age_ms.filter(|_| status.has_complete_pass);
+        let ages: Option<Vec<i64>> = brokers.values().map(age_ms).collect();
+        Self {
+            repaired_segments: brokers.values().map(|status| status.repaired_segments).sum(),
+            scrub_age_ms: ages.and_then(|ages| ages.into_iter().max()),
+        }
+    }
+}
+
+/// Omits the brokers that do not answer, and all if the user may not describe the cluster.
+pub(super) async fn read(client: &Client, brokers: &[i32]) -> BTreeMap<i32, Status> {
+    let read = |id: i32| async move {
+        let response = timeout(RESPONSE_TIMEOUT, client.describe_repairs(id)).await;
+        Some((id, response.ok()?.ok()??))
+    };
+    join_all(brokers.iter().copied().map(read))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// Returns one problem for each damaged replica, about its range in the worst state.
+pub(super) fn damage(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
+    let mut worst: BTreeMap<(i32, TopicPartition), &Damage> = BTreeMap::new();
+    for (broker, status) in brokers {
+        for damage in &status.damage {
+            let partition = TopicPartition::new(damage.offsets.topic.as_str(), damage.offsets.partition);
+            let known = worst.entry((*broker, partition)).or_insert(damage);
+            if damage.state > known.state {
+                *known = damage;
+            }
+        }
+    }
+    let problem = |((broker, partition), damage): ((i32, TopicPartition), &Damage)| {
+        let (kind, state) = match damage.state {
+            DamageState::Repairing => (ProblemKind::DamagedReplica, "The broker is repairing it."),
+            DamageState::Waiting => (
+                ProblemKind::DamagedReplica,
+                "Its repair waits for a replica that is unreachable.",
+            ),
+            DamageState::Lost => (
+                ProblemKind::LostRecords,
+                "No replica has an intact copy. Continue with: ottla repair",
+            ),
+        };
+        let offset = damage.offsets.first_offset;
+        let message =
+            format!("The replica of {partition} on broker {broker} is damaged at offset {offset}. {state}");
+        Problem {
+            partitions: vec![partition],
+            ..Problem::new(kind, Some(broker), message)
+        }
+    };
+    worst.into_iter().map(problem).collect()
+}
+
+pub(super) fn overdue_scrubs(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
+    let overdue = brokers.iter().filter(|(_, status)| status.is_pass_overdue);
+    let problem = |(broker, status): (&i32, &Status)| {
+        let message = format!(
+            "Broker {broker} has not completed a scrub for {}. Increase ottla.scrub.io.max.bytes.per.second.",
+            duration_text(status.pass_age_ms.unwrap_or_default())
+        );
+        Problem::new(ProblemKind::ScrubOverdue, Some(*broker), message)
+    };
+    overdue.map(problem).collect()
+}

@@ -1,0 +1,295 @@
+//! Scrubs and damaged records on the brokers of a cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use ottla_base::ErrorCode;
+use ottla_client::repairs::{Action, DamageState, Offsets, Scrub, Status};
+use ottla_client::{Client, ClientError, Topic};
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use crate::OperationError;
+use crate::lookup::{check_broker, find_topic};
+
+/// The interval between two requests for the progress doubles within these limits.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// Time to wait until a broker has rewritten the segment with a lost range.
+const REWRITE_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// Topics and brokers to which an operation applies.
+pub struct Selection {
+    /// Empty for all topics.
+    pub topics: Vec<Topic>,
+    pub brokers: Vec<i32>,
+}
+
+/// A broker whose result is missing or incomplete.
+#[derive(Debug, Serialize)]
+pub struct Unchecked {
+    pub broker: i32,
+    pub reason: String,
+    /// Whether the broker does not have the request, because it is not an Ottla broker.
+    pub is_unsupported: bool,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct ScrubReport {
+    /// Number of brokers that have completed the scrub.
+    pub brokers: usize,
+    pub replicas: u64,
+    pub read_bytes: u64,
+    pub findings: Vec<FindingRow>,
+    /// Number of findings beyond the limit of a broker, or in topics that the user may not describe.
+    pub omitted_findings: u64,
+    pub unchecked: Vec<Unchecked>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct FindingRow {
+    #[serde(flatten)]
+    pub offsets: Offsets,
+    pub broker: i32,
+    pub kind: String,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct DamageReport {
+    pub damage: Vec<DamageRow>,
+    pub unchecked: Vec<Unchecked>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct DamageRow {
+    #[serde(flatten)]
+    pub offsets: Offsets,
+    pub broker: i32,
+    pub state: DamageState,
+}
+
+impl Selection {
+    /// Selects `brokers` or, if the list is empty, all brokers with a replica of the topics, including those that are down.
+    pub async fn new(client: &Client, topics: &[String], brokers: &[i32]) -> Result<Self, OperationError> {
+        let mut found = Vec::new();
+        for name in BTreeSet::from_iter(topics) {
+            found.push(find_topic(client, name).await?);
+        }
+        let cluster = client.refresh().await?;
+        brokers.iter().try_for_each(|id| check_broker(&cluster, *id))?;
+        let mut ids: BTreeSet<i32> = brokers.iter().copied().collect();
+        if ids.is_empty() {
+            let mut hosted = found.clone();
+            if found.is_empty() {
+                ids.extend(cluster.nodes.keys());
+                hosted = client.all_topics().await?;
+            }
+            let partitions = hosted.iter().flat_map(|topic| &topic.partitions);
+            ids.extend(partitions.flat_map(|partition| &partition.replicas));
+        }
+        Ok(Self {
+            topics: found,
+            brokers: Vec::from_iter(ids),
+        })
+    }
+
+    fn contains(&self, topic: &str) -> bool {
+        self.topics.is_empty() || self.topics.iter().any(|selected| selected.name == topic)
+    }
+}
+
+impl Unchecked {
+    fn new(broker: i32, reason: impl ToString) -> Self {
+        Self {
+            broker,
+            reason: reason.to_string(),
+            is_unsupported: false,
+        }
+    }
+
+    /// Returns the result of a broker, or adds it to `unchecked`. A denial is an error, because all brokers have the same ACLs.
+    fn sort<T>(
+        broker: i32,
+        result: Result<Option<T>, OperationError>,
+        unchecked: &mut Vec<Self>,
+    ) -> Result<Option<T>, OperationError> {
+        match result {
+            Ok(Some(result)) => return Ok(Some(result)),
+            Ok(None) => unchecked.push(Self {
+                is_unsupported: true,
+                ..Self::new(broker, "it is not an Ottla broker")
+            }),
+            Err(OperationError::Client(error))
+                if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) =>
+            {
+                return Err(error.into());
+            }
+            Err(error) => unchecked.push(Self::new(broker, error)),
+        }
+        Ok(None)
+    }
+}
+
+/// Scrubs the selected replicas on all brokers at the same time, and waits for the results. `progress` receives a broker and the bytes
+/// that it has read so far. The brokers continue if the future is dropped.
+pub async fn scrub(
+    client: &Client,
+    selection: &Selection,
+    progress: impl Fn(i32, u64),
+) -> Result<ScrubReport, OperationError> {
+    let topics = selection.topics.iter().map(|topic| topic.name.clone()).collect();
+    let action = Action::Scrub { topics };
+    let scrubs = selection
+        .brokers
+        .iter()
+        .map(|id| scrub_broker(client, *id, &action, &progress));
+    let mut report = ScrubReport::default();
+    for (&broker, result) in selection.brokers.iter().zip(join_all(scrubs).await) {
+        let Some(scrub) = Unchecked::sort(broker, result, &mut report.unchecked)? else {
+            continue;
+        };
+        report.brokers += 1;
+        report.replicas += scrub.replicas;
+        report.read_bytes += scrub.read_bytes;
+        report.omitted_findings += scrub.omitted_findings;
+        report
+            .findings
+            .extend(scrub.findings.into_iter().map(|found| FindingRow {
+                offsets: found.offsets,
+                broker,
+                kind: found.kind,
+            }));
+        let offline = |path| Unchecked::new(broker, format!("the log directory {path} is offline"));
+        report
+            .unchecked
+            .extend(scrub.offline_log_dirs.iter().map(offline));
+    }
+    report.findings.sort();
+    Ok(report)
+}
+
+async fn scrub_broker(
+    client: &Client,
+    broker: i32,
+    action: &Action,
+    progress: &impl Fn(i32, u64),
+) -> Result<Option<Scrub>, OperationError> {
+    let Some(mut status) = client.alter_repairs(broker, action).await? else {
+        return Ok(None);
+    };
+    let id = status.scrub.as_ref().map(|scrub| scrub.id);
+    let mut interval = POLL_INTERVAL_MIN;
+    loop {
+        let Some(scrub) = status.scrub.filter(|scrub| Some(scrub.id) == id) else {
+            let why = "another scrub or a restart has cancelled the scrub";
+            return Err(OperationError::Failed(why.to_owned()));
+        };
+        if scrub.is_complete {
+            return Ok(Some(scrub));
+        }
+        progress(broker, scrub.read_bytes);
+        status = poll(client, broker, &mut interval).await?;
+    }
+}
+
+async fn poll(client: &Client, broker: i32, interval: &mut Duration) -> Result<Status, ClientError> {
+    sleep(*interval).await;
+    *interval = POLL_INTERVAL_MAX.min(*interval * 2);
+    let status = client.retry(|| client.describe_repairs(broker)).await?;
+    Ok(status.unwrap_or_default())
+}
+
+/// Returns the damaged ranges that the brokers know.
+pub async fn damage(client: &Client, selection: &Selection) -> Result<DamageReport, OperationError> {
+    let requests = selection.brokers.iter().map(|id| client.describe_repairs(*id));
+    let mut report = DamageReport::default();
+    for (&broker, result) in selection.brokers.iter().zip(join_all(requests).await) {
+        let Some(status) = Unchecked::sort(broker, result.map_err(Into::into), &mut report.unchecked)? else {
+            continue;
+        };
+        if status.omitted_damage > 0 {
+            let reason = format!("it has {} more damaged ranges", status.omitted_damage);
+            report.unchecked.push(Unchecked::new(broker, reason));
+        }
+        let selected = status
+            .damage
+            .into_iter()
+            .filter(|found| selection.contains(&found.offsets.topic));
+        report.damage.extend(selected.map(|found| DamageRow {
+            offsets: found.offsets,
+            broker,
+            state: found.state,
+        }));
+    }
+    report.damage.sort();
+    Ok(report)
+}
+
+/// Returns the lost ranges to drop. Of ranges that overlap, only one is dropped, if possible on the leader. The other replicas then
+/// copy its replacement, so that all replicas stay equal.
+pub fn plan_losses(selection: &Selection, damage: &[DamageRow]) -> Vec<DamageRow> {
+    let is_leader = |row: &DamageRow| {
+        let topic = selection
+            .topics
+            .iter()
+            .find(|topic| topic.name == row.offsets.topic);
+        topic.and_then(|topic| topic.partition(row.offsets.partition)?.leader) == Some(row.broker)
+    };
+    let mut lost: Vec<&DamageRow> = damage
+        .iter()
+        .filter(|row| row.state == DamageState::Lost)
+        .collect();
+    lost.sort_by_key(|row| !is_leader(row));
+    let mut planned: Vec<DamageRow> = Vec::new();
+    for row in lost {
+        if !planned.iter().any(|other| overlap(&other.offsets, &row.offsets)) {
+            planned.push(row.clone());
+        }
+    }
+    planned.sort();
+    planned
+}
+
+/// Drops the records of lost ranges, and waits until their brokers no longer report them.
+pub async fn accept_losses(client: &Client, lost: &[DamageRow]) -> Result<(), OperationError> {
+    let name = |DamageRow { offsets, broker, .. }: &DamageRow| {
+        let (topic, partition, first_offset) = (&offsets.topic, offsets.partition, offsets.first_offset);
+        format!("the range at offset {first_offset} of {topic}-{partition} on broker {broker}")
+    };
+    // A segment is only rewritten when all of its lost ranges are accepted.
+    for row in lost {
+        let action = Action::AcceptLoss(row.offsets.clone());
+        match client.alter_repairs(row.broker, &action).await {
+            Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
+                return Err(OperationError::Failed(format!(
+                    "the state of {} has changed",
+                    name(row)
+                )));
+            }
+            result => result?,
+        };
+    }
+    for row in lost {
+        let (deadline, mut interval) = (Instant::now() + REWRITE_WAIT_MAX, POLL_INTERVAL_MIN);
+        let is_reported = |status: Status| {
+            status
+                .damage
+                .iter()
+                .any(|found| overlap(&found.offsets, &row.offsets))
+        };
+        while is_reported(poll(client, row.broker, &mut interval).await?) {
+            if Instant::now() >= deadline {
+                let why = format!("{} is still damaged; see the log of that broker", name(row));
+                return Err(OperationError::Failed(why));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn overlap(a: &Offsets, b: &Offsets) -> bool {
+    (&a.topic, a.partition) == (&b.topic, b.partition)
+        && a.first_offset <= b.last_offset
+        && b.first_offset <= a.last_offset
+}

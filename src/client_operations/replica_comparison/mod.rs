@@ -1,0 +1,254 @@
+//! Compares the replicas of partitions with ordinary Fetch requests, so it also works with Apache Kafka's brokers.
+//!
+//! It finds differences that no checksum covers: missing batches, wrong offsets and leader epochs, and different records at the same
+//! offset. `differences` has the rules.
+
+mod differences;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use ottla_base::{ErrorCode, TopicPartition};
+use ottla_client::repairs::Offsets;
+use ottla_client::{Client, ClientError, Partition, Topic};
+use ottla_storage::batch::AnyBatch;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+pub use self::differences::DifferenceKind;
+use self::differences::{Batch, Differences};
+use crate::OperationError;
+
+const CLEANUP_POLICY: &str = "cleanup.policy";
+const FETCH_BYTES: i32 = 4 << 20;
+/// Delay after a response without records. A broker sends one while it repairs them, and if a quota is exceeded.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default, Serialize)]
+pub struct Comparison {
+    /// Number of partitions with more than one replica.
+    pub partitions: usize,
+    pub read_bytes: u64,
+    pub differences: Vec<Difference>,
+    /// Replicas and offsets that were not compared, with the reason.
+    pub unchecked: Vec<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct Difference {
+    #[serde(flatten)]
+    pub offsets: Offsets,
+    pub kind: DifferenceKind,
+    /// The replicas that lack the records, or that differ from the majority. Without a majority, the leader is the reference.
+    pub brokers: Vec<i32>,
+}
+
+/// Compares the records below the high watermarks. Requires Read and DescribeConfigs on the topics.
+pub async fn compare(client: &Client, topics: &[Topic]) -> Result<Comparison, OperationError> {
+    let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+    let mut configs = client.topic_configs(&names, Some(CLEANUP_POLICY)).await?;
+    let mut comparison = Comparison::default();
+    for topic in topics {
+        let policy = configs.remove(&topic.name).transpose()?.unwrap_or_default();
+        let mut policies = policy.iter().filter_map(|entry| entry.value.as_deref());
+        let is_compacted = policies.any(|policy| policy.contains("compact"));
+        for partition in topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.replicas.len() > 1)
+        {
+            compare_partition(client, topic, partition, is_compacted, &mut comparison).await?;
+            comparison.partitions += 1;
+        }
+    }
+    Ok(comparison)
+}
+
+async fn compare_partition(
+    client: &Client,
+    topic: &Topic,
+    partition: &Partition,
+    is_compacted: bool,
+    comparison: &mut Comparison,
+) -> Result<(), ClientError> {
+    let name = TopicPartition::new(topic.name.as_str(), partition.index);
+    let mut brokers = partition.replicas.clone();
+    brokers.sort_by_key(|id| Some(*id) != partition.leader);
+    let mut replicas: Vec<_> = brokers
+        .iter()
+        .map(|id| Replica::new(client, topic, &name, *id))
+        .collect();
+    let cluster = client.current_cluster().await;
+    for replica in replicas
+        .iter_mut()
+        .filter(|replica| !cluster.nodes.contains_key(&replica.broker))
+    {
+        replica.failure = Some(Failure::Other("the broker is not running".to_owned()));
+    }
+    let mut differences = Differences::new(name.clone(), is_compacted);
+    loop {
+        if replicas.iter().any(Replica::needs_fetch) {
+            let fetches = join_all(replicas.iter_mut().map(Replica::fill)).await;
+            fetches.into_iter().collect::<Result<(), _>>()?;
+        }
+        let heads = replicas.iter().filter_map(|replica| replica.batches.front());
+        let Some(offset) = heads.map(|batch| batch.offsets.start).min() else {
+            break;
+        };
+        let mut copies = Vec::new();
+        for replica in &mut replicas {
+            let batch = replica
+                .batches
+                .pop_front_if(|batch| batch.offsets.start == offset);
+            if batch.is_some() || replica.should_contain(offset) {
+                copies.push((replica.broker, batch));
+            }
+        }
+        differences.compare(&copies);
+    }
+    // During the comparison, the cleaner may have removed records because of newer ones.
+    for replica in replicas.iter_mut().filter(|replica| replica.failure.is_none()) {
+        replica.end_offset = None;
+        while differences.has_missing_keys() && replica.needs_fetch() {
+            replica.fill().await?;
+            replica
+                .batches
+                .drain(..)
+                .for_each(|batch| differences.supersede_keys(&batch));
+        }
+    }
+    for replica in replicas {
+        comparison.read_bytes += replica.read_bytes;
+        let (broker, offset) = (replica.broker, replica.next_offset);
+        let reason = match replica.failure {
+            None => continue,
+            Some(Failure::Damaged) => {
+                differences.add(DifferenceKind::Damaged, offset..offset + 1, vec![broker]);
+                "the replica is damaged".to_owned()
+            }
+            Some(Failure::Other(reason)) => reason,
+        };
+        let unchecked = format!("{name} on broker {broker} from offset {offset}: {reason}");
+        comparison.unchecked.push(unchecked);
+    }
+    differences.finish(comparison);
+    Ok(())
+}
+
+/// Reads the batches of one replica in order.
+struct Replica<'a> {
+    client: &'a Client,
+    topic: &'a Topic,
+    name: &'a TopicPartition,
+    broker: i32,
+    batches: VecDeque<Batch>,
+    /// Log start offset in the latest response.
+    start_offset: i64,
+    next_offset: i64,
+    /// High watermark in the first response.
+    end_offset: Option<i64>,
+    read_bytes: u64,
+    /// Reason why the replica cannot be read from `next_offset` on.
+    failure: Option<Failure>,
+}
+
+enum Failure {
+    Damaged,
+    Other(String),
+}
+
+impl<'a> Replica<'a> {
+    fn new(client: &'a Client, topic: &'a Topic, name: &'a TopicPartition, broker: i32) -> Self {
+        Self {
+            client,
+            topic,
+            name,
+            broker,
+            batches: VecDeque::new(),
+            start_offset: 0,
+            next_offset: 0,
+            end_offset: None,
+            read_bytes: 0,
+            failure: None,
+        }
+    }
+
+    fn needs_fetch(&self) -> bool {
+        self.batches.is_empty()
+            && self.failure.is_none()
+            && self.end_offset.is_none_or(|end| self.next_offset < end)
+    }
+
+    fn should_contain(&self, offset: i64) -> bool {
+        (self.start_offset..self.next_offset).contains(&offset)
+    }
+
+    /// Fetches until the replica has a batch, or has reached its end. Only a denial is an error.
+    async fn fill(&mut self) -> Result<(), ClientError> {
+        let deadline = Instant::now() + self.client.settings().request_timeout;
+        while self.needs_fetch() {
+            match self.client.retry(|| self.fetch()).await {
+                Ok((start_offset, high_watermark, bytes)) => {
+                    self.start_offset = self.start_offset.max(start_offset);
+                    self.next_offset = self.next_offset.max(start_offset);
+                    self.end_offset.get_or_insert(high_watermark);
+                    self.add_batches(bytes);
+                }
+                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => return Err(error),
+                Err(error) if error.code() == Some(ErrorCode::CorruptMessage) => {
+                    self.failure = Some(Failure::Damaged)
+                }
+                Err(error) => self.failure = Some(Failure::Other(error.to_string())),
+            }
+            if self.needs_fetch() {
+                sleep(RETRY_DELAY).await;
+                if Instant::now() >= deadline {
+                    self.failure = Some(Failure::Other("the broker returns no records".to_owned()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the log start offset, the high watermark and batches. Skips the records that retention has deleted.
+    async fn fetch(&self) -> Result<(i64, i64, Bytes), ClientError> {
+        let fetch = |offset| {
+            self.client
+                .fetch_replica(self.broker, self.topic, self.name.partition, offset, FETCH_BYTES)
+        };
+        let fetched = match fetch(self.next_offset).await {
+            Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
+                let start_offset = self.client.replica_start_offset(self.broker, self.name).await?;
+                fetch(self.next_offset.max(start_offset)).await?
+            }
+            fetched => fetched?,
+        };
+        Ok((fetched.log_start_offset, fetched.high_watermark, fetched.batches))
+    }
+
+    fn add_batches(&mut self, mut bytes: Bytes) {
+        self.read_bytes += bytes.len() as u64;
+        while !bytes.is_empty() && self.end_offset.is_none_or(|end| self.next_offset < end) {
+            let header = AnyBatch::parse(&bytes)
+                .ok()
+                .filter(|header| header.size_bytes() <= bytes.len());
+            let Some(header) = header else {
+                // Only the first batch of a response is always complete.
+                self.failure = self.batches.is_empty().then_some(Failure::Damaged);
+                return;
+            };
+            match Batch::new(header, bytes.split_to(header.size_bytes())) {
+                Some(batch) if batch.offsets.end > self.next_offset => {
+                    self.next_offset = batch.offsets.end;
+                    self.batches.push_back(batch);
+                }
+                _ => {
+                    self.failure = Some(Failure::Damaged);
+                    return;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Compares the indexes of a segment with its batches.
+//!
+//! The checks do not rebuild an index and compare the bytes, because the entries depend on `index.interval.bytes` and on
+//! the release of Apache Kafka that wrote them. They verify the properties on which lookups rely.
+
+use std::collections::HashMap;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use ottla_storage::batch::control::EndTxn;
+use ottla_storage::batch::{AnyBatch, BatchHeader};
+use ottla_storage::batch_iter::PositionedBatch;
+use ottla_storage::names::FileKind;
+use ottla_storage::txn_index::{self, AbortedTxn};
+use ottla_storage::{offset_index, time_index};
+
+use super::reader::{DirectReader, Throttle};
+
+/// Maximum number of producers whose last marker is remembered.
+const PRODUCERS_MAX: usize = 100_000;
+
+/// Reads the entries of an index file in order.
+struct Entries<'a, const N: usize> {
+    /// `None` if the file is missing or unreadable.
+    reader: Option<DirectReader<'a>>,
+    next: Option<[u8; N]>,
+    is_wrong: bool,
+}
+
+impl<'a, const N: usize> Entries<'a, N> {
+    fn open(path: &Path, is_required: bool, throttle: Throttle<'a>) -> io::Result<Self> {
+        let mut entries = Self {
+            reader: None,
+            next: None,
+            is_wrong: false,
+        };
+        match DirectReader::open(path, u64::MAX, throttle) {
+            Ok(reader) => entries.reader = Some(reader),
+            Err(error) if error.kind() == ErrorKind::NotFound && !is_required => {}
+            Err(error) => entries.failed(error)?,
+        }
+        entries.advance()?;
+        Ok(entries)
+    }
+
+    /// Reads the next entry. An incomplete one is ignored, because the log may be writing it.
+    fn advance(&mut self) -> io::Result<()> {
+        self.next = None;
+        let Some(reader) = &mut self.reader else {
+            return Ok(());
+        };
+        match reader.peek(N) {
+            Ok(bytes) => {
+                self.next = bytes.try_into().ok();
+                reader.consume(N);
+                Ok(())
+            }
+            Err(error) => self.failed(error),
+        }
+    }
+
+    fn failed(&mut self, error: io::Error) -> io::Result<()> {
+        if !super::segment::is_damage(&error) {
+            return Err(error);
+        }
+        (self.reader, self.is_wrong) = (None, true);
+        Ok(())
+    }
+}
+
+/// The three indexes of a segment.
+pub(super) struct Indexes<'a> {
+    base_offset: i64,
+    offsets: Entries<'a, { offset_index::ENTRY_BYTES }>,
+    times: Entries<'a, { time_index::ENTRY_BYTES }>,
+    aborts: Entries<'a, { txn_index::ENTRY_BYTES }>,
+    /// Offset of the last verified entry of the offset index.
+    indexed_offset: i64,
+    /// Timestamp of the last verified entry of the time index.
+    indexed_timestamp: i64,
+    max_timestamp: i64,
+}
+
+impl<'a> Indexes<'a> {
+    pub fn open(dir: &Path, base_offset: i64, is_closed: bool, throttle: Throttle<'a>) -> io::Result<Self> {
+        let path = |kind: FileKind| dir.join(kind.file_name(base_offset));
+        Ok(Self {
+            base_offset,
+            offsets: Entries::open(&path(FileKind::OffsetIndex), is_closed, throttle)?,
+            times: Entries::open(&path(FileKind::TimeIndex), is_closed, throttle)?,
+            aborts: Entries::open(&path(FileKind::TxnIndex), false, throttle)?,
+            indexed_offset: -1,
+            indexed_timestamp: -1,
+            max_timestamp: -1,
+        })
+    }
+
+    /// Verifies the entries up to this batch. `marker` is its outcome if it is a transaction marker.
+    pub fn check(
+        &mut self,
+        positioned: &PositionedBatch,
+        marker: Option<EndTxn>,
+        transactions: &mut Transactions,
+    ) -> io::Result<()> {
+        self.check_offset_entry(positioned)?;
+        self.check_time_entry(&positioned.batch)?;
+        match &positioned.batch {
+            AnyBatch::Current(header) if header.is_transactional() || header.is_control() => {
+                self.check_abort_entry(header, marker, transactions)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// An entry points to the start of a batch. Its offset is in that batch, or in a later one before the next entry: older
+    /// releases of Apache Kafka write one entry for all batches of an append.
+    fn check_offset_entry(&mut self, positioned: &PositionedBatch) -> io::Result<()> {
+        let is_reached = |(_, position): &(i64, u64)| *position < positioned.end();
+        while let Some((offset, position)) = self.next_offset_entry().filter(is_reached) {
+            let first_offset = positioned.first_offset();
+            // The header of a compressed message set of magic 0 or 1 has only its last offset.
+            let is_legacy = matches!(positioned.batch, AnyBatch::Legacy(_));
+            self.offsets.is_wrong |= position != positioned.position
+                || self.indexed_offset >= first_offset
+                || offset <= self.indexed_offset
+                || (offset < first_offset && !is_legacy);
+            self.indexed_offset = offset;
+            self.offsets.advance()?;
+        }
+        Ok(())
+    }
+
+    /// An entry refers to the first batch with its timestamp, and no earlier batch has a larger one.
+    fn check_time_entry(&mut self, batch: &AnyBatch) -> io::Result<()> {
+        let is_reached = |(_, offset): &(i64, i64)| *offset <= batch.last_offset();
+        while let Some((timestamp, _)) = self.next_time_entry().filter(is_reached) {
+            self.times.is_wrong |= timestamp != batch.max_timestamp()
+                || timestamp <= self.max_timestamp.max(self.indexed_timestamp);
+            self.indexed_timestamp = timestamp;
+            self.times.advance()?;
+        }
+        self.max_timestamp = self.max_timestamp.max(batch.max_timestamp());
+        Ok(())
+    }
+
+    /// An entry refers to an abort marker of its producer.
+    fn check_abort_entry(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<EndTxn>,
+        transactions: &mut Transactions,
+    ) -> io::Result<()> {
+        let mut entry = None;
+        while let Some(bytes) = self.aborts.next {
+            match AbortedTxn::decode(&bytes) {
+                Ok(txn) if txn.last_offset > header.last_offset() => break,
+                Ok(txn)
+                    if (txn.last_offset, txn.producer_id) == (header.last_offset(), header.producer_id)
+                        && marker == Some(EndTxn::Abort) =>
+                {
+                    entry = Some(txn);
+                }
+                _ => self.aborts.is_wrong = true,
+            }
+            self.aborts.advance()?;
+        }
+        self.aborts.is_wrong |= !transactions.check(header, marker, entry, self.base_offset);
+        Ok(())
+    }
+
+    /// Returns the indexes that are wrong. The batches end before `end_offset`. If the segment was active, the files may have
+    /// further entries below `appended_to`.
+    pub fn finish(self, end_offset: i64, appended_to: i64, is_closed: bool) -> Vec<FileKind> {
+        let is_stray = |offset: i64| !(end_offset..appended_to).contains(&offset);
+        let is_stray_abort = |bytes| AbortedTxn::decode(&bytes).map_or(true, |txn| is_stray(txn.last_offset));
+        let offsets = self.offsets.is_wrong
+            || self.indexed_offset >= end_offset
+            || self
+                .next_offset_entry()
+                .is_some_and(|(offset, _)| is_stray(offset));
+        // Retention uses the last entry of a closed segment as its maximum timestamp.
+        let times = self.times.is_wrong
+            || (is_closed && self.indexed_timestamp != self.max_timestamp)
+            || self.next_time_entry().is_some_and(|(_, offset)| is_stray(offset));
+        let aborts = self.aborts.is_wrong || self.aborts.next.is_some_and(is_stray_abort);
+        let results = [
+            (FileKind::OffsetIndex, offsets),
+            (FileKind::TimeIndex, times),
+            (FileKind::TxnIndex, aborts),
+        ];
+        let wrong = results.into_iter().filter(|(_, is_wrong)| *is_wrong);
+        wrong.map(|(kind, _)| kind).collect()
+    }
+
+    /// Returns an offset and a position.
+    fn next_offset_entry(&self) -> Option<(i64, u64)> {
+        let [delta @ .., a, b, c, d] = self.offsets.next?;
+        Some((self.absolute(delta), u32::from_be_bytes([a, b, c, d]).into()))
+    }
+
+    /// Returns a timestamp and an offset.
+    fn next_time_entry(&self) -> Option<(i64, i64)> {
+        let [timestamp @ .., a, b, c, d] = self.times.next?;
+        Some((i64::from_be_bytes(timestamp), self.absolute([a, b, c, d])))
+    }
+
+    fn absolute(&self, delta: [u8; 4]) -> i64 {
+        self.base_offset.saturating_add(u32::from_be_bytes(delta).into())
+    }
+}
+
+/// The transactions in consecutive segments. The scrub may start after the first records of a transaction, and compaction and
+/// retention remove records, so an entry may also describe records that the scrub has not read.
+#[derive(Default)]
+pub(super) struct Transactions {
+    /// Records below this offset are deleted, and need no entry.
+    pub log_start_offset: i64,
+    /// First offset with a record of each open transaction, by producer id.
+    open: HashMap<i64, i64>,
+    last_markers: HashMap<i64, i64>,
+    /// Highest last stable offset of an entry, and the base offset of its segment.
+    stable: Option<(i64, i64)>,
+    /// Base offset of a segment with an entry whose last stable offset hides a later entry from fetches.
+    pub hiding_segment: Option<i64>,
+}
+
+impl Transactions {
+    /// Returns the first offset of the oldest transaction without a marker.
+    pub fn first_open_offset(&self) -> Option<i64> {
+        self.open.values().min().copied()
+    }
+
+    /// Returns whether an entry for a later marker excludes the transactions that have ended so far.
+    pub fn follows_last_marker(&self, entry: &AbortedTxn) -> bool {
+        self.last_markers
+            .get(&entry.producer_id)
+            .is_none_or(|marker| entry.first_offset > *marker)
+    }
+
+    /// Adds a batch. Returns false if it is an abort marker whose `entry` is missing or has a wrong first offset.
+    pub fn check(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<EndTxn>,
+        entry: Option<AbortedTxn>,
+        segment_base: i64,
+    ) -> bool {
+        if !header.is_control() {
+            if header.record_count > 0 && header.last_offset() >= self.log_start_offset {
+                let first_offset = header.base_offset.max(self.log_start_offset);
+                self.open.entry(header.producer_id).or_insert(first_offset);
+            }
+            return true;
+        }
+        if self.last_markers.len() >= PRODUCERS_MAX {
+            self.last_markers.clear();
+        }
+        let previous_marker = self.last_markers.insert(header.producer_id, header.base_offset);
+        let first_record = self.open.remove(&header.producer_id);
+        let Some(entry) = entry else {
+            return marker != Some(EndTxn::Abort) || first_record.is_none();
+        };
+        if let Some((stable, segment)) = self.stable
+            && first_record.is_some_and(|first| first < stable)
+        {
+            self.hiding_segment = Some(segment);
+        }
+        // Followers of Apache Kafka may write a last stable offset far above the marker. Fetches ignore it.
+        if entry.last_stable_offset <= entry.last_offset.saturating_add(1) {
+            self.stable = self.stable.max(Some((entry.last_stable_offset, segment_base)));
+        }
+        entry.first_offset > previous_marker.unwrap_or(-1)
+            && entry.first_offset <= first_record.unwrap_or(entry.last_offset)
+    }
+}

@@ -1,0 +1,125 @@
+//! Scrubs the segments of one log in order, and passes the findings on to the repair.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_storage::Log;
+use ottla_storage::log::SegmentExtent;
+use ottla_storage::names::FileKind;
+
+use super::indexes::Transactions;
+use super::reader::Throttle;
+use super::{Finding, FindingKind, segment};
+
+/// The scrub of the records that a log contains when the scrub begins, including those in the active segment.
+pub(super) struct LogScrub {
+    log: Arc<Log>,
+    next_offset: i64,
+    end_offset: i64,
+    transactions: Transactions,
+    /// The segment up to which `transactions` is complete.
+    previous: Option<SegmentExtent>,
+}
+
+impl LogScrub {
+    /// Begins with the segment that contains `offset`.
+    pub fn new(log: Arc<Log>, offset: i64) -> Self {
+        Self {
+            next_offset: offset.max(log.log_start_offset()),
+            end_offset: log.log_end_offset(),
+            log,
+            transactions: Transactions::default(),
+            previous: None,
+        }
+    }
+
+    /// Omits the active segment if its file is younger than `age`. A direct read delays appends to the same file, and the active
+    /// segment of a busy partition is closed before the next pass.
+    pub fn without_recent_segment(mut self, age: Duration) -> Self {
+        let base = self.log.extent_at(i64::MAX).offsets.start;
+        let metadata = self.log.path().join(FileKind::Log.file_name(base)).metadata();
+        let created = metadata.and_then(|metadata| metadata.created());
+        if created.is_ok_and(|created| created.elapsed().is_ok_and(|elapsed| elapsed < age)) {
+            self.end_offset = self.end_offset.min(base);
+        }
+        self
+    }
+
+    /// Returns the offset at which the scrub continues, or `None` if it is complete.
+    pub fn next_offset(&self) -> Option<i64> {
+        let is_available = !self.log.is_closed() && !self.log.is_offline();
+        (is_available && self.next_offset < self.end_offset).then_some(self.next_offset)
+    }
+
+    /// Scrubs the next segment. After an error, which means that the scrub was cancelled or resources are exhausted, the next call
+    /// repeats the segment. Blocks.
+    pub fn scrub_segment(&mut self, throttle: Throttle<'_>) -> io::Result<Vec<Finding>> {
+        let log = &*self.log;
+        let extent = log.extent_at(self.next_offset);
+        let is_current = |extent: &SegmentExtent| log.extent_at(extent.offsets.start).continues(extent);
+        // Compaction removes the records of an aborted transaction, and later its index entry.
+        if !self.previous.take().is_some_and(|previous| is_current(&previous)) {
+            self.transactions = Transactions::default();
+        }
+        self.transactions.log_start_offset = log.log_start_offset();
+        // The open file keeps the disk space of a deleted segment in use.
+        let while_needed =
+            |bytes| throttle(bytes) && !log.is_closed() && log.log_start_offset() < extent.offsets.end;
+        let appended_to = || log.extent_at(extent.offsets.start).offsets.end;
+        let verified = segment::verify(log, &extent, &mut self.transactions, &while_needed, appended_to);
+        let is_obsolete =
+            log.is_closed() || log.log_start_offset() >= extent.offsets.end || !is_current(&extent);
+        let found = match verified {
+            _ if is_obsolete => segment::Findings::new(),
+            verified => verified?,
+        };
+        self.next_offset = extent.offsets.end.max(self.next_offset + 1);
+        let finding = |(kind, offsets)| Finding {
+            partition: log.topic_partition().clone(),
+            kind,
+            offsets,
+        };
+        let mut findings: Vec<Finding> = found.into_iter().map(finding).collect();
+        if let Some(offset) = self.transactions.hiding_segment.take().filter(|_| !is_obsolete) {
+            let hiding = finding((FindingKind::TransactionIndex, log.extent_at(offset).offsets));
+            if !findings.contains(&hiding) {
+                findings.push(hiding);
+            }
+        }
+        // The outcome of transactions with missing records or markers is unknown.
+        if !is_obsolete && findings.is_empty() {
+            self.previous = Some(extent.clone());
+        }
+        request_repair(log, &extent, &mut findings);
+        Ok(findings)
+    }
+}
+
+/// Passes the findings of a segment to the repair. If the log finds damaged ranges, they replace the findings.
+fn request_repair(log: &Log, extent: &SegmentExtent, findings: &mut Vec<Finding>) {
+    let base = extent.offsets.start;
+    // An index may be the only evidence of lost batches, so the log must scan the segment before that index is rebuilt.
+    if findings.iter().any(|found| found.kind != FindingKind::OffsetGap)
+        && let Err(error) = log.rescan(base)
+    {
+        tracing::warn!(partition = %log.topic_partition(), %error, "failed to scan a segment for damaged ranges");
+    }
+    let gaps = log.gaps();
+    let mut damaged = gaps.iter().filter(|gap| gap.segment_base == base);
+    if let (Some(first), Some(found)) = (damaged.next(), findings.first_mut()) {
+        found.offsets = first.first_offset..damaged.next_back().unwrap_or(first).next_offset;
+        if found.kind != FindingKind::ReadError {
+            found.kind = FindingKind::DamagedBatch;
+        }
+        return findings.truncate(1);
+    }
+    for found in findings {
+        match found.kind {
+            FindingKind::OffsetGap | FindingKind::LeaderEpoch => log.request_rewrite(found.offsets.clone()),
+            FindingKind::TransactionIndex => log.reject_txn_index(found.offsets.start),
+            // After a damaged batch or a read error, the page cache still has the intact batches.
+            _ => log.request_rewrite(base..base),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Sequential reads of a file from the disk.
+//!
+//! The file is opened with `O_DIRECT`: an intact copy in the page cache must not hide damage on the disk, and the scrubber
+//! must not evict the pages that consumers need. If the file system rejects that flag, the reader uses the page cache and
+//! advises the kernel that the pages are not needed again.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::{OFlag, PosixFadviseAdvice, posix_fadvise};
+
+/// Size of a read. It is small, because ext4 blocks appends to a file during a direct read of that file.
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
+/// Alignment of the buffer, the position and the size of a direct read.
+const ALIGNMENT_BYTES: usize = 4096;
+
+/// Called with the size of each read. It sleeps to limit the rate, and returns false to cancel the scrub.
+pub(super) type Throttle<'a> = &'a dyn Fn(u64) -> bool;
+
+pub(super) struct DirectReader<'a> {
+    path: PathBuf,
+    file: File,
+    throttle: Throttle<'a>,
+    /// Contains an aligned range for one read.
+    chunk: Vec<u8>,
+    /// Bytes of the file up to `read_to`. The first `consumed` of them are no longer needed.
+    window: Vec<u8>,
+    consumed: usize,
+    read_to: u64,
+    end: u64,
+}
+
+impl<'a> DirectReader<'a> {
+    /// Opens a file to read at most its first `end` bytes.
+    pub fn open(path: &Path, end: u64, throttle: Throttle<'a>) -> io::Result<Self> {
+        let mut options = File::options();
+        let file = match options.read(true).custom_flags(OFlag::O_DIRECT.bits()).open(path) {
+            Err(error) if error.kind() == ErrorKind::InvalidInput => open_buffered(path)?,
+            opened => opened?,
+        };
+        Ok(Self {
+            path: path.to_owned(),
+            end: end.min(file.metadata()?.len()),
+            file,
+            throttle,
+            chunk: Vec::new(),
+            window: Vec::new(),
+            consumed: 0,
+            read_to: 0,
+        })
+    }
+
+    /// Returns the next `len` bytes without consuming them, or fewer at the end. Fails with [`ErrorKind::Interrupted`] if the
+    /// throttle cancels the scrub.
+    pub fn peek(&mut self, len: usize) -> io::Result<&[u8]> {
+        while self.window.len() - self.consumed < len && self.read_to < self.end {
+            self.read_chunk()?;
+        }
+        let rest = &self.window[self.consumed..];
+        Ok(&rest[..len.min(rest.len())])
+    }
+
+    /// Skips `len` bytes that [`Self::peek`] has returned.
+    pub fn consume(&mut self, len: usize) {
+        self.consumed = (self.consumed + len).min(self.window.len());
+    }
+
+    fn read_chunk(&mut self) -> io::Result<()> {
+        let wanted =
+            usize::try_from(self.end - self.read_to).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
+        if !(self.throttle)(wanted as u64) {
+            return Err(ErrorKind::Interrupted.into());
+        }
+        let aligned = wanted.next_multiple_of(ALIGNMENT_BYTES);
+        self.chunk.resize(aligned + ALIGNMENT_BYTES, 0);
+        let address = self.chunk.as_ptr().addr();
+        let buffer = &mut self.chunk[address.next_multiple_of(ALIGNMENT_BYTES) - address..][..aligned];
+        // After a short read, the next read reports the error. It is not aligned, so it uses the page cache.
+        let read = match self.file.read_at(buffer, self.read_to) {
+            Err(error) if error.kind() == ErrorKind::InvalidInput => {
+                self.file = open_buffered(&self.path)?;
+                self.file.read_at(buffer, self.read_to)?
+            }
+            read => read?,
+        };
+        let read = read.min(wanted);
+        self.window.drain(..self.consumed);
+        self.consumed = 0;
+        self.window.extend_from_slice(&buffer[..read]);
+        self.read_to += read as u64;
+        if read == 0 {
+            self.end = self.read_to;
+        }
+        Ok(())
+    }
+}
+
+fn open_buffered(path: &Path) -> io::Result<File> {
+    let file = File::open(path)?;
+    // `POSIX_FADV_DONTNEED` would also evict the pages that consumers use.
+    let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_NOREUSE);
+    Ok(file)
+}

@@ -1,0 +1,178 @@
+//! Verifies one segment: checksums, offsets, leader epochs and indexes.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+
+use crc_fast::{CrcAlgorithm, Digest};
+use ottla_base::retry::is_transient;
+use ottla_storage::Log;
+use ottla_storage::batch::control::{self, EndTxn};
+use ottla_storage::batch::{AnyBatch, HEADER_BYTES, header};
+use ottla_storage::batch_iter::PositionedBatch;
+use ottla_storage::log::SegmentExtent;
+use ottla_storage::names::FileKind;
+
+use super::FindingKind;
+use super::indexes::{Indexes, Transactions};
+use super::reader::{CHUNK_BYTES, DirectReader, Throttle};
+
+/// The findings in a segment. Each range extends from the first to the last affected offset.
+pub(super) type Findings = BTreeMap<FindingKind, Range<i64>>;
+
+/// Returns whether an error shows that a file is unreadable, as opposed to a cancelled scrub or a lack of resources.
+pub(super) fn is_damage(error: &io::Error) -> bool {
+    error.kind() != ErrorKind::Interrupted && !is_transient(error)
+}
+
+/// Reads a segment and its indexes. Stops at the first damaged batch. `appended_to` returns the current end offset of the
+/// segment. The result is meaningless if the segment is replaced or truncated in the meantime. Blocks.
+pub(super) fn verify(
+    log: &Log,
+    extent: &SegmentExtent,
+    transactions: &mut Transactions,
+    throttle: Throttle<'_>,
+    appended_to: impl FnOnce() -> i64,
+) -> io::Result<Findings> {
+    let mut indexes = Indexes::open(&log.path(), extent.offsets.start, extent.is_closed, throttle)?;
+    let mut scan = Scan {
+        log,
+        extent,
+        is_gapless: log.is_gapless(),
+        next_offset: extent.offsets.start,
+        findings: Findings::new(),
+    };
+    let damage = match scan.check_batches(&mut indexes, transactions, throttle) {
+        Ok(true) => None,
+        Ok(false) => Some(FindingKind::DamagedBatch),
+        Err(error) if is_damage(&error) => {
+            tracing::warn!(partition = %log.topic_partition(), segment = extent.offsets.start, %error, "scrubber failed to read a segment");
+            Some(FindingKind::ReadError)
+        }
+        Err(error) => return Err(error),
+    };
+    if let Some(kind) = damage {
+        // The offset of the previous batch may be the damaged part.
+        let first_offset = scan.findings.get(&FindingKind::OffsetGap).map(|gap| gap.start);
+        let offsets = first_offset.unwrap_or(scan.next_offset)..extent.offsets.end;
+        return Ok(Findings::from([(kind, offsets)]));
+    }
+    scan.check_gap(extent.offsets.end);
+    for index in indexes.finish(extent.offsets.end, appended_to(), extent.is_closed) {
+        let kind = match index {
+            FileKind::OffsetIndex => FindingKind::OffsetIndex,
+            FileKind::TimeIndex => FindingKind::TimeIndex,
+            _ => FindingKind::TransactionIndex,
+        };
+        scan.add(kind, extent.offsets.clone());
+    }
+    Ok(scan.findings)
+}
+
+struct Scan<'a> {
+    log: &'a Log,
+    extent: &'a SegmentExtent,
+    is_gapless: bool,
+    /// Offset after the last intact batch.
+    next_offset: i64,
+    findings: Findings,
+}
+
+impl Scan<'_> {
+    /// Returns false if a batch is damaged.
+    fn check_batches(
+        &mut self,
+        indexes: &mut Indexes<'_>,
+        transactions: &mut Transactions,
+        throttle: Throttle<'_>,
+    ) -> io::Result<bool> {
+        let SegmentExtent {
+            offsets, size_bytes, ..
+        } = self.extent;
+        let path = self.log.path().join(FileKind::Log.file_name(offsets.start));
+        let mut reader = DirectReader::open(&path, *size_bytes, throttle)?;
+        let mut position = 0;
+        while position < *size_bytes {
+            let Some((batch, marker)) = read_batch(&mut reader)? else {
+                return Ok(false);
+            };
+            let positioned = PositionedBatch { batch, position };
+            if positioned.first_offset() < self.next_offset || batch.next_offset() > offsets.end {
+                return Ok(false);
+            }
+            // The header of a compressed message set of magic 0 or 1 has neither a first offset nor a leader epoch.
+            if let AnyBatch::Current(header) = &batch {
+                self.check_gap(header.base_offset);
+                self.check_epoch(header.leader_epoch, header.base_offset..header.next_offset());
+            }
+            indexes.check(&positioned, marker, transactions)?;
+            (position, self.next_offset) = (positioned.end(), batch.next_offset());
+        }
+        Ok(true)
+    }
+
+    fn check_gap(&mut self, offset: i64) {
+        if self.is_gapless && offset > self.next_offset && offset > self.log.log_start_offset() {
+            let first_offset = self.next_offset.max(self.log.log_start_offset());
+            self.add(FindingKind::OffsetGap, first_offset..offset);
+        }
+    }
+
+    /// The leader epoch cache starts at the log start offset, or later if the log has batches of old releases.
+    fn check_epoch(&mut self, epoch: i32, offsets: Range<i64>) {
+        if self
+            .log
+            .epoch_of(offsets.start)
+            .is_some_and(|cached| cached != epoch)
+        {
+            self.add(FindingKind::LeaderEpoch, offsets);
+        }
+    }
+
+    fn add(&mut self, kind: FindingKind, offsets: Range<i64>) {
+        let end = offsets.end;
+        self.findings.entry(kind).or_insert(offsets).end = end;
+    }
+}
+
+/// Returns the header of the next batch, and its outcome if it is a transaction marker. Returns `None` if it is damaged.
+fn read_batch(reader: &mut DirectReader<'_>) -> io::Result<Option<(AnyBatch, Option<EndTxn>)>> {
+    let Ok(batch) = AnyBatch::parse(reader.peek(HEADER_BYTES)?) else {
+        return Ok(None);
+    };
+    let size_bytes = batch.size_bytes();
+    if size_bytes > CHUNK_BYTES {
+        return Ok(consume_large_batch(reader, &batch)?.then_some((batch, None)));
+    }
+    let bytes = reader.peek(size_bytes)?;
+    if bytes.len() < size_bytes || !batch.crc_is_valid(bytes) {
+        return Ok(None);
+    }
+    let marker = match &batch {
+        AnyBatch::Current(header) => control::end_txn_of(header, bytes).ok().flatten(),
+        AnyBatch::Legacy(_) => None,
+    };
+    reader.consume(size_bytes);
+    Ok(Some((batch, marker.map(|(outcome, _)| outcome))))
+}
+
+/// Verifies the checksum one chunk at a time, because a damaged length may announce the rest of the segment.
+fn consume_large_batch(reader: &mut DirectReader<'_>, batch: &AnyBatch) -> io::Result<bool> {
+    let (algorithm, from, crc) = match batch {
+        AnyBatch::Current(batch) => (CrcAlgorithm::Crc32Iscsi, header::CRC_FROM, batch.crc),
+        AnyBatch::Legacy(message) => (CrcAlgorithm::Crc32IsoHdlc, header::MAGIC_AT, message.crc),
+    };
+    reader.consume(from);
+    let (mut digest, mut left) = (Digest::new(algorithm), batch.size_bytes() - from);
+    while left > 0 {
+        let part = reader.peek(left.min(CHUNK_BYTES))?;
+        let len = part.len();
+        if len == 0 {
+            return Ok(false);
+        }
+        digest.update(part);
+        reader.consume(len);
+        left -= len;
+    }
+    Ok(digest.finalize() == u64::from(crc))
+}

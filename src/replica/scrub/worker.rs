@@ -1,0 +1,294 @@
+//! Schedules the scrubs of one log directory: a background pass per interval, and the scrubs that operators request.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use ottla_base::TopicPartition;
+use ottla_storage::Log;
+use ottla_storage::dirs::LogDir;
+use ottla_supervisor::critical_blocking;
+use tokio::task::spawn_blocking;
+
+use super::checkpoint::{self, Checkpoint};
+use super::log_scrub::LogScrub;
+use super::{Command, FINDINGS_MAX, Finding, RequestedScrub, ScrubSettings, Scrubber};
+
+/// Lowest rate of a background pass.
+const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+/// Smaller reads count as this size for the rate limit, which therefore also limits the number of reads.
+const READ_COST_BYTES_MIN: u64 = 64 << 10;
+/// A pass omits active segments that are younger than this part of the interval: one day by default.
+const RECENT_SEGMENT_DIVISOR: u32 = 7;
+/// Minimum time between two writes of the checkpoint during a pass.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum time between two checks whether a pass is due. The clock and the number of brokers can change at any time.
+const IDLE_MAX_MS: i64 = 60_000;
+/// Delay before a segment is read again if file descriptors or memory are exhausted.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Interval at which a sleeping thread checks whether its work is cancelled.
+const SLEEP_MAX: Duration = Duration::from_millis(100);
+
+pub(super) async fn run(scrubber: Arc<Scrubber>, dir: Arc<LogDir>, initial_delay: Duration) {
+    let mut commands = scrubber.command.subscribe();
+    let mut worker = Worker {
+        scrubber,
+        dir,
+        command: Command::default(),
+        passes_from: Instant::now().checked_add(initial_delay),
+    };
+    loop {
+        let command = *commands.borrow_and_update();
+        if command.is_stopping {
+            return;
+        }
+        let round = spawn_blocking(critical_blocking("scrubber", move || {
+            let idle = worker.run_due_work(command);
+            (worker, idle)
+        }));
+        let Ok((returned, idle)) = round.await else { return };
+        worker = returned;
+        let _ = tokio::time::timeout(idle, commands.changed()).await;
+    }
+}
+
+pub(super) struct Worker {
+    pub scrubber: Arc<Scrubber>,
+    pub dir: Arc<LogDir>,
+    /// The command under which the current work has started.
+    pub command: Command,
+    pub passes_from: Option<Instant>,
+}
+
+impl Worker {
+    /// Runs a requested scrub or continues a pass. Returns the time until the next call. Blocks.
+    pub fn run_due_work(&mut self, command: Command) -> Duration {
+        let previous = std::mem::replace(&mut self.command, command);
+        let (settings, mut checkpoint) = (self.scrubber.settings(), self.checkpoint());
+        if command.request_id != previous.request_id {
+            self.run_request(&settings);
+            return Duration::ZERO;
+        }
+        let now_ms = self.scrubber.clock.now_ms();
+        let wait_ms = match checkpoint.started_ms {
+            _ if !settings.is_enabled || self.dir.is_offline() => IDLE_MAX_MS,
+            // A start in the future means that the clock was wrong.
+            Some(started_ms) if checkpoint.next.is_none() && started_ms <= now_ms => {
+                (settings.interval_ms - (now_ms - started_ms)).clamp(0, IDLE_MAX_MS)
+            }
+            _ => 0,
+        };
+        let delay = self
+            .passes_from
+            .map(|from| from.saturating_duration_since(Instant::now()));
+        let wait = Duration::from_millis(wait_ms.unsigned_abs()).max(delay.unwrap_or(Duration::MAX));
+        if wait.is_zero() {
+            if checkpoint.next.is_none() {
+                checkpoint.started_ms = Some(now_ms);
+                checkpoint.next = Some((TopicPartition::new("-", 0), 0));
+            }
+            self.continue_pass(checkpoint, &settings);
+        }
+        wait
+    }
+
+    fn continue_pass(&self, mut checkpoint: Checkpoint, settings: &ScrubSettings) {
+        let Some((first, offset)) = checkpoint.next.clone() else {
+            return;
+        };
+        self.publish(&checkpoint);
+        let logs = self.logs();
+        let size_bytes = logs.iter().map(|log| log.size_bytes()).sum();
+        let pace = Pace::new(self, background_rate(size_bytes, settings), None);
+        let recent = Duration::from_millis(settings.interval_ms.unsigned_abs()) / RECENT_SEGMENT_DIVISOR;
+        let mut written_at = Instant::now();
+        for log in logs.iter().filter(|log| *log.topic_partition() >= first) {
+            let name = log.topic_partition();
+            let scrub = LogScrub::new(log.clone(), if *name == first { offset } else { 0 });
+            let is_complete = pace.scrub_log(name, scrub.without_recent_segment(recent), |next_offset| {
+                checkpoint.next = Some((name.clone(), next_offset));
+                if written_at.elapsed() >= CHECKPOINT_INTERVAL {
+                    self.write(&checkpoint);
+                    written_at = Instant::now();
+                }
+            });
+            if !is_complete {
+                return self.write(&checkpoint);
+            }
+        }
+        self.complete_pass(checkpoint.started_ms);
+    }
+
+    fn run_request(&self, settings: &ScrubSettings) {
+        let (id, started_ms) = (self.command.request_id, self.scrubber.clock.now_ms());
+        let Some(RequestedScrub { topics, .. }) = self.scrubber.requested() else {
+            return;
+        };
+        let pace = Pace::new(self, settings.bytes_per_second_max, Some(id));
+        for log in self.logs() {
+            if topics.is_empty() || topics.contains(&*log.topic_partition().topic) {
+                if !pace.scrub_log(log.topic_partition(), LogScrub::new(log.clone(), 0), |_| {}) {
+                    return;
+                }
+                pace.update_request(|request| request.replicas += 1);
+            }
+        }
+        if topics.is_empty() {
+            self.complete_pass(Some(started_ms));
+        }
+        pace.update_request(|request| {
+            request.remaining_dirs -= 1;
+            request
+                .failed_dirs
+                .extend(self.dir.is_offline().then(|| self.dir.path().to_owned()));
+        });
+    }
+
+    fn complete_pass(&self, started_ms: Option<i64>) {
+        if self.dir.is_offline() {
+            return;
+        }
+        self.write(&Checkpoint {
+            started_ms,
+            completed_ms: Some(self.scrubber.clock.now_ms()),
+            next: None,
+        });
+        tracing::info!(log_dir = %self.dir.path().display(), "scrubber completed a pass");
+    }
+
+    /// Returns the logs of the directory in the order of their names.
+    fn logs(&self) -> Vec<Arc<Log>> {
+        let mut logs = self.scrubber.dirs.logs();
+        logs.retain(|log| log.dir_id() == self.dir.id());
+        logs.sort_by(|a, b| a.topic_partition().cmp(b.topic_partition()));
+        logs
+    }
+
+    fn checkpoint(&self) -> Checkpoint {
+        let known = self.scrubber.checkpoints.lock().get(&self.dir.id()).cloned();
+        let checkpoint = known.unwrap_or_else(|| Checkpoint::read(self.dir.path()));
+        self.publish(&checkpoint);
+        checkpoint
+    }
+
+    fn publish(&self, checkpoint: &Checkpoint) {
+        let mut checkpoints = self.scrubber.checkpoints.lock();
+        checkpoints.insert(self.dir.id(), checkpoint.clone());
+    }
+
+    fn write(&self, checkpoint: &Checkpoint) {
+        let path = self.dir.path().join(checkpoint::FILE_NAME);
+        if let Err(error) = self.dir.disk().replace(&path, checkpoint.text().as_bytes()) {
+            tracing::warn!(%error, "failed to write the checkpoint of the scrubber");
+        }
+        self.publish(checkpoint);
+    }
+}
+
+/// Returns the rate at which a pass takes half of the interval. The other half allows for downtime and for growing logs.
+pub(super) fn background_rate(size_bytes: u64, settings: &ScrubSettings) -> u64 {
+    let rate = size_bytes.saturating_mul(2000) / settings.interval_ms.max(1).unsigned_abs();
+    rate.max(BYTES_PER_SECOND_MIN).min(settings.bytes_per_second_max)
+}
+
+/// Reads logs at a limited rate, until a new command cancels it.
+struct Pace<'a> {
+    worker: &'a Worker,
+    bytes_per_second: u64,
+    request_id: Option<i64>,
+    next_read_at: Cell<Instant>,
+}
+
+impl<'a> Pace<'a> {
+    fn new(worker: &'a Worker, bytes_per_second: u64, request_id: Option<i64>) -> Self {
+        Self {
+            worker,
+            bytes_per_second: bytes_per_second.max(1),
+            request_id,
+            next_read_at: Cell::new(Instant::now()),
+        }
+    }
+
+    /// Scrubs a log, and calls `before_segment` with each offset at which a later call could continue. Returns
+    /// false if the scrub is cancelled.
+    fn scrub_log(
+        &self,
+        name: &TopicPartition,
+        mut scrub: LogScrub,
+        mut before_segment: impl FnMut(i64),
+    ) -> bool {
+        while let Some(next_offset) = scrub.next_offset() {
+            before_segment(next_offset);
+            match scrub.scrub_segment(&|bytes| self.before_read(bytes)) {
+                Ok(findings) => findings.into_iter().for_each(|finding| self.record(finding)),
+                Err(_) if self.is_cancelled() => return false,
+                Err(error) => {
+                    tracing::warn!(partition = %name, %error, "scrubber failed to open a segment; retrying");
+                    self.sleep_until(Instant::now() + RETRY_DELAY);
+                }
+            }
+        }
+        !self.is_cancelled()
+    }
+
+    fn before_read(&self, bytes: u64) -> bool {
+        self.sleep_until(self.next_read_at.get());
+        if self.is_cancelled() {
+            return false;
+        }
+        let cost_s = bytes.max(READ_COST_BYTES_MIN) as f64 / self.bytes_per_second as f64;
+        self.next_read_at
+            .set(Instant::now() + Duration::from_secs_f64(cost_s));
+        self.worker
+            .scrubber
+            .read_bytes
+            .fetch_add(bytes, Ordering::Relaxed);
+        self.update_request(|request| request.read_bytes += bytes);
+        true
+    }
+
+    fn sleep_until(&self, until: Instant) {
+        while Instant::now() < until && !self.is_cancelled() {
+            std::thread::sleep(until.saturating_duration_since(Instant::now()).min(SLEEP_MAX));
+        }
+    }
+
+    fn is_cancelled(&self) -> bool {
+        *self.worker.scrubber.command.borrow() != self.worker.command
+    }
+
+    fn record(&self, finding: Finding) {
+        tracing::warn!(
+            partition = %finding.partition,
+            kind = finding.kind.name(),
+            first_offset = finding.offsets.start,
+            next_offset = finding.offsets.end,
+            "scrubber found a problem"
+        );
+        *self
+            .worker
+            .scrubber
+            .finding_counts
+            .lock()
+            .entry(finding.kind)
+            .or_default() += 1;
+        self.update_request(|request| {
+            if request.findings.len() < FINDINGS_MAX {
+                request.findings.push(finding);
+            } else {
+                request.omitted_findings += 1;
+            }
+        });
+    }
+
+    fn update_request(&self, update: impl FnOnce(&mut RequestedScrub)) {
+        let mut requested = self.worker.scrubber.requested.lock();
+        if let Some(request) = requested
+            .as_mut()
+            .filter(|request| Some(request.id) == self.request_id)
+        {
+            update(request);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Interface for the scrubber (`replica/scrub`), which reads the files itself.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use super::Log;
+use super::read::index_of;
+use crate::segment::Segment;
+
+/// The contents of a segment at one point in time. Its index files have all entries for them, unless it is active.
+#[derive(Clone, Debug, Default)]
+pub struct SegmentExtent {
+    pub offsets: Range<i64>,
+    pub size_bytes: u64,
+    pub is_closed: bool,
+    segment: Weak<Segment>,
+    truncations: u64,
+}
+
+impl SegmentExtent {
+    /// Returns whether the files have at most grown since `earlier`.
+    pub fn continues(&self, earlier: &Self) -> bool {
+        self.segment.ptr_eq(&earlier.segment) && self.truncations == earlier.truncations
+    }
+}
+
+impl Log {
+    /// Returns the offset below which reads may come from files that this process has not written recently.
+    pub fn unchecked_end(&self) -> i64 {
+        self.unchecked_end.load(Ordering::Acquire)
+    }
+
+    /// Requests a new transaction index for the segment that contains `offset`. Until then, lookups that need it fail.
+    pub fn reject_txn_index(&self, offset: i64) {
+        let segments = self.segments.load();
+        if let Some(segment) = segments.get(index_of(&segments, offset)) {
+            segment.txn_index().is_wrong.store(true, Ordering::Release);
+            self.request_rewrite(segment.base_offset()..segment.base_offset());
+        }
+    }
+
+    /// Describes the segment that contains `offset`. Waits for a change of the files that is in progress.
+    pub fn extent_at(&self, offset: i64) -> SegmentExtent {
+        let _writer = self.lock_writer();
+        let segments = self.segments.load();
+        let index = index_of(&segments, offset);
+        let extent = segments.get(index).and_then(|segment| {
+            let (size_bytes, end_offset) = self.extent_of(segment)?;
+            Some(SegmentExtent {
+                offsets: segment.base_offset()..end_offset,
+                size_bytes,
+                is_closed: index + 1 < segments.len(),
+                segment: Arc::downgrade(segment),
+                truncations: self.truncations(),
+            })
+        });
+        extent.unwrap_or_default()
+    }
+}

@@ -1,0 +1,153 @@
+//! The private requests of `ottla scrub` and `ottla repair` (decision 28). They are encoded and announced like
+//! [DescribeActivity](crate::activity).
+//!
+//! DescribeRepairs has an empty body. The body of AlterRepairs is an [`Action`] as JSON. The response to both is an error code of two
+//! bytes and a [`Status`] as JSON.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use ottla_base::ErrorCode;
+use serde::{Deserialize, Serialize};
+
+use crate::peer_call::PeerResponseBody;
+use crate::{Body, PeerRequest, WireError, activity};
+
+pub const DESCRIBE_KEY: i16 = activity::KEY + 1;
+pub const ALTER_KEY: i16 = activity::KEY + 2;
+pub const VERSION: i16 = 0;
+/// Tag of an empty field in the ApiVersions response, which announces both requests.
+pub const TAG: i32 = DESCRIBE_KEY as i32;
+/// Maximum number of entries in [`Status::damage`].
+pub const DAMAGED_RANGES_MAX: usize = 10_000;
+
+const ACTION_BYTES_MAX: usize = 1 << 20;
+const STATUS_BYTES_MAX: usize = 8 << 20;
+
+pub struct DescribeRepairsRequest;
+
+/// AlterRepairs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// Starts a scrub of these topics, or of all if the list is empty. Cancels the previous one.
+    Scrub { topics: Vec<String> },
+    /// Drops the records of a range in the state [`DamageState::Lost`].
+    AcceptLoss(Offsets),
+}
+
+/// A range of offsets in a partition.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Offsets {
+    pub topic: String,
+    pub partition: i32,
+    pub first_offset: i64,
+    pub last_offset: i64,
+}
+
+/// Damage, repairs and scrubs of one broker. The counters start at 0 with the process.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    pub damage: Vec<Damage>,
+    /// Number of ranges beyond [`DAMAGED_RANGES_MAX`].
+    pub omitted_damage: usize,
+    pub repaired_segments: u64,
+    pub dropped_offsets: u64,
+    /// Time since the end of the last background pass in the log directory in which it is oldest, or since the start of the first
+    /// pass. `None` if background passes are disabled.
+    pub pass_age_ms: Option<i64>,
+    /// Whether all log directories have had a complete pass.
+    pub has_complete_pass: bool,
+    /// Whether `pass_age_ms` exceeds twice the configured interval.
+    pub is_pass_overdue: bool,
+    /// The latest scrub that [`Action::Scrub`] has started.
+    pub scrub: Option<Scrub>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Damage {
+    #[serde(flatten)]
+    pub offsets: Offsets,
+    pub state: DamageState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DamageState {
+    Repairing,
+    /// A replica that may have the records is unreachable.
+    Waiting,
+    /// No replica has an intact copy.
+    Lost,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Scrub {
+    pub id: i64,
+    pub is_complete: bool,
+    pub replicas: u64,
+    pub read_bytes: u64,
+    pub findings: Vec<Finding>,
+    /// Number of findings beyond the limit of the list, or in topics that the client may not describe.
+    pub omitted_findings: u64,
+    pub offline_log_dirs: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    #[serde(flatten)]
+    pub offsets: Offsets,
+    /// For example `damaged_batch` or `time_index`.
+    pub kind: String,
+}
+
+pub struct StatusResponse {
+    pub error_code: i16,
+    /// Empty after an error.
+    pub status: Status,
+}
+
+impl PeerRequest for DescribeRepairsRequest {
+    const KEY: i16 = DESCRIBE_KEY;
+    const VERSION_MAX: i16 = VERSION;
+    type Response = StatusResponse;
+
+    fn write_body(&self, _version: i16, _frame: &mut BytesMut) -> Result<(), WireError> {
+        Ok(())
+    }
+}
+
+impl PeerRequest for Action {
+    const KEY: i16 = ALTER_KEY;
+    const VERSION_MAX: i16 = VERSION;
+    type Response = StatusResponse;
+
+    fn write_body(&self, _version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
+        serde_json::to_writer(frame.writer(), self).map_err(|error| WireError::Unencodable(error.to_string()))
+    }
+}
+
+impl PeerResponseBody for StatusResponse {
+    const CHECKS_LENGTHS: bool = true;
+
+    fn decode_response(_key: i16, _version: i16, body: &mut Bytes) -> Result<Self, WireError> {
+        let error_code = body.try_get_i16().map_err(|_| WireError::Truncated)?;
+        if body.len() > STATUS_BYTES_MAX {
+            return Err(WireError::Malformed(format!("status of {} bytes", body.len())));
+        }
+        let status = serde_json::from_slice(body).map_err(|error| WireError::Malformed(error.to_string()))?;
+        Ok(Self { error_code, status })
+    }
+}
+
+/// Decodes the body of AlterRepairs. Returns `None` if it is invalid or too large.
+pub fn decode_action(body: &[u8]) -> Option<Action> {
+    (body.len() <= ACTION_BYTES_MAX).then(|| serde_json::from_slice(body).ok())?
+}
+
+/// Encodes the body of a response.
+pub fn encode_response(error: ErrorCode, status: &Status) -> Result<Body, WireError> {
+    let mut body = error.code().to_be_bytes().to_vec();
+    serde_json::to_writer(&mut body, status).map_err(|error| WireError::Unencodable(error.to_string()))?;
+    Ok(Body::from(Bytes::from(body)))
+}
