@@ -12,6 +12,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
@@ -21,7 +22,7 @@ use ottla_storage::batch::{AnyBatch, visit_records};
 use ottla_storage::cleaner::CleanError;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep_until};
 
 use super::Leader;
 use super::fetcher::{Fetcher, Registration};
@@ -32,6 +33,8 @@ use crate::{FetchPosition, LeaderData, NO_EPOCH, Partition, ReplicaError};
 pub(crate) const TOMBSTONES_RETAINED_MS: i64 = 2 * 3_600_000;
 /// Longest pause between two appends during which a follower relies on [`TOMBSTONES_RETAINED_MS`].
 const PAUSE_MAX_MS: i64 = TOMBSTONES_RETAINED_MS / 2;
+/// Time without records after which a reconciliation fails, so that other partitions get their turn.
+const RECORDS_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// Reconciliation state of a fetcher.
 #[derive(Default)]
@@ -178,7 +181,8 @@ impl Fetcher {
             updated: vec![(id, position)],
             ..SessionChanges::default()
         };
-        loop {
+        let deadline = Instant::now() + RECORDS_WAIT_MAX;
+        while Instant::now() < deadline {
             let current = partition.fetch_position(self.leader_id);
             if current.is_none_or(|current| current.leader_epoch != position.leader_epoch)
                 || partition.log().is_closed()
@@ -216,11 +220,14 @@ impl Fetcher {
             if partition.throttled.as_follower() {
                 throttle.record(records.len());
             }
-            // A leader that throttles this replica sends no records.
+            // A leader sends no records while it throttles this replica, or waits for a repair.
             if !records.is_empty() {
                 return in_order(split(&records), offset).map(Some);
             }
         }
+        Err(failed(format_args!(
+            "the leader sends no records at offset {offset}"
+        )))
     }
 }
 
