@@ -42,6 +42,7 @@ impl StorageError {
     pub(crate) fn read(path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| match source.kind() {
             io::ErrorKind::WouldBlock => Self::WouldBlock,
+            io::ErrorKind::UnexpectedEof => Self::corrupt(path, "its end is missing"),
             _ => Self::io("read", path)(source),
         }
     }

@@ -470,7 +470,13 @@ impl Segment {
         let offset = offset.min(first_offset.max(self.base_offset));
         self.offset_index.truncate_to(offset)?;
         self.time_index.truncate_to(offset)?;
-        self.txn_index.truncate_to(offset)?;
+        match self.txn_index.truncate_to(offset) {
+            Err(error) if error.is_damage() => {
+                self.txn_index.is_wrong.store(true, Ordering::Release);
+                self.report_damaged_index();
+            }
+            truncated => truncated?,
+        }
         self.cut_at(position)?;
         self.measure_tail(gaps)?;
         Ok(offset)
@@ -540,9 +546,11 @@ impl Segment {
     /// Opens the files before they are replaced, so that current readers can continue to use them.
     pub(crate) fn pin(&self) -> Result<()> {
         self.log.open(Blocking::Allowed)?;
-        self.offset_index.last()?;
-        self.time_index.last()?;
-        self.txn_index.entries().map(drop)
+        let (offsets, times) = (self.offset_index.last(), self.time_index.last());
+        let opened = [offsets.err(), times.err(), self.txn_index.entries().err()];
+        // A damaged index may be the reason for the replacement.
+        let failure = opened.into_iter().flatten().find(|error| !error.is_damage());
+        failure.map_or(Ok(()), Err)
     }
 
     pub(crate) fn has_some_index(&self) -> bool {

@@ -181,6 +181,11 @@ impl Log {
                 return Ok(Outcome::Checked);
             }
             next_offset = positioned.batch.next_offset();
+            // A follower rejects a batch with a wrong epoch, and would otherwise wait for the scrubber.
+            let (first, epoch) = (positioned.first_offset(), positioned.batch.leader_epoch());
+            if recheck && self.epoch_of(first).is_some_and(|cached| cached != epoch) {
+                self.request_rewrite(first..next_offset);
+            }
             if read_end.is_none() && next_offset > offset {
                 read_end = Some(position.saturating_add(max_bytes));
             }

@@ -147,12 +147,29 @@ impl Log {
     /// Reads up to `max_bytes` from the batch that contains `offset`, below `bound`. Never skips a known damaged range.
     pub fn read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
         let is_gone = |error: &ReadError| matches!(error, ReadError::Storage(error) if error.is_not_found());
+        let mut options = *options;
         loop {
-            match retry_if_deleted(|| self.try_read(options), is_gone) {
+            match retry_if_deleted(|| self.try_read(&options), is_gone) {
                 Err(ReadError::Storage(error)) if self.record_new_damage(&error, options.blocking)? => {}
+                Ok(read)
+                    if read.first_offset > options.offset
+                        && !options.verify
+                        && self.suspects_gap(options.offset) =>
+                {
+                    options.verify = true;
+                }
                 read => return read,
             }
         }
+    }
+
+    /// Returns whether a read must be verified because it has found no batch at `offset`. A damaged index entry or base offset would
+    /// skip records in the same way as compaction.
+    #[cold]
+    fn suspects_gap(&self, offset: i64) -> bool {
+        let segments = self.segments.load();
+        let segment = segments.get(index_of(&segments, offset));
+        segment.is_some_and(|segment| segment.integrity().distrust_index()) || self.is_gapless()
     }
 
     fn try_read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {

@@ -155,3 +155,25 @@ fn times_in_any_order_are_found_as_a_walk_finds_them() {
         }
     }
 }
+
+#[test]
+fn damage_to_an_open_segment_skips_no_records() {
+    use std::os::unix::fs::FileExt;
+
+    let bench = gathering();
+    append(&bench, 0..10);
+    bench.log.close_unused_files().unwrap();
+    bench.log.close_unused_files().unwrap();
+    let overwrite = |name, position, byte| {
+        let file = std::fs::OpenOptions::new().write(true).open(bench.file(name));
+        file.unwrap().write_all_at(&[byte], position).unwrap();
+    };
+    let read = |offset| bench.log.read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
+    // The first two entries point to the offsets 2 and 3.
+    overwrite(OFFSETS, 3, 1);
+    overwrite(OFFSETS, 11, 1);
+    assert_eq!(read(2).unwrap().first_offset, 2);
+    let position = read(5).unwrap().slice.unwrap().position;
+    overwrite("00000000000000000000.log", position + 7, 7);
+    assert!(matches!(read(5), Err(ReadError::Corrupt { .. })));
+}

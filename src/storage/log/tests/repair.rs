@@ -10,6 +10,7 @@ use super::transactions::{data, end};
 use super::*;
 use crate::batch::control::EndTxn;
 use crate::cleaner::CleanError;
+use crate::names::FileKind;
 
 /// Rewrites the segments with these offsets, and drops their damaged records.
 fn drop_damage(log: &Log, offsets: std::ops::Range<i64>) -> Result<usize, CleanError> {
@@ -122,4 +123,45 @@ fn an_idle_segment_is_checked_again() {
     (0..2).for_each(|_| bench.log.close_unused_files().unwrap());
     mutate(&bench, bases[1], |bytes| bytes[70] ^= 1);
     assert_eq!(super::damage::read_up_to_damage(&bench.log, 0), bases[1]);
+}
+
+#[test]
+fn a_damaged_transaction_index_prevents_neither_a_truncation_nor_its_repair() {
+    let damages: [fn(&mut Vec<u8>); 2] = [|bytes| bytes.truncate(21), |bytes| bytes[0] ^= 1];
+    for damage in damages {
+        let bench = Bench::new(LogConfig::default());
+        data(&bench, 1, 0, 0, &["aborted"], true).unwrap();
+        end(&bench, 1, 1, EndTxn::Abort);
+        bench.append(1000, &["truncated"]);
+        let aborted = bench.log.aborted_transactions(0, 2).unwrap();
+        let path = bench.file("00000000000000000000.txnindex");
+        let mut bytes = std::fs::read(&path).unwrap();
+        damage(&mut bytes);
+        std::fs::write(&path, bytes).unwrap();
+        bench.log.truncate_to(2).unwrap();
+        assert_eq!(bench.log.segments_to_repair().len(), 1);
+        drop_damage(&bench.log, 0..2).unwrap();
+        assert_eq!(bench.log.aborted_transactions(0, 2).unwrap(), aborted);
+    }
+}
+
+#[test]
+fn a_read_for_a_follower_requests_the_repair_of_a_wrong_leader_epoch() {
+    let (bench, bases) = written();
+    mutate(&bench, bases[1], |bytes| bytes[12] ^= 1);
+    let mut options = ReadOptions::new(bases[1], 1, ReadBound::LogEnd);
+    options.verify = true;
+    bench.log.read(&options).unwrap();
+    let (segment, requested) = bench.log.segments_to_repair().pop().unwrap();
+    assert_eq!((segment.start, requested.unwrap().start), (bases[1], bases[1]));
+}
+
+#[test]
+fn a_segment_with_truncated_indexes_can_be_rewritten() {
+    let (bench, bases) = written();
+    bench.log.release();
+    for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
+        std::fs::write(bench.file(&kind.file_name(bases[0])), [0]).unwrap();
+    }
+    assert_eq!(drop_damage(&bench.log, 0..bases[1]).unwrap(), 1);
 }
