@@ -27,22 +27,20 @@ SETTINGS = {
 class Writer:
     """Writes idempotent, transactional and keyed batches, and remembers the last idempotent one."""
 
-    def __init__(self, client, chance, replicas=(1,)):
+    def __init__(self, client, chance):
         self.chance = chance
         self.timestamp = now_ms() - 3_600_000
         for topic, _ in PARTITIONS:
             policy = "compact" if topic == COMPACTED[0] else "delete"
-            client.create_topic(topic, {"segment.ms": BATCHES_PER_SEGMENT * 1000, "cleanup.policy": policy}, [replicas])
+            client.create_topic(topic, {"segment.ms": BATCHES_PER_SEGMENT * 1000, "cleanup.policy": policy})
         self.producer, self.sequence = client.init_producer(), 0
 
     def values(self):
         return [self.chance.randbytes(self.chance.choice([10, 100, 800])) for _ in range(self.chance.randint(1, 3))]
 
-    def write(self, client, rounds, coordinator=None):
-        """`coordinator` is a client of the transaction coordinator, if that is another node."""
-        coordinator = coordinator or client
-        coordinator.find_coordinator("writer", transactional=True)
-        producer = coordinator.init_producer("writer")
+    def write(self, client, rounds):
+        client.find_coordinator("writer", transactional=True)
+        producer = client.init_producer("writer")
         for _ in range(rounds):
             self.timestamp += 1000
             values = self.values()
@@ -51,9 +49,9 @@ class Writer:
             self.sequence += len(values)
             client.produce(COMPACTED, keyed_batch(b"%d" % self.chance.randrange(20), values[0], self.timestamp))
             client.produce(TRANSACTIONAL, batch(self.values(), *producer, 0, transactional=True, timestamp=self.timestamp), transactional_id="writer")
-            producer = coordinator.end_transaction("writer", producer, self.chance.random() < 0.6)
+            producer = client.end_transaction("writer", producer, self.chance.random() < 0.6)
         # Waits for the markers of the last transaction.
-        coordinator.init_producer("writer")
+        client.init_producer("writer")
 
 
 class Content:
@@ -155,9 +153,6 @@ class Damage:
 
     def offsets_in(self, partition):
         return self.offsets if self.path.parent.name == f"{partition[0]}-{partition[1]}" else frozenset()
-
-    def undo(self):
-        self.path.write_bytes(self.before)
 
     def is_named_in(self, log):
         return self.path.name in log and (self.path.parent.name in log or self.path.name == "meta.properties")

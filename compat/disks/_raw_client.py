@@ -65,7 +65,11 @@ class Batch:
 
     @property
     def has_valid_crc(self):
-        return self.data[16] == 2 and self.data[17:CHECKED_FROM] == struct.pack(">I", crc32c(self.content))
+        return self.data[16] == 2 and self.data[17:CHECKED_FROM] == struct.pack(">I", _checksum(self.content))
+
+
+# The checks read the same batches again and again.
+_checksum = functools.lru_cache(maxsize=100_000)(crc32c)
 
 
 def split(data):
@@ -95,7 +99,7 @@ class Client:
     def __init__(self, broker):
         self.connection = Connection(schemas(), broker.bootstrap)
         self.connection.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.wait_s = WAIT_S
+        self.node_id, self.wait_s = getattr(broker, "node_id", 1), WAIT_S
 
     def __enter__(self):
         return self
@@ -160,9 +164,9 @@ class Client:
                 raise CheckFailed(f"{partition} ends at offset {end}, but cannot be read from offset {offset}")
         return found
 
-    def offset_at(self, partition, timestamp):
+    def offset_at(self, partition, timestamp, replica_id=-1):
         topic = {"Name": partition[0], "Partitions": [{"PartitionIndex": partition[1], "Timestamp": timestamp}]}
-        return self.call("ListOffsets", 7, {"ReplicaId": -1, "Topics": [topic]}, lambda response: response["Topics"][0]["Partitions"][0])["Offset"]
+        return self.call("ListOffsets", 7, {"ReplicaId": replica_id, "Topics": [topic]}, lambda response: response["Topics"][0]["Partitions"][0])["Offset"]
 
     def delete_records(self, partition, offset):
         topic = {"Name": partition[0], "Partitions": [{"PartitionIndex": partition[1], "Offset": offset}]}

@@ -1,7 +1,7 @@
 """Damages one file of a stopped node, starts the node, and compares its responses with the data that was written.
 
-$CORRUPTIONS sets the number of corruptions of a single node, $REPLICA_CORRUPTIONS that of one node in a cluster of three. $DISK_SEED
-selects other random choices. See docs/disk-failures.md.
+$CORRUPTIONS sets the number of corruptions, and $DISK_SEED selects other random choices. test_campaign.py damages a cluster. See
+docs/disk-failures.md.
 """
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023
@@ -10,22 +10,19 @@ import os
 import random
 import re
 import shutil
+import subprocess
 
 import pytest
 from _corruption import METADATA_DIR, PARTITIONS, PLAIN, SETTINGS, Content, Tally, Writer, damage_a_file
 from _raw_client import LATEST, Client, launch, new_seed
 
-import replicas
 from batches import batch
-from cluster import BOTH, Cluster
-from harness import CheckFailed, eventually, expect
+from harness import CheckFailed, eventually
 
 pytestmark = pytest.mark.ottla
 
 CORRUPTIONS = int(os.environ.get("CORRUPTIONS", "30"))
-REPLICA_CORRUPTIONS = int(os.environ.get("REPLICA_CORRUPTIONS", "3"))
 CORRUPTIONS_PER_DATA_SET = 200
-CORRUPTIONS_PER_CLUSTER = 20
 GROUP_OFFSET = 17
 COORDINATOR_DIRS = ("__consumer_offsets-0", "__transaction_state-0")
 
@@ -66,8 +63,7 @@ class SingleNode:
         if not launch(self.broker):
             return refusal(self.broker, damaged, findings)
         if damaged.offsets and damaged.path.parent.name in COORDINATOR_DIRS and not self.has_loaded(damaged.path.parent.name):
-            self.remove_damaged_ranges(damaged.path)
-            expect(self.has_loaded(damaged.path.parent.name), "the coordinator does not load without the damaged ranges")
+            self.accept_loss(damaged.path.parent.name)
         with Client(self.broker) as client:
             client.wait_s = 3
             if missing := {topic for topic, _ in PARTITIONS} - set(client.topics()):
@@ -92,19 +88,13 @@ class SingleNode:
         pattern = rf"(coordinator loaded|records cannot be loaded).*{partition}"
         return eventually(lambda: re.search(pattern, self.broker.log_text()), f"the load of {partition}", interval_s=0.02)[1] == "coordinator loaded"
 
-    def remove_damaged_ranges(self, segment):
-        """Follows the procedure for a compacted topic without an intact replica in docs/disk-failures.md."""
-        self.broker.stop()
-        data = bytearray(segment.read_bytes())
-        logged = re.findall(rf"{segment.parent.name}/{segment.name}.* positions=(\d+)\.\.(\d+)", self.broker.log_text())
-        for start, end in sorted({(int(start), int(end)) for start, end in logged}, reverse=True):
-            del data[start:end]
-        segment.write_bytes(data)
-        segment.with_suffix(".index").unlink(missing_ok=True)
-        (segment.parent / "damaged-segments").unlink()
-        expect("panicked" not in self.broker.log_text(), "the node has panicked")
-        self.broker.log_path.unlink()
-        expect(launch(self.broker), "the node does not start without the damaged ranges")
+    def accept_loss(self, partition):
+        """Gives up the damaged records of a coordinator, which then loads the others."""
+        def has_loaded():
+            command = [os.environ["OTTLA_BIN"], "repair", partition.removesuffix("-0"), "--accept-loss", "--yes", "-b", self.broker.bootstrap]
+            subprocess.run(command, capture_output=True, timeout=60, check=False)
+            return re.search(rf"coordinator loaded.*{partition}", self.broker.log_text())
+        eventually(has_loaded, f"{partition} loads without the damaged records")
 
 
 def refusal(broker, damaged, findings):
@@ -142,98 +132,4 @@ def test_single_node(ctx):
         if tally.add(number, damaged, outcome, findings):
             shutil.copy(node.broker.log_path, ctx.work_dir / f"corruption-{number}.log")
         node.broker.log_path.unlink()
-    tally.conclude()
-
-
-class ThreeNodes:
-    """Three combined nodes. The first is the preferred leader of all topics, so that its replicas can be read after the damage."""
-
-    def __init__(self, ctx, chance):
-        replicated = {f"{topic}.replication.factor": 3 for topic in ("offsets.topic", "transaction.state.log")}
-        fast = {"controller.quorum.fetch.timeout.ms": 1000, "controller.quorum.election.timeout.ms": 300, "replica.fetch.backoff.ms": 50,
-                "replica.fetch.wait.max.ms": 50, "broker.heartbeat.interval.ms": 100}
-        settings = {**SETTINGS, **replicated, **fast, "min.insync.replicas": 2, "log.cleaner.enable": "false"}
-        self.nodes = Cluster(ctx, 3, "ottla", BOTH, settings).brokers
-        self.victim = self.nodes[0]
-        # Position in the victim's log after the last replacement of a replica.
-        with Client(self.victim) as client:
-            eventually(lambda: len(client.call("Metadata", 12, {"Topics": []})["Brokers"]) == 3, "three brokers", interval_s=0.02)
-            writer = Writer(client, chance, replicas=(1, 2, 3))
-            with Client(self.nodes[client.find_coordinator("writer", transactional=True) - 1]) as coordinator:
-                writer.write(client, 26, coordinator)
-            self.timestamp = writer.timestamp
-            self.contents = [Content(client, partition) for partition in PARTITIONS]
-
-    def write_without_victim(self):
-        """Writes a batch in a new leader epoch, which the victim has to fetch."""
-        with Client(self.nodes[1]) as client:
-            leader = eventually(lambda: max(client.topics()[PLAIN[0]][0]["LeaderId"] - 1, 0), "another leader", interval_s=0.02)
-        with Client(self.nodes[leader]) as client:
-            self.timestamp += 1000
-            client.produce(PLAIN, batch([b"written without the victim"], timestamp=self.timestamp))
-            self.contents[0] = Content(client, PLAIN)
-
-    def lead(self):
-        """Waits until the victim is in sync, and makes it the leader."""
-        with Client(self.victim) as client:
-            def is_leader():
-                partitions = [client.topics().get(topic, [{}])[0] for topic, _ in PARTITIONS]
-                if any(len(partition.get("IsrNodes", ())) < 3 for partition in partitions):
-                    return False
-                client.call("ElectLeaders", 2, {"TopicPartitions": None, "TimeoutMs": 5000})
-                return all(partition["LeaderId"] == 1 for partition in partitions)
-            eventually(is_leader, "the damaged node leads again", timeout_s=10, interval_s=0.02)
-
-    def replace_replica(self, topic):
-        """Reassigns the partition without the victim, and adds it again."""
-        with Client(self.nodes[1]) as client:
-            for ids in ([2, 3], [1, 2, 3]):
-                request = {"TimeoutMs": 30_000, "Topics": [{"Name": topic, "Partitions": [{"PartitionIndex": 0, "Replicas": ids}]}]}
-                client.call("AlterPartitionReassignments", 0, request, lambda response: response["Responses"][0]["Partitions"][0])
-                eventually(lambda: sorted(client.topics()[topic][0]["IsrNodes"]) == ids and (self.victim.data_dir / f"{topic}-0").exists() == (1 in ids),
-                           f"the replicas of {topic} are {ids}", interval_s=0.02)
-
-    def examine(self, damaged, findings):
-        """Starts the victim and follows the procedures in docs/disk-failures.md until it serves all batches."""
-        outcome = "repaired at startup or no effect"
-        if not launch(self.victim):
-            outcome = refusal(self.victim, damaged, findings)
-            damaged.undo()
-            expect(launch(self.victim), "the node does not start with the restored file")
-        self.lead()
-        if rejected := self.compare(damaged, findings):
-            outcome = "replaced after CORRUPT_MESSAGE"
-            for topic in rejected:
-                self.replace_replica(topic)
-            self.lead()
-            expect(not self.compare(damaged, findings), "a fetch from the new replica fails")
-        for topic, _ in () if findings else PARTITIONS:
-            eventually(lambda: len({replicas.batches(node, topic, 0) for node in self.nodes}) == 1, f"the replicas of {topic} are equal", 2, 0.02)
-        return outcome
-
-    def compare(self, damaged, findings):
-        """Returns the topics for which a fetch was rejected. No batch may be missing without an error."""
-        with Client(self.victim) as client:
-            return [content.partition[0] for content in self.contents if content.compare(client, findings, damaged.offsets_in(content.partition))]
-
-
-@pytest.mark.timeout(180 + 30 * REPLICA_CORRUPTIONS)
-def test_one_of_three(ctx):
-    """Three replicas lose nothing if one is damaged."""
-    seed = new_seed()
-    tally, cluster = Tally(seed), None
-    for number in range(REPLICA_CORRUPTIONS):
-        chance = random.Random(f"{seed} {number}")
-        cluster = cluster or ThreeNodes(ctx, chance)
-        chance.choice([cluster.victim.stop, cluster.victim.kill9])()
-        cluster.write_without_victim()
-        damaged = damage_a_file(cluster.victim.data_dir, chance)
-        outcome, findings = observe(cluster.examine, cluster.victim, damaged)
-        tally.add(number, damaged, outcome, findings)
-        if findings or (number + 1) % CORRUPTIONS_PER_CLUSTER == 0:
-            ctx.close()
-            # The nodes of the next cluster use the same directories.
-            for node in cluster.nodes:
-                node.work_dir.rename(f"{node.work_dir}-until-{number}")
-            cluster = None
     tally.conclude()
