@@ -210,12 +210,14 @@ MUTATORS = (flip_bit, zero_page, stale_chunk, truncate, torn_write)
 def damage(path, mutator, chance):
     """Applies a mutator to a file. Returns the range from the first to the last changed or removed byte, or None if the file is empty or
     the mutator cannot change it."""
-    before = Path(path).read_bytes()
-    attempts = (mutator(before, chance) for _ in range(20 if before else 0))
-    after = next((attempt for attempt in attempts if attempt != before), None)
-    if after is None:
-        return None
+    # A running broker may replace the file, so it is opened only once.
     with open(path, "r+b") as file:
+        before = file.read()
+        attempts = (mutator(before, chance) for _ in range(20 if before else 0))
+        after = next((attempt for attempt in attempts if attempt != before), None)
+        if after is None:
+            return None
+        file.seek(0)
         file.write(after)
         file.truncate()
     if len(after) < len(before):

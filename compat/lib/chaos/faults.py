@@ -1,19 +1,18 @@
 """The faults. Each is a function that injects the fault, waits, and removes the fault. It returns False if the fault had no effect."""
 
-import os
 import re
 import signal
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from enum import Enum
 
 import disks
-from batches import HEADER
 
 from . import limits
 from .network import CLIENTS, CONTROLLER_PORT
+from .nodes import METADATA_DIRECTORY
 
 # Produce, TxnOffsetCommit, EndTxn, WriteTxnMarkers, AddPartitionsToTxn and AlterPartition.
 HELD_API_KEYS = (0, 28, 26, 27, 24, 56)
@@ -21,7 +20,7 @@ HELD_API_KEYS = (0, 28, 26, 27, 24, 56)
 CLOCK_OFFSET_MAX_S = 280
 # A node may exit this long after a fault has ended, because it handles errors in the background.
 EXIT_DELAY_S = 20
-# Excludes deleted partitions, and the metadata log: Raft is not safe if a voter loses synced data.
+# Excludes deleted partitions and the metadata log.
 PARTITION_DIRECTORY = r"(?!__cluster_metadata)[\w-]+-\d+"
 
 
@@ -250,26 +249,36 @@ def power_cut_of_several(it):
 
 @fault(Effect.DATA_LOSS, kinds=("ottla",))
 def file_damage(it):
-    """Cuts the power and damages files of the active segments. A broker does not check older segments when it starts."""
+    """Cuts the power, and damages segments and their indexes. Half of the partitions offer only their active segment."""
     _cut_power(it.victims)
-    segments = [max(log.glob("*.log"), default=None) for log in _partition_directories(it.victim)]
-    files = [file for segment in segments if segment for file in sorted(segment.parent.glob(f"{segment.stem}.*")) if file.stat().st_size]
+    logs = [sorted(log.glob("*.log")) for log in _partition_directories(it.victim)]
+    segments = [it.chance.choice(it.chance.choice([log, log[-1:]])) for log in logs if log]
+    files = [file for segment in segments for file in sorted(segment.parent.glob(f"{segment.stem}.*")) if file.stat().st_size]
     for file in it.chance.sample(files, min(len(files), 5)):
-        _damage(file, it.chance)
+        _damage(it.victim, file, it.chance)
     _restart_one_by_one(it)
     return bool(files)
 
 
 @fault(Effect.DATA_LOSS, kinds=("ottla",), applies=lambda plan: plan.is_realistic)
 def segment_damage(it):
-    """Damages the first batch of each log while the node runs and replicas move. An operator then restores the files and restarts the node."""
-    with ExitStack() as stack:
-        segments = [min(log.glob("*.log"), default=None) for log in _partition_directories(it.victim) if not log.name.startswith("__")]
-        damaged = [stack.enter_context(_flipped_bit(segment)) for segment in segments if segment]
-        it.wait()
-        it.victim.stop()
-    it.victim.launch()
+    """Damages a closed segment of each log while the node runs and replicas move."""
+    logs = [sorted(log.glob("*.log"))[:-1] for log in _partition_directories(it.victim)]
+    damaged = [_damage(it.victim, it.chance.choice(log), it.chance) for log in logs if log]
+    it.wait()
     return any(damaged)
+
+
+@fault(Effect.DATA_LOSS, kinds=("ottla",))
+def metadata_damage(it):
+    """Kills or stops a node, and damages a segment of its metadata log, its latest snapshot, `quorum-state` or `meta.properties`."""
+    it.chance.choice([it.victim.kill9, it.victim.stop])()
+    log = it.victim.data_dir / METADATA_DIRECTORY
+    segments, snapshots = sorted(log.glob("*.log")), sorted(log.glob("*.checkpoint"))[-1:]
+    kinds = [segments, segments, snapshots, [log / "quorum-state", it.victim.data_dir / "meta.properties"]]
+    is_damaged = _damage(it.victim, it.chance.choice(it.chance.choice([files for files in kinds if files])), it.chance)
+    _restart_one_by_one(it)
+    return is_damaged
 
 
 @fault(Effect.DATA_LOSS, kinds=("ottla",))
@@ -309,40 +318,14 @@ def _partition_directories(node):
     return [log for log in sorted(node.data_dir.iterdir()) if re.fullmatch(PARTITION_DIRECTORY, log.name)]
 
 
-@contextmanager
-def _flipped_bit(segment):
-    """Flips a bit in the first record of a segment. Yields whether it has one. The broker may delete or truncate the file at any time."""
-    try:
-        file = open(segment, "r+b", buffering=0)  # noqa: SIM115
-    except FileNotFoundError:
-        yield False
-        return
-    with file:
-        intact = file.read(HEADER.size + 1)
-        has_record = len(intact) > HEADER.size
-        damaged = intact[:-1] + bytes([intact[-1] ^ 1]) if has_record else None
-        if has_record:
-            os.pwrite(file.fileno(), damaged[-1:], HEADER.size)
-        yield has_record
-        if os.pread(file.fileno(), len(intact), 0) == damaged:
-            os.pwrite(file.fileno(), intact[-1:], HEADER.size)
-
-
-def _damage(file, chance):
-    intact, mutator = file.read_bytes(), chance.choice(disks.MUTATORS)
-    changed = disks.damage(file, mutator, chance)
-    # No checksum covers the leader epoch of a batch, so a broker cannot always detect damage that affects nothing else.
-    if changed and file.suffix == ".log" and any(changed.start in field and changed[-1] in field for field in _leader_epoch_fields(intact)):
-        file.write_bytes(intact)
-    else:
+def _damage(node, file, chance):
+    """Returns whether the file has changed. A running node may delete it at any time."""
+    mutator, changed = chance.choice(disks.MUTATORS), None
+    with suppress(FileNotFoundError):
+        changed = disks.damage(file, mutator, chance)
+        node.is_damaged = True
         print(f"{mutator.__name__} in {file}: {changed}", flush=True)
-
-
-def _leader_epoch_fields(segment):
-    at = 0
-    while at < len(segment):
-        yield range(at + 12, at + 16)
-        at += 12 + int.from_bytes(segment[at + 8 : at + 12], "big")
+    return bool(changed)
 
 
 def _cut_power(nodes):

@@ -1,7 +1,9 @@
 """A cluster in which each node has its own network namespace, file system and clock."""
 
+import os
 import re
 import shutil
+import subprocess
 import time
 from contextlib import closing, suppress
 from pathlib import Path
@@ -19,12 +21,15 @@ from kafka_codec import Connection, Schemas
 from .network import BROKER_PORT, CONTROLLER_PORT, INTERNAL_PORT, Host
 
 CONTROLLERS, REPLICAS = 3, 3
+METADATA_DIRECTORY = "__cluster_metadata-0"
 SETTINGS = {
     **history.SETTINGS,
     "min.insync.replicas": "2", "offsets.topic.replication.factor": "3", "transaction.state.log.replication.factor": "3", "transaction.state.log.min.isr": "2",
     # Short timeouts, so that leadership moves soon after a failure and returns soon after the recovery.
     "broker.session.timeout.ms": "2000", "broker.heartbeat.interval.ms": "300", "leader.imbalance.check.interval.seconds": "5",
     "replica.lag.time.max.ms": "3000",
+    # Frequent snapshots, so that `metadata_damage` finds some.
+    "metadata.log.max.record.bytes.between.snapshots": "32768",
 }
 # A JVM on a busy machine misses the short timeouts even without a fault.
 WITH_JAVA = {"broker.session.timeout.ms": "5000", "broker.heartbeat.interval.ms": "1000", "replica.lag.time.max.ms": "6000"}
@@ -53,6 +58,8 @@ class Node(Broker):
         }
         # Until this time, the process may exit because of a fault, and is then restarted.
         self.may_exit_until = 0
+        # Whether files were damaged since the last scrub.
+        self.is_damaged = False
         self.set_clock(0)
 
     @property
@@ -166,6 +173,23 @@ class Cluster:
                 expect(not lagging, f"node {node.node_id} lists replicas outside the ISR: {lagging}")
             return True
         eventually(is_in_sync, "all replicas are in sync", self.recovery_timeout_s, interval_s=0.4)
+
+    def wait_until_repaired(self):
+        """Scrubs the damaged nodes until they are intact, in place of the weekly pass. Later damage then cannot hit the last copy of a record."""
+        def is_intact(node):
+            self.restart_exited()
+            log = node.data_dir / METADATA_DIRECTORY
+            expect("is ready" in node.log_text() and not (log / "lost-offset").exists(), f"node {node.node_id} lacks metadata")
+            if node.is_broker:
+                command = [os.environ["OTTLA_BIN"], "scrub", "--broker", str(node.node_id), "-b", node.bootstrap]
+                done = subprocess.run(command, capture_output=True, text=True, check=False)
+                print(done.stdout, done.stderr, sep="", end="", flush=True)
+                expect(done.returncode == 0, done.stdout + done.stderr)
+            return True
+        for node in self.nodes:
+            if node.is_damaged:
+                eventually(lambda node=node: is_intact(node), f"node {node.node_id} is repaired", self.recovery_timeout_s, interval_s=1)
+                node.is_damaged = False
 
     def expect_identical_replicas(self):
         """Compares the logs byte by byte, except for the internal topics, which each replica compacts at different times."""

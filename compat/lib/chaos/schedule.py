@@ -50,6 +50,7 @@ class Schedule:
     def recover(self):
         start = time.monotonic()
         self.cluster.wait_in_sync()
+        self.cluster.wait_until_repaired()
         seconds = round(time.monotonic() - start, 1)
         _log(f"in sync after {seconds} s")
         self.report.longest_recovery_s = max(self.report.longest_recovery_s, seconds)
