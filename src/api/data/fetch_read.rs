@@ -230,8 +230,8 @@ impl ReadPlan {
             leader_only: self.leader_only,
         };
         let mut result = PartitionResult::new(match self.reader {
-            Reader::Repair => replica.read(&request)?,
-            _ => replica.read_or_wait(&request)?,
+            Reader::Consumer { .. } => replica.read_or_wait(&request)?,
+            Reader::Follower { .. } | Reader::Repair => replica.read(&request)?,
         });
         match &self.reader {
             Reader::Consumer { location: None } | Reader::Repair => {}

@@ -102,7 +102,7 @@ impl Partition {
         })
     }
 
-    /// Like [`Self::read`], for Fetch requests. While damaged records are being repaired, the result is empty, so the request waits.
+    /// Like [`Self::read`], for consumers. While damaged records are being repaired, the result is empty, so the request waits.
     pub fn read_or_wait(&self, request: &ReadRequest<'_>) -> Result<ReadResult, ReplicaError> {
         match self.read(request) {
             Err(error) if self.awaits_repair(&error) => Ok(self.log.load().empty_result(&request.options)),

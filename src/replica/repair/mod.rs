@@ -198,7 +198,7 @@ impl Partition {
         };
         let mut replicas: Vec<_> = others.map(source).collect();
         replicas.sort_by_key(|source| (source.broker_id != state.leader, !source.is_in_sync));
-        let undiverged_end = if state.leader == own_id {
+        let consistent_end = if state.leader == own_id {
             i64::MAX
         } else if state.isr.contains(&own_id) {
             log.high_watermark()
@@ -211,7 +211,8 @@ impl Partition {
             sources: Sources {
                 log: &log,
                 replicas,
-                undiverged_end,
+                consistent_end,
+                high_watermark_min: i64::MIN,
                 fetch,
             },
             accepted: &accepted,

@@ -5,7 +5,7 @@
 //!
 //! Replicas compact at different times. A batch from another replica could therefore lack the tombstone or the abort marker for a
 //! local record, or the reverse. Unless the fetched batches are the ones that were lost, the round takes the whole compacted part
-//! of the log from the other replica.
+//! of the log from one other replica. It combines several only if all of them are damaged.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use ottla_storage::log::Rewrite;
 use ottla_storage::{Blocking, Log};
 
 use super::RepairCounts;
-use super::sources::{Copy, Found, Local, Sources};
+use super::sources::{Batches, Found, Local, Sources};
 
 /// Maximum number of Fetch requests per replica for each level of the search for the end of a lost range.
 const PROBES_MAX: usize = 1024;
@@ -50,6 +50,20 @@ struct Survey {
     lost: Vec<Range<i64>>,
 }
 
+/// Origin of the batches that are not damaged.
+#[derive(Clone, PartialEq)]
+enum Plan {
+    /// The local segment, which has these damaged ranges, except for the `preferred` offsets if another replica has them.
+    Segment {
+        gaps: Vec<DamagedRange>,
+        preferred: Range<i64>,
+    },
+    /// The only replica of the sources.
+    OneReplica,
+    /// The first replica that has them, and this one last.
+    AnyReplica,
+}
+
 /// Reason why a segment stays damaged.
 enum Stop {
     Waiting,
@@ -67,11 +81,22 @@ impl Round<'_> {
     pub fn run(&mut self) -> Outcome {
         let mut outcome = Outcome::default();
         let (mut blocked_from, mut prefix_end) = (i64::MAX, None);
+        // The damage may have been a read error that has ended. If the scan fails, so does the rewrite.
+        self.accepted
+            .iter()
+            .for_each(|offsets| drop(self.log.rescan(offsets.start)));
         for (segment, requested) in self.log.segments_to_repair() {
-            let repaired = match self.is_exact(&segment, requested.clone(), &mut outcome.lost) {
-                Ok(true) => self.rewrite(segment.clone(), requested.unwrap_or_default(), false),
+            let (gaps, preferred) = (self.gaps_in(&segment), requested.unwrap_or_default());
+            let repaired = match self.is_exact(&segment, &gaps, &preferred, &mut outcome.lost) {
+                Ok(true) => self.rewrite(segment.clone(), &Plan::Segment { gaps, preferred }),
                 // The batches that surround the damage may not be the original ones either.
-                Ok(false) if self.log.is_gapless() => self.rewrite(segment.clone(), segment.clone(), false),
+                Ok(false) if self.log.is_gapless() => self.rewrite(
+                    segment.clone(),
+                    &Plan::Segment {
+                        gaps,
+                        preferred: segment.clone(),
+                    },
+                ),
                 Ok(false) => {
                     prefix_end = Some(segment.end);
                     continue;
@@ -86,7 +111,7 @@ impl Round<'_> {
         if let Some(end) = prefix_end {
             let prefix = i64::MIN..end.max(self.log.cleaned_to().unwrap_or(end));
             if prefix.end <= blocked_from {
-                let repaired = self.rewrite(prefix.clone(), prefix.clone(), true);
+                let repaired = self.rewrite_compacted(prefix, &mut outcome.lost);
                 self.record(repaired, &mut outcome);
             }
         }
@@ -117,24 +142,16 @@ impl Round<'_> {
     fn is_exact(
         &mut self,
         segment: &Range<i64>,
-        requested: Option<Range<i64>>,
+        gaps: &[DamagedRange],
+        preferred: &Range<i64>,
         lost: &mut Vec<Range<i64>>,
     ) -> Result<bool, Stop> {
-        if self.accepted.iter().any(|accepted| overlaps(accepted, segment)) {
-            // The damage may have been a read error that has ended.
-            self.log.rescan(segment.start).map_err(CleanError::from)?;
-        }
         let is_dirty = self
             .log
             .cleaned_to()
             .is_none_or(|cleaned| cleaned <= segment.start);
         let (mut is_exact, mut is_accepted) = (true, true);
-        for gap in self
-            .log
-            .gaps()
-            .iter()
-            .filter(|gap| gap.segment_base == segment.start)
-        {
+        for gap in gaps {
             let survey = self.fetch(offsets_of(gap), None)?;
             let is_original =
                 is_dirty && gap.next_offset == segment.end && !survey.is_compacted && survey.bytes > 0;
@@ -144,8 +161,8 @@ impl Round<'_> {
             is_accepted &= survey.lost.iter().all(|offsets| self.is_accepted(offsets));
             lost.extend(survey.lost);
         }
-        if let Some(requested) = requested.filter(|requested| !requested.is_empty()) {
-            let survey = self.fetch(requested.start..requested.end.min(segment.end), None)?;
+        if !preferred.is_empty() && !self.log.is_gapless() {
+            let survey = self.fetch(preferred.start..preferred.end.min(segment.end), None)?;
             is_exact &= survey.bytes == 0 || (is_dirty && !survey.is_compacted);
         }
         if is_accepted {
@@ -161,23 +178,58 @@ impl Round<'_> {
             .any(|accepted| accepted.start <= lost.start && lost.end <= accepted.end)
     }
 
-    /// Rewrites the segments that contain `offsets`. Damaged offsets come from other replicas, and so do the `preferred` ones
-    /// if they are available.
-    fn rewrite(
-        &mut self,
-        offsets: Range<i64>,
-        preferred: Range<i64>,
-        is_other_compaction: bool,
-    ) -> Result<(), Stop> {
+    /// Returns the damaged ranges of the segments that start in `offsets`.
+    fn gaps_in(&self, offsets: &Range<i64>) -> Vec<DamagedRange> {
+        let gaps = self.log.gaps();
+        gaps.iter()
+            .filter(|gap| offsets.contains(&gap.segment_base))
+            .copied()
+            .collect()
+    }
+
+    /// Replaces the segments of `prefix` by those of another replica. Adds the offsets that only outdated replicas have to `lost`.
+    fn rewrite_compacted(&mut self, prefix: Range<i64>, lost: &mut Vec<Range<i64>>) -> Result<(), Stop> {
+        self.sources.high_watermark_min = prefix.end;
+        let known = lost.len();
+        for gap in self.gaps_in(&prefix) {
+            let survey = self.fetch(offsets_of(&gap), None)?;
+            lost.extend(
+                survey
+                    .lost
+                    .into_iter()
+                    .filter(|offsets| !self.is_accepted(offsets)),
+            );
+        }
+        if lost.len() > known {
+            return Err(Stop::Lost);
+        }
+        let (replicas, mut is_waiting) = (self.sources.replicas.clone(), false);
+        for replica in &replicas {
+            self.sources.replicas = vec![*replica];
+            match self.rewrite(prefix.clone(), &Plan::OneReplica) {
+                Err(Stop::Waiting) => is_waiting |= replica.is_in_sync,
+                Err(Stop::Lost) => {}
+                done => return done,
+            }
+        }
+        if is_waiting {
+            return Err(Stop::Waiting);
+        }
+        self.sources.replicas = replicas;
+        self.rewrite(prefix, &Plan::AnyReplica)
+    }
+
+    /// Rewrites the segments that contain `offsets`. Damaged offsets come from other replicas.
+    fn rewrite(&mut self, offsets: Range<i64>, plan: &Plan) -> Result<(), Stop> {
         let mut rewrite = self.log.rewrite(offsets, self.now_ms)?;
         let offsets = rewrite.offsets();
-        let gaps: Vec<_> = rewrite.gaps().iter().map(offsets_of).collect();
-        let preferred = preferred.start.max(self.log.log_start_offset())..preferred.end;
-        let preferred = if is_other_compaction {
-            preferred.start..offsets.end
-        } else {
-            preferred
+        let preferred = match plan {
+            Plan::Segment { gaps, .. } if gaps != rewrite.gaps() => return Err(CleanError::Aborted.into()),
+            Plan::Segment { preferred, .. } => preferred,
+            Plan::OneReplica | Plan::AnyReplica => &offsets,
         };
+        let preferred = preferred.start.max(self.log.log_start_offset())..preferred.end;
+        let gaps: Vec<_> = rewrite.gaps().iter().map(offsets_of).collect();
         let (mut offset, mut dropped) = (offsets.start, Vec::new());
         for gap in gaps.into_iter().chain(std::iter::once(offsets.end..offsets.end)) {
             while offset < gap.start {
@@ -186,7 +238,8 @@ impl Round<'_> {
                         .sources
                         .find(offset..gap.start.min(preferred.end), offset, Local::Readable)
                     {
-                        Found::Copy(copy) => self.append(&mut rewrite, &copy, offset..offsets.end)?,
+                        Found::Batches(copy) => self.append(&mut rewrite, &copy, offset..offsets.end)?,
+                        Found::Missing if *plan == Plan::OneReplica => return Err(Stop::Lost),
                         Found::Missing => rewrite.copy(offset..gap.start, true)?,
                         Found::Unavailable => return Err(Stop::Waiting),
                     }
@@ -197,9 +250,12 @@ impl Round<'_> {
                 };
             }
             dropped.extend(self.fetch(offset..gap.end, Some(&mut rewrite))?.lost);
+            if *plan == Plan::OneReplica && !dropped.is_empty() {
+                return Err(Stop::Lost);
+            }
             offset = gap.end.max(rewrite.next_offset());
         }
-        let segments = rewrite.finish(is_other_compaction)?;
+        let segments = rewrite.finish(!matches!(plan, Plan::Segment { .. }))?;
         let partition = self.log.topic_partition();
         tracing::info!(%partition, ?offsets, segments, "repaired damaged segments");
         for offsets in &dropped {
@@ -220,8 +276,8 @@ impl Round<'_> {
                 rewrite.as_deref_mut(),
             ) {
                 (Found::Unavailable, _) => return Err(Stop::Waiting),
-                (Found::Copy(copy), Some(rewrite)) => self.append(rewrite, &copy, floor..offsets.end)?,
-                (Found::Copy(copy), None) => {
+                (Found::Batches(copy), Some(rewrite)) => self.append(rewrite, &copy, floor..offsets.end)?,
+                (Found::Batches(copy), None) => {
                     survey.bytes += copy
                         .batches
                         .iter()
@@ -252,7 +308,7 @@ impl Round<'_> {
         for offset in offsets.clone().step_by(stride) {
             match self.sources.find(offset..end, i64::MIN, Local::Damaged) {
                 Found::Unavailable => return Err(Stop::Waiting),
-                Found::Copy(_) => return self.first_available(unknown_from..offset, end),
+                Found::Batches(_) => return self.first_available(unknown_from..offset, end),
                 Found::Missing => unknown_from = offset + 1,
             }
         }
@@ -264,7 +320,7 @@ impl Round<'_> {
     }
 
     /// Appends fetched batches, and returns the offset from which to continue.
-    fn append(&self, rewrite: &mut Rewrite<'_>, copy: &Copy, bounds: Range<i64>) -> Result<i64, Stop> {
+    fn append(&self, rewrite: &mut Rewrite<'_>, copy: &Batches, bounds: Range<i64>) -> Result<i64, Stop> {
         for (batch, bytes) in &copy.batches {
             self.counts.record_fetched(bytes.len());
             match batch {

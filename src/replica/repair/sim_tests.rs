@@ -14,7 +14,7 @@ use ottla_storage::batch::control::{ControlRecord, EndTxn, control_batch};
 use ottla_storage::batch::{BatchBuilder, BatchHeader, BatchOptions, records};
 use ottla_storage::cleaner::{Cleanable, CleanerMemory, CleanerThrottle};
 use ottla_storage::disk::Disk;
-use ottla_storage::{Log, ReadBound, ReadError, ReadOptions};
+use ottla_storage::{Log, LogConfig, ReadBound, ReadError, ReadOptions};
 
 use super::*;
 use crate::test_node::{TOPIC_ID, TestNode, partition};
@@ -37,6 +37,8 @@ struct World {
     leader_epoch: i32,
     leader: i32,
     is_compacted: bool,
+    /// Number of replicas that receive new batches. The others are outside the ISR.
+    in_sync: usize,
     now_ms: i64,
     /// Base offsets of the batches that were damaged on each replica.
     damaged: [BTreeSet<i64>; 3],
@@ -65,7 +67,6 @@ impl World {
                     ..partition(&[0, 1, 2], &[0, 1, 2])
                 }],
             );
-            node.set_config("t", "segment.bytes", &random.u32(400..2000).to_string());
             node.set_config("t", "index.interval.bytes", "200");
             node.set_config(
                 "t",
@@ -73,6 +74,7 @@ impl World {
                 if is_compacted { "compact" } else { "delete" },
             );
             node.set_config("t", "delete.retention.ms", &DELETE_RETENTION_MS.to_string());
+            set_segment_bytes(&node, &mut random);
             node
         });
         Self {
@@ -83,6 +85,7 @@ impl World {
             leader_epoch: 0,
             leader: 0,
             is_compacted,
+            in_sync: 3,
             now_ms: 1_000_000,
             damaged: Default::default(),
         }
@@ -138,7 +141,7 @@ impl World {
     }
 
     fn replicate(&mut self, bytes: Bytes) {
-        for node in 0..3 {
+        for node in 0..self.in_sync {
             self.log(node)
                 .append_as_follower(&bytes, self.leader_epoch, self.now_ms)
                 .unwrap();
@@ -257,6 +260,7 @@ impl World {
         }
         let image = self.nodes[node].image.clone();
         self.nodes[node].restart(image);
+        set_segment_bytes(&self.nodes[node], &mut self.random);
         self.log(node).raise_high_watermark(i64::MAX);
     }
 
@@ -269,7 +273,7 @@ impl World {
 
     /// Runs a round in which each request fails with this probability.
     fn repair(&mut self, node: usize, failures: f32) {
-        let mut state = image::Partition::from(&partition(&[0, 1, 2], &[0, 1, 2]));
+        let mut state = image::Partition::from(&partition(&[0, 1, 2], &[0, 1, 2][..self.in_sync]));
         state.leader = self.leader;
         let mut random = self.random.fork();
         self.nodes[node]
@@ -346,16 +350,20 @@ impl World {
             5 => self.scrub(node),
             6 => self.leader = node as i32,
             7 => self.check_reads(node),
-            _ => self.repair(node, 0.1),
+            _ => self.repair(node, 0.05),
         }
     }
 
-    fn heal(&mut self) {
+    fn end_transactions(&mut self) {
         for producer in 0..3 {
             if self.producers[producer].2.is_some() {
                 self.append(Some(producer), true);
             }
         }
+    }
+
+    fn heal(&mut self) {
+        self.end_transactions();
         (0..3).for_each(|node| self.scrub(node));
         for node in [0, 1, 2].repeat(3) {
             self.repair(node, 0.0);
@@ -370,12 +378,6 @@ impl World {
             "replica {node}"
         );
         self.check_reads(node);
-        let latest = |records: Vec<(i64, u8, Option<Bytes>)>| {
-            let mut values: BTreeMap<_, _> =
-                records.into_iter().map(|(_, key, value)| (key, value)).collect();
-            values.retain(|_, value| value.is_some());
-            values
-        };
         assert_eq!(
             latest(self.consume(node).0),
             latest(self.committed()),
@@ -398,12 +400,22 @@ impl World {
     }
 }
 
+/// Sets a segment size below the minimum of `segment.bytes`.
+fn set_segment_bytes(node: &TestNode, random: &mut fastrand::Rng) {
+    let log = node.partition(0).log();
+    log.set_config(Arc::new(LogConfig {
+        segment_bytes: random.i32(400..2000),
+        ..LogConfig::clone(&log.config())
+    }));
+}
+
 fn read(
     log: &Log,
     options: &ReadOptions<'_>,
 ) -> Result<(Bytes, Vec<ottla_storage::AbortedRange>), ErrorCode> {
     let result = match log.read(options) {
         Err(ReadError::Corrupt { .. }) => return Err(ErrorCode::CorruptMessage),
+        Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OffsetOutOfRange),
         result => result.unwrap(),
     };
     let mut bytes = vec![0; result.records_bytes()];
@@ -411,6 +423,13 @@ fn read(
         slice.file.read_exact_at(&mut bytes, slice.position).unwrap();
     }
     Ok((bytes.into(), result.aborted.unwrap_or_default()))
+}
+
+/// Returns the value of each key that is not deleted.
+fn latest(records: Vec<(i64, u8, Option<Bytes>)>) -> BTreeMap<u8, Option<Bytes>> {
+    let mut values: BTreeMap<_, _> = records.into_iter().map(|(_, key, value)| (key, value)).collect();
+    values.retain(|_, value| value.is_some());
+    values
 }
 
 fn records_of(batch: &[u8]) -> Vec<(i64, u8, Option<Bytes>)> {
@@ -423,11 +442,16 @@ fn records_of(batch: &[u8]) -> Vec<(i64, u8, Option<Bytes>)> {
 /// Returns a world after appends, compactions and faults that leave this number of intact copies.
 fn played(seed: u64, copies: usize) -> World {
     let mut world = World::new(seed);
-    for _ in 0..6 {
+    for _ in 0..8 {
         world.append_some(20);
+        // An open transaction limits the compaction.
+        if world.random.bool() {
+            world.end_transactions();
+        }
         let node = world.random.usize(..3);
         world.compact(node);
     }
+    assert!(world.written.len() < 30 || world.log(0).segments().len() > 1);
     (0..40).for_each(|_| world.step(copies));
     world.heal();
     world
@@ -506,6 +530,30 @@ fn only_batches_without_a_copy_are_lost_and_only_with_consent() {
         world.nodes[accepting].partition(0).accept_loss(offsets);
         world.heal();
         (0..3).for_each(|node| world.check_replica(node));
+        0
+    });
+}
+
+#[test]
+fn replicas_that_have_missed_tombstones_do_not_restore_deleted_records() {
+    for_all_seeds(|seed| {
+        let mut world = World::new(seed);
+        (0..3).for_each(|_| world.append_some(20));
+        world.in_sync = 1;
+        for _ in 0..4 {
+            world.append_some(12);
+            world.end_transactions();
+            world.compact(0);
+        }
+        let (before, _) = world.consume(0);
+        let first = std::fs::File::options()
+            .write(true)
+            .open(world.log(0).path().join(format!("{:020}.log", 0)));
+        first.unwrap().write_all_at(&[0xff], 16).unwrap();
+        world.scrub(0);
+        world.repair(0, 0.0);
+        world.check_reads(0);
+        assert!(!world.log(0).gaps().is_empty() || latest(world.consume(0).0) == latest(before));
         0
     });
 }

@@ -34,14 +34,17 @@ pub(super) struct Sources<'a> {
     /// In the order of preference.
     pub replicas: Vec<Source>,
     /// Offset below which the local log is the same as the leader's.
-    pub undiverged_end: i64,
+    pub consistent_end: i64,
+    /// A replica outside the ISR is used only if its high watermark has reached this offset. Otherwise, it may have records whose
+    /// tombstones it has not received.
+    pub high_watermark_min: i64,
     /// Fetches from a broker at an offset.
     pub fetch: &'a mut dyn FnMut(i32, i64) -> Response,
 }
 
 /// Batches of another replica.
 #[derive(Default)]
-pub(super) struct Copy {
+pub(super) struct Batches {
     pub batches: Vec<(AnyBatch, Bytes)>,
     /// Offset up to which the replica has no other batches.
     pub next_offset: i64,
@@ -54,13 +57,12 @@ pub(super) struct Copy {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Local {
     Damaged,
-    /// Only an in-sync replica replaces them, because another one may have missed tombstones.
     Readable,
 }
 
 /// Result of [`Sources::find`].
 pub(super) enum Found {
-    Copy(Copy),
+    Batches(Batches),
     /// All replicas have responded, and none has the offset.
     Missing,
     Unavailable,
@@ -70,9 +72,13 @@ impl Sources<'_> {
     /// Returns the next batches of `offsets` from the first replica that has them. No batch with records starts before `floor`.
     pub fn find(&mut self, offsets: Range<i64>, floor: i64, local: Local) -> Found {
         let (mut other_epoch, mut gap_ends, mut is_unavailable) = (None, Vec::new(), false);
-        let replicas = self.replicas.iter().copied();
-        for source in replicas.filter(|source| source.is_in_sync || local == Local::Damaged) {
+        for source in self.replicas.clone() {
             let found = match (self.fetch)(source.broker_id, offsets.start) {
+                Response::Records { high_watermark, .. }
+                    if !source.is_in_sync && high_watermark < self.high_watermark_min =>
+                {
+                    Found::Missing
+                }
                 Response::Records {
                     records,
                     high_watermark,
@@ -81,25 +87,25 @@ impl Sources<'_> {
                 Response::Unavailable => Found::Unavailable,
             };
             match found {
-                Found::Copy(copy) if copy.batches.is_empty() && self.log.is_gapless() => {
+                Found::Batches(copy) if copy.batches.is_empty() && self.log.is_gapless() => {
                     gap_ends.push(copy.next_offset)
                 }
-                Found::Copy(copy) if copy.has_other_epoch => other_epoch = other_epoch.or(Some(copy)),
-                Found::Copy(copy) => return Found::Copy(copy),
+                Found::Batches(copy) if copy.has_other_epoch => other_epoch = other_epoch.or(Some(copy)),
+                Found::Batches(copy) => return Found::Batches(copy),
                 Found::Missing => {}
-                Found::Unavailable => is_unavailable = true,
+                Found::Unavailable => is_unavailable |= source.is_in_sync || local == Local::Damaged,
             }
         }
         // In a log without compaction, an offset gap may be damage of that replica.
         let is_common_gap = local == Local::Damaged && gap_ends.len() == self.replicas.len();
         let gap = gap_ends.into_iter().min().filter(|_| is_common_gap);
-        let gap = gap.map(|next_offset| Copy {
+        let gap = gap.map(|next_offset| Batches {
             next_offset,
             is_compacted: true,
-            ..Copy::default()
+            ..Batches::default()
         });
         match other_epoch.or(gap) {
-            Some(copy) => Found::Copy(copy),
+            Some(copy) => Found::Batches(copy),
             None if is_unavailable => Found::Unavailable,
             None => Found::Missing,
         }
@@ -115,13 +121,13 @@ impl Sources<'_> {
         floor: i64,
     ) -> Found {
         let committed_end = if source.is_in_sync {
-            high_watermark.min(self.undiverged_end)
+            high_watermark.min(self.consistent_end)
         } else {
             i64::MIN
         };
-        let mut copy = Copy {
+        let mut copy = Batches {
             next_offset: offsets.start,
-            ..Copy::default()
+            ..Batches::default()
         };
         while copy.next_offset < offsets.end
             && let Some((batch, bytes)) = split_valid_batch(&mut records)
@@ -172,9 +178,9 @@ impl Sources<'_> {
     }
 }
 
-fn finished(copy: Copy, offsets: &Range<i64>) -> Found {
+fn finished(copy: Batches, offsets: &Range<i64>) -> Found {
     if copy.next_offset > offsets.start {
-        Found::Copy(copy)
+        Found::Batches(copy)
     } else {
         Found::Missing
     }

@@ -44,7 +44,7 @@ impl Log {
         Ok(false)
     }
 
-    /// Starts the epoch of this leader at the log end. If the last batch has a later epoch, which followers reject, that is damaged.
+    /// Starts the epoch of this leader at the log end. A later epoch in the last batch can only be damage.
     /// The batch then gets `epoch`, so that followers replace their batch at this offset.
     pub fn start_leader_epoch(&self, epoch: i32) -> Result<()> {
         let mut start = self.log_end_offset();

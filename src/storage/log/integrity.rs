@@ -31,6 +31,8 @@ const CHUNK_BYTES_MAX: u64 = 256 << 10;
 /// File in the partition directory with the base offsets of the segments that startup must recover, one per line.
 /// Apache Kafka ignores it.
 const DAMAGED_SEGMENTS_FILE_NAME: &str = "damaged-segments";
+/// Line of that file for [`Log::has_skipped_damage`].
+const SKIPPED_DAMAGE_LINE: &str = "incomplete-producer-state";
 
 /// Result of checking the part of a read that is in one segment.
 enum Outcome {
@@ -287,6 +289,17 @@ impl Log {
         Ok(())
     }
 
+    /// Returns whether the producer state, its snapshots or the transaction indexes were built without the damaged batches.
+    pub(super) fn has_skipped_damage(&self) -> bool {
+        self.has_skipped_damage.load(Ordering::Acquire)
+    }
+
+    pub(super) fn record_skipped_damage(&self) {
+        if !self.has_skipped_damage.swap(true, Ordering::AcqRel) {
+            self.try_mark_damaged_segments();
+        }
+    }
+
     /// Publishes the damaged ranges, and requests their repair. Requires the lock of the log.
     pub(super) fn set_gaps(&self, gaps: Vec<DamagedRange>) {
         if **self.gaps.load() != gaps {
@@ -315,7 +328,10 @@ impl Log {
             return Ok(());
         }
         let bases: BTreeSet<i64> = self.gaps.load().iter().map(|gap| gap.segment_base).collect();
-        let lines: Vec<String> = bases.iter().map(|base| format!("{base}\n")).collect();
+        let mut lines: Vec<String> = bases.iter().map(|base| format!("{base}\n")).collect();
+        if !lines.is_empty() && self.has_skipped_damage() {
+            lines.push(format!("{SKIPPED_DAMAGE_LINE}\n"));
+        }
         let path = self.dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
         if !lines.is_empty() {
             self.disk().replace(&path, lines.concat().as_bytes())?;
@@ -373,16 +389,18 @@ fn previous_outcome(
     Ok(is_checked_to(u64::MAX).then_some(Outcome::NotInSegment))
 }
 
-/// Returns the segments that [`Log::mark_damaged_segments`] has listed. Invalid lines are ignored, because reads
-/// detect the damage again.
-pub(super) fn marked_segments(partition_dir: &PartitionDir) -> Result<BTreeSet<i64>> {
+/// Returns the segments that [`Log::mark_damaged_segments`] has listed, and [`Log::has_skipped_damage`]. An invalid line counts as
+/// the latter. Reads detect the damage of its segment again.
+pub(super) fn marked_segments(partition_dir: &PartitionDir) -> Result<(BTreeSet<i64>, bool)> {
     let path = partition_dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
-    match std::fs::read(&path) {
-        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes)
-            .split_whitespace()
-            .filter_map(|base| base.parse().ok())
-            .collect()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(BTreeSet::new()),
-        Err(error) => Err(StorageError::io("read", &path)(error)),
-    }
+    let bytes = match std::fs::read(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        read => read.map_err(StorageError::io("read", &path))?,
+    };
+    let text = String::from_utf8_lossy(&bytes);
+    let bases = text.split_whitespace().filter_map(|base| base.parse().ok());
+    Ok((
+        bases.collect(),
+        text.lines().any(|line| line.parse::<i64>().is_err()),
+    ))
 }

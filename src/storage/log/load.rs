@@ -119,15 +119,16 @@ impl UnrecoveredLog {
         deferred_io: Arc<DeferredIo>,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
-        let marked = integrity::marked_segments(&self.dir)?;
+        let (marked, has_skipped_damage) = integrity::marked_segments(&self.dir)?;
         let (mut epochs, has_invalid_epochs) = self.load_epochs()?;
         known.log_start = self.confirmed_log_start(&known, &epochs);
         let limits = limits_of(&self.config);
         let was_compacted = self.config.cleanup_compact || known.cleaned_to.is_some();
         let mut recovery = Recovery::new(&self.dir, limits, &mut epochs, was_compacted, known);
+        recovery.has_skipped_damage = has_skipped_damage;
         let mut segments = recovery.run(self.segments.clone(), &marked)?;
         let (mut gaps, mut end_offset) = (recovery.gaps, recovery.end_offset);
-        let mut is_as_found = !recovery.may_have_removed;
+        let (mut is_as_found, has_skipped_damage) = (!recovery.may_have_removed, recovery.has_skipped_damage);
         let partition = &self.identity.topic_partition;
         if end_offset < known.recovery_point {
             tracing::warn!(%partition, end_offset, recovery_point = known.recovery_point,
@@ -155,6 +156,7 @@ impl UnrecoveredLog {
         let removed_epoch = epochs.confine(log_start, end_offset);
         let recovered = Recovered {
             segments,
+            has_skipped_damage: has_skipped_damage && !gaps.is_empty(),
             gaps,
             epochs,
             removed_epoch,
@@ -212,8 +214,8 @@ impl UnrecoveredLog {
         }
     }
 
-    /// Returns the checkpointed log start offset, as far as the first leader epoch confirms it. A damaged one would delete records on
-    /// all replicas. Raising it writes the epochs, so a log without them was either synced before, or has no deleted records.
+    /// Returns the lower of the checkpointed log start offset and the start of the first leader epoch, because a damaged checkpoint
+    /// would delete records on all replicas. DeleteRecords writes the epochs, so an unsynced log without them starts at 0.
     fn confirmed_log_start(&self, known: &Checkpointed, epochs: &EpochCache) -> i64 {
         let confirmed = match epochs.entries().first() {
             Some(first) => known.log_start.min(first.start_offset),
@@ -263,6 +265,7 @@ impl UnrecoveredLog {
             config: ArcSwap::new(self.config),
             segments: ArcSwap::from_pointee(parts.segments),
             gaps: ArcSwap::from_pointee(parts.gaps),
+            has_skipped_damage: AtomicBool::new(parts.has_skipped_damage),
             unchecked_end: AtomicI64::new(unchecked_end),
             end: LogEnd::new(End {
                 offset: end_offset,
@@ -303,6 +306,7 @@ impl UnrecoveredLog {
 struct Recovered {
     segments: Segments,
     gaps: Vec<DamagedRange>,
+    has_skipped_damage: bool,
     epochs: EpochCache,
     /// See [`EpochCache::confine`].
     removed_epoch: Option<i32>,

@@ -81,6 +81,8 @@ pub struct Log {
     segments: ArcSwap<Segments>,
     /// Damaged ranges found by recovery or by reads; usually empty.
     gaps: ArcSwap<Vec<DamagedRange>>,
+    /// See [`Log::has_skipped_damage`].
+    has_skipped_damage: AtomicBool,
     /// No segment from this offset on has unchecked batches.
     unchecked_end: AtomicI64,
     end: LogEnd,

@@ -184,9 +184,10 @@ impl Log {
         writer.snapshot_offset = newest
             .or_else(|| snapshots.range(..=offset).next_back().copied())
             .unwrap_or(0);
-        // A snapshot does not show whether it was written after a replay that skipped damage.
-        producers.has_skipped_damage = !gaps.is_empty();
         self.set_gaps(gaps);
+        if producers.has_skipped_damage {
+            self.record_skipped_damage();
+        }
         producers.on_high_watermark(self.high_watermark());
         self.publish_first_unstable(&producers);
         writer.producers = producers;

@@ -3,7 +3,7 @@
 //! Everything below the recovery point was synced and is only [checked when it is read](super::integrity). Later segments
 //! are [scanned](super::scan), and their indexes are rebuilt.
 //!
-//! Recovery truncates a torn tail: invalid bytes at the end of the log that were never synced. It never truncates an intact
+//! Recovery truncates a torn tail: invalid bytes at the end of the log after an unclean shutdown. It never truncates an intact
 //! batch. Other invalid bytes become a [`DamagedRange`], which keeps its offsets until it is [repaired](super::repair).
 
 #![deny(clippy::indexing_slicing)]
@@ -40,6 +40,8 @@ pub(super) struct Recovery<'a> {
     /// Whether segments or producer snapshots may have been removed.
     pub may_have_removed: bool,
     pub gaps: Vec<DamagedRange>,
+    /// See [`Log::has_skipped_damage`](super::Log::has_skipped_damage).
+    pub has_skipped_damage: bool,
     /// End offset of the last processed segment.
     pub end_offset: i64,
 }
@@ -62,6 +64,7 @@ impl<'a> Recovery<'a> {
             producers: ProducerState::default(),
             may_have_removed: false,
             gaps: Vec::new(),
+            has_skipped_damage: false,
             end_offset: 0,
         }
     }
@@ -91,7 +94,8 @@ impl<'a> Recovery<'a> {
                 self.end_offset = end_offset;
                 continue;
             }
-            if self.producers.end_offset() != base {
+            // Unlike a replay, a snapshot includes the effects of damaged batches.
+            if self.producers.end_offset() != base || self.producers.has_skipped_damage {
                 self.may_have_removed = true;
                 let (before, is_synced) = (
                     segments.get(..=index).unwrap_or_default(),
@@ -190,10 +194,13 @@ impl<'a> Recovery<'a> {
     /// transaction index.
     fn rebuild(&mut self, segment: &Segment, gaps: Vec<DamagedRange>) -> Result<Vec<AbortedTxn>> {
         let index = segment.txn_index();
-        let mut old_aborts = index
-            .sanity_check()
-            .and_then(|()| index.entries())
-            .unwrap_or_default();
+        let old_aborts = index.sanity_check().and_then(|()| index.entries());
+        // A synced index has the entries of the damaged markers, too.
+        let is_complete = segment.base_offset() < self.unclean_from
+            && !self.has_skipped_damage
+            && old_aborts.is_ok()
+            && segment.has_all_indexes();
+        let mut old_aborts = old_aborts.unwrap_or_default();
         segment.start_rebuild();
         let (mut aborts, mut position) = (Vec::new(), 0);
         for gap in gaps.into_iter().map(Some).chain([None]) {
@@ -213,19 +220,26 @@ impl<'a> Recovery<'a> {
                 },
             )?;
             if let Some(gap) = gap {
+                let undecided = self.first_undecided_offset(&old_aborts, gap.first_offset);
+                let first_undecided_offset = if is_complete { gap.first_offset } else { undecided };
                 self.gaps.push(DamagedRange {
-                    first_undecided_offset: self.first_undecided_offset(&old_aborts, gap.first_offset),
+                    first_undecided_offset,
                     ..gap
                 });
+                self.producers.has_skipped_damage = true;
                 position = gap.end;
             }
         }
-        if self.gaps.is_empty() {
+        if !self.producers.has_skipped_damage && !self.has_skipped_damage {
             return Ok(aborts);
         }
-        // The old entries include the effects of the damaged batches.
         old_aborts.retain(|txn| txn.last_offset < self.end_offset);
-        Ok(AbortedTxn::merged(old_aborts, aborts))
+        self.has_skipped_damage |= !is_complete;
+        Ok(if is_complete {
+            old_aborts
+        } else {
+            AbortedTxn::merged(old_aborts, aborts)
+        })
     }
 
     /// Returns [`DamagedRange::first_undecided_offset`] for damage that starts at the current position, at offset `damaged`.

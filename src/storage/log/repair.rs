@@ -81,12 +81,13 @@ impl Log {
             self.gaps.load().to_vec(),
             segments.get(..=first).unwrap_or_default(),
         );
-        let known = gaps.len();
+        let known = gaps.clone();
         let producers = producers::at_last_segment(&self.dir, up_to_first, &mut gaps, true)?;
-        gaps.iter()
-            .skip(known)
-            .try_for_each(|found| self.rescan(found.segment_base))?;
-        self.lock_writer().producers.has_skipped_damage |= producers.has_skipped_damage;
+        let mut found = gaps.iter().filter(|gap| !known.contains(gap));
+        found.try_for_each(|found| self.rescan(found.segment_base))?;
+        if producers.has_skipped_damage {
+            self.record_skipped_damage();
+        }
         gaps.retain(|gap| offsets.contains(&gap.segment_base));
         Ok(Rewrite {
             log: self,
@@ -268,7 +269,7 @@ impl Rewrite<'_> {
                 .get(entry.producer_id)
                 .and_then(|now| now.txn_first_offset);
             let has_ended =
-                !writer.producers.has_skipped_damage && current.is_none_or(|first| first >= offsets.start);
+                !self.log.has_skipped_damage() && current.is_none_or(|first| first >= offsets.start);
             let (rank, kind) = match aborted.iter().find(|txn| txn.producer_id == entry.producer_id) {
                 Some(txn) if offsets.contains(&txn.last_offset) => (0, EndTxn::Abort),
                 None if has_ended => (1, EndTxn::Commit),
@@ -333,16 +334,16 @@ impl Rewrite<'_> {
         }
     }
 
-    /// Replaces the old segments and returns their number. `is_other_compaction` is set if the batches may be compacted differently than those of the
+    /// Replaces the old segments and returns their number. `is_compacted_differently` is set if the batches may be compacted differently than those of the
     /// old segments. Fails with [`CleanError::Aborted`] if the log was truncated or has lost one of them.
-    pub fn finish(mut self, is_other_compaction: bool) -> Result<usize> {
+    pub fn finish(mut self, is_compacted_differently: bool) -> Result<usize> {
         self.open_segments(i64::MAX)?;
         self.finish_segment()?;
         let log = self.log;
-        // The state that depends on the repaired batches is corrected first, because only the damage causes a retry after a crash.
-        let has_skipped_damage = log.lock_writer().producers.has_skipped_damage;
-        if has_skipped_damage || is_other_compaction {
-            self.replay_later_segments(has_skipped_damage, is_other_compaction)?;
+        // Replace the segments last. After a crash, the damage is then still there, and the whole repair is repeated.
+        let has_skipped_damage = log.has_skipped_damage();
+        if has_skipped_damage || is_compacted_differently {
+            self.replay_later_segments(has_skipped_damage, is_compacted_differently)?;
         }
         if self.has_unknown_epoch {
             let _writer = self.lock_unchanged()?;
@@ -350,13 +351,13 @@ impl Rewrite<'_> {
             epochs.correct(self.offsets(), &self.epochs)?;
             log.publish_epoch(&epochs);
         }
-        if is_other_compaction {
+        if is_compacted_differently {
             // The cleaner must see all records again. Otherwise, it could remove a tombstone and keep an older record of its key.
             log.cleaning.truncated(self.offsets.start);
             log.lower_checkpoints(&*self.lock_unchanged()?)?;
         }
         log.exchange_segments(&self.old, &self.bases, self.truncations, self.now_ms)?;
-        if is_other_compaction {
+        if is_compacted_differently {
             // A move to another log directory must not combine the old batches with the new ones.
             log.truncations.fetch_add(1, Ordering::AcqRel);
         }
@@ -371,7 +372,7 @@ impl Rewrite<'_> {
 
     /// Rebuilds the transaction indexes of the later segments. With `replaces_state`, also their snapshots and the producer
     /// state of the log. Appends wait only for the last batches.
-    fn replay_later_segments(&mut self, replaces_state: bool, is_other_compaction: bool) -> Result<()> {
+    fn replay_later_segments(&mut self, replaces_state: bool, is_compacted_differently: bool) -> Result<()> {
         let (log, mut producers, mut base) =
             (self.log, std::mem::take(&mut self.producers), self.offsets.end);
         log.check_segments(base..i64::MAX)?;
@@ -399,7 +400,7 @@ impl Rewrite<'_> {
             let old = segment.txn_index().entries().unwrap_or_default();
             if producers.has_skipped_damage {
                 aborts = AbortedTxn::merged(old, aborts);
-            } else if is_other_compaction {
+            } else if is_compacted_differently {
                 // The old segments may contain aborted records that the new ones do not.
                 aborts = AbortedTxn::merged(aborts, old);
             }
@@ -421,18 +422,18 @@ impl Rewrite<'_> {
     }
 
     /// Replaces the producer state of the log, and removes the snapshots that [`Self::replay_later_segments`] has not replaced.
-    fn replace_producers(&self, writer: &mut Writer, mut producers: ProducerState) -> Result<()> {
+    fn replace_producers(&self, writer: &mut Writer, producers: ProducerState) -> Result<()> {
         let (log, segments) = (self.log, self.log.segments());
         for offset in offsets_of(&log.dir, FileKind::Snapshot)?.range(self.offsets.start + 1..) {
             if *offset < self.offsets.end || segments.iter().all(|segment| segment.base_offset() != *offset) {
                 log.disk().remove(&log.dir.file(FileKind::Snapshot, *offset))?;
             }
         }
-        producers.has_skipped_damage = log
-            .gaps
-            .load()
+        let has_other_gaps = log
+            .gaps()
             .iter()
             .any(|gap| !self.offsets.contains(&gap.segment_base));
+        log.has_skipped_damage.store(has_other_gaps, Ordering::Release);
         writer.snapshot_offset = writer.snapshot_offset.min(log.end.load().segment_base);
         writer.producers = producers;
         log.settle(writer);

@@ -160,7 +160,7 @@ impl Log {
         drop(epochs);
         self.publish_first_unstable(&writer.producers);
         match written {
-            // If the disk is full, the epoch file can remain unchanged, because loading it removes the same epochs.
+            // If the disk is full, the next flush writes the epoch file. Records of DeleteRecords return after an earlier crash.
             // Retention must work on a full disk to free space.
             Err(error) if error.is_disk_full() => Ok(()),
             written => written,

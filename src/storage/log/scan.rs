@@ -68,7 +68,7 @@ impl Scan<'_> {
         let mut runs = largest_increasing(&runs).into_iter().peekable();
         let (mut gaps, mut end) = (Vec::new(), (0, self.segment.base_offset()));
         while let Some(run) = runs.next() {
-            // Nothing confirms the offset of the last batch of a log. Each offset that it skips needs a damaged byte.
+            // No later batch confirms the offset of the last one. It cannot skip more offsets than the damage before it has bytes.
             let is_unconfirmed = runs.peek().is_none() && run.is_single_batch && self.end_offset.is_none();
             let skipped = run.offsets.start.abs_diff(end.1);
             if is_unconfirmed && self.is_gapless && skipped > run.positions.start - end.0 {
@@ -121,7 +121,7 @@ impl Scan<'_> {
             .iter()
             .nth_back(1)
             .map_or(self.segment.base_offset(), |run| run.offsets.end);
-        // Sizes cannot decide between two single batches. If one skips offsets and the next is in order without it, it is wrong.
+        // The previous batch has a damaged offset if it follows an offset gap, and this batch starts before its end.
         runs.pop_if(|last| {
             let is_adjacent = last.is_single_batch && last.positions.end == positioned.position;
             is_adjacent

@@ -43,7 +43,7 @@ pub struct ProducerState {
     ending: BTreeMap<i64, i64>,
     /// All batches below this offset have been applied to this state.
     end_offset: i64,
-    /// Whether the state may lack the effects of damaged batches.
+    /// Whether a replay has skipped damaged batches since the state was loaded from a snapshot.
     pub(crate) has_skipped_damage: bool,
 }
 

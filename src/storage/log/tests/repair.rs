@@ -69,7 +69,7 @@ fn a_failure_or_a_crash_replaces_all_segments_or_none() {
 
 #[test]
 fn lost_markers_are_written_again_with_their_outcome() {
-    let bench = Bench::new(LogConfig::default());
+    let mut bench = Bench::new(LogConfig::default());
     data(&bench, 1, 0, 0, &["aborted"], true).unwrap();
     data(&bench, 2, 0, 0, &["committed"], true).unwrap();
     let first = bench.log.size_bytes() as usize;
@@ -82,6 +82,7 @@ fn lost_markers_are_written_again_with_their_outcome() {
     }
     mutate(&bench, 0, |bytes| bytes[lost].fill(0));
     bench.log.rescan(0).unwrap();
+    bench.restart_cleanly();
     drop_damage(&bench.log, 0..8).unwrap();
     let aborted = bench.log.aborted_transactions(0, 8).unwrap();
     let aborted: Vec<_> = aborted
@@ -164,4 +165,15 @@ fn a_segment_with_truncated_indexes_can_be_rewritten() {
         std::fs::write(bench.file(&kind.file_name(bases[0])), [0]).unwrap();
     }
     assert_eq!(drop_damage(&bench.log, 0..bases[1]).unwrap(), 1);
+}
+
+#[test]
+fn a_rewrite_records_the_damage_that_it_finds_in_earlier_segments() {
+    let (mut bench, bases) = written();
+    restart_with_damage(&mut bench, bases[1], "log", |bytes| bytes[70] ^= 1);
+    mutate(&bench, bases[2], |bytes| bytes[70] ^= 1);
+    bench.log.rescan(bases[2]).unwrap();
+    bench.log.remove_snapshots_before(bases[3]).unwrap();
+    drop(bench.log.rewrite(bases[2]..bases[3], 0).unwrap());
+    assert_eq!(damaged_offsets(&bench.log).len(), 2);
 }
