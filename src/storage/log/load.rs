@@ -253,9 +253,9 @@ impl UnrecoveredLog {
             .get(trusted)
             .map_or(segment_base, |segment| segment.base_offset());
         let latest_epoch = parts.epochs.latest().map_or(-1, |entry| i64::from(entry.epoch));
-        let unchecked_end = parts.unchecked_end();
         let seeds = Uuid::new_v4().as_u64_pair();
         Arc::new_cyclic(|me| Log {
+            unchecked_end: AtomicI64::new(parts.unchecked_end()),
             topic_partition: self.identity.topic_partition,
             topic_id: self.identity.topic_id,
             dir_id: self.identity.dir_id,
@@ -266,7 +266,6 @@ impl UnrecoveredLog {
             segments: ArcSwap::from_pointee(parts.segments),
             gaps: ArcSwap::from_pointee(parts.gaps),
             has_skipped_damage: AtomicBool::new(parts.has_skipped_damage),
-            unchecked_end: AtomicI64::new(unchecked_end),
             end: LogEnd::new(End {
                 offset: end_offset,
                 segment_base,
