@@ -200,7 +200,7 @@ impl Follower {
         self.failures.report(FETCH_FAILED, address, why);
         self.update_voters();
         self.last_error = why.to_string();
-        self.quorum.switch_controller();
+        self.quorum.switch_controller(address);
         self.leader_check = LeaderCheck::Due;
         tokio::time::sleep(PAUSE).await;
     }

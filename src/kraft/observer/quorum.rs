@@ -70,11 +70,11 @@ impl Quorum {
         self.target = Some(sender.clone());
     }
 
-    /// Switches to the next controller, because the current one did not provide metadata.
-    pub fn switch_controller(&mut self) {
-        let failed = self.target.take();
+    /// Switches to the next controller, because the one at `failed` did not provide metadata.
+    pub fn switch_controller(&mut self, failed: &Address) {
+        self.target = None;
         self.next = self.next.wrapping_add(1);
-        if failed.as_ref() == self.fetch_target() {
+        if Some(failed) == self.fetch_target() {
             // Another attempt could take the whole request timeout, while the session of this broker runs out.
             self.next = self.next.wrapping_add(1);
         }
@@ -124,11 +124,29 @@ mod tests {
         }
     }
 
+    fn fail(quorum: &mut Quorum) {
+        let failed = quorum.fetch_target().cloned().unwrap();
+        quorum.switch_controller(&failed);
+    }
+
+    #[test]
+    fn the_leader_is_asked_again_after_the_other_controllers_have_named_it() {
+        let mut quorum = Quorum::new(3, vec![at(1), at(2), at(3)]);
+        quorum.keep_controller(&at(1));
+        fail(&mut quorum);
+        for follower in [at(2), at(3)] {
+            assert_eq!(quorum.fetch_target(), Some(&follower));
+            quorum.update_leader((1, 3), Some(at(1)), &follower);
+            quorum.switch_controller(&follower);
+        }
+        assert_eq!(quorum.fetch_target(), Some(&at(1)));
+    }
+
     #[test]
     fn another_controller_is_asked_after_the_leader_has_failed() {
         let mut quorum = Quorum::new(3, vec![at(1), at(2)]);
         quorum.keep_controller(&at(2));
-        quorum.switch_controller();
+        fail(&mut quorum);
         assert_eq!(quorum.fetch_target(), Some(&at(1)));
     }
 
@@ -136,7 +154,7 @@ mod tests {
     fn the_leader_is_found_and_lost_and_found() {
         let mut quorum = Quorum::new(3, vec![at(1), at(2)]);
         assert_eq!(quorum.fetch_target(), Some(&at(1)));
-        quorum.switch_controller();
+        fail(&mut quorum);
         assert_eq!(quorum.fetch_target(), Some(&at(2)));
         assert_eq!(
             quorum.update_leader((9, 2), Some(at(9)), &at(2)),
@@ -154,7 +172,7 @@ mod tests {
             ResponseEffect::Known
         );
         // The leader does not respond, but the other controller still reports it as the leader.
-        quorum.switch_controller();
+        fail(&mut quorum);
         let sender = quorum.fetch_target().unwrap().clone();
         assert_eq!(
             quorum.update_leader((1, 4), Some(at(1)), &sender),
@@ -171,7 +189,7 @@ mod tests {
     fn a_new_address_of_the_same_leader_is_used() {
         let mut quorum = Quorum::new(0, vec![at(1)]);
         quorum.update_leader((1, 1), Some(at(8)), &at(1));
-        quorum.switch_controller();
+        fail(&mut quorum);
         quorum.update_leader((1, 1), Some(at(9)), &at(1));
         assert_eq!(quorum.leader().map(|leader| &leader.address), Some(&at(9)));
         assert_eq!(quorum.fetch_target(), Some(&at(9)));
@@ -192,7 +210,7 @@ mod tests {
         quorum.set_voters(&[voter(1), voter(2)], "CONTROLLER");
         for port in [1, 2, 1] {
             assert_eq!(quorum.fetch_target(), Some(&at(port)));
-            quorum.switch_controller();
+            fail(&mut quorum);
         }
     }
 
@@ -200,8 +218,8 @@ mod tests {
     fn a_recovered_leader_is_used_again() {
         let mut quorum = Quorum::new(0, vec![at(1), at(2)]);
         quorum.update_leader((1, 1), Some(at(1)), &at(1));
-        quorum.switch_controller();
-        quorum.switch_controller();
+        fail(&mut quorum);
+        fail(&mut quorum);
         assert_eq!(quorum.fetch_target(), Some(&at(1)));
         quorum.update_leader((1, 1), Some(at(1)), &at(1));
         quorum.next = 1;
