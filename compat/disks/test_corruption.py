@@ -85,7 +85,7 @@ class SingleNode:
         """Waits until a coordinator has loaded the partition or has failed to."""
         if not any(segment.stat().st_size for segment in (self.broker.data_dir / partition).glob("*.log")):
             return True
-        pattern = rf"(coordinator loaded|records cannot be loaded).*{partition}"
+        pattern = rf"(coordinator loaded|failed to load coordinator).*{partition}"
         return eventually(lambda: re.search(pattern, self.broker.log_text()), f"the load of {partition}", interval_s=0.02)[1] == "coordinator loaded"
 
     def accept_loss(self, partition):
