@@ -87,7 +87,6 @@ class WrongResponse(CheckFailed):
 
 # A broker does not verify the batches that it has written or verified a moment ago, and no checksum covers their offsets.
 OPEN_SEGMENT = {"wrong batches from a segment that was damaged while in use": {"running *.log"}}
-TRANSACTION_INDEX = {"wrong outcome from a damaged transaction index": {"running *.txnindex", "stopped *.txnindex"}}
 
 
 def expect_response(condition, message, known_gaps=OPEN_SEGMENT):
@@ -158,7 +157,7 @@ class Model:
                 is_visible = found.offset not in fetched.aborted
                 expect_response(is_visible == entry.transaction.is_committed,
                                 f"{self.partition}: offset {found.offset} is {'visible' if is_visible else 'aborted'}, but is_committed is "
-                                f"{entry.transaction.is_committed} (fetched from {offset})", TRANSACTION_INDEX | OPEN_SEGMENT)
+                                f"{entry.transaction.is_committed} (fetched from {offset})")
         return end, len(batches) < len(fetched.batches)
 
 

@@ -471,10 +471,7 @@ impl Segment {
         self.offset_index.truncate_to(offset)?;
         self.time_index.truncate_to(offset)?;
         match self.txn_index.truncate_to(offset) {
-            Err(error) if error.is_damage() => {
-                self.txn_index.is_wrong.store(true, Ordering::Release);
-                self.report_damaged_index();
-            }
+            Err(error) if error.is_damage() => self.reject_txn_index(),
             truncated => truncated?,
         }
         self.cut_at(position)?;

@@ -12,6 +12,7 @@ use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use parking_lot::RwLock;
 use thiserror::Error;
 
 use crate::disk::Durability;
@@ -86,6 +87,8 @@ impl AbortedTxn {
 pub struct TxnIndex {
     file: LazyFile,
     size_bytes: AtomicU64,
+    /// Checksum of each entry that this process has written or loaded. The file has none, and a wrong entry exposes aborted records.
+    checksums: RwLock<Vec<u16>>,
     /// Whether the entries are known to differ from the markers.
     pub(crate) is_wrong: AtomicBool,
 }
@@ -97,6 +100,7 @@ impl TxnIndex {
         Self {
             file,
             size_bytes: AtomicU64::new(size_bytes),
+            checksums: RwLock::default(),
             is_wrong: AtomicBool::new(false),
         }
     }
@@ -116,6 +120,7 @@ impl TxnIndex {
         let path = || self.file.path();
         let parts = &mut [IoSlice::new(&entry)];
         self.file.dir.disk.write_at(&file, &path, size, parts)?;
+        self.remember(size / ENTRY_BYTES as u64, [txn]);
         self.size_bytes
             .store(size + ENTRY_BYTES as u64, Ordering::Release);
         Ok(())
@@ -144,10 +149,24 @@ impl TxnIndex {
         reads::read_exact_at(&file, &mut bytes, first * ENTRY_BYTES as u64, blocking)
             .map_err(StorageError::read(&path))?;
         let (entries, _) = bytes.as_chunks::<ENTRY_BYTES>();
+        let checksums = self.checksums.read();
+        let known = checksums.iter().skip(first as usize);
+        if known.zip(entries).any(|(known, entry)| *known != checksum(entry)) {
+            return Err(damaged("an entry has changed"));
+        }
         entries
             .iter()
             .map(|entry| AbortedTxn::decode(entry).map_err(|error| damaged(&error.to_string())))
             .collect()
+    }
+
+    /// Replaces the checksums from index `first` on, if those before it are known.
+    fn remember<'a>(&self, first: u64, entries: impl IntoIterator<Item = &'a AbortedTxn>) {
+        let mut checksums = self.checksums.write();
+        if checksums.len() as u64 >= first {
+            checksums.truncate(first as usize);
+            checksums.extend(entries.into_iter().map(|txn| checksum(&txn.encode())));
+        }
     }
 
     /// Index of the first entry whose marker is at or after `offset`. Entries are sorted by marker offset.
@@ -202,8 +221,9 @@ impl TxnIndex {
     /// Validates an index that recovery does not rebuild: the last entry must be complete, and marker offsets must
     /// increase and be within the segment.
     pub fn sanity_check(&self) -> Result<()> {
-        let mut last = i64::MIN;
-        for txn in self.entries()? {
+        let (mut last, entries) = (i64::MIN, self.entries()?);
+        self.remember(0, &entries);
+        for txn in entries {
             if txn.last_offset < self.file.base_offset || txn.last_offset <= last {
                 let what = format!("the abort at offset {} is out of order", txn.last_offset);
                 return Err(StorageError::corrupt(&self.file.path(), what));
@@ -243,6 +263,7 @@ impl TxnIndex {
         if self.entries().is_ok_and(|entries| entries == rebuilt) {
             return Ok(());
         }
+        self.remember(0, []);
         let bytes: Vec<u8> = rebuilt.iter().flat_map(AbortedTxn::encode).collect();
         self.file
             .dir
@@ -250,8 +271,13 @@ impl TxnIndex {
             .replace_with(&self.file.path(), &bytes, durability)?;
         self.file.close();
         self.size_bytes.store(bytes.len() as u64, Ordering::Release);
+        self.remember(0, rebuilt);
         Ok(())
     }
+}
+
+fn checksum(entry: &[u8; ENTRY_BYTES]) -> u16 {
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, entry) as u16
 }
 
 #[cfg(test)]

@@ -35,8 +35,7 @@ impl Log {
     pub fn reject_txn_index(&self, offset: i64) {
         let segments = self.segments.load();
         if let Some(segment) = segments.get(index_of(&segments, offset)) {
-            segment.txn_index().is_wrong.store(true, Ordering::Release);
-            self.request_rewrite(segment.base_offset()..segment.base_offset());
+            segment.reject_txn_index();
         }
     }
 

@@ -462,8 +462,13 @@ pub(crate) fn aborted_txns(
 ) -> Result<Vec<AbortedTxn>, StorageError> {
     let mut found = Vec::new();
     for segment in segments.iter().skip(first_segment) {
-        if segment.txn_index().collect(from, upper, &mut found, blocking)? {
-            break;
+        match segment.txn_index().collect(from, upper, &mut found, blocking) {
+            Err(error) if error.is_damage() => {
+                segment.reject_txn_index();
+                return Err(StorageError::WrongTxnIndex);
+            }
+            Ok(false) => {}
+            is_complete => return is_complete.map(|_| found),
         }
     }
     Ok(found)

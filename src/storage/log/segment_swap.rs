@@ -106,6 +106,9 @@ impl Log {
                 indexes,
             )));
         }
+        // This loads the checksums of the entries. An index that cannot be read fails again when it is used.
+        new.iter()
+            .for_each(|segment| drop(segment.txn_index().sanity_check()));
         let mut segments = self.segments.load().to_vec();
         if let Some(at) = position_of(&segments, old) {
             segments.splice(at..at + old.len(), new);

@@ -150,6 +150,12 @@ impl Segment {
         }
     }
 
+    /// Prevents the use of the transaction index, and requests a new one.
+    pub(crate) fn reject_txn_index(&self) {
+        self.txn_index.is_wrong.store(true, Ordering::Release);
+        self.report_damaged_index();
+    }
+
     /// Compares the maximum timestamp in the time index with the batches, and corrects it in memory. The index has no
     /// checksum, and retention would delete the segment too early if the timestamp were too low. Blocks.
     pub(crate) fn check_largest_timestamp(&self) -> Result<()> {

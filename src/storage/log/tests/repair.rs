@@ -177,3 +177,25 @@ fn a_rewrite_records_the_damage_that_it_finds_in_earlier_segments() {
     drop(bench.log.rewrite(bases[2]..bases[3], 0).unwrap());
     assert_eq!(damaged_offsets(&bench.log).len(), 2);
 }
+
+#[test]
+fn a_transaction_index_that_changes_while_the_process_runs_is_not_used() {
+    for restarts in [false, true] {
+        let mut bench = Bench::new(LogConfig::default());
+        data(&bench, 1, 0, 0, &["aborted"], true).unwrap();
+        end(&bench, 1, 1, EndTxn::Abort);
+        if restarts {
+            bench.restart_cleanly();
+        }
+        let path = bench.file("00000000000000000000.txnindex");
+        let mut bytes = std::fs::read(&path).unwrap();
+        // The last byte of the producer id.
+        bytes[9] ^= 2;
+        std::fs::write(&path, bytes).unwrap();
+        assert!(matches!(
+            bench.log.aborted_transactions(0, 2),
+            Err(StorageError::WrongTxnIndex)
+        ));
+        assert_eq!(bench.log.segments_to_repair().len(), 1);
+    }
+}
