@@ -45,18 +45,16 @@ fn create_with_record(node: &Node, name: &str, id: i32) -> Topic {
 fn each_node_restores_its_files_in_a_rolling_restart() {
     let mut nodes = start_three_with(&[NO_AUTO_CREATION]);
     let topic = create_with_record(&nodes[0], "damaged-record", 1);
-    for index in 0..3 {
-        until("the node has the topic", || {
-            state(&nodes[index], &topic).is_some()
-        });
-        let dir = log_dir(&nodes[index]);
-        nodes[index].restart_after(|data| {
+    for node in &mut nodes {
+        until("the node has the topic", || state(node, &topic).is_some());
+        let dir = log_dir(node);
+        node.restart_after(|data| {
             damage(&dir.join(SEGMENT), "damaged-record");
             damage(&dir.join("quorum-state"), "leaderEpoch");
             damage(&data.join("meta.properties"), "directory.id");
         });
         until("the repair is complete", || !dir.join("lost-offset").exists());
-        wait_until_all_keep_up(&nodes[index]);
+        wait_until_all_keep_up(node);
     }
     wait_until_led(&[&nodes[0], &nodes[1], &nodes[2]], &topic, 1, &[1]);
     assert_eq!(read(&nodes[0], &topic), ["kept"]);

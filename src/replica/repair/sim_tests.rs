@@ -313,7 +313,7 @@ impl World {
             let is_aborted = aborted
                 .iter()
                 .any(|txn| txn.producer_id == header.producer_id && txn.first_offset < offset);
-            if !header.is_control() && !(header.is_transactional() && is_aborted) {
+            if !header.is_control() && !is_aborted {
                 found.extend(records_of(&bytes));
             }
         }
