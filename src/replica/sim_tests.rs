@@ -28,7 +28,8 @@ fn play(seed: u64, steps: usize) -> SimulatedCluster {
 #[test]
 fn committed_records_survive_and_replicas_converge() {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
-    for seed in 0..seeds.unwrap_or(20) {
+    // The additional seeds have found faults.
+    for seed in (0..seeds.unwrap_or(20)).chain([448, 1412]) {
         let played = std::panic::catch_unwind(|| play(seed, 400));
         assert!(played.is_ok(), "with seed {seed}");
     }

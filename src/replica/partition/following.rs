@@ -92,7 +92,7 @@ impl Partition {
                     tracing::warn!(partition = %self.name, offset = position.offset, "replacing a batch with a damaged leader epoch");
                     log.truncate_to(position.offset)?;
                 }
-                appended = Some(append(log, &data.records, position.leader_epoch, now_ms)?);
+                appended = Some(append(log, data, position.leader_epoch, now_ms)?);
                 self.traffic.replicated(data.records.len());
                 if self.throttled.as_follower() {
                     self.cluster.throttles.fetched.record(data.records.len());
@@ -191,13 +191,13 @@ fn fetched_end(log: &Log, leader_epoch: i32) -> (i32, i64) {
     before_damage.flatten().unwrap_or((latest, log.log_end_offset()))
 }
 
-fn append(log: &Log, records: &[u8], leader_epoch: i32, now_ms: i64) -> Result<AppendInfo, ReplicaError> {
-    let end = log.log_end_offset();
+fn append(log: &Log, data: &LeaderData, leader_epoch: i32, now_ms: i64) -> Result<AppendInfo, ReplicaError> {
+    let (end, records) = (log.log_end_offset(), &data.records);
     let appended = match log.append_as_follower(records, leader_epoch, now_ms) {
-        // The leader's log starts in the middle of a batch, and the leader sends that batch completely. The empty log
-        // of the follower must therefore start at the first offset of the batch.
+        // The leader's log starts in the middle of a batch, and the leader sends that batch completely. The follower has
+        // no later records, so its log must start at the first offset of the batch.
         Err(AppendError::NotAtLogEnd { found, log_end })
-            if log_end == log.log_start_offset() && reaches(records, log_end) =>
+            if log_end <= log.log_start_offset().max(data.log_start_offset) && reaches(records, log_end) =>
         {
             log.truncate_fully_and_start_at(found)?;
             log.append_as_follower(records, leader_epoch, now_ms)

@@ -4,8 +4,8 @@
 //! batches come from the local file, the others from another replica.
 //!
 //! Replicas compact at different times. A batch from another replica could therefore lack the tombstone or the abort marker for a
-//! local record, or the reverse. Unless the fetched batches are the ones that were lost, the round takes the whole compacted part
-//! of the log from one other replica. It combines several only if all of them are damaged.
+//! local record, or the reverse. Unless the fetched batches are the ones that were lost, the round takes all committed
+//! records from one other replica. It combines several only if all of them are damaged.
 
 use std::ops::Range;
 
@@ -109,7 +109,8 @@ impl Round<'_> {
             self.record(repaired, &mut outcome);
         }
         if let Some(end) = prefix_end {
-            let prefix = i64::MIN..end.max(self.log.cleaned_to().unwrap_or(end));
+            // Records above the cleaner offset may be compacted, too, if they were copied from another replica.
+            let prefix = i64::MIN..end.max(self.log.high_watermark());
             if prefix.end <= blocked_from {
                 let repaired = self.rewrite_compacted(prefix, &mut outcome.lost);
                 self.record(repaired, &mut outcome);
@@ -146,15 +147,13 @@ impl Round<'_> {
         preferred: &Range<i64>,
         lost: &mut Vec<Range<i64>>,
     ) -> Result<bool, Stop> {
-        let is_dirty = self
-            .log
-            .cleaned_to()
-            .is_none_or(|cleaned| cleaned <= segment.start);
         let (mut is_exact, mut is_accepted) = (true, true);
         for gap in gaps {
             let survey = self.fetch(offsets_of(gap), None)?;
-            let is_original =
-                is_dirty && gap.next_offset == segment.end && !survey.is_compacted && survey.bytes > 0;
+            let is_original = self.log.is_gapless()
+                && gap.next_offset == segment.end
+                && !survey.is_compacted
+                && survey.bytes > 0;
             let is_all_lost = survey.bytes == 0 && !survey.lost.is_empty();
             is_exact &=
                 (survey.bytes > 0 && survey.bytes == gap.end - gap.position) || is_original || is_all_lost;
@@ -163,7 +162,7 @@ impl Round<'_> {
         }
         if !preferred.is_empty() && !self.log.is_gapless() {
             let survey = self.fetch(preferred.start..preferred.end.min(segment.end), None)?;
-            is_exact &= survey.bytes == 0 || (is_dirty && !survey.is_compacted);
+            is_exact &= survey.bytes == 0;
         }
         if is_accepted {
             Ok(is_exact)

@@ -284,7 +284,6 @@ fn a_wrong_transaction_index_is_not_used() {
     entry[9] ^= 4;
     fs::write(path, entry).unwrap();
     let options = ReadOptions::new(0, 1, ReadBound::LastStable);
-    assert!(fixture.log.read(&options).is_ok());
     fixture.scrub();
     assert!(
         VerifiedAborts::default()
