@@ -375,7 +375,14 @@ impl Rewrite<'_> {
     fn replay_later_segments(&mut self, replaces_state: bool, is_compacted_differently: bool) -> Result<()> {
         let (log, mut producers, mut base) =
             (self.log, std::mem::take(&mut self.producers), self.offsets.end);
-        log.check_segments(base..i64::MAX)?;
+        // The replay reads only headers, so a damaged one would replace a correct index entry.
+        for later in log
+            .segments()
+            .iter()
+            .filter(|segment| segment.base_offset() >= base)
+        {
+            log.record_damage(later)?;
+        }
         loop {
             let segments = log.segments();
             let segment = segments
