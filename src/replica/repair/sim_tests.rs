@@ -461,7 +461,7 @@ fn for_all_seeds(run: impl Fn(u64) -> u64 + std::panic::RefUnwindSafe) -> u64 {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let run = |seed| std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| panic!("with seed {seed}"));
     // The additional seeds have found faults.
-    (0..seeds.unwrap_or(20)).chain([340, 375]).map(run).sum()
+    (0..seeds.unwrap_or(20)).chain([340, 375, 724]).map(run).sum()
 }
 
 #[test]

@@ -155,7 +155,7 @@ impl Log {
         let mut walk = BatchIter::batches_by(&file, start, size, chunk_bytes).skipping_gaps(gaps);
         let damaged = |what: &str| StorageError::corrupt(&segment.log().path(), what);
         // Only a scan shows whether the batch after an offset gap is in order. One scan covers all gaps.
-        let suspects_gaps = self.is_gapless() && segment.integrity().has_unchecked_batches();
+        let suspects_gaps = || self.is_gapless() && segment.integrity().suspects_offset_gap();
         let (mut next_offset, mut read_end) = (segment.base_offset(), None);
         loop {
             let position = walk.position();
@@ -173,7 +173,7 @@ impl Log {
             let follows_gap = positioned.first_offset() > next_offset && (position > start || start == 0);
             if positioned.first_offset() < next_offset
                 || positioned.batch.next_offset() > end_offset
-                || (follows_gap && suspects_gaps)
+                || (follows_gap && suspects_gaps())
             {
                 return Err(damaged("the offsets of its batches are out of order"));
             }

@@ -34,6 +34,7 @@ pub(crate) struct Integrity {
     /// Stays set when all batches are checked, because that check does not cover the index entries.
     has_unchecked_index: AtomicBool,
     has_unchecked_timestamp: AtomicBool,
+    has_known_offset_gap: AtomicBool,
     /// See [`Log::request_rewrite`](crate::Log::request_rewrite).
     requested_rewrite: Mutex<Option<Range<i64>>>,
 }
@@ -49,6 +50,11 @@ impl Integrity {
 
     pub fn has_unchecked_batches(&self) -> bool {
         self.has_unchecked_batches.load(Ordering::Acquire)
+    }
+
+    /// Returns whether an offset gap requires a scan: in unchecked batches, or the first time that a read finds one.
+    pub fn suspects_offset_gap(&self) -> bool {
+        !self.has_known_offset_gap.swap(true, Ordering::AcqRel) || self.has_unchecked_batches()
     }
 
     pub fn is_checked(&self, positions: Range<u64>) -> bool {
