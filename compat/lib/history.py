@@ -36,8 +36,8 @@ def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1
         clients = subprocess.Popen([str(word) for word in command], stdout=out, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL)
         try:
             kills = trouble(clients, random.Random(seed), time.monotonic() + seconds)
-            # Allow time for the last restart and the final reads on a busy machine.
-            code = clients.wait(2 * patience_s + 60)
+            # Allow time for the last restart on a busy machine, and for the final reads and the check, which grow with the run.
+            code = clients.wait(2 * patience_s + 60 + seconds / 8)
         finally:
             clients.kill()
             clients.wait()
