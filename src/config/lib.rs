@@ -6,13 +6,14 @@
 //! startup configuration), `startup_warnings`, `listeners`, [`tls`], [`sasl`], `peer_connections` (connections to
 //! other nodes), `authorizer`, `console`, `check` (rules that involve several keys), [`effective`] (the file with
 //! dynamic values), [`describe`] (DescribeConfigs), [`alter`] (validation of changes), `client`
-//! (the configuration of clients).
+//! (the configuration of clients), [`balancer`] (settings and state of the balancer).
 //!
 //! Precedence, highest first: the topic's or group's own value, the dynamic value of this broker, the dynamic
 //! cluster-wide default, the file, the default.
 
 pub mod alter;
 mod authorizer;
+pub mod balancer;
 pub mod broker;
 mod check;
 mod classes;

@@ -1,0 +1,55 @@
+//! The balancer's output: requests of the Admin API.
+
+use ottla_base::TopicPartition;
+
+/// One step of a round. The driver executes the actions in order, and abandons the round when one fails. An error of a single
+/// partition is not a failure of the action.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// IncrementalAlterConfigs for the cluster-wide broker defaults.
+    AlterDefaults(Vec<ConfigChange>),
+    /// IncrementalAlterConfigs for one broker.
+    AlterBroker(i32, Vec<ConfigChange>),
+    /// IncrementalAlterConfigs for topics. A topic that no longer exists is not a failure.
+    AlterTopics(Vec<(String, Vec<ConfigChange>)>),
+    /// AlterReplicaLogDirs. For a replica that does not exist yet, the broker returns REPLICA_NOT_AVAILABLE and remembers the path.
+    MoveToDirs(Vec<DirChange>),
+    /// AlterPartitionReassignments.
+    Reassign(Vec<Reassignment>),
+    /// ElectLeaders for the preferred replicas.
+    Elect(Vec<TopicPartition>),
+    /// UnregisterBroker.
+    Unregister(i32),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigChange {
+    pub name: String,
+    pub operation: ConfigOperation,
+}
+
+/// The operations of IncrementalAlterConfigs (KIP-339).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConfigOperation {
+    Set(String),
+    Delete,
+    Append(String),
+    Subtract(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DirChange {
+    pub partition: TopicPartition,
+    pub broker: i32,
+    pub path: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reassignment {
+    pub partition: TopicPartition,
+    /// The replicas that the balancer has seen, in order. Ottla's controller rejects the change if they differ, and a new
+    /// target if a reassignment is running.
+    pub expected: Vec<i32>,
+    /// `None` cancels the running reassignment.
+    pub target: Option<Vec<i32>>,
+}

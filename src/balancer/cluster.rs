@@ -1,0 +1,117 @@
+//! The balancer's input: a cluster as the Admin API describes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_base::Uuid;
+use ottla_config::balancer::{BalancerSettings, Marker};
+
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    /// All registered brokers, including fenced ones. Partitions may also list brokers that are not registered.
+    pub brokers: BTreeMap<i32, Broker>,
+    /// All topics, including internal ones.
+    pub topics: Vec<Topic>,
+    /// The markers among the cluster-wide defaults, without maintenance that has expired.
+    pub markers: BTreeSet<Marker>,
+    pub settings: BalancerSettings,
+    /// Whether `metadata.version` supports `cordoned.log.dirs` (KIP-1066).
+    pub supports_cordon: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Broker {
+    pub rack: Option<String>,
+    pub is_fenced: bool,
+    /// Ottla brokers adapt the rate of moves themselves. Others get a fixed rate.
+    pub is_ottla: bool,
+    /// Empty if the broker has not responded.
+    pub dirs: Vec<LogDir>,
+    /// Dynamic configs of this broker, without defaults. Hidden values are empty. `None` if the broker has not responded.
+    pub configs: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct LogDir {
+    pub path: String,
+    /// Size of the file system; 0 if it is unknown.
+    pub total_bytes: u64,
+    pub usable_bytes: u64,
+    pub is_cordoned: bool,
+    pub is_offline: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Topic {
+    pub id: Uuid,
+    pub name: String,
+    /// `min.insync.replicas`
+    pub min_isr: usize,
+    /// `leader.replication.throttled.replicas`; empty if it is not set.
+    pub throttled_leaders: String,
+    /// `follower.replication.throttled.replicas`
+    pub throttled_followers: String,
+    pub partitions: Vec<Partition>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Partition {
+    pub index: i32,
+    /// In the order of the metadata, including those that a reassignment adds or removes.
+    pub replicas: Vec<Replica>,
+    pub leader: Option<i32>,
+    /// `None` if the leader does not report it. The balancer then estimates it from the growth of the log.
+    pub traffic: Option<Traffic>,
+}
+
+/// Client traffic of a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    pub produced_bytes_per_s: u64,
+    pub consumed_bytes_per_s: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Replica {
+    pub broker: i32,
+    pub is_in_sync: bool,
+    /// The broker is fenced, or the log directory of the replica has failed.
+    pub is_offline: bool,
+    pub is_adding: bool,
+    pub is_removing: bool,
+    /// The broker reports damage in this replica that it has not repaired yet.
+    pub is_damaged: bool,
+    /// `None` if the broker has not reported it.
+    pub log: Option<Log>,
+    /// The copy in another log directory of the same broker, while the replica moves there.
+    pub future_log: Option<Log>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Log {
+    /// Index in [`Broker::dirs`].
+    pub dir: usize,
+    pub size_bytes: u64,
+}
+
+impl Partition {
+    pub fn is_reassigning(&self) -> bool {
+        let mut replicas = self.replicas.iter();
+        replicas.any(|replica| replica.is_adding || replica.is_removing)
+    }
+
+    pub fn brokers(&self) -> Vec<i32> {
+        self.replicas.iter().map(|replica| replica.broker).collect()
+    }
+
+    /// Returns the replicas after the running reassignment.
+    pub fn target(&self) -> Vec<i32> {
+        let remaining = self.replicas.iter().filter(|replica| !replica.is_removing);
+        remaining.map(|replica| replica.broker).collect()
+    }
+
+    /// Returns the size of the largest replica, or 0 if none is known.
+    pub fn size_bytes(&self) -> u64 {
+        let logs = self.replicas.iter().filter_map(|replica| replica.log);
+        logs.map(|log| log.size_bytes).max().unwrap_or(0)
+    }
+}

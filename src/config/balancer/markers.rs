@@ -1,0 +1,202 @@
+//! Requests to the balancer, and its record of the changes that it owns.
+
+use std::fmt::{self, Write};
+
+use ottla_base::ids::{uuid_from_string, uuid_to_string};
+use ottla_base::{TopicIdPartition, Uuid};
+
+use super::PREFIX;
+
+/// A config whose name is its content, because Apache Kafka's brokers hide the values of unknown configs.
+///
+/// The `Owns…` markers are configs of one broker. All others are cluster-wide defaults.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Marker {
+    /// `paused`: no move starts.
+    Paused,
+    /// `rebalance`: even out replicas and leaders.
+    Rebalance,
+    /// `rebalance.leaders`: even out the leaders.
+    RebalanceLeaders,
+    /// `fill.<broker>`: move replicas to this broker.
+    Fill(i32),
+    /// `drain.<broker>`: move all replicas off this broker, and unregister it once it has stopped.
+    Drain(i32),
+    /// `drain.<broker>.<path in hexadecimal>`: move all replicas out of this log directory.
+    DrainDir(i32, String),
+    /// `relax.racks.<broker>`: the replicas that leave this broker may share a rack with other replicas.
+    RelaxRacks(i32),
+    /// `replicas.<topic id>.<factor>`: change the replication factor.
+    Replicas(Uuid, usize),
+    /// `limit.<bytes per second>`: replaces the maximum rate until all requests are complete.
+    Limit(u64),
+    /// `maintenance.<node>`: the node may be stopped. The value is the expiry time in milliseconds since the epoch.
+    Maintenance(i32),
+    /// `move.<topic id>.<partition>.<target>.<throttled leaders>.<throttled followers>`
+    Move(MoveMarker),
+    /// `dir.move.<topic id>.<partition>.<broker>`: the balancer has started this move between log directories.
+    DirMove(TopicIdPartition, i32),
+    /// `owns.<name of a rate>.<bytes per second>`: the balancer has set this throttle rate, if it still has this value.
+    OwnsRate(String, u64),
+    /// `owns.cordon.<path in hexadecimal>`: the balancer has added this path, or `*`, to `cordoned.log.dirs`.
+    OwnsCordon(String),
+}
+
+/// A reassignment that the balancer owns while it has this target. In the name, `-` separates broker ids.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MoveMarker {
+    pub partition: TopicIdPartition,
+    pub target: Vec<i32>,
+    /// Brokers that the balancer has added for this partition to `leader.replication.throttled.replicas`.
+    pub throttled_leaders: Vec<i32>,
+    /// The same for `follower.replication.throttled.replicas`.
+    pub throttled_followers: Vec<i32>,
+}
+
+impl Marker {
+    /// Value of all markers except [`Self::Maintenance`].
+    pub const VALUE: &str = "true";
+
+    /// Parses the full name of a config. Only the spelling that `to_string` returns is a marker, so that it can be deleted by
+    /// that name.
+    pub fn parse(name: &str) -> Option<Self> {
+        let words: Vec<&str> = name.strip_prefix(PREFIX)?.split('.').collect();
+        let marker = match words[..] {
+            ["paused"] => Self::Paused,
+            ["rebalance"] => Self::Rebalance,
+            ["rebalance", "leaders"] => Self::RebalanceLeaders,
+            ["fill", broker] => Self::Fill(id(broker)?),
+            ["drain", broker] => Self::Drain(id(broker)?),
+            ["drain", broker, path] => Self::DrainDir(id(broker)?, from_hex(path)?),
+            ["relax", "racks", broker] => Self::RelaxRacks(id(broker)?),
+            ["replicas", topic, factor] => {
+                let factor = factor.parse().ok().filter(|factor| *factor > 0)?;
+                Self::Replicas(uuid_from_string(topic)?, factor)
+            }
+            ["limit", rate] => Self::Limit(rate.parse().ok().filter(|rate| *rate > 0)?),
+            ["maintenance", node] => Self::Maintenance(id(node)?),
+            ["move", topic, index, target, leaders, followers] => Self::Move(MoveMarker {
+                partition: partition(topic, index)?,
+                target: ids(target)?,
+                throttled_leaders: ids(leaders)?,
+                throttled_followers: ids(followers)?,
+            }),
+            ["dir", "move", topic, index, broker] => Self::DirMove(partition(topic, index)?, id(broker)?),
+            ["owns", "cordon", path] => Self::OwnsCordon(from_hex(path)?),
+            ["owns", ref key @ .., "rate" | "second", rate] => {
+                let key = words.get(1..key.len() + 2)?.join(".");
+                Self::OwnsRate(key, rate.parse().ok()?)
+            }
+            _ => return None,
+        };
+        (marker.to_string() == name).then_some(marker)
+    }
+}
+
+impl fmt::Display for Marker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let partition = |of: &TopicIdPartition| format!("{}.{}", uuid_to_string(of.topic_id), of.partition);
+        let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join("-");
+        f.write_str(PREFIX)?;
+        match self {
+            Self::Paused => write!(f, "paused"),
+            Self::Rebalance => write!(f, "rebalance"),
+            Self::RebalanceLeaders => write!(f, "rebalance.leaders"),
+            Self::Fill(broker) => write!(f, "fill.{broker}"),
+            Self::Drain(broker) => write!(f, "drain.{broker}"),
+            Self::DrainDir(broker, path) => write!(f, "drain.{broker}.{}", to_hex(path)),
+            Self::RelaxRacks(broker) => write!(f, "relax.racks.{broker}"),
+            Self::Replicas(topic, factor) => write!(f, "replicas.{}.{factor}", uuid_to_string(*topic)),
+            Self::Limit(rate) => write!(f, "limit.{rate}"),
+            Self::Maintenance(node) => write!(f, "maintenance.{node}"),
+            Self::Move(marker) => write!(
+                f,
+                "move.{}.{}.{}.{}",
+                partition(&marker.partition),
+                ids(&marker.target),
+                ids(&marker.throttled_leaders),
+                ids(&marker.throttled_followers)
+            ),
+            Self::DirMove(moved, broker) => write!(f, "dir.move.{}.{broker}", partition(moved)),
+            Self::OwnsRate(key, rate) => write!(f, "owns.{key}.{rate}"),
+            Self::OwnsCordon(path) => write!(f, "owns.cordon.{}", to_hex(path)),
+        }
+    }
+}
+
+fn id(text: &str) -> Option<i32> {
+    text.parse().ok().filter(|id| *id >= 0)
+}
+
+fn ids(text: &str) -> Option<Vec<i32>> {
+    text.split_terminator('-').map(id).collect()
+}
+
+fn partition(topic: &str, index: &str) -> Option<TopicIdPartition> {
+    Some(TopicIdPartition {
+        topic_id: uuid_from_string(topic)?,
+        partition: id(index)?,
+    })
+}
+
+fn to_hex(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut hex, byte| {
+        let _ = write!(hex, "{byte:02x}");
+        hex
+    })
+}
+
+fn from_hex(hex: &str) -> Option<String> {
+    let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+    let bytes = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+    String::from_utf8(bytes).ok().filter(|text| !text.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_parsed_and_printed() {
+        let names = [
+            "paused",
+            "rebalance",
+            "rebalance.leaders",
+            "fill.7",
+            "drain.4",
+            "drain.4.2f646174612f32",
+            "relax.racks.4",
+            "replicas.AAAAAAAAAAAAAAAAAAA-_w.3",
+            "limit.1000",
+            "maintenance.0",
+            "move.AAAAAAAAAAAAAAAAAAA-_w.12.1-2-7.1-2-3.7",
+            "move.AAAAAAAAAAAAAAAAAAA-_w.12.1-2-7..",
+            "dir.move.AAAAAAAAAAAAAAAAAAA-_w.0.4",
+            "owns.leader.replication.throttled.rate.5000",
+            "owns.replica.alter.log.dirs.io.max.bytes.per.second.5000",
+            "owns.cordon.2a",
+        ];
+        for name in names.map(|name| format!("{PREFIX}{name}")) {
+            assert_eq!(Marker::parse(&name).map(|marker| marker.to_string()), Some(name));
+        }
+        let drain = Marker::parse("ottla.balancer.drain.4.2f646174612f32");
+        assert_eq!(drain, Some(Marker::DrainDir(4, "/data/2".to_owned())));
+    }
+
+    #[test]
+    fn other_spellings_are_not_markers() {
+        let names = [
+            "",
+            "auto",
+            "drain.04",
+            "drain.-1",
+            "drain.4.2",
+            "drain.4.é",
+            "limit.0",
+            "fill.+1",
+        ];
+        for name in names {
+            assert_eq!(Marker::parse(&format!("{PREFIX}{name}")), None, "{name}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Settings of the balancer, which are cluster-wide defaults.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use super::PREFIX;
+
+const MIB: u64 = 1 << 20;
+
+/// A kind of work that the balancer starts without a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Automation {
+    NewBrokers,
+    DeadBrokers,
+    Disks,
+    Racks,
+    Leaders,
+    Load,
+}
+
+impl Automation {
+    pub const ALL: [Self; 6] = [
+        Self::NewBrokers,
+        Self::DeadBrokers,
+        Self::Disks,
+        Self::Racks,
+        Self::Leaders,
+        Self::Load,
+    ];
+
+    /// Returns its name in `ottla.balancer.auto`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NewBrokers => "new-brokers",
+            Self::DeadBrokers => "dead-brokers",
+            Self::Disks => "disks",
+            Self::Racks => "racks",
+            Self::Leaders => "leaders",
+            Self::Load => "load",
+        }
+    }
+}
+
+/// The comment of each field starts with the name of its config, after [`PREFIX`]. Rates are in bytes per second, for each
+/// broker and direction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BalancerSettings {
+    /// `auto`
+    pub auto: BTreeSet<Automation>,
+    /// `repair.delay.ms`: how long a broker or log directory is offline before its replicas are replaced.
+    pub repair_delay_ms: u64,
+    /// `disk.max.percent`: usage at which a log directory sheds replicas. The other disk thresholds follow it.
+    pub disk_max_percent: u64,
+    /// `rate.min`: an Ottla broker does not slow the moves below this rate.
+    pub rate_min: u64,
+    /// `rate.max`
+    pub rate_max: u64,
+    /// `rate.fixed`: the rate of Apache Kafka's brokers.
+    pub rate_fixed: u64,
+    /// `tolerance.percent`: deviation from the mean at which balancing stops.
+    pub tolerance_percent: u64,
+    /// `exclude.topics`: a Java regular expression. These topics move only for repairs, full disks and drains.
+    pub exclude_topics: String,
+}
+
+impl Default for BalancerSettings {
+    fn default() -> Self {
+        Self {
+            auto: BTreeSet::new(),
+            repair_delay_ms: 30 * 60_000,
+            disk_max_percent: 85,
+            rate_min: 5 * MIB,
+            rate_max: 200 * MIB,
+            rate_fixed: 50 * MIB,
+            tolerance_percent: 5,
+            exclude_topics: String::new(),
+        }
+    }
+}
+
+impl BalancerSettings {
+    /// Reads the settings from configs. Ignores other configs and invalid values, which Apache Kafka's controller accepts.
+    pub fn from_configs<'a>(configs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+        let mut settings = Self::default();
+        for (name, value) in configs {
+            let _ = settings.set(name, value);
+        }
+        settings
+    }
+
+    /// Changes the setting with this full name. The error says what is expected instead.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        const POSITIVE: RangeInclusive<u64> = 1..=1 << 50;
+        let number = |range: RangeInclusive<u64>| {
+            let number = value.trim().parse().ok().filter(|number| range.contains(number));
+            number.ok_or_else(|| format!("expected a number from {} to {}", range.start(), range.end()))
+        };
+        match name.strip_prefix(PREFIX).unwrap_or_default() {
+            "auto" => self.auto = automations(value)?,
+            "repair.delay.ms" => self.repair_delay_ms = number(POSITIVE)?,
+            "disk.max.percent" => self.disk_max_percent = number(20..=90)?,
+            "rate.min" => self.rate_min = number(POSITIVE)?,
+            "rate.max" => self.rate_max = number(POSITIVE)?,
+            "rate.fixed" => self.rate_fixed = number(POSITIVE)?,
+            "tolerance.percent" => self.tolerance_percent = number(1..=100)?,
+            "exclude.topics" => value.clone_into(&mut self.exclude_topics),
+            _ => return Err("the balancer has no such setting".to_owned()),
+        }
+        Ok(())
+    }
+}
+
+fn automations(list: &str) -> Result<BTreeSet<Automation>, String> {
+    let find = |name| Automation::ALL.into_iter().find(|kind| kind.name() == name);
+    let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
+    let kinds: Option<_> = names.map(find).collect();
+    kinds.ok_or_else(|| {
+        format!(
+            "expected a list of {}",
+            Automation::ALL.map(Automation::name).join(", ")
+        )
+    })
+}
