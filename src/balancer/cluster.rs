@@ -14,6 +14,8 @@ pub struct Cluster {
     /// The markers among the cluster-wide defaults, without maintenance that has expired.
     pub markers: BTreeSet<Marker>,
     pub settings: BalancerSettings,
+    /// The other cluster-wide dynamic defaults. The balancer does not override a throttle rate among them.
+    pub defaults: BTreeMap<String, String>,
     /// Whether `metadata.version` supports `cordoned.log.dirs` (KIP-1066).
     pub supports_cordon: bool,
 }

@@ -59,6 +59,8 @@ pub struct BalancerSettings {
     pub rate_fixed: u64,
     /// `tolerance.percent`: deviation from the mean at which balancing stops.
     pub tolerance_percent: u64,
+    /// `cooldown.ms`: minimum time between two copies of a partition that only even out the load.
+    pub cooldown_ms: u64,
     /// `exclude.topics`: a Java regular expression. These topics move only for repairs, full disks and drains.
     pub exclude_topics: String,
 }
@@ -73,6 +75,7 @@ impl Default for BalancerSettings {
             rate_max: 200 * MIB,
             rate_fixed: 50 * MIB,
             tolerance_percent: 5,
+            cooldown_ms: 6 * 3_600_000,
             exclude_topics: String::new(),
         }
     }
@@ -103,6 +106,7 @@ impl BalancerSettings {
             "rate.max" => self.rate_max = number(POSITIVE)?,
             "rate.fixed" => self.rate_fixed = number(POSITIVE)?,
             "tolerance.percent" => self.tolerance_percent = number(1..=100)?,
+            "cooldown.ms" => self.cooldown_ms = number(POSITIVE)?,
             "exclude.topics" => value.clone_into(&mut self.exclude_topics),
             _ => return Err("the balancer has no such setting".to_owned()),
         }
