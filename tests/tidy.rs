@@ -26,6 +26,7 @@ const PURE_CRATES: &[&str] = &[
     "quota",
     "client_filter",
     "activity",
+    "balancer",
 ];
 
 struct Source {

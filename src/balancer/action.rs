@@ -1,6 +1,7 @@
 //! The balancer's output: requests of the Admin API.
 
 use ottla_base::TopicPartition;
+use ottla_config::balancer::Marker;
 
 /// One step of a round. The driver executes the actions in order, and abandons the round when one fails. An error of a single
 /// partition is not a failure of the action.
@@ -52,4 +53,37 @@ pub struct Reassignment {
     pub expected: Vec<i32>,
     /// `None` cancels the running reassignment.
     pub target: Option<Vec<i32>>,
+}
+
+impl ConfigChange {
+    pub(crate) fn set(name: impl ToString, value: impl ToString) -> Self {
+        Self {
+            name: name.to_string(),
+            operation: ConfigOperation::Set(value.to_string()),
+        }
+    }
+
+    pub(crate) fn mark(marker: &Marker) -> Self {
+        Self::set(marker, Marker::VALUE)
+    }
+
+    pub(crate) fn delete(name: impl ToString) -> Self {
+        Self {
+            name: name.to_string(),
+            operation: ConfigOperation::Delete,
+        }
+    }
+}
+
+impl Action {
+    pub(crate) fn is_empty(&self) -> bool {
+        match self {
+            Self::AlterDefaults(changes) | Self::AlterBroker(_, changes) => changes.is_empty(),
+            Self::AlterTopics(topics) => topics.is_empty(),
+            Self::MoveToDirs(changes) => changes.is_empty(),
+            Self::Reassign(changes) => changes.is_empty(),
+            Self::Elect(partitions) => partitions.is_empty(),
+            Self::Unregister(_) => false,
+        }
+    }
 }

@@ -93,7 +93,7 @@ pub enum Reason {
     Racks,
     NoSpace,
     Cordoned,
-    /// The change would leave too few in-sync replicas, or only damaged ones.
+    /// The replication factor would be below `min.insync.replicas`.
     MinIsr,
     NoLeader,
     ForeignMove,
@@ -103,7 +103,7 @@ pub enum Reason {
     TooManyFailures,
     /// The controller or a broker has repeatedly not executed the move.
     Rejected,
-    /// A broker is in maintenance, offline or catching up.
+    /// A broker is in maintenance, offline or catching up, a replica is damaged, or a delay has not passed.
     Waiting,
     Paused,
 }
@@ -151,6 +151,22 @@ impl Plan {
         self.blocked
             .iter()
             .filter(|blocked| blocked.reason <= Reason::MinIsr)
+    }
+}
+
+impl Move {
+    /// Returns the brokers that get a new replica.
+    pub fn added(&self) -> impl Iterator<Item = i32> + '_ {
+        self.to
+            .iter()
+            .copied()
+            .filter(|broker| !self.from.contains(broker))
+    }
+
+    /// Returns the brokers that move their replica to another log directory.
+    pub fn dir_moves(&self) -> impl Iterator<Item = i32> + '_ {
+        let brokers = self.dirs.iter().map(|(broker, _)| *broker);
+        brokers.filter(|broker| self.from.contains(broker))
     }
 }
 

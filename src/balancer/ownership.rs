@@ -1,0 +1,100 @@
+//! The moves that the balancer has started, according to its markers. It changes no others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_base::TopicIdPartition;
+use ottla_config::balancer::{Marker, MoveMarker};
+
+use crate::Cluster;
+use crate::planner::model::{Model, Part};
+
+pub(crate) struct Ownership<'a> {
+    all: &'a BTreeSet<Marker>,
+    reassignments: BTreeMap<TopicIdPartition, Vec<&'a MoveMarker>>,
+    /// Brokers on which a partition moves between log directories.
+    dir_moves: BTreeMap<TopicIdPartition, Vec<i32>>,
+}
+
+impl<'a> Ownership<'a> {
+    pub fn of(cluster: &'a Cluster) -> Self {
+        let mut ownership = Self {
+            all: &cluster.markers,
+            reassignments: BTreeMap::new(),
+            dir_moves: BTreeMap::new(),
+        };
+        for marker in &cluster.markers {
+            match marker {
+                Marker::Move(marker) => ownership
+                    .reassignments
+                    .entry(marker.partition)
+                    .or_default()
+                    .push(marker),
+                Marker::DirMove(partition, broker) => {
+                    ownership.dir_moves.entry(*partition).or_default().push(*broker)
+                }
+                _ => {}
+            }
+        }
+        ownership
+    }
+
+    pub fn has_moves(&self) -> bool {
+        !self.reassignments.is_empty() || !self.dir_moves.is_empty()
+    }
+
+    /// Returns whether a marker names the partition, even if its move has ended.
+    pub fn is_marked(&self, partition: TopicIdPartition) -> bool {
+        self.reassignments.contains_key(&partition) || self.dir_moves.contains_key(&partition)
+    }
+
+    pub fn markers(&self, partition: TopicIdPartition) -> &[&'a MoveMarker] {
+        self.reassignments.get(&partition).map_or(&[], Vec::as_slice)
+    }
+
+    /// A reassignment whose target another tool has replaced is no longer the balancer's.
+    pub fn owns_reassignment(&self, part: &Part<'_>) -> bool {
+        let mut markers = self.markers(part.id()).iter();
+        part.current.is_reassigning() && markers.any(|marker| marker.target == part.current.target())
+    }
+
+    pub fn owns_dir_move(&self, part: &Part<'_>, broker: i32) -> bool {
+        let brokers = self.dir_moves.get(&part.id());
+        brokers.is_some_and(|brokers| brokers.contains(&broker))
+    }
+
+    pub fn owns_all_moves(&self, part: &Part<'_>) -> bool {
+        let mut dir_moves = part
+            .current
+            .replicas
+            .iter()
+            .filter(|replica| replica.future_log.is_some());
+        (!part.current.is_reassigning() || self.owns_reassignment(part))
+            && dir_moves.all(|replica| self.owns_dir_move(part, replica.broker))
+    }
+
+    /// Returns the markers whose moves have ended or never started.
+    ///
+    /// The marker of a replaced reassignment stays until that one ends, because its tool may rely on the same throttled replicas.
+    pub fn ended(&self, model: &Model<'_>) -> BTreeSet<&'a Marker> {
+        let (mut reassigning, mut dir_moves) = (BTreeSet::new(), BTreeSet::new());
+        let parts = model
+            .parts
+            .iter()
+            .filter(|part| self.has_moves() && self.is_marked(part.id()));
+        for part in parts {
+            reassigning.extend(part.current.is_reassigning().then_some(part.id()));
+            for replica in &part.current.replicas {
+                let is_unknown = replica.log.is_none() && !replica.is_offline;
+                dir_moves.extend(
+                    (replica.future_log.is_some() || is_unknown).then_some((part.id(), replica.broker)),
+                );
+            }
+        }
+        let has_ended = |marker: &&Marker| match marker {
+            Marker::Move(marker) => !reassigning.contains(&marker.partition),
+            Marker::DirMove(partition, broker) => !dir_moves.contains(&(*partition, *broker)),
+            _ => false,
+        };
+        self.all.iter().filter(has_ended).collect()
+    }
+}

@@ -1,0 +1,210 @@
+//! Plans for small clusters.
+
+use std::collections::BTreeMap;
+
+use ottla_config::balancer::Marker;
+
+use crate::test_clusters::{GIB, MIB, TIB, broker};
+use crate::{Cause, Cluster, Plan, Reason, plan};
+
+const STRIPED: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
+
+/// Returns brokers of 1 TiB, and a topic with these replicas of 10 GiB.
+fn cluster(racks: &str, replicas: &[&[i32]]) -> Cluster {
+    let mut cluster = Cluster::with_racks(racks, TIB);
+    cluster.add_assignment(replicas, 10 * GIB);
+    cluster
+}
+
+fn planned(cluster: &Cluster, markers: impl IntoIterator<Item = Marker>) -> Plan {
+    let mut cluster = cluster.clone();
+    cluster.markers.extend(markers);
+    plan(&cluster)
+}
+
+fn targets(plan: &Plan) -> Vec<Vec<i32>> {
+    plan.moves.iter().map(|change| change.to.clone()).collect()
+}
+
+fn reasons(plan: &Plan) -> Vec<Reason> {
+    plan.blocked.iter().map(|blocked| blocked.reason).collect()
+}
+
+fn replicas_after(plan: &Plan) -> Vec<u64> {
+    plan.brokers.iter().map(|broker| broker.after.replicas).collect()
+}
+
+#[test]
+fn an_even_cluster_has_an_empty_plan() {
+    let plan = planned(&cluster("abc", &STRIPED.repeat(5)), [Marker::Rebalance]);
+    assert_eq!((plan.moves, plan.blocked), (vec![], vec![]));
+    assert!(planned(&Cluster::default(), [Marker::Rebalance]).moves.is_empty());
+}
+
+#[test]
+fn a_seventh_broker_gets_a_seventh_of_each_topic() {
+    let mut cluster = Cluster::with_racks("-------", TIB);
+    let replicas: Vec<Vec<i32>> = (0..42)
+        .map(|first| (first..first + 3).map(|n| n % 6 + 1).collect())
+        .collect();
+    for _ in 0..5 {
+        cluster.add_assignment(&replicas.iter().map(Vec::as_slice).collect::<Vec<_>>(), 0);
+    }
+    let plan = planned(&cluster, [Marker::Rebalance]);
+    let mut copies: BTreeMap<&str, usize> = BTreeMap::new();
+    for change in &plan.moves {
+        assert!(change.added().all(|broker| broker == 7));
+        *copies.entry(&change.topic).or_default() += change.added().count();
+    }
+    assert!((86..=90).contains(&copies.values().sum::<usize>()), "{copies:?}");
+    assert!(
+        copies.values().all(|count| (14..=21).contains(count)),
+        "{copies:?}"
+    );
+    assert!((29..=31).contains(&plan.brokers[6].after.leaders));
+}
+
+#[test]
+fn sizes_follow_the_capacities() {
+    let mut cluster = Cluster::with_racks("-", TIB);
+    cluster.add_brokers("-", 3 * TIB);
+    cluster.add_assignment(&[&[1][..]; 40], 10 * GIB);
+    cluster.add_assignment(&[&[2][..]; 40], MIB);
+    let plan = planned(&cluster, [Marker::Rebalance]);
+    assert_eq!(plan.brokers[0].after.size_bytes / GIB, 100);
+    assert!((38..=42).contains(&plan.brokers[0].after.replicas));
+}
+
+#[test]
+fn a_fill_moves_only_to_its_brokers() {
+    let plan = planned(&cluster("-----", &STRIPED.repeat(10)), [Marker::Fill(5)]);
+    assert_eq!(replicas_after(&plan)[3], 0);
+    assert!(replicas_after(&plan)[4] >= 18);
+}
+
+#[test]
+fn excluded_topics_move_only_for_drains() {
+    let mut cluster = cluster("----", &STRIPED.repeat(4));
+    cluster.settings.exclude_topics = "t\\d".to_owned();
+    assert!(planned(&cluster, [Marker::Rebalance]).moves.is_empty());
+    assert_eq!(planned(&cluster, [Marker::Drain(1)]).moves.len(), 12);
+    cluster.settings.exclude_topics = "(".to_owned();
+    let plan = planned(&cluster, [Marker::Rebalance]);
+    assert!(plan.moves.is_empty() && plan.warnings[0].contains("exclude.topics is invalid"));
+}
+
+#[test]
+fn leaders_change_without_copies() {
+    let plan = planned(&cluster("---", &[&[1, 2, 3][..]; 3]), [Marker::RebalanceLeaders]);
+    let leaders: Vec<u64> = plan.brokers.iter().map(|broker| broker.after.leaders).collect();
+    assert_eq!(
+        (leaders, plan.moves.len(), plan.copied_bytes),
+        (vec![1, 1, 1], 2, 0)
+    );
+
+    let mut restarted = cluster("---", &STRIPED);
+    restarted.topics[0].partitions[0].leader = Some(2);
+    assert_eq!(
+        targets(&planned(&restarted, [Marker::RebalanceLeaders])),
+        [[1, 2, 3]]
+    );
+}
+
+#[test]
+fn replicas_leave_a_shared_rack() {
+    let plan = planned(&cluster("aaabc", &[&[1, 2, 3]]), [Marker::Rebalance]);
+    assert_eq!((plan.moves[0].cause, plan.moves[0].to[0]), (Cause::Racks, 1));
+    assert_eq!(replicas_after(&plan), [1, 0, 0, 1, 1]);
+}
+
+#[test]
+fn impossible_drains_are_refused() {
+    let refusals = |cluster: &Cluster| -> Vec<Reason> {
+        let plan = planned(cluster, [Marker::Drain(3)]);
+        assert!(plan.moves.is_empty());
+        plan.refusals().map(|blocked| blocked.reason).collect()
+    };
+    assert_eq!(refusals(&cluster("abc", &STRIPED)), [Reason::TooFewBrokers]);
+    assert_eq!(refusals(&cluster("abca", &STRIPED)), [Reason::Racks]);
+    let mut small = cluster("abc", &STRIPED);
+    small.add_brokers("c", 12 * GIB);
+    assert_eq!(refusals(&small), [Reason::NoSpace]);
+    let mut cordoned = cluster("abcc", &STRIPED);
+    cordoned.brokers.get_mut(&1).unwrap().dirs[0].is_cordoned = true;
+    assert_eq!(refusals(&cordoned), [Reason::Cordoned]);
+
+    let relaxed = planned(
+        &cluster("abca", &STRIPED),
+        [Marker::Drain(3), Marker::RelaxRacks(3)],
+    );
+    assert_eq!(replicas_after(&relaxed), [3, 3, 0, 3]);
+}
+
+#[test]
+fn a_file_system_that_is_full_of_other_files_takes_small_logs() {
+    let mut cluster = cluster("----", &[&[1, 2, 3]]);
+    cluster.brokers.get_mut(&4).unwrap().dirs[0].usable_bytes = TIB / 8;
+    assert_eq!(targets(&planned(&cluster, [Marker::Drain(3)])), [[1, 2, 4]]);
+    cluster.brokers.get_mut(&4).unwrap().dirs[0].usable_bytes = TIB / 10;
+    assert_eq!(reasons(&planned(&cluster, [Marker::Drain(3)])), [Reason::NoSpace]);
+}
+
+#[test]
+fn the_replication_factor_changes_with_as_few_copies_as_possible() {
+    let resized =
+        |cluster: &Cluster, factor| planned(cluster, [Marker::Replicas(cluster.topics[0].id, factor)]);
+    assert_eq!(targets(&resized(&cluster("aab", &[&[1]]), 2)), [[1, 3]]);
+    assert_eq!(
+        reasons(&resized(&cluster("aab", &[&[1]]), 4)),
+        [Reason::TooFewBrokers]
+    );
+    let mut three = cluster("aba", &[&[1, 2, 3]]);
+    assert_eq!(targets(&resized(&three, 2)), [[1, 2]]);
+    assert_eq!(reasons(&resized(&three, 1)), [Reason::MinIsr]);
+    three.topics[0].partitions[0].replicas[1].is_in_sync = false;
+    assert_eq!(targets(&resized(&three, 2)), [[1, 3]]);
+}
+
+#[test]
+fn no_copy_is_removed_while_a_replica_is_damaged() {
+    let mut cluster = cluster("----", &[&[1, 2, 3]]);
+    cluster.topics[0].partitions[0].replicas[0].is_damaged = true;
+    for marker in [Marker::Drain(3), Marker::Replicas(cluster.topics[0].id, 2)] {
+        let plan = planned(&cluster, [marker]);
+        assert_eq!((reasons(&plan), plan.moves), (vec![Reason::Waiting], vec![]));
+    }
+}
+
+#[test]
+fn the_replicas_of_an_unregistered_broker_can_be_replaced() {
+    let plan = planned(&cluster("abc", &[&[1, 9, 3]]), [Marker::Drain(9)]);
+    assert_eq!(targets(&plan), [[1, 2, 3]]);
+}
+
+#[test]
+fn the_directories_of_a_broker_are_evened_out() {
+    let mut cluster = cluster("-", &[&[1][..]; 12]);
+    cluster.brokers.insert(1, broker(None, &[TIB, 2 * TIB]));
+    cluster.update_space();
+    let plan = planned(&cluster, [Marker::Rebalance]);
+    assert_eq!(
+        (plan.moves.len(), &plan.moves[0].dirs[..]),
+        (8, &[(1, "/data/1".to_owned())][..])
+    );
+}
+
+#[test]
+fn the_plan_names_topics_with_foreign_throttles_and_its_duration() {
+    let mut cluster = cluster("----", &STRIPED);
+    cluster.topics[0].throttled_leaders = "*".to_owned();
+    let plan = planned(&cluster, [Marker::Drain(3), Marker::Limit(GIB)]);
+    assert!(
+        plan.warnings[0].contains("throttled replicas of t0."),
+        "{:?}",
+        plan.warnings
+    );
+    assert_eq!(
+        (plan.copied_bytes, plan.lower_bound_bytes, plan.duration_ms),
+        (30 * GIB, 30 * GIB, 30_000)
+    );
+}

@@ -1,0 +1,159 @@
+//! The moves that are in progress: their progress, and the cancellation of those that cannot end well.
+
+use crate::automation::Triggers;
+use crate::ownership::Ownership;
+use crate::planner::model::{Model, Part};
+use crate::planner::{DiskLimits, Planner, obstacles};
+use crate::{BrokerState, Cause, DirChange, Log, Reason, Reassignment, Replica, RunningMove};
+
+/// A move waits this long for a destination that is fenced, unless that is in maintenance.
+const DESTINATION_PATIENCE_MS: u64 = 60_000;
+
+pub(crate) struct Running {
+    /// Indexes of the partitions that the balancer is moving.
+    pub own: Vec<usize>,
+    pub has_foreign_reassignments: bool,
+    pub moves: Vec<RunningMove>,
+}
+
+#[derive(Default)]
+pub(crate) struct Cancellations {
+    pub reassignments: Vec<Reassignment>,
+    pub dir_moves: Vec<DirChange>,
+}
+
+impl Running {
+    pub fn of(model: &Model<'_>, ownership: &Ownership<'_>) -> Self {
+        let mut running = Self {
+            own: Vec::new(),
+            has_foreign_reassignments: false,
+            moves: Vec::new(),
+        };
+        for (index, part) in model
+            .parts
+            .iter()
+            .enumerate()
+            .filter(|(_, part)| part.is_moving())
+        {
+            let owns_reassignment = ownership.owns_reassignment(part);
+            let is_own = owns_reassignment || ownership.owns_all_moves(part);
+            running.own.extend(is_own.then_some(index));
+            running.has_foreign_reassignments |= part.current.is_reassigning() && !owns_reassignment;
+            running.moves.push(describe(part, is_own));
+        }
+        running
+    }
+
+    /// Cancels all of the balancer's moves, or those whose destination has failed. Reports those that are stuck.
+    pub fn cancel(
+        &self,
+        planner: &mut Planner<'_>,
+        ownership: &Ownership<'_>,
+        triggers: &Triggers,
+        cancels_all: bool,
+    ) -> Cancellations {
+        let Planner { model, obstacles, .. } = planner;
+        let mut cancellations = Cancellations::default();
+        for part in self.own.iter().map(|part| &model.parts[*part]) {
+            let replicas = &part.current.replicas;
+            for replica in replicas
+                .iter()
+                .filter(|replica| ownership.owns_dir_move(part, replica.broker))
+            {
+                let is_hopeless = cancels_all || is_full(model, replica.broker, replica.future_log);
+                let dir = replica.future_log.and(replica.log).filter(|_| is_hopeless);
+                cancellations
+                    .dir_moves
+                    .extend(dir.zip(model.node(replica.broker)).map(|(log, node)| DirChange {
+                        partition: part.name(),
+                        broker: node.id,
+                        path: node.path(log.dir).to_owned(),
+                    }));
+            }
+            if !ownership.owns_reassignment(part) {
+                continue;
+            }
+            let adding = || replicas.iter().filter(|replica| replica.is_adding);
+            let in_sync = replicas
+                .iter()
+                .filter(|replica| replica.is_in_sync && !replica.is_adding);
+            let obstacle = if part.current.leader.is_none() {
+                obstacles::no_leader()
+            } else if !cancels_all && !adding().any(|replica| has_failed(model, triggers, replica)) {
+                let Some(offline) = adding().find(|replica| replica.is_offline) else {
+                    continue;
+                };
+                (
+                    Reason::Waiting,
+                    format!("Broker {}, the destination, is offline.", offline.broker),
+                )
+            } else if !part.tolerates_isr(in_sync.count()) {
+                let message =
+                    "The move cannot be cancelled, because too few of the original replicas are in sync.";
+                (Reason::Waiting, message.to_owned())
+            } else {
+                cancellations.reassignments.push(Reassignment {
+                    partition: part.name(),
+                    expected: part.current.brokers(),
+                    target: None,
+                });
+                continue;
+            };
+            obstacles.add(likely_cause(model, part), obstacle, Some(part));
+        }
+        cancellations
+    }
+}
+
+/// Returns whether a new replica should give way to one on another broker.
+fn has_failed(model: &Model<'_>, triggers: &Triggers, replica: &Replica) -> bool {
+    let Some(node) = model.node(replica.broker) else {
+        return true;
+    };
+    match node.state {
+        BrokerState::Draining => true,
+        BrokerState::Maintenance => false,
+        BrokerState::Fenced => triggers.fenced_ms(node.id) >= DESTINATION_PATIENCE_MS,
+        BrokerState::Active | BrokerState::Cordoned => {
+            replica.is_offline || is_full(model, node.id, replica.log)
+        }
+    }
+}
+
+fn is_full(model: &Model<'_>, broker: i32, log: Option<Log>) -> bool {
+    let dir = log.and_then(|log| model.node(broker)?.dirs.get(log.dir));
+    dir.is_some_and(|dir| !dir.is_below(DiskLimits::of(model.cluster).cancel, 0))
+}
+
+/// Derives the cause of a running reassignment, which its marker does not record.
+pub(crate) fn likely_cause(model: &Model<'_>, part: &Part<'_>) -> Cause {
+    let removing = part.current.replicas.iter().filter(|replica| replica.is_removing);
+    let causes = removing.map(|replica| match model.node(replica.broker) {
+        _ if replica.is_offline => Cause::Repair,
+        Some(node) if node.state == BrokerState::Draining => Cause::Drain,
+        _ => Cause::Load,
+    });
+    causes.min().unwrap_or(Cause::ReplicationFactor)
+}
+
+fn describe(part: &Part<'_>, is_own: bool) -> RunningMove {
+    let replicas = &part.current.replicas;
+    let adding = replicas
+        .iter()
+        .filter(|replica| replica.is_adding)
+        .map(|replica| replica.log);
+    let copies = adding.chain(replicas.iter().filter_map(|replica| replica.future_log).map(Some));
+    let original = replicas.iter().filter(|replica| !replica.is_adding);
+    RunningMove {
+        topic: part.topic.name.clone(),
+        partition: part.current.index,
+        from: original.map(|replica| replica.broker).collect(),
+        to: part.current.target(),
+        is_own,
+        total_bytes: part.size_bytes * copies.clone().count() as u64,
+        copied_bytes: copies
+            .flatten()
+            .map(|log| log.size_bytes.min(part.size_bytes))
+            .sum(),
+    }
+}

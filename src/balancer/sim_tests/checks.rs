@@ -1,0 +1,416 @@
+//! The invariants, checked against the true state of the world and without the balancer's own calculations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_base::TopicPartition;
+use ottla_config::balancer::{Automation, Marker};
+
+use super::world::{CORDONED, World, in_sync};
+use crate::{Action, Cause, Cluster, Move, Partition, Reason, Replica, Round};
+
+pub struct Checks {
+    pub has_command: bool,
+    /// Configs of brokers that an operator has set.
+    pub foreign_configs: BTreeMap<(i32, String), String>,
+    /// An operator's value of both lists of throttled replicas, by topic.
+    pub foreign_lists: BTreeMap<String, String>,
+    fenced_since_ms: BTreeMap<i32, u64>,
+    /// Load moves of the current round, and when earlier ones were accepted.
+    load_moves: BTreeSet<TopicPartition>,
+    copied_ms: BTreeMap<TopicPartition, u64>,
+}
+
+impl Checks {
+    pub fn new(world: &World) -> Self {
+        Self {
+            has_command: !world.cluster.markers.is_empty(),
+            foreign_configs: BTreeMap::new(),
+            foreign_lists: BTreeMap::new(),
+            fenced_since_ms: BTreeMap::new(),
+            load_moves: BTreeSet::new(),
+            copied_ms: BTreeMap::new(),
+        }
+    }
+
+    pub fn forget_copies(&mut self) {
+        self.copied_ms.clear();
+    }
+
+    pub fn foreign_rates(&self) -> Vec<(i32, String)> {
+        self.foreign_configs
+            .keys()
+            .filter(|key| key.1 != CORDONED)
+            .cloned()
+            .collect()
+    }
+
+    pub fn round(&mut self, world: &World, observed: &Cluster, round: &Round, stops: bool) {
+        assert!(
+            self.has_command || round.actions.is_empty(),
+            "invariant 1: {round:#?}"
+        );
+        let fenced = world
+            .cluster
+            .brokers
+            .iter()
+            .filter(|(_, broker)| broker.is_fenced);
+        let since = |id: &i32| self.fenced_since_ms.get(id).copied().unwrap_or(world.now_ms);
+        self.fenced_since_ms = fenced.map(|(id, _)| (*id, since(id))).collect();
+        self.load_moves.clear();
+        let mut incoming = BTreeMap::new();
+        for change in &round.started {
+            let name = TopicPartition::new(change.topic.as_str(), change.partition);
+            let partition = world.partition(&name).unwrap();
+            assert!(partition.leader.is_some(), "invariant 2: {change:?}");
+            check_racks(world, change);
+            check_space(world, partition, change, &mut incoming);
+            self.check_cause(world, partition, change);
+            self.load_moves
+                .extend((change.cause == Cause::Load).then_some(name));
+        }
+        check_full_destinations(world, round);
+        if !stops {
+            check_progress(observed, round);
+        }
+    }
+
+    fn check_cause(&self, world: &World, partition: &Partition, change: &Move) {
+        let cluster = &world.cluster;
+        let has_waited = |id: &i32| {
+            self.fenced_since_ms
+                .get(id)
+                .is_none_or(|since| world.now_ms - since >= 30 * 60_000)
+        };
+        let is_draining = |id: i32| {
+            cluster
+                .markers
+                .iter()
+                .any(|it| matches!(it, Marker::Drain(of) | Marker::DrainDir(of, _) if *of == id))
+        };
+        let has_factor = cluster
+            .markers
+            .iter()
+            .any(|marker| matches!(marker, Marker::Replicas(..)));
+        let mut removed = change.from.iter().filter(|id| !change.to.contains(id));
+        assert!(
+            has_factor || removed.all(|id| has_waited(id) || is_draining(*id)),
+            "repaired too early: {change:?}"
+        );
+        assert!(
+            !cluster.markers.contains(&Marker::Paused),
+            "started while paused: {change:?}"
+        );
+        if change.cause >= Cause::Racks {
+            let listed: BTreeSet<i32> = cluster.partitions().flat_map(Partition::brokers).collect();
+            let in_maintenance = cluster
+                .markers
+                .iter()
+                .any(|marker| matches!(marker, Marker::Maintenance(_)));
+            let reassignments = cluster
+                .partitions()
+                .filter(|partition| partition.is_reassigning());
+            assert!(
+                !in_maintenance && listed.iter().all(has_waited),
+                "invariant 6: {change:?}"
+            );
+            assert_eq!(
+                in_sync(partition.replicas.iter()),
+                partition.replicas.len(),
+                "invariant 6: {change:?}"
+            );
+            assert_eq!(
+                reassignments.count(),
+                world.own.len(),
+                "invariant 3: {change:?} during a foreign move"
+            );
+        }
+    }
+
+    pub fn before_action(&mut self, world: &World, action: &Action) {
+        match action {
+            Action::Reassign(changes) => {
+                for change in changes {
+                    let partition = world.partition(&change.partition).unwrap();
+                    if partition.brokers() != change.expected {
+                        continue;
+                    }
+                    let context = format!("{change:?} of {partition:?}");
+                    // The Admin API does not show the cordons of a fenced broker.
+                    let is_accepted =
+                        |id: &i32| world.takes_replicas(*id) || world.cluster.brokers[id].is_fenced;
+                    let stays = |replica: &&Replica| {
+                        change
+                            .target
+                            .as_ref()
+                            .map_or(!replica.is_adding, |to| to.contains(&replica.broker))
+                    };
+                    let added = change
+                        .target
+                        .iter()
+                        .flatten()
+                        .filter(|id| !change.expected.contains(id))
+                        .count();
+                    let least = in_sync(partition.replicas.iter())
+                        .min(world.topic(&change.partition.topic).unwrap().min_isr);
+                    assert!(partition.leader.is_some(), "invariant 2: {context}");
+                    assert!(
+                        in_sync(partition.replicas.iter().filter(stays)) + added >= least,
+                        "invariant 2: {context}"
+                    );
+                    assert_eq!(
+                        change.target.is_none(),
+                        partition.is_reassigning(),
+                        "invariant 3: {context}"
+                    );
+                    assert_eq!(
+                        change.target.is_none(),
+                        world.own.contains(&change.partition),
+                        "invariant 3: {context}"
+                    );
+                    assert!(
+                        change.target.iter().flatten().all(is_accepted),
+                        "cordoned: {context}"
+                    );
+                    if self.load_moves.contains(&change.partition) && added > 0 {
+                        let last_ms = self.copied_ms.insert(change.partition.clone(), world.now_ms);
+                        assert!(
+                            last_ms.is_none_or(|last_ms| world.now_ms - last_ms >= 6 * 3_600_000),
+                            "invariant 6: {context}"
+                        );
+                    }
+                }
+            }
+            Action::Unregister(id) => {
+                let is_listed = world
+                    .cluster
+                    .partitions()
+                    .any(|partition| partition.brokers().contains(id));
+                assert!(
+                    world.cluster.brokers[id].is_fenced && !is_listed,
+                    "invariant 7: broker {id}"
+                );
+                self.foreign_configs.retain(|key, _| key.0 != *id);
+            }
+            Action::AlterBroker(id, _) => {
+                assert!(!world.cluster.brokers[id].is_fenced, "would time out: {action:?}")
+            }
+            _ => {}
+        }
+    }
+
+    /// The operator's configs are intact, and a marker records each entry of the balancer.
+    pub fn after_action(&self, world: &World) {
+        for ((id, key), value) in &self.foreign_configs {
+            let found = world.cluster.brokers[id].configs.as_ref().unwrap().get(key);
+            assert!(
+                found.is_some_and(|found| found.split(',').any(|it| it == value)),
+                "invariant 3: {key} of {id}"
+            );
+        }
+        for topic in &world.cluster.topics {
+            for (is_leaders, list) in [
+                (true, &topic.throttled_leaders),
+                (false, &topic.throttled_followers),
+            ] {
+                let mut entries: BTreeSet<&str> = list.split_terminator(',').collect();
+                for foreign in self
+                    .foreign_lists
+                    .get(&topic.name)
+                    .into_iter()
+                    .flat_map(|list| list.split(','))
+                {
+                    assert!(
+                        entries.remove(foreign),
+                        "invariant 3: {foreign} of {}",
+                        topic.name
+                    );
+                }
+                for marker in &world.cluster.markers {
+                    let Marker::Move(marker) = marker else { continue };
+                    let brokers = if is_leaders {
+                        &marker.throttled_leaders
+                    } else {
+                        &marker.throttled_followers
+                    };
+                    for broker in brokers.iter().filter(|_| marker.partition.topic_id == topic.id) {
+                        entries.remove(format!("{}:{broker}", marker.partition.partition).as_str());
+                    }
+                }
+                assert!(entries.is_empty(), "invariant 5: {entries:?} of {}", topic.name);
+            }
+        }
+    }
+
+    pub fn after_round(&self, world: &World, observed: &Cluster) {
+        for marker in observed.markers.intersection(&world.cluster.markers) {
+            if let Marker::Move(marker) = marker {
+                let topic = observed
+                    .topics
+                    .iter()
+                    .find(|topic| topic.id == marker.partition.topic_id);
+                let partition = topic.map(|topic| &topic.partitions[marker.partition.partition as usize]);
+                assert!(
+                    partition.is_some_and(Partition::is_reassigning),
+                    "invariant 5: {marker:?}"
+                );
+            }
+        }
+    }
+
+    pub fn only_foreign_configs_remain(&self, world: &World) {
+        assert_eq!(world.cluster.defaults, BTreeMap::new());
+        let configs = world.cluster.brokers.iter().flat_map(|(id, broker)| {
+            let configs = broker.configs.iter().flatten();
+            configs.map(|(key, value)| ((*id, key.clone()), value.clone()))
+        });
+        assert_eq!(configs.collect::<BTreeMap<_, _>>(), self.foreign_configs);
+        self.after_action(world);
+    }
+}
+
+fn check_racks(world: &World, change: &Move) {
+    let pairs = |brokers: &[i32]| {
+        let racks: Vec<_> = brokers.iter().map(|id| &world.cluster.brokers[id].rack).collect();
+        racks
+            .iter()
+            .map(|rack| racks.iter().filter(|other| *other == rack).count())
+            .sum::<usize>()
+    };
+    let is_relaxed = change
+        .from
+        .iter()
+        .any(|id| world.cluster.markers.contains(&Marker::RelaxRacks(*id)));
+    let is_resized = change.to.len() != change.from.len();
+    assert!(
+        is_relaxed || is_resized || pairs(&change.to) <= pairs(&change.from),
+        "breaks the rack rule: {change:?}"
+    );
+}
+
+/// `incoming` has the bytes of the earlier moves of this round, by broker and directory.
+fn check_space(
+    world: &World,
+    partition: &Partition,
+    change: &Move,
+    incoming: &mut BTreeMap<(i32, usize), u64>,
+) {
+    for id in change.added().chain(change.dir_moves()) {
+        let broker = &world.cluster.brokers[&id];
+        let path = change
+            .dirs
+            .iter()
+            .find(|dir| dir.0 == id)
+            .map_or("/data/0", |dir| &dir.1);
+        let (index, dir) = broker
+            .dirs
+            .iter()
+            .enumerate()
+            .find(|(_, dir)| dir.path == path)
+            .unwrap();
+        let markers = [
+            Marker::Drain(id),
+            Marker::DrainDir(id, path.to_owned()),
+            Marker::Maintenance(id),
+        ];
+        let is_excluded = markers
+            .iter()
+            .any(|marker| world.cluster.markers.contains(marker));
+        assert!(
+            !broker.is_fenced && !dir.is_cordoned && !dir.is_offline && !is_excluded,
+            "bad destination: {change:?}"
+        );
+        let running = world.cluster.partitions().flat_map(|moving| {
+            let replicas = moving.replicas.iter().filter(|replica| replica.broker == id);
+            let copies =
+                replicas.flat_map(|replica| [replica.log.filter(|_| replica.is_adding), replica.future_log]);
+            let online = moving.replicas.iter().filter(|replica| !replica.is_offline);
+            let size_bytes = online
+                .map(|replica| replica.log.unwrap().size_bytes)
+                .max()
+                .unwrap_or(0);
+            copies
+                .flatten()
+                .filter(|log| log.dir == index)
+                .map(move |log| size_bytes.saturating_sub(log.size_bytes))
+        });
+        let started = incoming.entry((id, index)).or_default();
+        *started += partition.size_bytes();
+        let used_bytes = dir.total_bytes - dir.usable_bytes + running.sum::<u64>() + *started;
+        let percent = if change.cause == Cause::Repair { 90 } else { 80 };
+        assert!(
+            used_bytes * 100 < dir.total_bytes * percent,
+            "invariant 4: {change:?} into {dir:?}"
+        );
+    }
+}
+
+fn check_full_destinations(world: &World, round: &Round) {
+    for name in &world.own {
+        let replicas = world.partition(name).unwrap().replicas.iter();
+        let is_full = replicas
+            .filter(|replica| replica.is_adding && !replica.is_offline)
+            .any(|replica| {
+                let dir = &world.cluster.brokers[&replica.broker].dirs[replica.log.unwrap().dir];
+                dir.usable_bytes * 20 < dir.total_bytes
+            });
+        let is_cancelled = round.actions.iter().any(|action| {
+            matches!(action, Action::Reassign(changes) if changes.iter().any(|it| it.partition == *name && it.target.is_none()))
+        });
+        // Invariant 2 comes first.
+        let mut blocked = round.status.plan.blocked.iter();
+        let is_unsafe =
+            blocked.any(|it| it.reason == Reason::NoLeader || it.message.contains("cannot be cancelled"));
+        assert!(
+            !is_full || is_cancelled || is_unsafe,
+            "invariant 4: {name} continues"
+        );
+    }
+}
+
+fn check_progress(cluster: &Cluster, round: &Round) {
+    let repairs = cluster.settings.auto.contains(&Automation::DeadBrokers);
+    let status = &round.status;
+    let planned = status
+        .plan
+        .moves
+        .iter()
+        .map(|change| (&change.topic, change.partition));
+    let own = status.running.iter().filter(|running| running.is_own);
+    let moving: BTreeSet<_> = planned
+        .chain(own.clone().map(|running| (&running.topic, running.partition)))
+        .collect();
+    let is_blocked = !status.plan.blocked.is_empty();
+    assert!(
+        status.plan.moves.is_empty()
+            || own.count() > 0
+            || !round.actions.is_empty()
+            || is_blocked
+            || !status.running.is_empty(),
+        "invariant 8: nothing starts: {round:#?}"
+    );
+    for topic in &cluster.topics {
+        for partition in &topic.partitions {
+            let must_leave = |replica: &&Replica| {
+                let dirs = cluster.brokers.get(&replica.broker).map(|broker| &broker.dirs);
+                let path = replica
+                    .log
+                    .zip(dirs)
+                    .map_or(String::new(), |(log, dirs)| dirs[log.dir].path.clone());
+                let has = |marker| cluster.markers.contains(&marker);
+                has(Marker::Drain(replica.broker))
+                    || has(Marker::DrainDir(replica.broker, path))
+                    || (repairs && replica.is_offline && !has(Marker::Maintenance(replica.broker)))
+            };
+            let is_resized = |marker: &Marker| matches!(marker, Marker::Replicas(of, n) if *of == topic.id && *n != partition.target().len());
+            let mut remaining = partition.replicas.iter().filter(|replica| !replica.is_removing);
+            let has_work =
+                remaining.any(|replica| must_leave(&replica)) || cluster.markers.iter().any(is_resized);
+            let is_moving = moving.contains(&(&topic.name, partition.index));
+            assert!(
+                !has_work || is_moving || is_blocked,
+                "invariant 8: {} {partition:?}",
+                topic.name
+            );
+        }
+    }
+}
