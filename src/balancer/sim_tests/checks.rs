@@ -6,7 +6,7 @@ use ottla_base::TopicPartition;
 use ottla_config::balancer::{Automation, Marker};
 
 use super::world::{CORDONED, World, in_sync};
-use crate::{Action, Cause, Cluster, Move, Partition, Reason, Replica, Round};
+use crate::{Action, Cause, Cluster, Move, Partition, Reason, Reassignment, Replica, Round};
 
 pub struct Checks {
     pub has_command: bool,
@@ -128,58 +128,9 @@ impl Checks {
 
     pub fn before_action(&mut self, world: &World, action: &Action) {
         match action {
-            Action::Reassign(changes) => {
-                for change in changes {
-                    let partition = world.partition(&change.partition).unwrap();
-                    if partition.brokers() != change.expected {
-                        continue;
-                    }
-                    let context = format!("{change:?} of {partition:?}");
-                    // The Admin API does not show the cordons of a fenced broker.
-                    let is_accepted =
-                        |id: &i32| world.takes_replicas(*id) || world.cluster.brokers[id].is_fenced;
-                    let stays = |replica: &&Replica| {
-                        change
-                            .target
-                            .as_ref()
-                            .map_or(!replica.is_adding, |to| to.contains(&replica.broker))
-                    };
-                    let added = change
-                        .target
-                        .iter()
-                        .flatten()
-                        .filter(|id| !change.expected.contains(id))
-                        .count();
-                    let least = in_sync(partition.replicas.iter())
-                        .min(world.topic(&change.partition.topic).unwrap().min_isr);
-                    assert!(partition.leader.is_some(), "invariant 2: {context}");
-                    assert!(
-                        in_sync(partition.replicas.iter().filter(stays)) + added >= least,
-                        "invariant 2: {context}"
-                    );
-                    assert_eq!(
-                        change.target.is_none(),
-                        partition.is_reassigning(),
-                        "invariant 3: {context}"
-                    );
-                    assert_eq!(
-                        change.target.is_none(),
-                        world.own.contains(&change.partition),
-                        "invariant 3: {context}"
-                    );
-                    assert!(
-                        change.target.iter().flatten().all(is_accepted),
-                        "cordoned: {context}"
-                    );
-                    if self.load_moves.contains(&change.partition) && added > 0 {
-                        let last_ms = self.copied_ms.insert(change.partition.clone(), world.now_ms);
-                        assert!(
-                            last_ms.is_none_or(|last_ms| world.now_ms - last_ms >= 6 * 3_600_000),
-                            "invariant 6: {context}"
-                        );
-                    }
-                }
-            }
+            Action::Reassign(changes) => changes
+                .iter()
+                .for_each(|change| self.check_reassignment(world, change)),
             Action::Unregister(id) => {
                 let is_listed = world
                     .cluster
@@ -195,6 +146,40 @@ impl Checks {
                 assert!(!world.cluster.brokers[id].is_fenced, "would time out: {action:?}")
             }
             _ => {}
+        }
+    }
+
+    fn check_reassignment(&mut self, world: &World, change: &Reassignment) {
+        let partition = world.partition(&change.partition).unwrap();
+        if partition.brokers() != change.expected {
+            return;
+        }
+        let context = format!("{change:?} of {partition:?}");
+        let (target, replicas) = (change.target.as_ref(), partition.replicas.iter());
+        let stays = |replica: &&Replica| target.map_or(!replica.is_adding, |to| to.contains(&replica.broker));
+        let added = target
+            .into_iter()
+            .flatten()
+            .filter(|id| !change.expected.contains(id))
+            .count();
+        let least = in_sync(replicas.clone()).min(world.topic(&change.partition.topic).unwrap().min_isr);
+        let is_safe = partition.leader.is_some() && in_sync(replicas.filter(stays)) + added >= least;
+        assert!(is_safe, "invariant 2: {context}");
+        let (is_running, is_own) = (partition.is_reassigning(), world.own.contains(&change.partition));
+        assert!(
+            if target.is_some() { !is_running } else { is_own },
+            "invariant 3: {context}"
+        );
+        // The Admin API does not show the cordons of a fenced broker.
+        let is_accepted = |id: &i32| world.takes_replicas(*id) || world.cluster.brokers[id].is_fenced;
+        assert!(
+            target.into_iter().flatten().all(is_accepted),
+            "cordoned: {context}"
+        );
+        if self.load_moves.contains(&change.partition) && added > 0 {
+            let last_ms = self.copied_ms.insert(change.partition.clone(), world.now_ms);
+            let has_cooled = last_ms.is_none_or(|last_ms| world.now_ms - last_ms >= 6 * 3_600_000);
+            assert!(has_cooled, "invariant 6: {context}");
         }
     }
 
