@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{
     BrokerId, DescribeClusterRequest, DescribeClusterResponse, FindCoordinatorRequest,
     FindCoordinatorResponse, MetadataRequest, UnregisterBrokerRequest,
 };
-use ottla_base::ErrorCode;
+use ottla_base::{ErrorCode, Uuid};
 use ottla_config::Address;
 use ottla_peers::brokers::BrokerPeers;
 use ottla_peers::{Peer, PeerError};
+use ottla_wire::private_fields::{TAG, decode_incarnations};
 use ottla_wire::{PeerRequest, WireError};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -346,6 +347,22 @@ impl Client {
             .into_iter()
             .map(|broker| (node(&broker), broker.is_fenced))
             .collect())
+    }
+
+    /// Returns the incarnation id of each node, as known to one broker. It changes whenever the node starts. `None` if that broker
+    /// is Apache Kafka, or if the user may not describe the cluster.
+    ///
+    /// Does not retry; `limit` includes the time for connecting.
+    pub async fn incarnations(
+        &self,
+        broker: i32,
+        limit: Duration,
+    ) -> Result<Option<BTreeMap<i32, Uuid>>, ClientError> {
+        let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, Bytes::new());
+        let response = self.broker_within(broker, &request, limit).await?;
+        check(response.error_code, response.error_message.as_ref())?;
+        let field = response.unknown_tagged_fields.get(&TAG);
+        Ok(field.and_then(|field| decode_incarnations(field)))
     }
 
     /// Removes the registration of a broker that will not be started again.

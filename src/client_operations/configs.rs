@@ -3,7 +3,7 @@
 use ottla_client::Client;
 use ottla_client::configs::{ConfigEntry, ConfigResource, ConfigSource, ResourceKind};
 use ottla_client::retention::describe_loss;
-use ottla_config::{Scope, similar_key_in};
+use ottla_config::{Scope, balancer, similar_key_in};
 
 use crate::OperationError;
 
@@ -97,7 +97,7 @@ fn is_known(kind: ResourceKind, key: &str) -> bool {
 fn scope(kind: ResourceKind, key: &str) -> Option<Scope> {
     match kind {
         ResourceKind::Topic => Some(Scope::Topic),
-        ResourceKind::Broker if key.starts_with("listener.name.") => None,
+        ResourceKind::Broker if key.starts_with("listener.name.") || balancer::is_key(key) => None,
         ResourceKind::Broker => Some(Scope::Broker),
         ResourceKind::Group => Some(Scope::Group),
         ResourceKind::ClientMetrics => Some(Scope::ClientMetrics),

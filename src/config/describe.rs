@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::balancer;
 use super::def::{ConfigDef, Kind};
 use super::defs::{self, Scope};
 use super::effective::{EffectiveConfig, Origin};
@@ -67,7 +68,10 @@ pub fn broker(effective: &EffectiveConfig) -> Vec<Entry> {
         broker_entry(effective, def.name, value)
     });
     let is_shown = |name: &str| defs::broker().any(|def| def.name == name && !def.internal);
-    let others = effective.merged().iter().filter(|(name, _)| !is_shown(name));
+    let others = effective
+        .merged()
+        .iter()
+        .filter(|(name, _)| !is_shown(name) && !balancer::is_key(name));
     let others = others.map(|(name, value)| broker_entry(effective, name, Some(value.clone())));
     defined.chain(others).collect()
 }
@@ -86,6 +90,31 @@ pub fn cluster_default(effective: &EffectiveConfig) -> Vec<Entry> {
         entry
     };
     effective.cluster().iter().map(entry).collect()
+}
+
+/// Describes the keys of the balancer among the dynamic values of one broker and of the cluster-wide default. Unlike other
+/// keys that Apache Kafka does not define, they have visible values.
+pub fn balancer_keys(broker: &BTreeMap<&str, &str>, cluster: &BTreeMap<&str, &str>) -> Vec<Entry> {
+    let inherited = cluster.iter().filter(|(name, _)| !broker.contains_key(*name));
+    let inherited = inherited.map(|pair| (pair, Origin::DynamicDefaultBroker));
+    let own = broker.iter().map(|pair| (pair, Origin::DynamicBroker));
+    let keys = own
+        .chain(inherited)
+        .filter(|((name, _), _)| balancer::is_key(name));
+    let entries = keys.map(|((name, value), origin)| {
+        let (name, value) = ((*name).to_owned(), Some((*value).to_owned()));
+        Entry {
+            name: name.clone(),
+            value: value.clone(),
+            origin,
+            is_sensitive: false,
+            is_read_only: false,
+            synonyms: vec![Synonym { name, value, origin }],
+            kind: Some(Kind::String),
+            doc: None,
+        }
+    });
+    entries.collect()
 }
 
 /// Describes a topic, group or subscription: first the known keys, then unknown keys that have a value. Internal keys

@@ -5,6 +5,7 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
+use super::balancer::{Automation, BalancerSettings, PREFIX};
 use super::broker::NO_FILE;
 use super::def::{ConfigDef, Default, Kind, Support, UpdateMode, Valid};
 use super::defs::{self, Scope};
@@ -58,7 +59,63 @@ fn page() -> String {
     ] {
         section(&mut page, title, defs);
     }
+    balancer_section(&mut page);
     page
+}
+
+const BALANCER: &str = "
+## Balancer
+
+These settings exist only as dynamic defaults of all brokers: `ottla config set broker/default ottla.balancer.rate.max=100000000`.
+They have no effect in `server.properties`. Rates are in bytes per second, for each broker and direction.
+
+Other keys with the prefix `ottla.balancer.` hold the state of running operations; `ottla balance`, `ottla broker` and `ottla cluster roll`
+write and delete them. A change of any key with this prefix needs Alter and AlterConfigs on the cluster. That includes an AlterConfigs
+request that omits such a key, and would therefore delete it.
+
+Apache Kafka stores these keys, but does not validate them, needs only AlterConfigs, and hides their values. Ottla ignores invalid values.
+
+| key | default | meaning |
+|-|-|-|
+";
+
+fn balancer_section(page: &mut String) {
+    let BalancerSettings {
+        auto,
+        cooldown_ms,
+        repair_delay_ms,
+        disk_max_percent,
+        rate_min,
+        rate_max,
+        rate_fixed,
+        tolerance_percent,
+        exclude_topics,
+    } = BalancerSettings::default();
+    let auto: Vec<_> = auto.into_iter().map(Automation::name).collect();
+    let kinds = Automation::ALL.map(Automation::name).join("`, `");
+    let kinds = format!("Work that starts without a command: any of `{kinds}`.");
+    #[rustfmt::skip]
+    let rows = [
+        ("auto", auto.join(","), kinds.as_str()),
+        ("cooldown.ms", cooldown_ms.to_string(), "Minimum time between two copies of a partition for an even load."),
+        ("disk.max.percent", disk_max_percent.to_string(), "Usage at which replicas move off a log directory, from 20 to 90."),
+        ("exclude.topics", exclude_topics, "Regular expression for topics that move only for repairs, full disks and drains."),
+        ("rate.fixed", rate_fixed.to_string(), "Rate of moves on Apache Kafka's brokers."),
+        ("rate.max", rate_max.to_string(), "Maximum rate of moves on Ottla's brokers."),
+        ("rate.min", rate_min.to_string(), "Ottla's brokers do not slow moves below this rate."),
+        ("repair.delay.ms", repair_delay_ms.to_string(), "Time that a broker or log directory is offline before its replicas are replaced."),
+        ("tolerance.percent", tolerance_percent.to_string(), "Deviation from the mean at which balancing stops, from 1 to 100."),
+    ];
+    page.push_str(BALANCER);
+    for (name, default, meaning) in rows {
+        let name = format!("{PREFIX}{name}");
+        super::balancer::validate(&name, &default, false).expect("a setting");
+        let default = match default.as_str() {
+            "" => "(empty)".to_owned(),
+            default => format!("`{default}`"),
+        };
+        page.push_str(&format!("| `{name}` | {default} | {meaning} |\n"));
+    }
 }
 
 fn section(page: &mut String, title: &str, mut defs: Vec<&'static ConfigDef>) {

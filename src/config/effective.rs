@@ -2,7 +2,8 @@
 //! group settings that inherit from it.
 //!
 //! The dynamic values come from the metadata image. An [`EffectiveConfig`] is immutable: when the dynamic values change, a
-//! new one is created and passed to the modules.
+//! new one is created and passed to the modules. It does not contain the dynamic keys of the balancer, which are numerous
+//! and change often.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -315,6 +316,9 @@ fn apply_layer(merged: &mut BTreeMap<String, String>, layer: &BTreeMap<String, S
 }
 
 fn may_count(key: &str, value: &str, is_per_broker: bool) -> bool {
+    if super::balancer::is_key(key) {
+        return false;
+    }
     let base = listener_base(key);
     let Some(def) = defs::find(Scope::Broker, base.unwrap_or(key)) else {
         return true;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::balancer;
 use super::broker::{BrokerConfig, OriginalValue, ValueLocation, definition};
 use super::def::{ConfigDef, Support};
 use super::keys::{self, Key};
@@ -44,6 +45,12 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
         .filter(|(_, entry)| entry.location != ValueLocation::BuiltIn)
     {
         let name = || format!("{key} ({})", entry.location);
+        if let Some(warning) = about_balancing(key, &entry.value) {
+            warnings.push(format!("{}: {warning}", entry.location));
+            if !REPORTERS.contains(&key.as_str()) {
+                continue;
+            }
+        }
         match definition(key) {
             Some(def) if def.support == Support::Used || !differs(def, &entry.value) => {}
             Some(def) if def.support == Support::NotApplicable => not_applicable.push(name()),
@@ -74,6 +81,22 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
         warnings,
         remark,
         security: Vec::new(),
+    }
+}
+
+/// Warns about the settings of other balancers, and about those of Ottla's balancer, which are only dynamic.
+fn about_balancing(key: &str, value: &str) -> Option<String> {
+    const REPLACEMENT: &str = "Ottla has its own balancer: see 'ottla balance --help'";
+    let value = value.trim().to_lowercase();
+    match key {
+        "metric.reporters" if value.contains("cruisecontrol") => Some(format!(
+            "Cruise Control gets no metrics from this node, because its reporter needs a JVM. {REPLACEMENT}"
+        )),
+        "confluent.balancer.enable" if value == "true" => Some(format!("{key} has no effect. {REPLACEMENT}")),
+        _ if balancer::is_key(key) => Some(format!(
+            "{key} has no effect here. Set it for the running cluster: ottla config set broker/default {key}=VALUE"
+        )),
+        _ => None,
     }
 }
 
@@ -147,6 +170,30 @@ fn is_undefined_but_read(key: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use crate::test_config;
+
+    #[test]
+    fn settings_of_balancers_name_the_replacement() {
+        let reporter = "com.linkedin.kafka.cruisecontrol.metricsreporter.CruiseControlMetricsReporter";
+        for (key, value, expected) in [
+            ("metric.reporters", reporter, "ottla balance"),
+            ("confluent.balancer.enable", "true", "ottla balance"),
+            ("confluent.balancer.enable", "false", "unknown settings"),
+            (
+                "ottla.balancer.auto",
+                "disks",
+                "ottla config set broker/default ottla.balancer.auto=",
+            ),
+        ] {
+            let config =
+                test_config::load(&[("ottla.metrics.listeners", ":7071")], &[(key, value)], None).unwrap();
+            let about_key = |notice: &&String| notice.contains(key) || notice.contains("Cruise");
+            let notices: Vec<_> = config.notices().iter().filter(about_key).collect();
+            assert!(
+                matches!(notices[..], [only] if only.contains(expected)),
+                "{notices:?}"
+            );
+        }
+    }
 
     #[test]
     fn broker_id_is_deprecated() {

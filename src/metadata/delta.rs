@@ -17,7 +17,10 @@ pub struct Delta {
     pub topics: BTreeMap<Uuid, TopicDelta>,
     /// Deleted topics with their last state.
     pub deleted_topics: BTreeMap<Uuid, Arc<Topic>>,
+    /// Resources whose configs have changed. The keys of the balancer do not count.
     pub configs: BTreeSet<ConfigResource>,
+    /// A setting or marker of the balancer has changed, for any broker or for the default.
+    pub balancer: bool,
     /// Brokers that were registered, changed or unregistered.
     pub brokers: BTreeSet<i32>,
     pub features: bool,
@@ -54,6 +57,7 @@ impl Delta {
                 .map(|(resource, _)| resource.clone())
                 .collect(),
             brokers: image.brokers.keys().copied().collect(),
+            balancer: true,
             features: true,
             acls: true,
             scram: true,

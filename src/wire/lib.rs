@@ -12,6 +12,7 @@ pub mod header;
 pub mod messages;
 mod node_api_versions;
 pub mod peer_call;
+pub mod private_fields;
 pub mod repair;
 mod response;
 pub mod schema;

@@ -19,7 +19,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use crate::acls::{self, AUTHORIZER, CLUSTER, DENY, LITERAL, acl};
 use crate::client::{Client, TIMEOUT};
+use crate::cluster::{controller_with, free_address, join_with, until};
 use crate::node::Node;
 
 const TOPIC: i8 = 2;
@@ -38,8 +40,10 @@ const DYNAMIC_DEFAULT_BROKER: i8 = 3;
 const DEFAULT: i8 = 5;
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
 const UNSUPPORTED_VERSION: i16 = 35;
 const INVALID_REPLICATION_FACTOR: i16 = 38;
+const INVALID_CONFIG: i16 = 40;
 const INVALID_REQUEST: i16 = 42;
 
 fn text(text: &str) -> StrBytes {
@@ -413,4 +417,92 @@ fn cordoned_log_dirs_get_no_new_partitions() {
     until(INVALID_REPLICATION_FACTOR);
     cordon(&mut node.client(), DELETE, "");
     until(0);
+}
+
+const RATE: &str = "ottla.balancer.rate.max";
+
+#[test]
+fn keys_of_the_balancer_are_validated_and_shown() {
+    const OWNS: &str = "ottla.balancer.owns.cordon.2a";
+    let node = Node::start();
+    for address in [node.address(), node.controller_address()] {
+        let mut client = Client::connect(address);
+        for (name, change, code) in [
+            ("", (RATE, SET, "fast"), INVALID_CONFIG),
+            ("", (RATE, APPEND, "5"), INVALID_CONFIG),
+            ("", ("ottla.balancer.unknown", SET, "5"), INVALID_CONFIG),
+            ("", ("ottla.balancer.unknown", DELETE, ""), 0),
+            ("", (OWNS, SET, "true"), INVALID_CONFIG),
+            ("1", (RATE, SET, "5"), INVALID_CONFIG),
+            ("1", (OWNS, SET, "true"), 0),
+            ("", (RATE, SET, "5"), 0),
+        ] {
+            assert_eq!(
+                alter(&mut client, BROKER, name, &[change], false).0,
+                code,
+                "{change:?}"
+            );
+        }
+        for (name, key, expected, source) in [("", RATE, "5", 3), ("1", RATE, "5", 3), ("1", OWNS, "true", 2)]
+        {
+            let shown = value(&mut client, BROKER, name, key);
+            assert_eq!(
+                (shown.value.as_deref(), shown.config_source),
+                (Some(expected), source)
+            );
+        }
+    }
+}
+
+/// Replaces the cluster-wide defaults, and returns the error code.
+fn replace_defaults(client: &mut Client, values: &[(&str, &str)]) -> i16 {
+    let key = |(name, value): &(&str, &str)| {
+        WholeKey::default()
+            .with_name(text(name))
+            .with_value(Some(text(value)))
+    };
+    let values = [values, &[("min.insync.replicas", "1")]].concat();
+    let resource = WholeResource::default()
+        .with_resource_type(BROKER)
+        .with_configs(values.iter().map(key).collect());
+    let request = AlterConfigsRequest::default().with_resources(vec![resource]);
+    client.call(2, &request).responses[0].error_code
+}
+
+#[test]
+fn keys_of_the_balancer_need_alter_on_the_cluster() {
+    const ALL: i8 = 2;
+    const ALTER: i8 = 7;
+    let (at, settings) = (
+        free_address(),
+        [AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")],
+    );
+    let first = controller_with(&at, "broker,controller", &settings);
+    let second = join_with(&at, "2", &settings);
+    assert_eq!(
+        alter(&mut first.client(), BROKER, "", &[(RATE, SET, "5")], false).0,
+        0
+    );
+    let rules = [(ALL, acls::ALLOW), (ALTER, DENY)];
+    let rules =
+        rules.map(|(operation, permission)| acl(CLUSTER, "kafka-cluster", LITERAL, operation, permission));
+    assert_eq!(acls::create(&mut first.client(), rules.into()), [0, 0]);
+    until("the second broker has the key", || {
+        let configs = describe(&mut second.client(), BROKER, "").configs;
+        configs.iter().any(|config| config.name.as_str() == RATE)
+    });
+    for address in [first.address(), first.controller_address(), second.address()] {
+        let client = &mut Client::connect(address);
+        let codes = [
+            alter(client, BROKER, "", &[(RATE, SET, "6")], false).0,
+            alter(client, BROKER, "", &[(RATE, DELETE, "")], false).0,
+            replace_defaults(client, &[(RATE, "6")]),
+            replace_defaults(client, &[]),
+        ];
+        assert_eq!(codes, [CLUSTER_AUTHORIZATION_FAILED; 4]);
+        assert_eq!(
+            replace_defaults(client, &[(RATE, "5"), ("log.retention.ms", "9")]),
+            0
+        );
+    }
 }

@@ -93,3 +93,25 @@ fn the_first_rejection_of_a_former_leader_names_the_new_leader() {
     assert_eq!(rejected.error_code, ErrorCode::NotLeaderOrFollower.code());
     assert_eq!(rejected.current_leader.leader_id, BrokerId(1));
 }
+
+#[test]
+fn the_expected_replicas_of_a_reassignment_reach_the_controller() {
+    let at = free_address();
+    let first = controller_with(&at, "broker,controller", &[]);
+    let second = join_with(&at, "2", &[]);
+    let topic = create(&mut first.client(), "moved", &[2, 1]);
+    let reassign = |expected: &'static [u8]| {
+        let partition = ReassignablePartition::default()
+            .with_replicas(Some(vec![BrokerId(1), BrokerId(2)]))
+            .with_unknown_tagged_field(20308, expected.into());
+        let topic = ReassignableTopic::default()
+            .with_name(topic.name.clone())
+            .with_partitions(vec![partition]);
+        let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
+        second.client().call(0, &request).responses[0].partitions[0].error_code
+    };
+    let conflict = ErrorCode::InvalidUpdateVersion.code();
+    assert_eq!(reassign(&[0, 0, 0, 2, 0]), conflict);
+    assert_eq!(reassign(&[0, 0, 0, 2, 0, 0, 0, 1]), 0);
+    assert_eq!(reassign(&[0, 0, 0, 2, 0, 0, 0, 1]), conflict);
+}

@@ -3,11 +3,14 @@
 //! Endpoint type 1 (brokers) is served on broker listeners, type 2 (controllers) on controller listeners (KIP-919).
 //! Using the wrong one of the two returns MISMATCHED_ENDPOINT_TYPE (INVALID_REQUEST in version 0, which has no type),
 //! any other type UNSUPPORTED_ENDPOINT_TYPE. From version 2 on, fenced brokers are included on request (KIP-1073).
+//!
+//! On request, a [private field](ottla_wire::private_fields) lists the incarnation ids, which show that a node has restarted.
 
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
+use ottla_wire::private_fields::{TAG, encode_incarnations};
 
 use crate::authorizer::Operation;
 use crate::conversions::text;
@@ -73,7 +76,19 @@ fn brokers(ctx: &Ctx, request: &DescribeClusterRequest) -> DescribeClusterRespon
                 .with_rack(broker.rack)
                 .with_is_fenced(broker.fenced)
         });
-    DescribeClusterResponse::default()
+    let mut response = DescribeClusterResponse::default();
+    if request.unknown_tagged_fields.contains_key(&TAG) && ctx.authorize_cluster(Operation::Describe) {
+        let controllers = image
+            .controllers
+            .values()
+            .map(|node| (node.id, node.incarnation_id));
+        // For a combined node, the broker's id replaces the controller's. The broker registers later.
+        let nodes = controllers.chain(image.brokers.values().map(|node| (node.id, node.incarnation_id)));
+        response
+            .unknown_tagged_fields
+            .insert(TAG, encode_incarnations(&nodes.collect()));
+    }
+    response
         .with_cluster_id(StrBytes::from_string(ctx.node.cluster_id.clone()))
         .with_controller_id(BrokerId(controller))
         .with_brokers(listed.collect())

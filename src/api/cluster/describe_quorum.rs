@@ -119,7 +119,7 @@ fn replica(ctx: &Ctx, key: &ReplicaKey) -> ReplicaState {
 }
 
 /// Returns the voters from the metadata log or, with `kraft.version` 0, from the configuration.
-fn voters(ctx: &Ctx, image: &Image) -> Vec<ReplicaKey> {
+pub(crate) fn voters(ctx: &Ctx, image: &Image) -> Vec<ReplicaKey> {
     if image.features.kraft_version > 0 {
         return image.voters.iter().map(ReplicaKey::of).collect();
     }

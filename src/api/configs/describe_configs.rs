@@ -5,7 +5,7 @@
 //!   returned.
 //! - A broker returns its own configuration and, for the empty name, the dynamic defaults of all brokers.
 //! - Broker loggers (KIP-412) are the log levels of this process.
-//! - Values of passwords and of unknown keys are null. Internal keys are not returned.
+//! - Values of passwords and of unknown keys are null, except for the keys of the balancer. Internal keys are not returned.
 //! - The size of the response is limited, because a request can repeat the same broker or name any number of unknown
 //!   groups. Resources beyond the limit get POLICY_VIOLATION.
 
@@ -108,11 +108,19 @@ impl DescribeContext<'_> {
 
     fn entries(&self, kind: ConfigKind, name: &str) -> Result<Vec<Entry>, ConfigError> {
         let own = || dynamic_configs(self.image, &ConfigResource::new(kind, name));
+        let with_balancer = |mut entries: Vec<Entry>, own| {
+            let defaults = dynamic_configs(self.image, &ConfigResource::cluster_default());
+            entries.extend(describe::balancer_keys(&own, &defaults));
+            entries
+        };
         match kind {
             ConfigKind::Topic => self.topic(name, &own()),
-            ConfigKind::Broker if name.is_empty() => Ok(describe::cluster_default(&self.effective)),
+            ConfigKind::Broker if name.is_empty() => Ok(with_balancer(
+                describe::cluster_default(&self.effective),
+                BTreeMap::new(),
+            )),
             ConfigKind::Broker => match broker_id(name)? {
-                id if id == self.node_id() => Ok(describe::broker(&self.effective)),
+                id if id == self.node_id() => Ok(with_balancer(describe::broker(&self.effective), own())),
                 _ => Err(ConfigError::bad_request(format!(
                     "Unexpected broker id, expected {} or empty string, but received {name}",
                     self.node_id()

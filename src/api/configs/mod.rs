@@ -3,6 +3,7 @@
 //! `ottla_config` defines the keys and validates changes. This module maps requests to it.
 
 pub mod alter_configs;
+mod balancer;
 pub mod describe_configs;
 mod forwarded_changes;
 pub mod incremental_alter_configs;

@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_config::alter::{Change, Op, apply, validate_broker, validate_broker_op, validate_broker_values};
+use ottla_config::balancer::is_key;
 use ottla_config::{ConfigError, EffectiveConfig, Scope};
 use ottla_metadata::Image;
-use ottla_metadata::controller::Problem;
+use ottla_metadata::controller::{AlterOptions, Problem};
 use ottla_metadata::image::{ConfigKind, ConfigResource};
 use tokio::task::spawn_blocking;
 
-use super::{BROKER_LOGGER, authorize, dynamic_configs, effective, forwarded_changes, loggers};
+use super::{BROKER_LOGGER, authorize, balancer, dynamic_configs, effective, forwarded_changes, loggers};
 use crate::authorizer::Operation;
 use crate::{Ctx, MaybeReady};
 
@@ -149,9 +150,10 @@ async fn replace(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> Chang
         .iter()
         .map(|(_, name, changes)| (name.clone(), all(changes)))
         .collect();
-    let controller = &ctx.node.controller;
-    let written = controller
-        .write(move |controller, image, _| controller.alter_configs(image, &resources, validate_only));
+    let options = balancer::options(ctx, sorted, validate_only).await;
+    let written = ctx.node.controller.write(move |controller, image, now_ms| {
+        controller.alter_configs(image, &resources, &AlterOptions { now_ms, ..options })
+    });
     Ok(written.await?.into_iter().map(|(_, response)| response).collect())
 }
 
@@ -164,8 +166,9 @@ async fn change_some(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> C
         .iter()
         .map(|(_, name, changes)| (name.clone(), changes.clone()))
         .collect();
-    let written = ctx.node.controller.write(move |controller, image, _| {
-        controller.incremental_alter_configs(image, &resources, validate_only)
+    let options = balancer::options(ctx, sorted, validate_only).await;
+    let written = ctx.node.controller.write(move |controller, image, now_ms| {
+        controller.incremental_alter_configs(image, &resources, &AlterOptions { now_ms, ..options })
     });
     Ok(written.await?.into_iter().map(|(_, response)| response).collect())
 }
@@ -264,6 +267,12 @@ fn check(
     authorize(ctx, Operation::AlterConfigs, Some(kind), &resource.name)?;
     let changes = resource.keys.iter().map(change).collect::<Result<Vec<_>, _>>()?;
     let name = ConfigResource::new(kind, resource.name.as_str());
+    if kind == ConfigKind::Broker {
+        balancer::check(ctx, image, &name, &changes, replaces_all)?;
+    }
+    // The keys of the balancer do not affect the configuration of a node, so its invalid values must not block them.
+    let is_only_balancer =
+        !replaces_all && !changes.is_empty() && changes.iter().all(|change| is_key(&change.key));
     if kind == ConfigKind::Broker && ctx.connection.listener.is_controller && !ctx.connection.is_forwarded {
         check_only_uncordons(image, &name, &changes)?;
         // A broker would ignore an invalid value and fall back to its configuration file, losing the previous dynamic
@@ -273,7 +282,7 @@ fn check(
         validate_broker_values(&values.collect(), !name.name.is_empty())?;
     }
     let to_come = match kind {
-        ConfigKind::Broker if is_for_other_broker(ctx, &name) => None,
+        ConfigKind::Broker if is_only_balancer || is_for_other_broker(ctx, &name) => None,
         ConfigKind::Broker => Some(check_broker(ctx, image, &name, &changes, replaces_all)?),
         _ => None,
     };

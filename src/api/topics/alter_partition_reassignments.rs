@@ -2,7 +2,7 @@
 //! replicas are null.
 //!
 //! From version 1 on, the request can disallow changes of the replication factor (KIP-860). Each partition succeeds or
-//! fails independently.
+//! fails independently. With a [private field](ottla_wire::private_fields), its change is a compare-and-set.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 use ottla_base::TopicPartition;
 use ottla_metadata::controller::{Problem, Reassignment};
+use ottla_wire::private_fields::{TAG, decode_replicas};
 
 use super::check_partition_count;
 use crate::authorizer::Operation;
@@ -64,6 +65,11 @@ fn moves(request: &AlterPartitionReassignmentsRequest) -> Vec<Reassignment> {
         topic.partitions.iter().map(move |partition| Reassignment {
             partition: TopicPartition::new(name.clone(), partition.partition_index),
             replicas: partition.replicas.as_deref().map(plain_ids),
+            // A malformed field becomes an empty list, which matches no partition.
+            expected: partition
+                .unknown_tagged_fields
+                .get(&TAG)
+                .map(|field| decode_replicas(field).unwrap_or_default()),
         })
     });
     moves.collect()

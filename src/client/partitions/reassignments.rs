@@ -7,6 +7,7 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
 };
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
 use ottla_base::TopicPartition;
+use ottla_wire::private_fields::{TAG, encode_replicas};
 
 use super::{PartitionResults, by_topic, in_topic};
 use crate::topics::{broker_ids, ids};
@@ -20,6 +21,15 @@ pub struct Reassignment {
     pub replicas: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,
+}
+
+/// A partition, its expected replicas, and its target.
+pub type ConditionalReassignment = (TopicPartition, Vec<i32>, Option<Vec<i32>>);
+
+fn target(partition: &TopicPartition, replicas: Option<&[i32]>) -> ReassignablePartition {
+    ReassignablePartition::default()
+        .with_partition_index(partition.partition)
+        .with_replicas(replicas.map(broker_ids))
 }
 
 impl Client {
@@ -52,13 +62,38 @@ impl Client {
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
         allow_replication_factor_change: bool,
     ) -> Result<PartitionResults<()>, ClientError> {
-        let topics = by_topic(targets.iter().map(|(partition, replicas)| {
-            let target = ReassignablePartition::default()
-                .with_partition_index(partition.partition)
-                .with_replicas(replicas.as_deref().map(broker_ids));
-            (partition, target)
-        }));
-        let topics = topics.map(|(name, partitions)| {
+        let targets = targets
+            .iter()
+            .map(|(partition, replicas)| (partition, target(partition, replicas.as_deref())));
+        self.alter_reassignments(targets.collect(), allow_replication_factor_change)
+            .await
+    }
+
+    /// Like [`Self::reassign`], for changes of the form `(partition, expected replicas, target)`. The replication factor may change.
+    ///
+    /// Ottla's controller rejects a partition with INVALID_UPDATE_VERSION if its replicas or their order differ from the expected
+    /// ones, and with REASSIGNMENT_IN_PROGRESS if a target would replace a running reassignment. Apache Kafka's controller makes
+    /// the change regardless.
+    pub async fn reassign_if(
+        &self,
+        changes: &[ConditionalReassignment],
+    ) -> Result<PartitionResults<()>, ClientError> {
+        let targets = changes.iter().map(|(partition, expected, replicas)| {
+            let target = target(partition, replicas.as_deref());
+            (
+                partition,
+                target.with_unknown_tagged_field(TAG, encode_replicas(expected)),
+            )
+        });
+        self.alter_reassignments(targets.collect(), true).await
+    }
+
+    async fn alter_reassignments(
+        &self,
+        targets: Vec<(&TopicPartition, ReassignablePartition)>,
+        allow_replication_factor_change: bool,
+    ) -> Result<PartitionResults<()>, ClientError> {
+        let topics = by_topic(targets).map(|(name, partitions)| {
             ReassignableTopic::default()
                 .with_name(name)
                 .with_partitions(partitions)

@@ -88,6 +88,19 @@ impl Client {
         Ok(topics)
     }
 
+    /// Like [`Self::all_topics`], as known to one broker. Does not retry.
+    pub async fn all_topics_at(&self, broker: i32) -> Result<Vec<Topic>, ClientError> {
+        let response = self
+            .broker(broker, &MetadataRequest::default().with_topics(None))
+            .await?;
+        check(response.error_code, None)?;
+        Ok(response
+            .topics
+            .into_iter()
+            .filter_map(|found| topic(found).1.ok())
+            .collect())
+    }
+
     /// Returns a topic. An unknown topic is an error.
     pub async fn topic(&self, name: &str) -> Result<Topic, ClientError> {
         let unknown = || ApiError::new(ErrorCode::UnknownTopicOrPartition, None);

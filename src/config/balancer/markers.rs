@@ -30,7 +30,7 @@ pub enum Marker {
     Replicas(Uuid, usize),
     /// `limit.<bytes per second>`: replaces the maximum rate until all requests are complete.
     Limit(u64),
-    /// `maintenance.<node>`: the node may be stopped. The value is the expiry time in milliseconds since the epoch.
+    /// `maintenance.<node>`: the node may be stopped. The value is a [`Maintenance`](super::Maintenance).
     Maintenance(i32),
     /// `move.<topic id>.<partition>.<target>.<throttled leaders>.<throttled followers>`
     Move(MoveMarker),

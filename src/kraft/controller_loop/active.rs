@@ -13,7 +13,7 @@ use ottla_metadata::records::{
 use ottla_metadata::{Controller, Delta, Image, Outcome, Problem, Record, Replay};
 use ottla_storage::batch::control::ControlRecord;
 use tokio::sync::{mpsc, oneshot};
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::clock_jumps::ClockJumps;
 use super::record_batches::cut;
@@ -26,6 +26,8 @@ use crate::metadata_publisher::thread::PendingResponses;
 const COMMANDS_PER_ROUND_MAX: usize = 256;
 /// Interval of the check for brokers with an expired session.
 const FENCING_INTERVAL_MS: i64 = 1_000;
+/// Interval of [`Controller::run_maintenance`].
+const MAINTENANCE_INTERVAL_MS: i64 = 1_000;
 
 pub(super) struct Active {
     log: MetadataLog,
@@ -81,6 +83,7 @@ struct PeriodicTask {
 #[derive(Clone, Copy)]
 enum PeriodicTaskKind {
     FenceStaleBrokers,
+    Maintenance,
     BalanceLeaders,
     ElectUncleanLeaders,
     RemoveOldTokens,
@@ -338,6 +341,13 @@ impl Active {
         for kind in due {
             match kind {
                 PeriodicTaskKind::FenceStaleBrokers => self.fence_stale_brokers(now_ms)?,
+                PeriodicTaskKind::Maintenance => {
+                    let outcome = self.controller.run_maintenance(self.replay.image(), now_ms);
+                    for node_id in outcome.response {
+                        info!(node_id, "maintenance of node expired");
+                    }
+                    self.append_periodic(&outcome.records, now_ms)?;
+                }
                 PeriodicTaskKind::BalanceLeaders => self.sweep(now_ms, Controller::balance_leaders)?,
                 PeriodicTaskKind::ElectUncleanLeaders => {
                     self.sweep(now_ms, Controller::elect_unclean_where_allowed)?;
@@ -457,6 +467,7 @@ fn periodic_tasks(config: &BrokerConfig, now_ms: i64) -> Vec<PeriodicTask> {
     let tokens_ms = config.get(keys::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS);
     let mut tasks = vec![
         task(PeriodicTaskKind::FenceStaleBrokers, FENCING_INTERVAL_MS),
+        task(PeriodicTaskKind::Maintenance, MAINTENANCE_INTERVAL_MS),
         task(PeriodicTaskKind::ElectUncleanLeaders, unclean_ms),
         task(PeriodicTaskKind::RemoveOldTokens, tokens_ms),
     ];

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use ottla_base::{ErrorCode, topic_name};
 use ottla_config::alter::{Change, Op, apply, validate_client_metrics, validate_group, validate_topic};
-use ottla_config::{BrokerConfig, ConfigError, EffectiveConfig};
+use ottla_config::{BrokerConfig, ConfigError, EffectiveConfig, balancer};
 
-use super::{Controller, Outcome, Problem, limited, pairs};
+use super::{Controller, Outcome, Problem, Voters, limited, pairs};
 use crate::image::{ConfigKind, ConfigResource, Image};
 use crate::records::{ClearElrRecord, ConfigRecord, Record};
 
@@ -14,15 +14,26 @@ pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
 pub type AlterConfigsResult = Vec<(ConfigResource, Result<(), Problem>)>;
 
+/// Circumstances of a request that changes configs.
+#[derive(Clone, Debug, Default)]
+pub struct AlterOptions {
+    pub validate_only: bool,
+    /// Whether the client has Alter on the cluster, which the keys of the balancer require.
+    pub may_change_balancer: bool,
+    pub now_ms: i64,
+    /// Needed only if the request begins the maintenance of a node.
+    pub voters: Voters,
+}
+
 impl Controller {
     /// Changes single keys. Each resource succeeds or fails independently.
     pub fn incremental_alter_configs(
-        &self,
+        &mut self,
         image: &Image,
         resources: &[(ConfigResource, Vec<Change>)],
-        validate_only: bool,
+        options: &AlterOptions,
     ) -> Outcome<AlterConfigsResult> {
-        self.alter(image, resources, validate_only, |resource, changes| {
+        self.alter(image, resources, options, |resource, changes| {
             let current = image.configs.get(resource);
             let mut after = Vec::with_capacity(changes.len());
             for change in changes {
@@ -39,12 +50,12 @@ impl Controller {
 
     /// Replaces all configs of each resource. Keys that the request does not contain are removed.
     pub fn alter_configs(
-        &self,
+        &mut self,
         image: &Image,
         resources: &[(ConfigResource, BTreeMap<String, String>)],
-        validate_only: bool,
+        options: &AlterOptions,
     ) -> Outcome<AlterConfigsResult> {
-        self.alter(image, resources, validate_only, |resource, values| {
+        self.alter(image, resources, options, |resource, values| {
             let mut after = Vec::new();
             for (key, value) in values {
                 let change = Change {
@@ -65,10 +76,10 @@ impl Controller {
     }
 
     fn alter<C>(
-        &self,
+        &mut self,
         image: &Image,
         resources: &[(ConfigResource, C)],
-        validate_only: bool,
+        options: &AlterOptions,
         after: impl Fn(&ConfigResource, &C) -> Result<Vec<(String, Option<String>)>, ConfigError>,
     ) -> Outcome<AlterConfigsResult> {
         let defaults = self.effective(image);
@@ -77,16 +88,40 @@ impl Controller {
         for (resource, change) in resources {
             let result = after(resource, change)
                 .map_err(Problem::from)
-                .and_then(|after| alter_resource(image, &defaults, resource, after));
+                .and_then(|after| authorized(image, resource, after, options))
+                .and_then(|after| alter_resource(image, &defaults, resource, after))
+                .and_then(|made| self.check_maintenance(image, &made, options).map(|()| made));
             let result = result.map(|mut made| records.append(&mut made));
             response.push((resource.clone(), result));
         }
         let mut outcome = limited(Outcome { records, response });
-        if validate_only {
+        if options.validate_only {
             outcome.records.clear();
         }
+        self.begin_maintenance(image, &mut outcome.records);
         outcome
     }
+}
+
+/// Rejects changes of the balancer's keys if the client lacks the permission. Drops those that change nothing, because Apache
+/// Kafka's brokers log their whole configuration for each record.
+fn authorized(
+    image: &Image,
+    resource: &ConfigResource,
+    mut changes: Vec<(String, Option<String>)>,
+    options: &AlterOptions,
+) -> Result<Vec<(String, Option<String>)>, Problem> {
+    if resource.kind != ConfigKind::Broker {
+        return Ok(changes);
+    }
+    changes.retain(|(key, value)| {
+        !balancer::is_key(key) || image.configs.value(resource, key) != value.as_deref()
+    });
+    if !options.may_change_balancer && changes.iter().any(|(key, _)| balancer::is_key(key)) {
+        let code = ErrorCode::ClusterAuthorizationFailed;
+        return Err(Problem::new(code, code.message()));
+    }
+    Ok(changes)
 }
 
 fn alter_resource(
@@ -168,7 +203,7 @@ fn refuse_name(resource: &ConfigResource) -> Result<(), Problem> {
 }
 
 /// Returns whether a broker or a controller has this id. A voter may not be registered yet.
-fn is_node(image: &Image, config: &BrokerConfig, id: i32) -> bool {
+pub(super) fn is_node(image: &Image, config: &BrokerConfig, id: i32) -> bool {
     image.brokers.contains_key(&id)
         || image.controllers.contains_key(&id)
         || image.voters.iter().any(|voter| voter.id == id)
@@ -252,9 +287,11 @@ mod tests {
             value: value.map(Into::into),
         };
         let changes = [(resource.clone(), vec![change])];
-        let outcome = harness
-            .controller
-            .incremental_alter_configs(&harness.image(), &changes, false);
+        let image = harness.image();
+        let outcome =
+            harness
+                .controller
+                .incremental_alter_configs(&image, &changes, &AlterOptions::default());
         let (_, result) = harness.done(outcome).pop().unwrap();
         let image = harness.image();
         let shown = match &result {
@@ -346,7 +383,8 @@ mod tests {
 
     #[test]
     fn one_request_makes_a_limited_number_of_changes() {
-        let harness = TestController::started();
+        let mut harness = TestController::started();
+        let image = harness.image();
         // Broker configs are written even if they do not change, so that the broker reloads the files that they refer
         // to.
         let change = Change {
@@ -354,11 +392,12 @@ mod tests {
             op: Op::Set,
             value: Some("2".into()),
         };
-        let alter = |count: usize| {
+        let mut alter = |count: usize| {
             let resources = vec![(ConfigResource::broker(1), vec![change.clone()]); count];
-            let outcome = harness
-                .controller
-                .incremental_alter_configs(&harness.image(), &resources, false);
+            let outcome =
+                harness
+                    .controller
+                    .incremental_alter_configs(&image, &resources, &AlterOptions::default());
             let refused = outcome
                 .response
                 .iter()
@@ -377,10 +416,12 @@ mod tests {
         let t = ConfigResource::topic("t");
         for (key, value) in [("retention.ms", "7"), ("segment.ms", "9")] {
             let replacement = BTreeMap::from([(key.to_owned(), value.to_owned())]);
-            let outcome =
-                harness
-                    .controller
-                    .alter_configs(&harness.image(), &[(t.clone(), replacement)], false);
+            let image = harness.image();
+            let outcome = harness.controller.alter_configs(
+                &image,
+                &[(t.clone(), replacement)],
+                &AlterOptions::default(),
+            );
             harness.done(outcome).pop().unwrap().1.unwrap();
             let image = harness.image();
             let own: Vec<_> = pairs(&image, &t).collect();

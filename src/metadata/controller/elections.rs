@@ -48,14 +48,17 @@ impl Controller {
         limited(Outcome { records, response })
     }
 
-    /// Elects the preferred replicas that can lead. The response is true if more partitions may
-    /// remain.
+    /// Elects the preferred replicas that can lead, except on brokers whose leaders return gradually after maintenance. The
+    /// response is true if more partitions may remain.
     pub fn balance_leaders(&self, image: &Image) -> Outcome<bool> {
         self.sweep(
             image,
             Election::Preferred,
             |_| true,
-            |partition| partition.leader != partition.preferred_leader(),
+            |partition| {
+                let preferred = partition.preferred_leader();
+                partition.leader != preferred && !self.displaced.contains_key(&preferred)
+            },
         )
     }
 

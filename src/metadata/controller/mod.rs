@@ -3,8 +3,8 @@
 //!
 //! Each operation reads an image that includes all records proposed so far, and returns an [`Outcome`]. The records of
 //! an outcome form one atomic batch. State that is not in the log is kept in [`Controller`]: the last heartbeat of each
-//! broker, and the random number generator. Losing this state delays the fencing of a broker by at most one session
-//! timeout.
+//! broker, the brokers whose leaders return after maintenance, and the random number generator. Losing this state delays the
+//! fencing of a broker by at most one session timeout, and leaves these leaders to `auto.leader.rebalance.enable`.
 
 mod acls;
 mod alter_partition;
@@ -14,6 +14,7 @@ mod configs;
 mod directories;
 mod elections;
 mod features;
+mod maintenance;
 mod partition_change;
 mod partitions;
 mod placement;
@@ -23,6 +24,7 @@ mod random;
 mod reassignments;
 mod registration;
 mod scram;
+mod stop_check;
 mod suspected_brokers;
 mod tokens;
 mod topics;
@@ -36,11 +38,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_base::ErrorCode;
+use ottla_config::balancer::PREFIX;
 use ottla_config::{BrokerConfig, EffectiveConfig, Settings as _, keys};
 
 pub use alter_partition::{AlterPartition, AlterPartitionResult, IsrMember};
 pub use brokers::{Heartbeat, HeartbeatResponse};
-pub use configs::AlterConfigsResult;
+pub use configs::{AlterConfigsResult, AlterOptions};
 pub use elections::{ElectionKind, ElectionResult};
 pub use features::{FeatureUpdate, UpgradeType, failed_for_all};
 pub use partition_change::{Election, PartitionChange};
@@ -51,6 +54,7 @@ pub use random::Random;
 pub use reassignments::{OngoingReassignment, Reassignment, ongoing as ongoing_reassignments};
 pub use registration::RegisterBroker;
 pub use scram::ScramChange;
+pub use stop_check::{Obstacle, PartitionState, StopCheck, Voters};
 pub use suspected_brokers::Failover;
 pub use tokens::{CreateToken, TokenChange};
 pub use topics::{CreateTopic, CreateTopicsResult, CreatedTopic, validate_topic_name};
@@ -130,6 +134,9 @@ pub struct Controller {
     config: Arc<BrokerConfig>,
     random: Random,
     sessions: BTreeMap<i32, brokers::Session>,
+    /// Nodes that are in maintenance, or whose leaders have not returned since. The value counts the passes of
+    /// [`Self::run_maintenance`] that have waited for the ISRs.
+    displaced: BTreeMap<i32, u32>,
 }
 
 impl Controller {
@@ -139,6 +146,7 @@ impl Controller {
             config,
             random: Random::new(seed),
             sessions: BTreeMap::new(),
+            displaced: BTreeMap::new(),
         }
     }
 
@@ -151,6 +159,7 @@ impl Controller {
             .filter(|broker| !broker.fenced)
             .map(|broker| (broker.id, brokers::Session::new(now_ms)))
             .collect();
+        self.displaced = maintenance::nodes(image).map(|id| (id, 0)).collect();
     }
 
     /// Returns the broker of this process, if it has one.
@@ -161,7 +170,11 @@ impl Controller {
     /// Returns the effective configs of this node: its properties file, overridden by the dynamic values of the cluster
     /// and of the node.
     pub fn effective(&self, image: &Image) -> EffectiveConfig {
-        let cluster = pairs(image, &ConfigResource::cluster_default());
+        // Skip the keys of the balancer without reading them: there may be thousands, and this runs for each ISR change.
+        let defaults = image.configs.get(&ConfigResource::cluster_default());
+        let (before, after) = (..PREFIX.to_owned(), format!("{PREFIX}{}", char::MAX)..);
+        let cluster = defaults.range(before).chain(defaults.range(after));
+        let cluster = cluster.map(|(key, value)| (key.as_str(), value.as_str()));
         let broker = pairs(image, &ConfigResource::broker(self.config.node_id));
         EffectiveConfig::new(Arc::clone(&self.config), cluster, broker)
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use ottla_base::Uuid;
 
+use super::maintenance::is_in_maintenance;
 use crate::image::topics::{NO_LEADER, NO_LEADER_CHANGE, RECOVERING};
 use crate::image::{Broker, Image, Partition};
 use crate::records::PartitionChangeRecord;
@@ -14,7 +15,7 @@ use crate::records::PartitionChangeRecord;
 /// Which replicas can be elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
-    /// The first replica if it is in sync; otherwise the leader stays.
+    /// The first replica if it is in sync and not in maintenance; otherwise the leader stays.
     Preferred,
     /// Any in-sync replica, if the leader cannot stay.
     Online,
@@ -170,7 +171,7 @@ impl<'a> PartitionChange<'a> {
 
     fn preferred_leader(&self) -> Elected {
         let preferred = self.replicas.first().copied().unwrap_or(NO_LEADER);
-        if self.may_lead(preferred) {
+        if self.may_lead(preferred) && !is_in_maintenance(self.image, preferred) {
             return clean(preferred);
         }
         if self.may_lead(self.partition.leader) {
@@ -186,10 +187,8 @@ impl<'a> PartitionChange<'a> {
             return clean(self.partition.leader);
         }
         let unclean = || {
-            let alive = self.replicas.iter().find(|id| self.is_alive(**id));
-            alive
-                .filter(|_| self.election == Election::Unclean)
-                .map(|id| unclean(*id))
+            let alive = self.first_choice(|id| self.is_alive(id));
+            alive.filter(|_| self.election == Election::Unclean).map(unclean)
         };
         self.first_in_sync()
             .or_else(|| self.last_known_leader())
@@ -198,11 +197,13 @@ impl<'a> PartitionChange<'a> {
     }
 
     fn first_in_sync(&self) -> Option<Elected> {
-        self.replicas
-            .iter()
-            .copied()
-            .find(|id| self.may_lead(*id))
-            .map(clean)
+        self.first_choice(|id| self.may_lead(id)).map(clean)
+    }
+
+    /// Returns the first replica that is a candidate. Brokers in maintenance come last.
+    fn first_choice(&self, is_candidate: impl Fn(i32) -> bool) -> Option<i32> {
+        let candidates = self.replicas.iter().copied().filter(|id| is_candidate(*id));
+        candidates.min_by_key(|id| is_in_maintenance(self.image, *id))
     }
 
     /// Returns the last known leader if the ISR and the ELR are empty. It can be elected uncleanly, because it has most

@@ -1,8 +1,8 @@
 //! Replica placement: round robin over the racks and over the brokers of each rack, from a random start.
 //!
-//! Brokers that are shutting down or whose log directories are all cordoned are excluded. Each partition starts one
-//! broker later than the previous one, so that leaders are distributed evenly. Fenced brokers come last in their rack
-//! and are never the first replica.
+//! Brokers that are shutting down or being decommissioned, or whose log directories are all cordoned, are excluded. Each
+//! partition starts one broker later than the previous one, so that leaders are distributed evenly. Fenced brokers come last
+//! in their rack and are never the first replica.
 //!
 //! The order is shuffled again after as many partitions as there are unfenced brokers. With a fixed order, all partitions
 //! of a leader would have the same followers, and with several racks only some brokers would lead.
@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use ottla_base::ids::DIRECTORY_MIGRATING;
 use ottla_base::{ErrorCode, Uuid};
+use ottla_config::balancer::Marker;
 
 use super::{Problem, Random};
 use crate::image::Image;
@@ -31,12 +32,17 @@ pub fn place(
     random: &mut Random,
 ) -> Result<Vec<Vec<i32>>, Problem> {
     // A broker is fenced when its controlled shutdown ends, but keeps the flag until it registers again.
-    let usable: Vec<_> = image
+    let (draining, usable): (Vec<_>, Vec<_>) = image
         .brokers
         .values()
         .filter(|broker| (broker.fenced || !broker.in_controlled_shutdown) && !broker.is_cordoned())
-        .collect();
-    let refuse = |message: String| Problem::new(ErrorCode::InvalidReplicationFactor, message);
+        .partition(|broker| image.configs.has_marker(&Marker::Drain(broker.id)));
+    let refuse = |mut message: String| {
+        if let Some(broker) = draining.first() {
+            message += &format!(" Broker {} is being decommissioned.", broker.id);
+        }
+        Problem::new(ErrorCode::InvalidReplicationFactor, message)
+    };
     if usable.len() < replication_factor {
         return Err(refuse(format!(
             "Unable to replicate the partition {replication_factor} time(s): The target replication factor of \

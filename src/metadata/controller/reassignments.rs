@@ -15,6 +15,9 @@ use crate::records::Record;
 pub struct Reassignment {
     pub partition: TopicPartition,
     pub replicas: Option<Vec<i32>>,
+    /// If set, the partition must have exactly these replicas, in this order, and a target must not replace a running
+    /// reassignment.
+    pub expected: Option<Vec<i32>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +63,7 @@ fn reassign(
         .partitions
         .get(&id.partition)
         .ok_or_else(|| unknown(format!("Unable to find partition {}:{}.", id.topic, id.partition)))?;
+    check_expected(partition, request)?;
     match &request.replicas {
         None => cancel(image, rules, topic, id.partition, partition),
         Some(target) => {
@@ -76,6 +80,20 @@ fn reassign(
             }
             Ok(start(image, rules, topic, id.partition, partition, target))
         }
+    }
+}
+
+fn check_expected(partition: &Partition, request: &Reassignment) -> Result<(), Problem> {
+    match &request.expected {
+        Some(expected) if *expected != partition.replicas => Err(Problem::new(
+            ErrorCode::InvalidUpdateVersion,
+            format!("The replicas have changed to {:?}.", partition.replicas),
+        )),
+        Some(_) if request.replicas.is_some() && partition.is_reassigning() => Err(Problem::new(
+            ErrorCode::ReassignmentInProgress,
+            "Another reassignment of the partition is in progress.",
+        )),
+        _ => Ok(()),
     }
 }
 

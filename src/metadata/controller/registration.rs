@@ -1,12 +1,14 @@
 //! Registers and unregisters brokers.
 
 use ottla_base::{ErrorCode, Uuid};
+use ottla_config::balancer::{Marker, PREFIX};
 use ottla_config::{Settings as _, keys};
 
+use super::configs::config_record;
 use super::{Controller, Outcome, Problem, brokers::Session};
 use crate::features::METADATA_VERSION;
-use crate::image::{Broker, Endpoint, FeatureRange, Image};
-use crate::records::{RegisterBrokerRecord, UnregisterBrokerRecord};
+use crate::image::{Broker, ConfigResource, Endpoint, FeatureRange, Image};
+use crate::records::{Record, RegisterBrokerRecord, UnregisterBrokerRecord};
 
 /// Kafka reserves ids below this value; log directories cannot use them.
 const RESERVED_IDS: u128 = 100;
@@ -76,7 +78,8 @@ impl Controller {
         })
     }
 
-    /// Unregisters a stopped broker, after removing it from all ISRs and ELRs.
+    /// Unregisters a stopped broker, after removing it from all ISRs and ELRs, and deleting the configs that the balancer
+    /// has set for it.
     pub fn unregister_broker(&mut self, image: &Image, broker_id: i32) -> Result<Outcome<()>, Problem> {
         let broker = image.brokers.get(&broker_id).ok_or_else(|| {
             Problem::new(
@@ -85,6 +88,7 @@ impl Controller {
             )
         })?;
         let mut records = self.partitions_after_unclean_shutdown(image, broker_id);
+        records.extend(delete_balancer_configs(image, broker_id));
         records.push(
             UnregisterBrokerRecord {
                 broker_id,
@@ -123,6 +127,36 @@ impl Controller {
             format!("Another broker is registered with that broker id: {}.", broker.id),
         ))
     }
+}
+
+/// Deletes the `Owns…` markers of a broker, and the throttles and cordons that they own. After the unregistration, no request
+/// can change them, and a new broker with the same id would inherit them.
+fn delete_balancer_configs(image: &Image, broker_id: i32) -> Vec<Record> {
+    let resource = ConfigResource::broker(broker_id);
+    let value = |key: &str| image.configs.value(&resource, key);
+    let cordoned = value(keys::CORDONED_LOG_DIRS.name()).unwrap_or_default();
+    let mut cordoned: Vec<&str> = cordoned.split(',').map(str::trim).collect();
+    let cordoned_before = cordoned.len();
+    let mut records = Vec::new();
+    for (name, _) in image.configs.with_prefix(&resource, PREFIX) {
+        match Marker::parse(name) {
+            Some(Marker::OwnsRate(key, rate)) if value(&key) == Some(&rate.to_string()) => {
+                records.push(config_record(&resource, key, None));
+            }
+            Some(Marker::OwnsCordon(path)) => cordoned.retain(|dir| *dir != path),
+            _ => {}
+        }
+        records.push(config_record(&resource, name.to_owned(), None));
+    }
+    if cordoned.len() < cordoned_before {
+        let remaining = (!cordoned.is_empty()).then(|| cordoned.join(","));
+        records.push(config_record(
+            &resource,
+            keys::CORDONED_LOG_DIRS.into(),
+            remaining,
+        ));
+    }
+    records
 }
 
 fn registration_record(image: &Image, request: &RegisterBroker, broker_epoch: i64) -> RegisterBrokerRecord {

@@ -246,7 +246,11 @@ impl SimulatedCluster {
     }
 
     fn reassign(&self, image: &Image, partition: TopicPartition, replicas: Option<Vec<i32>>) -> Vec<Record> {
-        let request = Reassignment { partition, replicas };
+        let request = Reassignment {
+            partition,
+            replicas,
+            expected: None,
+        };
         self.controller
             .alter_reassignments(image, &[request], true)
             .records

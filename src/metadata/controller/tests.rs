@@ -508,6 +508,7 @@ fn a_reassignment_to_the_same_node_is_nothing_and_cancelling_none_is_refused() {
         let request = Reassignment {
             partition: TopicPartition::new("t", 0),
             replicas,
+            expected: None,
         };
         let mut outcome = harness
             .controller

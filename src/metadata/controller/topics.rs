@@ -8,6 +8,7 @@ use ottla_base::{ErrorCode, Uuid, topic_name};
 use ottla_config::alter::validate_topic;
 use ottla_config::{EffectiveConfig, Settings as _, keys};
 
+use super::maintenance::is_in_maintenance;
 use super::{Controller, Draft, Outcome, Permit, Problem, placement};
 use crate::image::topics::NO_LEADER;
 use crate::image::{ConfigKind, Image};
@@ -320,10 +321,11 @@ pub(super) fn new_partition(
         .copied()
         .filter(|id| image.active_broker(*id).is_some())
         .collect();
+    let leader = isr.iter().copied().min_by_key(|id| is_in_maintenance(image, *id));
     PartitionRecord {
         partition_id,
         topic_id,
-        leader: isr.first().copied().unwrap_or(NO_LEADER),
+        leader: leader.unwrap_or(NO_LEADER),
         isr,
         leader_epoch: 0,
         partition_epoch: 0,

@@ -2,6 +2,7 @@
 
 use imbl::OrdMap;
 use ottla_config::Scope;
+use ottla_config::balancer::{self, Marker};
 
 use super::ImageError;
 use crate::delta::Delta;
@@ -85,6 +86,23 @@ impl Configs {
         self.get(resource).get(name).map(String::as_str)
     }
 
+    /// Returns whether the cluster-wide default has this marker of the balancer.
+    pub fn has_marker(&self, marker: &Marker) -> bool {
+        self.get(&ConfigResource::cluster_default())
+            .contains_key(&marker.to_string())
+    }
+
+    /// Returns the configs of a resource whose names start with `prefix`, without reading the others.
+    pub fn with_prefix<'a>(
+        &'a self,
+        resource: &ConfigResource,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+        let from = self.get(resource).range(prefix.to_owned()..);
+        let pairs = from.map(|(name, value)| (name.as_str(), value.as_str()));
+        pairs.take_while(move |(name, _)| name.starts_with(prefix))
+    }
+
     /// Returns all resources with configs, sorted.
     pub fn iter(&self) -> impl Iterator<Item = (&ConfigResource, &OrdMap<String, String>)> {
         self.resources.iter()
@@ -118,7 +136,11 @@ impl Configs {
         if values.is_empty() {
             self.resources.remove(&resource);
         }
-        delta.configs.insert(resource);
+        if kind == ConfigKind::Broker && balancer::is_key(&record.name) {
+            delta.balancer = true;
+        } else {
+            delta.configs.insert(resource);
+        }
         Ok(())
     }
 

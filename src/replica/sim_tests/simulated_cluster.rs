@@ -469,6 +469,7 @@ impl SimulatedCluster {
         let request = Reassignment {
             partition: TopicPartition::new("t", 0),
             replicas: Some((1..=BROKERS).filter(|id| *id != without).collect()),
+            expected: None,
         };
         let outcome = self.controller.alter_reassignments(&self.image, &[request], true);
         self.write(outcome.records);

@@ -1,0 +1,106 @@
+//! Authorization and validation of the keys with the prefix `ottla.balancer.`.
+//!
+//! The receiving broker checks them, because the controller may be Apache Kafka. The controller checks them again, because the
+//! receiving broker may be.
+
+use std::time::Duration;
+
+use ottla_base::ErrorCode;
+use ottla_config::ConfigError;
+use ottla_config::alter::{Change, Op, validate_broker_op};
+use ottla_config::balancer::{Marker, PREFIX, is_key, validate};
+use ottla_metadata::Image;
+use ottla_metadata::controller::{AlterOptions, Voters};
+use ottla_metadata::image::{ConfigKind, ConfigResource};
+use tokio::time::{Instant, sleep};
+
+use super::validation::SplitRequest;
+use crate::Ctx;
+use crate::authorizer::Operation;
+use crate::cluster::describe_quorum::voters;
+
+/// Maximum time to wait for the next Fetch request of each voter, and the polling interval meanwhile. Voters fetch every 500 ms.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+const FETCH_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Checks the changes of a broker resource. With `replaces_all`, a key that keeps its value is no change, and an omitted key is.
+pub(super) fn check(
+    ctx: &Ctx,
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[Change],
+    replaces_all: bool,
+) -> Result<(), ConfigError> {
+    let named = changes.iter().filter(|change| is_key(&change.key));
+    let is_kept = |change: &Change| {
+        replaces_all && image.configs.value(resource, &change.key) == change.value.as_deref()
+    };
+    let (kept, changed): (Vec<&Change>, Vec<&Change>) = named.partition(|change| is_kept(change));
+    let is_any_lost = replaces_all && kept.len() < image.configs.with_prefix(resource, PREFIX).count();
+    if (is_any_lost || !changed.is_empty()) && !ctx.authorize_cluster(Operation::Alter) {
+        return Err(ConfigError {
+            code: ErrorCode::ClusterAuthorizationFailed,
+            message: format!(
+                "Cluster authorization failed: changing or deleting keys with the prefix {PREFIX} needs Alter on the cluster."
+            ),
+        });
+    }
+    for change in changed.into_iter().filter(|change| change.op != Op::Delete) {
+        validate_broker_op(change)?;
+        let value = change.value.as_deref().unwrap_or_default();
+        validate(&change.key, value, !resource.name.is_empty())?;
+    }
+    Ok(())
+}
+
+/// Returns the options for the controller of this node, except for the time.
+pub(super) async fn options(ctx: &Ctx, request: &SplitRequest, validate_only: bool) -> AlterOptions {
+    let of_brokers = request
+        .for_controller
+        .iter()
+        .filter(|(_, resource, _)| resource.kind == ConfigKind::Broker);
+    let may_change_balancer = of_brokers.clone().next().is_some() && ctx.allows_on_cluster(Operation::Alter);
+    let mut stopping = Vec::new();
+    for change in of_brokers.flat_map(|(.., changes)| changes) {
+        if let (Op::Set, Some(Marker::Maintenance(id))) = (change.op, Marker::parse(&change.key)) {
+            stopping.push(id);
+        }
+    }
+    AlterOptions {
+        validate_only,
+        may_change_balancer,
+        now_ms: 0,
+        voters: watch_voters(ctx, &stopping).await,
+    }
+}
+
+/// If a voter is among the nodes to stop, waits until the others have caught up once more. The time of the last fetch does not
+/// distinguish a voter that has just stopped from a running one.
+async fn watch_voters(ctx: &Ctx, stopping: &[i32]) -> Voters {
+    let keys = voters(ctx, &ctx.image());
+    let all: Vec<i32> = keys.iter().map(|voter| voter.id).collect();
+    let controller = ctx.node.controller.local_handle().ok();
+    let log = controller.and_then(|controller| controller.known_leader().led);
+    let Some(log) = log.filter(|_| all.iter().any(|id| stopping.contains(id))) else {
+        return Voters {
+            all,
+            caught_up: Vec::new(),
+        };
+    };
+    let (start_ms, deadline) = (ctx.now_ms(), Instant::now() + FETCH_TIMEOUT);
+    loop {
+        let mut followers = log.followers(ctx.now_ms());
+        followers.retain(|(_, progress)| progress.last_caught_up_ms >= start_ms);
+        let caught_up = keys.iter().filter(|voter| {
+            voter.id == ctx.node.config.node_id || followers.iter().any(|(key, _)| voter.matches(key))
+        });
+        let caught_up: Vec<i32> = caught_up.map(|voter| voter.id).collect();
+        let is_complete = all
+            .iter()
+            .all(|id| caught_up.contains(id) || stopping.contains(id));
+        if is_complete || Instant::now() >= deadline {
+            return Voters { all, caught_up };
+        }
+        sleep(FETCH_CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,72 @@
+//! Validation of new values of the balancer's keys.
+
+use ottla_pattern::{JavaPattern, Limits};
+
+use super::{BalancerSettings, Maintenance, Marker};
+use crate::error::ConfigError;
+
+/// Validates a value that a request sets for one broker or for the cluster-wide default. The error is INVALID_CONFIG.
+///
+/// Stored values are never validated, because Apache Kafka's controller accepts any.
+pub fn validate(name: &str, value: &str, is_per_broker: bool) -> Result<(), ConfigError> {
+    let marker = Marker::parse(name);
+    let checked = match &marker {
+        Some(Marker::Maintenance(_)) if Maintenance::parse(value).is_some() => Ok(()),
+        Some(Marker::Maintenance(_)) => Err("expected the expiry time in milliseconds since 1970".to_owned()),
+        Some(_) if value == Marker::VALUE => Ok(()),
+        Some(_) => Err("expected true; delete the key to remove its effect".to_owned()),
+        None => setting(name, value),
+    };
+    checked.map_err(|why| ConfigError::invalid_value(name, value, &why))?;
+    let belongs_to_broker = matches!(marker, Some(Marker::OwnsRate(..) | Marker::OwnsCordon(_)));
+    let resource = match (belongs_to_broker, is_per_broker) {
+        (true, false) => "for a single broker",
+        (false, true) => "as the default of all brokers",
+        _ => return Ok(()),
+    };
+    Err(ConfigError::invalid(format!(
+        "{name} can only be set {resource}."
+    )))
+}
+
+fn setting(name: &str, value: &str) -> Result<(), String> {
+    let mut settings = BalancerSettings::default();
+    settings.set(name, value)?;
+    let pattern = JavaPattern::whole(&settings.exclude_topics, Limits::NAMES);
+    pattern
+        .map(drop)
+        .map_err(|error| format!("not a regular expression: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::balancer::PREFIX;
+
+    #[test]
+    fn names_values_and_resources_are_validated() {
+        for (name, value, is_per_broker, error) in [
+            ("drain.4", "true", false, ""),
+            ("auto", "disks, racks", false, ""),
+            ("exclude.topics", "(?!test-).*", false, ""),
+            ("maintenance.4", "17", false, ""),
+            ("maintenance.4", "17,allow-unavailable", false, ""),
+            ("owns.cordon.2a", "true", true, ""),
+            ("owns.cordon.2a", "true", false, "only be set for a single broker"),
+            ("drain.4", "true", true, "only be set as the default"),
+            ("rate.max", "5", true, "only be set as the default"),
+            ("paused", "false", false, "delete the key"),
+            ("maintenance.4", "1h", false, "expiry time"),
+            ("drain.four", "true", false, "no such setting"),
+            ("rate.max", "0", false, "expected a number"),
+            ("exclude.topics", "(", false, "not a regular expression"),
+        ] {
+            let result = validate(&format!("{PREFIX}{name}"), value, is_per_broker);
+            let message = result.err().map(|error| error.message).unwrap_or_default();
+            assert!(
+                message.contains(error) && message.is_empty() == error.is_empty(),
+                "{name}={value}: {message}"
+            );
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Maintenance of nodes (decision 32).
+//!
+//! The marker `ottla.balancer.maintenance.<node>` is a lock: the controller accepts it only if the cluster stays available
+//! without all nodes that have one. The leaders move off these nodes, and return gradually after the marker has been deleted or
+//! has expired. The order of the replicas does not change.
+
+#[cfg(test)]
+mod tests;
+
+use ottla_base::ErrorCode;
+use ottla_config::balancer::{Maintenance, Marker};
+
+use super::configs::{AlterOptions, config_record, is_node};
+use super::{Controller, Draft, Election, Outcome, PartitionState, Problem, StopCheck};
+use crate::image::{ConfigKind, ConfigResource, Image, Partition};
+use crate::records::Record;
+
+const MARKER_PREFIX: &str = "ottla.balancer.maintenance.";
+/// Maximum number of leaders that return to a broker in one pass.
+const RETURNED_PER_PASS_MAX: usize = 50;
+/// After this many passes in which a running broker is missing from an ISR, its leaders are left to
+/// `auto.leader.rebalance.enable`. One replica that never catches up must not keep all of them away.
+const WAITING_PASSES_MAX: u32 = 600;
+
+pub(super) fn is_in_maintenance(image: &Image, id: i32) -> bool {
+    image.configs.has_marker(&Marker::Maintenance(id))
+}
+
+/// Returns the nodes in maintenance.
+pub(super) fn nodes(image: &Image) -> impl Iterator<Item = i32> {
+    markers(image).map(|(id, _)| id)
+}
+
+/// Returns each node with its value, which is `None` if it is invalid.
+fn markers(image: &Image) -> impl Iterator<Item = (i32, Option<Maintenance>)> {
+    let configs = image
+        .configs
+        .with_prefix(&ConfigResource::cluster_default(), MARKER_PREFIX);
+    configs.filter_map(|(name, value)| marker(name, value))
+}
+
+fn marker(name: &str, value: &str) -> Option<(i32, Option<Maintenance>)> {
+    match Marker::parse(name)? {
+        Marker::Maintenance(id) => Some((id, Maintenance::parse(value))),
+        _ => None,
+    }
+}
+
+/// Returns the markers that these records set.
+fn written(records: &[Record]) -> Vec<(i32, Option<Maintenance>)> {
+    let markers = records.iter().filter_map(|record| match record {
+        Record::Config(config)
+            if config.resource_type == ConfigKind::Broker.code() && config.resource_name.is_empty() =>
+        {
+            marker(&config.name, config.value.as_deref()?)
+        }
+        _ => None,
+    });
+    markers.collect()
+}
+
+impl Controller {
+    /// Returns POLICY_VIOLATION if the config records begin or renew the maintenance of nodes that cannot be stopped now.
+    pub(super) fn check_maintenance(
+        &self,
+        image: &Image,
+        records: &[Record],
+        options: &AlterOptions,
+    ) -> Result<(), Problem> {
+        let mut check = StopCheck {
+            allows_unavailable: true,
+            ..StopCheck::default()
+        };
+        for (id, value) in written(records) {
+            if !is_node(image, &self.config, id) {
+                let message = format!("The cluster has no node {id}.");
+                return Err(Problem::new(ErrorCode::BrokerIdNotRegistered, message));
+            }
+            let value = value
+                .filter(|value| value.expiry_ms > options.now_ms)
+                .ok_or_else(|| {
+                    let message = format!(
+                        "The maintenance of node {id} must end after the controller's time, {}.",
+                        options.now_ms
+                    );
+                    Problem::new(ErrorCode::InvalidConfig, message)
+                })?;
+            check.stopping.push(id);
+            check.allows_unavailable &= value.allows_unavailable;
+        }
+        if check.stopping.is_empty() {
+            return Ok(());
+        }
+        let mut draft = Draft::new(image);
+        draft.extend(records.to_vec())?;
+        let (image, rules) = (&draft.image, self.rules(&draft.image));
+        let brokers = || image.brokers.keys().copied();
+        check.in_maintenance = nodes(image).collect();
+        check.fenced = brokers()
+            .filter(|id| image.active_broker(*id).is_none())
+            .collect();
+        check.suspected = brokers().filter(|id| self.is_suspected(*id)).collect();
+        let partitions = image.topics.iter().flat_map(|topic| {
+            let min_isr = rules.of(image, topic).min_isr;
+            topic
+                .partitions
+                .iter()
+                .map(move |(index, partition)| PartitionState {
+                    topic: &topic.name,
+                    index: *index,
+                    replicas: &partition.replicas,
+                    adding: &partition.adding,
+                    isr: &partition.isr,
+                    elr: &partition.elr,
+                    min_isr,
+                })
+        });
+        let checked = check.run(partitions, &options.voters);
+        checked.map_err(|obstacle| Problem::new(ErrorCode::PolicyViolation, obstacle.reason))
+    }
+
+    /// If the records set maintenance markers, adds the records that move the leaders off these nodes.
+    pub(super) fn begin_maintenance(&mut self, image: &Image, records: &mut Vec<Record>) {
+        let begun = written(records);
+        if begun.is_empty() {
+            return;
+        }
+        self.displaced.extend(begun.iter().map(|(id, _)| (*id, 0)));
+        let mut draft = Draft::new(image);
+        // The caller rejects records that contradict the image.
+        if draft.extend(records.clone()).is_ok() {
+            records.extend(self.move_leaders_away(&draft.image));
+        }
+    }
+
+    /// Deletes expired markers, moves leaders off the nodes in maintenance, and returns some leaders to the brokers whose
+    /// maintenance has ended. Call it once per second. The response lists the nodes whose marker has expired.
+    pub fn run_maintenance(&mut self, image: &Image, now_ms: i64) -> Outcome<Vec<i32>> {
+        let has_expired = |value: &Option<Maintenance>| value.is_none_or(|value| value.expiry_ms <= now_ms);
+        let expired = markers(image).filter(|(_, value)| has_expired(value));
+        let expired: Vec<i32> = expired.map(|(id, _)| id).collect();
+        let delete = |id: &i32| {
+            config_record(
+                &ConfigResource::cluster_default(),
+                Marker::Maintenance(*id).to_string(),
+                None,
+            )
+        };
+        let mut records: Vec<Record> = expired.iter().map(delete).collect();
+        // All records of a pass are built from the same image, so a partition must not get two of them.
+        if records.is_empty() {
+            records = self.move_leaders_away(image);
+        }
+        if records.is_empty() {
+            let mut displaced = std::mem::take(&mut self.displaced);
+            displaced.retain(|id, passes| self.return_leaders(image, *id, passes, &mut records));
+            self.displaced = displaced;
+        }
+        Outcome {
+            records,
+            response: expired,
+        }
+    }
+
+    /// Elects another in-sync replica wherever the leader is in maintenance. The ISR stays the same.
+    fn move_leaders_away(&self, image: &Image) -> Vec<Record> {
+        let in_maintenance: Vec<i32> = nodes(image).collect();
+        let can_take_over = |id: &i32| !in_maintenance.contains(id) && !self.is_suspected(*id);
+        let mut records = Vec::new();
+        for id in &in_maintenance {
+            let can_move =
+                |partition: &Partition| partition.leader == *id && partition.isr.iter().any(can_take_over);
+            records.extend(self.changes(image, can_move, |change| {
+                change.election = Election::Online;
+                change.leaving = Some(*id);
+            }));
+        }
+        records.retain(|record| {
+            matches!(record, Record::PartitionChange(change) if change.leader >= 0 && can_take_over(&change.leader))
+        });
+        records
+    }
+
+    /// Adds the next elections of a broker as the preferred leader, if its maintenance has ended and it is in all its ISRs.
+    /// Returns whether another pass is needed.
+    fn return_leaders(
+        &self,
+        image: &Image,
+        id: i32,
+        waiting_passes: &mut u32,
+        records: &mut Vec<Record>,
+    ) -> bool {
+        let Some(broker) = image.brokers.get(&id) else {
+            return false;
+        };
+        if is_in_maintenance(image, id) || !broker.is_active() || self.is_suspected(id) {
+            return true;
+        }
+        let partitions = || {
+            let topics = image.topics.iter();
+            topics.flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(move |(index, partition)| (topic, *index, partition))
+            })
+        };
+        let is_catching_up = |partition: &Partition| {
+            partition.has_leader()
+                && partition.replicas.contains(&id)
+                && !partition.isr.contains(&id)
+                && !partition.adding.contains(&id)
+        };
+        if partitions().any(|(_, _, partition)| is_catching_up(partition)) {
+            *waiting_passes += 1;
+            return *waiting_passes < WAITING_PASSES_MAX;
+        }
+        let rules = self.rules(image);
+        let away = partitions().filter(|(_, _, partition)| {
+            partition.preferred_leader() == id && partition.leader != id && partition.isr.contains(&id)
+        });
+        let elections = away.filter_map(|(topic, index, partition)| {
+            let mut change = rules.of(image, topic).change(image, topic, index, partition);
+            change.election = Election::Preferred;
+            change
+                .build()
+                .filter(|record| record.leader == id)
+                .map(Record::from)
+        });
+        let count_before = records.len();
+        records.extend(elections.take(RETURNED_PER_PASS_MAX));
+        records.len() - count_before == RETURNED_PER_PASS_MAX
+    }
+}
