@@ -15,6 +15,7 @@ use super::CommandError;
 use super::connection::Verbs;
 use super::error::fail_if_any;
 use super::output::{Output, count, ids, or_dash};
+use super::roll;
 use super::times::duration_or_number;
 
 /// Time between two health checks with `--wait`.
@@ -49,6 +50,9 @@ The check reads no records: it lists only the damage that a broker has already d
     Quorum,
     /// List the feature levels.
     Features,
+    /// Restart, upgrade or replace all nodes one after the other, and wait until each step is safe.
+    #[command(alias = "restart", after_help = roll::HELP)]
+    Roll(roll::RollOptions),
     /// Remove the registration of a broker that is stopped and has no replicas.
     Unregister {
         /// Id of the broker.
@@ -101,6 +105,7 @@ impl Verbs for Verb {
             Self::Brokers => brokers(client, output).await,
             Self::Quorum => quorum(client, output).await,
             Self::Features => features(client, output).await,
+            Self::Roll(roll) => roll.run(client, output).await,
             Self::Unregister { id } => unregister(client, output, id).await,
         }
     }
@@ -184,7 +189,7 @@ fn may_recover(error: &ClientError) -> bool {
 }
 
 /// Parses a duration such as `90s` or `10m`, or a number of seconds.
-fn wait_time(text: &str) -> Result<Duration, &'static str> {
+pub fn wait_time(text: &str) -> Result<Duration, &'static str> {
     duration_or_number(text, "s")
         .filter(|time| *time <= WAIT_MAX)
         .ok_or("expected a duration such as 90s or 10m, at most 30d")

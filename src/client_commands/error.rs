@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use ottla_base::ErrorCode;
 use ottla_client::{ApiError, ClientError, join};
 use ottla_client_operations::OperationError;
+use ottla_client_operations::maintenance::MaintenanceError;
 use ottla_config::StartError;
 use ottla_peers::PeerError;
 
@@ -185,6 +186,21 @@ impl From<OperationError> for CommandError {
             OperationError::Failed(_) | OperationError::BrokerNotRunning { .. } => {
                 Self::Failed(error.to_string())
             }
+        }
+    }
+}
+
+impl From<MaintenanceError> for CommandError {
+    fn from(error: MaintenanceError) -> Self {
+        match error {
+            MaintenanceError::Client(error) => Self::Client(error),
+            MaintenanceError::UnknownNode(_) => {
+                Self::Usage(format!("{error}. List all with: ottla cluster info"))
+            }
+            MaintenanceError::Unavailable(_) => Self::Failed(format!(
+                "{error}\nAdd replicas or controllers, or accept the interruption with --allow-unavailable."
+            )),
+            MaintenanceError::Pending(reason) => Self::Failed(reason),
         }
     }
 }

@@ -10,6 +10,7 @@ extern crate ottla_client;
 
 mod acl;
 mod bench;
+mod broker;
 mod client;
 mod cluster;
 mod config;
@@ -34,6 +35,7 @@ mod record_format;
 mod record_input;
 mod record_printer;
 mod repair;
+mod roll;
 mod schema_registry;
 mod scrub;
 mod times;
@@ -74,8 +76,11 @@ pub enum Command {
     /// Show and change the configs of topics, brokers and groups.
     #[command(alias = "configs", after_help = config::EXAMPLES)]
     Config(Noun<config::Verb>),
-    /// Show the id, the nodes and the health of a cluster, and unregister brokers.
+    /// Show the id, the nodes and the health of a cluster, restart all nodes, and unregister brokers.
     Cluster(Noun<cluster::Verb>),
+    /// Take a broker or a controller out of service.
+    #[command(after_help = broker::EXAMPLES)]
+    Broker(Noun<broker::Verb>),
     /// Show the disk usage of brokers and topics.
     LogDirs(log_dirs::LogDirs),
     /// Search the replicas for damage now, or compare them with each other.
@@ -118,6 +123,7 @@ impl Command {
             Self::Client(noun) => noun.run(),
             Self::Config(noun) => noun.run(),
             Self::Cluster(noun) => noun.run(),
+            Self::Broker(noun) => noun.run(),
             Self::LogDirs(log_dirs) => log_dirs.run(),
             Self::Scrub(scrub) => scrub.run(),
             Self::Repair(repair) => repair.run(),
@@ -152,6 +158,13 @@ impl Command {
             Self::Repair(repair) => return repair.permissions(),
             Self::Group(noun) => return noun.verb.permissions(),
             Self::Config(noun) => return noun.verb.permissions(),
+            Self::Broker(_)
+            | Self::Cluster(Noun {
+                verb: cluster::Verb::Roll(_),
+                ..
+            }) => {
+                "describe, describe-configs, alter and alter-configs on cluster; describe and describe-configs on all topics"
+            }
             Self::Cluster(_) | Self::Reassign(_) | Self::Acl(_) | Self::User(_) => {
                 "describe on cluster; for changes, alter on cluster"
             }

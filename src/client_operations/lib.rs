@@ -15,6 +15,7 @@ pub mod health;
 pub mod lineage;
 pub mod log_dirs;
 pub mod lookup;
+pub mod maintenance;
 pub mod measurement;
 pub mod reassignment;
 pub mod records;

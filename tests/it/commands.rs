@@ -3,6 +3,7 @@
 mod administration;
 mod expressions;
 mod hints;
+mod maintenance;
 mod metadata;
 pub mod schemas;
 mod scrub;

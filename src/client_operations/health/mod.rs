@@ -204,6 +204,12 @@ impl State {
         self.brokers.contains(&id) || self.fenced.contains(&id) || replicas.any(|replica| replica.id == id)
     }
 
+    /// Returns whether a voter has fetched during this check, and does not lag behind the leader.
+    pub(crate) fn is_caught_up(&self, voter: &QuorumReplica) -> bool {
+        let leader = self.quorum.as_ref().and_then(Quorum::leader);
+        leader.is_some_and(|leader| !self.silent_voters.contains(&voter.id) && !is_lagging(voter, leader))
+    }
+
     /// Returns the effective `min.insync.replicas`, which brokers cap at the number of replicas.
     fn min_isr(&self, topic: &Topic, partition: &Partition) -> usize {
         let configured = self.min_insync.get(&topic.name).copied().unwrap_or(1);
@@ -221,7 +227,7 @@ impl State {
         partition.replicas.iter().filter(|id| !is_pending(id)).count()
     }
 
-    fn has_replicas_on(&self, broker: i32) -> bool {
+    pub(crate) fn has_replicas_on(&self, broker: i32) -> bool {
         let mut partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
         partitions.any(|partition| partition.replicas.contains(&broker))
     }
@@ -506,7 +512,7 @@ fn is_lagging(voter: &QuorumReplica, leader: &QuorumReplica) -> bool {
     }
 }
 
-fn names(names: &[impl ToString]) -> String {
+pub(crate) fn names(names: &[impl ToString]) -> String {
     let shown = join(names.iter().take(NAMED_MAX).map(ToString::to_string), ", ");
     match names.len().saturating_sub(NAMED_MAX) {
         0 => shown,

@@ -1,0 +1,32 @@
+//! `ottla broker`: takes nodes out of service.
+
+pub mod maintenance;
+
+use clap::Subcommand;
+use ottla_client::Client;
+
+use super::CommandError;
+use super::connection::Verbs;
+use super::output::Output;
+
+pub const EXAMPLES: &str = "\
+Examples:
+  ottla broker maintenance begin 4 && systemctl restart ottla      on node 4
+  ottla broker maintenance end 4 --wait
+
+To restart all nodes, use 'ottla cluster roll'.";
+
+#[derive(Subcommand)]
+pub enum Verb {
+    /// Prepare a node for a restart: check that it can be stopped, and move its leaders away.
+    #[command(subcommand, after_help = maintenance::HELP)]
+    Maintenance(maintenance::Verb),
+}
+
+impl Verbs for Verb {
+    async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
+        match self {
+            Self::Maintenance(verb) => verb.run(client, output).await,
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! `ottla cluster roll`: runs a command for each node, as soon as the node can be stopped.
+
+use std::collections::BTreeMap;
+use std::io::stderr;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use clap::Args;
+use ottla_client::signals::StopSignal;
+use ottla_client::{Client, join};
+use ottla_client_operations::maintenance::roll::{self, Roll, RollNode};
+use ottla_client_operations::maintenance::{MaintenanceError, Terms, nodes_text};
+use serde::Serialize;
+use tokio::time::{sleep, timeout};
+
+use super::broker::maintenance::{check_controller, duration, waiting};
+use super::output::{Output, count};
+use super::{CommandError, Confirm};
+
+pub const HELP: &str = "\
+Examples:
+  ottla cluster roll --exec 'ssh {host} sudo systemctl restart ottla'
+  ottla cluster roll --exec 'kubectl delete pod ottla-{id}' --by-rack --yes
+  ottla cluster roll --exec 'ssh {host} \"systemctl disable --now kafka && systemctl enable --now ottla\"'
+
+For each broker and controller, the roll waits until all partitions and the quorum stay available without the
+node, begins its maintenance, and runs the command. It then waits until the node has restarted and is in all
+its ISRs, and returns its leaders. The active controller is last.
+
+The roll stops if the command fails or a wait times out. To continue after that or after Ctrl-C, run it again
+with the --nodes that it has printed last; without them, it restarts all nodes. Run only one roll at a time.";
+
+const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Time for the commands to end after the roll has stopped. Ctrl-C reaches them too.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Args)]
+pub struct RollOptions {
+    /// Shell command that restarts one node. {id}, {host} and {rack} are replaced by the values of the node.
+    #[arg(long, value_name = "COMMAND")]
+    exec: String,
+    /// Restart only these nodes. Default: all brokers and controllers.
+    #[arg(long, value_name = "ID,...", value_delimiter = ',')]
+    nodes: Vec<i32>,
+    /// Restart the brokers of a rack at the same time, as far as that is safe.
+    #[arg(long)]
+    by_rack: bool,
+    /// Accept an interruption of partitions with no more replicas than min.insync.replicas, and of a quorum of 1 or 2
+    /// controllers.
+    #[arg(long)]
+    allow_unavailable: bool,
+    /// Maximum time of each wait: until a node can be stopped, has restarted, and has caught up.
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+#[derive(Serialize)]
+struct Planned {
+    #[serde(flatten)]
+    node: RollNode,
+    command: String,
+}
+
+/// A roll in progress.
+struct Runner<'a> {
+    client: &'a Client,
+    roll: Roll,
+    planned: &'a [Planned],
+    timeout: Duration,
+    /// The commands of the current step, by node id. They are never killed, because that could leave a node stopped.
+    children: Vec<(i32, Child)>,
+}
+
+impl RollOptions {
+    pub async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
+        let options = roll::RollOptions {
+            nodes: self.nodes,
+            by_rack: self.by_rack,
+            terms: Terms {
+                // The maintenance covers two waits.
+                duration: self.timeout * 2,
+                allows_unavailable: self.allow_unavailable,
+            },
+        };
+        let roll = Roll::plan(client, options).await?;
+        if self.by_rack && roll.pending.iter().all(|node| node.rack.is_none()) {
+            eprintln!("warning: no node has a broker.rack, so --by-rack has no effect");
+        }
+        for id in &roll.skipped {
+            eprintln!("warning: broker {id} is skipped, because it is fenced and has no replicas");
+        }
+        let planned = plan_commands(&self.exec, &roll.pending).map_err(CommandError::Usage)?;
+        check_controller(client).await?;
+        let line = |planned: &Planned| format!("node {}: {}", planned.node.id, planned.command);
+        let lines: Vec<String> = planned.iter().map(line).collect();
+        if !self.confirm.ask(client, output, &planned, &lines)? {
+            return Ok(());
+        }
+        let mut runner = Runner {
+            client,
+            roll,
+            planned: &planned,
+            timeout: self.timeout,
+            children: Vec::new(),
+        };
+        let signal = StopSignal::listen(None)?;
+        let result = tokio::select! {
+            // Ctrl-C also ends the command, whose failure is then not the cause.
+            biased;
+            code = signal.wait() => Err(CommandError::Interrupted(code)),
+            result = runner.run() => result,
+        };
+        if result.is_err() {
+            runner.clean_up().await;
+        }
+        result?;
+        output.print(&planned, || {
+            println!("restarted {}", count(planned.len(), "node"))
+        })
+    }
+}
+
+impl Runner<'_> {
+    async fn run(&mut self) -> Result<(), CommandError> {
+        let (client, limit) = (self.client, self.timeout);
+        let timed_out = |error| match error {
+            MaintenanceError::Pending(reason) => {
+                CommandError::Failed(format!("--timeout has expired: {reason}"))
+            }
+            error => error.into(),
+        };
+        while !self.roll.pending.is_empty() {
+            let mut step = self
+                .roll
+                .begin_step(client, waiting(limit))
+                .await
+                .map_err(timed_out)?;
+            let ids = step.ids();
+            eprintln!(
+                "restarting {} (to continue from here: {})",
+                nodes_text(&ids),
+                self.continuation()
+            );
+            self.children.clear();
+            for planned in self
+                .planned
+                .iter()
+                .filter(|planned| ids.contains(&planned.node.id))
+            {
+                self.children.push((planned.node.id, spawn(&planned.command)?));
+            }
+            let commands = async {
+                let ended = timeout(limit, wait_for_exits(&mut self.children)).await;
+                let still_running =
+                    || CommandError::Failed("--timeout has expired: the command has not ended".to_owned());
+                ended.map_err(|_| still_running())?
+            };
+            let restarted = async { step.restarted(client, waiting(limit)).await.map_err(timed_out) };
+            tokio::try_join!(commands, restarted)?;
+            self.roll
+                .end_step(client, step, waiting(limit))
+                .await
+                .map_err(timed_out)?;
+            let done = self.planned.len() - self.roll.pending.len();
+            eprintln!(
+                "{} restarted and caught up ({done} of {})",
+                nodes_text(&ids),
+                self.planned.len()
+            );
+        }
+        Ok(())
+    }
+
+    /// Ends the maintenance, unless a command may still stop its node.
+    async fn clean_up(&mut self) {
+        if timeout(EXIT_TIMEOUT, wait_for_exits(&mut self.children))
+            .await
+            .is_err()
+        {
+            eprintln!("warning: the command is still running, so its node stays in maintenance");
+        } else if let Err(error) = self.roll.abandon(self.client).await {
+            eprintln!("warning: failed to end the maintenance, which will expire: {error}");
+        }
+        eprintln!(
+            "The roll has stopped. To continue, run it again with: {}",
+            self.continuation()
+        );
+    }
+
+    fn continuation(&self) -> String {
+        format!(
+            "--nodes {}",
+            join(self.roll.pending.iter().map(|node| node.id), ",")
+        )
+    }
+}
+
+/// The output of the command goes to standard error, because standard output is for the result of the roll.
+fn spawn(command: &str) -> Result<Child, CommandError> {
+    let mut shell = Command::new("/bin/sh");
+    let child = shell
+        .args(["-c", command])
+        .stdin(Stdio::null())
+        .stdout(stderr())
+        .spawn();
+    child.map_err(|error| CommandError::Failed(format!("failed to start /bin/sh: {error}")))
+}
+
+/// Waits until all commands have ended, and fails if one of them has failed.
+async fn wait_for_exits(children: &mut [(i32, Child)]) -> Result<(), CommandError> {
+    let mut failures = Vec::new();
+    for (id, child) in children {
+        let status = loop {
+            match child.try_wait()? {
+                Some(status) => break status,
+                None => sleep(EXIT_CHECK_INTERVAL).await,
+            }
+        };
+        if !status.success() {
+            failures.push(format!(
+                "the command for node {id} has failed ({status}). Check that the node is running."
+            ));
+        }
+    }
+    super::error::fail_if_any(&failures)
+}
+
+/// Returns the command of each node. Two nodes must not have the same one, because it might stop both.
+fn plan_commands(template: &str, nodes: &[RollNode]) -> Result<Vec<Planned>, String> {
+    let mut ids = BTreeMap::new();
+    let planned = nodes.iter().map(|node| {
+        let command = substitute(template, node)?;
+        match ids.insert(command.clone(), node.id) {
+            Some(other) => Err(format!("--exec is the same command for the nodes {other} and {}; use {{id}} or {{host}} to select one node", node.id)),
+            None => Ok(Planned { node: node.clone(), command }),
+        }
+    });
+    planned.collect()
+}
+
+/// Replaces the placeholders. Other braces, and variables of the shell such as `${id}`, stay.
+///
+/// The values come from the network. Quotes would not make them safe, because a command such as `ssh` passes its arguments to a
+/// second shell, and reads a leading `-` as an option. Values that are not plain words are therefore rejected.
+fn substitute(template: &str, node: &RollNode) -> Result<String, String> {
+    let id = node.id.to_string();
+    let values = [
+        ("{id}", Some(&id)),
+        ("{host}", node.host.as_ref()),
+        ("{rack}", node.rack.as_ref()),
+    ];
+    let (mut command, mut rest) = (String::new(), template);
+    while let Some((before, from_brace)) = rest.find('{').map(|at| rest.split_at(at)) {
+        command.push_str(before);
+        let placeholder = values
+            .iter()
+            .find(|(name, _)| from_brace.starts_with(name) && !before.ends_with('$'));
+        let (name, value) = match placeholder {
+            None => ("{", "{"),
+            Some((name, None)) => {
+                return Err(format!("--exec contains {name}, which node {id} does not have"));
+            }
+            Some((name, Some(value))) if is_plain_word(value) => (*name, value.as_str()),
+            Some((name, Some(value))) => {
+                return Err(format!(
+                    "{name} of node {id} is {value:?}, which is not safe in a shell command; use {{id}} instead"
+                ));
+            }
+        };
+        command.push_str(value);
+        rest = from_brace.strip_prefix(name).unwrap_or_default();
+    }
+    Ok(command + rest)
+}
+
+fn is_plain_word(text: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':' | '/');
+    !text.is_empty() && !text.starts_with('-') && text.chars().all(is_plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(id: i32, host: &str) -> RollNode {
+        RollNode {
+            id,
+            host: Some(host.to_owned()),
+            rack: None,
+            is_broker: true,
+            is_voter: false,
+        }
+    }
+
+    #[test]
+    fn only_placeholders_are_replaced() {
+        let command = substitute("ssh {host} 'f() { r {id}{id} ${id}; }' {", &node(4, "fd00::1"));
+        assert_eq!(command.unwrap(), "ssh fd00::1 'f() { r 44 ${id}; }' {");
+        assert!(
+            substitute("{rack}", &node(4, "a"))
+                .unwrap_err()
+                .contains("does not have")
+        );
+    }
+
+    #[test]
+    fn hosts_that_a_shell_or_ssh_would_interpret_are_rejected() {
+        for host in [
+            "a;reboot",
+            "$(id)",
+            "a b",
+            "a'b",
+            "-oProxyCommand",
+            "{id}",
+            "a\nb",
+            "*",
+            "",
+        ] {
+            assert!(substitute("ssh {host}", &node(1, host)).is_err(), "{host}");
+            assert_eq!(substitute("restart {id}", &node(1, host)).unwrap(), "restart 1");
+        }
+    }
+
+    #[test]
+    fn each_node_needs_its_own_command() {
+        let nodes = [node(1, "a"), node(2, "a")];
+        assert!(plan_commands("ssh {host}", &nodes).is_err());
+        assert!(plan_commands("ssh {host} {id}", &nodes).is_ok());
+    }
+}

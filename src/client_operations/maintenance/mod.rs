@@ -1,0 +1,326 @@
+//! Maintenance of nodes, and rolling restarts (decision 32).
+//!
+//! Ottla's controller checks a maintenance marker atomically, moves the leaders away and returns them. Apache Kafka's controller
+//! only stores the marker. These operations therefore run the same check first, and elect the leaders if the controller does not.
+
+mod restart;
+pub mod roll;
+mod view;
+
+use std::time::Duration;
+
+use ottla_base::{ErrorCode, TopicPartition};
+use ottla_client::configs::{ConfigResource, ResourceKind};
+use ottla_client::time::now_ms;
+use ottla_client::{Client, ClientError, Partition, Topic, count, join};
+use ottla_config::balancer::{Maintenance, Marker};
+use ottla_metadata::controller::Obstacle;
+use serde::Serialize;
+use thiserror::Error;
+use tokio::time::{Instant, sleep};
+
+use self::view::View;
+use crate::elections;
+use crate::health::names;
+
+/// Time between two checks of the cluster.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Shorter waits are not reported.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
+/// Maximum number of leaders that return to a broker at once, and the time between two batches. The time is longer than that of
+/// Ottla's controller, so that its progress is visible in each interval.
+const RETURNED_MAX: usize = 50;
+const RETURN_INTERVAL: Duration = Duration::from_millis(1200);
+
+/// Reason why maintenance or a rolling restart fails. The messages name no commands or options.
+#[derive(Debug, Error)]
+pub enum MaintenanceError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("the cluster has no broker or voter with the id {0}")]
+    UnknownNode(i32),
+    /// Partitions or the quorum have too few members to survive a restart. Waiting does not help.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The awaited condition does not hold at the end of the waiting time. The message describes the last state.
+    #[error("{0}")]
+    Pending(String),
+}
+
+/// How long an operation waits for each condition.
+#[derive(Clone, Copy)]
+pub struct Waiting<'a> {
+    /// With zero, each condition is checked once.
+    pub limit: Duration,
+    /// Receives the reason for waiting whenever it changes.
+    pub report: &'a (dyn Fn(&str) + Sync),
+}
+
+/// The conditions of a maintenance.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms {
+    /// The marker expires after this time.
+    pub duration: Duration,
+    /// Accepts the interruption of partitions, and of a quorum, that have too few members to survive any restart.
+    pub allows_unavailable: bool,
+}
+
+/// A node in maintenance.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct InMaintenance {
+    pub id: i32,
+    /// Milliseconds since the epoch. `None` if a broker of Apache Kafka has answered, which hides the value.
+    pub expiry_ms: Option<i64>,
+}
+
+/// Returns the nodes whose marker is not known to have expired.
+pub async fn list(client: &Client) -> Result<Vec<InMaintenance>, ClientError> {
+    let configs = client.describe_configs(&defaults()).await?;
+    let nodes = configs.into_iter().filter_map(|config| {
+        let Some(Marker::Maintenance(id)) = Marker::parse(&config.name) else {
+            return None;
+        };
+        let expiry_ms = match config.value {
+            Some(value) => Some(
+                Maintenance::parse(&value)
+                    .filter(|value| value.expiry_ms > now_ms())?
+                    .expiry_ms,
+            ),
+            None => None,
+        };
+        Some(InMaintenance { id, expiry_ms })
+    });
+    Ok(nodes.collect())
+}
+
+/// Begins or renews the maintenance of all these nodes, as soon as they can be stopped together. Returns the expiry time.
+pub async fn begin(
+    client: &Client,
+    nodes: &[i32],
+    terms: Terms,
+    waiting: Waiting<'_>,
+) -> Result<i64, MaintenanceError> {
+    let attempt = || async {
+        let view = View::read(client).await?;
+        view.check_known(nodes)?;
+        view.check(nodes, terms.allows_unavailable)?;
+        lock(client, nodes, terms).await
+    };
+    waiting.until(CHECK_INTERVAL, attempt).await
+}
+
+/// Deletes the markers of these nodes. Ottla's controller returns their leaders when they are back in all ISRs.
+pub async fn end(client: &Client, nodes: &[i32]) -> Result<(), ClientError> {
+    client
+        .alter_configs(&defaults(), &markers(nodes, None), false)
+        .await
+}
+
+/// Waits until the brokers among these nodes are in all their ISRs, ends the maintenance, and waits until their leaders have
+/// returned.
+pub async fn end_when_in_sync(
+    client: &Client,
+    nodes: &[i32],
+    waiting: Waiting<'_>,
+) -> Result<(), MaintenanceError> {
+    let registered = waiting.until(CHECK_INTERVAL, || async {
+        Ok(client.describe_nodes(true).await?)
+    });
+    let brokers = registered.await?.into_iter().map(|(node, _)| node.id);
+    let brokers: Vec<i32> = brokers.filter(|id| nodes.contains(id)).collect();
+    finish(client, nodes, &brokers, waiting).await
+}
+
+/// Returns whether the active controller checks maintenance markers. Only then does it reject the marker of an unknown node.
+pub async fn is_enforced(client: &Client) -> Result<bool, ClientError> {
+    let marker = markers(&[i32::MAX], Some(i64::MAX.to_string()));
+    match client.alter_configs(&defaults(), &marker, true).await {
+        Err(error) if error.code() == Some(ErrorCode::BrokerIdNotRegistered) => Ok(true),
+        result => result.map(|()| false),
+    }
+}
+
+async fn finish(
+    client: &Client,
+    nodes: &[i32],
+    brokers: &[i32],
+    waiting: Waiting<'_>,
+) -> Result<(), MaintenanceError> {
+    for id in brokers {
+        waiting
+            .until(CHECK_INTERVAL, || check_in_sync(client, *id))
+            .await?;
+    }
+    waiting
+        .until(CHECK_INTERVAL, || async { Ok(end(client, nodes).await?) })
+        .await?;
+    let returns = brokers.iter().map(|id| return_leaders(client, *id, waiting));
+    futures::future::try_join_all(returns).await.map(drop)
+}
+
+/// Writes the markers without a check of its own.
+async fn lock(client: &Client, nodes: &[i32], terms: Terms) -> Result<i64, MaintenanceError> {
+    let value = Maintenance {
+        expiry_ms: now_ms().saturating_add(i64::try_from(terms.duration.as_millis()).unwrap_or(i64::MAX)),
+        allows_unavailable: terms.allows_unavailable,
+    };
+    match client
+        .alter_configs(&defaults(), &markers(nodes, Some(value.to_string())), false)
+        .await
+    {
+        Ok(()) => Ok(value.expiry_ms),
+        Err(ClientError::Api(error)) if error.code == ErrorCode::PolicyViolation => {
+            let (is_permanent, reason) = (false, error.message);
+            Err(refusal(nodes, &Obstacle { is_permanent, reason }))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn refusal(nodes: &[i32], obstacle: &Obstacle) -> MaintenanceError {
+    let (nodes, reason) = (nodes_text(nodes), &obstacle.reason);
+    if obstacle.is_permanent {
+        MaintenanceError::Unavailable(format!(
+            "{nodes} cannot be stopped without an interruption: {reason}"
+        ))
+    } else {
+        MaintenanceError::Pending(format!("{nodes} cannot be stopped now: {reason}"))
+    }
+}
+
+/// Formats ids as `node 1` or `nodes 1,2`.
+pub fn nodes_text(nodes: &[i32]) -> String {
+    let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+    format!("{noun} {}", join(nodes, ","))
+}
+
+fn defaults() -> ConfigResource {
+    ConfigResource::new(ResourceKind::Broker, "")
+}
+
+fn markers(nodes: &[i32], value: Option<String>) -> Vec<(String, Option<String>)> {
+    let marker = |id: &i32| (Marker::Maintenance(*id).to_string(), value.clone());
+    nodes.iter().map(marker).collect()
+}
+
+/// Returns the partitions that a broker selects from its own metadata. Other brokers may not have applied its restart yet.
+async fn partitions_at(
+    client: &Client,
+    broker: i32,
+    select: impl Fn(&Partition) -> bool,
+) -> Result<Vec<TopicPartition>, MaintenanceError> {
+    let topics = client.all_topics_at(broker).await.map_err(|error| match error {
+        ClientError::NoBroker(_) => MaintenanceError::Pending(format!("broker {broker} is not running")),
+        error => error.into(),
+    })?;
+    let partitions = topics.iter().flat_map(Topic::named_partitions);
+    Ok(partitions
+        .filter(|(_, partition)| select(partition))
+        .map(|(name, _)| name)
+        .collect())
+}
+
+/// Succeeds if the broker is in the ISRs of all its partitions, except for those without a leader and those that are moving to it.
+async fn check_in_sync(client: &Client, id: i32) -> Result<(), MaintenanceError> {
+    let is_behind = |partition: &Partition| {
+        partition.leader.is_some() && partition.replicas.contains(&id) && !partition.isr.contains(&id)
+    };
+    let mut behind = partitions_at(client, id, is_behind).await?;
+    if !behind.is_empty() {
+        let moves = client.reassignments().await?;
+        behind.retain(|name| moves.get(name).is_none_or(|change| !change.adding.contains(&id)));
+    }
+    if behind.is_empty() {
+        return Ok(());
+    }
+    let (count, names) = (count(behind.len(), "partition"), names(&behind));
+    Err(MaintenanceError::Pending(format!(
+        "broker {id} is not in the ISR of {count}: {names}"
+    )))
+}
+
+/// Waits until the broker leads the partitions that prefer it. Elects a batch in each interval in which the controller has not.
+async fn return_leaders(client: &Client, id: i32, waiting: Waiting<'_>) -> Result<(), MaintenanceError> {
+    let is_away = |partition: &Partition| {
+        partition.replicas.first() == Some(&id) && partition.leader != Some(id) && partition.isr.contains(&id)
+    };
+    let (mut wait, mut expected) = (waiting.start(), usize::MAX);
+    loop {
+        let attempt = async {
+            let away = partitions_at(client, id, is_away).await?;
+            if away.is_empty() {
+                return Ok(());
+            }
+            let is_stalled = away.len() >= expected;
+            expected = away.len();
+            if let Some(batch) = away.chunks(RETURNED_MAX).next().filter(|_| is_stalled) {
+                expected -= elections::elect(client, Some(batch)).await?.elected.len();
+            }
+            let count = count(away.len(), "leader");
+            Err(MaintenanceError::Pending(format!(
+                "{count} still to return to broker {id}"
+            )))
+        };
+        match attempt.await {
+            Ok(()) => return Ok(()),
+            Err(error) => wait.pause(error, RETURN_INTERVAL).await?,
+        }
+    }
+}
+
+/// One wait for a condition.
+struct Wait<'a> {
+    waiting: Waiting<'a>,
+    start: Instant,
+    reported: String,
+}
+
+impl<'a> Waiting<'a> {
+    fn start(self) -> Wait<'a> {
+        Wait {
+            waiting: self,
+            start: Instant::now(),
+            reported: String::new(),
+        }
+    }
+
+    async fn until<T, F>(
+        self,
+        interval: Duration,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<T, MaintenanceError>
+    where
+        F: Future<Output = Result<T, MaintenanceError>>,
+    {
+        let mut wait = self.start();
+        loop {
+            match attempt().await {
+                Ok(value) => return Ok(value),
+                Err(error) => wait.pause(error, interval).await?,
+            }
+        }
+    }
+}
+
+impl Wait<'_> {
+    /// Sleeps before the next attempt. Returns the error if waiting does not help, or the time is up.
+    async fn pause(&mut self, error: MaintenanceError, interval: Duration) -> Result<(), MaintenanceError> {
+        let may_pass = match &error {
+            MaintenanceError::Pending(_) => true,
+            MaintenanceError::Client(error) => {
+                error.is_temporary() || matches!(error, ClientError::TimedOut { .. })
+            }
+            MaintenanceError::UnknownNode(_) | MaintenanceError::Unavailable(_) => false,
+        };
+        if !may_pass || self.start.elapsed() >= self.waiting.limit {
+            return Err(error);
+        }
+        let reason = error.to_string();
+        if self.start.elapsed() >= REPORT_AFTER && reason != self.reported {
+            (self.waiting.report)(&reason);
+            self.reported = reason;
+        }
+        sleep(interval).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,165 @@
+//! Detects that a node has restarted.
+//!
+//! Ottla restarts faster than any polling can observe, so its brokers report the incarnation ids of all nodes. Apache Kafka's do not,
+//! but they take seconds to start, and the interruption is visible.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use ottla_base::Uuid;
+use ottla_client::quorum::{Quorum, QuorumReplica};
+use ottla_client::{Client, ClientError};
+use ottla_peers::PeerError;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::view::View;
+use super::{MaintenanceError, Waiting};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A voter fetches every 500 ms, so after this time without a fetch it has stopped.
+const SILENT_AFTER_MS: i64 = 2_000;
+
+/// Identity of a node before its restart.
+pub(super) struct Watch {
+    id: i32,
+    is_voter: bool,
+    before: Before,
+}
+
+enum Before {
+    /// The node is down, so any sign of life comes from a new process.
+    Down { is_broker: bool },
+    /// A broker with its own incarnation id, or `None` for Apache Kafka.
+    Broker(Option<Uuid>),
+    /// A dedicated controller with the incarnation id that Ottla's brokers report.
+    Controller(Uuid),
+    /// A dedicated controller in a cluster without Ottla's brokers.
+    UnreportedController {
+        /// Ends with the process. `None` if this machine cannot reach the controller.
+        connection: Option<TcpStream>,
+        /// The leader epoch, if this is the active controller.
+        led_epoch: Option<i32>,
+    },
+}
+
+impl Watch {
+    /// Call this before the restart begins.
+    pub async fn start(client: &Client, view: &View, id: i32) -> Result<Self, MaintenanceError> {
+        let is_broker = view.is_broker(id);
+        let before = if view.state.fenced.contains(&id) {
+            Before::Down { is_broker }
+        } else if is_broker {
+            Before::Broker(incarnation(client, id, id).await?)
+        } else if let Some(incarnation) = reported_incarnation(client, id).await {
+            Before::Controller(incarnation)
+        } else if view.voters.caught_up.contains(&id) {
+            Before::UnreportedController {
+                connection: connect(&view.quorum, id).await,
+                led_epoch: (view.quorum.leader == id).then_some(view.quorum.leader_epoch),
+            }
+        } else {
+            Before::Down { is_broker }
+        };
+        let is_voter = view.voters.all.contains(&id);
+        Ok(Self { id, is_voter, before })
+    }
+
+    /// Waits until a new process of the node serves requests and, if it is a voter, has caught up with the metadata log.
+    pub async fn restarted(mut self, client: &Client, waiting: Waiting<'_>) -> Result<(), MaintenanceError> {
+        let (id, mut wait) = (self.id, waiting.start());
+        while !self.has_restarted(client).await {
+            let reason = match self.before {
+                Before::Down { .. } => format!("node {id} is not running yet"),
+                _ => format!("node {id} has not restarted yet"),
+            };
+            wait.pause(MaintenanceError::Pending(reason), POLL_INTERVAL)
+                .await?;
+        }
+        let mut since_ms = None;
+        while self.is_voter && !has_caught_up(client, id, &mut since_ms).await {
+            let reason = format!("controller {id} has not caught up with the metadata log");
+            wait.pause(MaintenanceError::Pending(reason), POLL_INTERVAL)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn has_restarted(&mut self, client: &Client) -> bool {
+        let id = self.id;
+        match &self.before {
+            Before::Down { is_broker } => !is_broker || incarnation(client, id, id).await.is_ok(),
+            Before::Broker(before) => match incarnation(client, id, id).await {
+                Ok(now) => now != *before,
+                Err(ClientError::Peer(PeerError::TimedOut { .. })) => false,
+                Err(_) => {
+                    if before.is_none() {
+                        self.before = Before::Down { is_broker: true };
+                    }
+                    false
+                }
+            },
+            Before::Controller(before) => reported_incarnation(client, id)
+                .await
+                .is_some_and(|now| now != *before),
+            Before::UnreportedController {
+                connection,
+                led_epoch,
+            } => connection.as_ref().is_some_and(is_closed) || has_left_quorum(client, id, *led_epoch).await,
+        }
+    }
+}
+
+/// Returns the incarnation id of a node according to one broker.
+async fn incarnation(client: &Client, broker: i32, node: i32) -> Result<Option<Uuid>, ClientError> {
+    let nodes = client.incarnations(broker, RESPONSE_TIMEOUT).await?;
+    Ok(nodes.and_then(|nodes| nodes.get(&node).copied()))
+}
+
+/// Returns the incarnation id of a node according to the first broker that reports one.
+async fn reported_incarnation(client: &Client, node: i32) -> Option<Uuid> {
+    for broker in client.current_cluster().await.nodes.keys() {
+        if let Ok(Some(incarnation)) = incarnation(client, *broker, node).await {
+            return Some(incarnation);
+        }
+    }
+    None
+}
+
+async fn connect(quorum: &Quorum, id: i32) -> Option<TcpStream> {
+    let address = &quorum.endpoints.get(&id)?.first()?.address;
+    let connection = TcpStream::connect((address.host.as_str(), address.port));
+    timeout(RESPONSE_TIMEOUT, connection).await.ok()?.ok()
+}
+
+/// A node sends nothing on an unused connection until it closes it.
+fn is_closed(connection: &TcpStream) -> bool {
+    !matches!(connection.try_read(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock)
+}
+
+/// Returns the quorum, the current time of its leader, and the state of a voter.
+async fn voter_state(client: &Client, id: i32) -> Option<(Quorum, i64, QuorumReplica)> {
+    let quorum = timeout(RESPONSE_TIMEOUT, client.describe_quorum())
+        .await
+        .ok()?
+        .ok()?;
+    let voter = quorum.voters.iter().find(|voter| voter.id == id)?.clone();
+    let now_ms = quorum.leader()?.last_fetch_ms?;
+    Some((quorum, now_ms, voter))
+}
+
+/// Returns whether the voter has lost the leadership that it had in `led_epoch`, or has stopped fetching.
+async fn has_left_quorum(client: &Client, id: i32, led_epoch: Option<i32>) -> bool {
+    let state = voter_state(client, id).await;
+    state.is_some_and(|(quorum, now_ms, voter)| match led_epoch {
+        Some(epoch) => quorum.leader_epoch > epoch,
+        None => voter.last_fetch_ms < Some(now_ms - SILENT_AFTER_MS),
+    })
+}
+
+/// Returns whether the voter has caught up after `since_ms`, which the first call sets to the leader's time.
+async fn has_caught_up(client: &Client, id: i32, since_ms: &mut Option<i64>) -> bool {
+    let state = voter_state(client, id).await;
+    state.is_some_and(|(_, now_ms, voter)| voter.last_caught_up_ms > Some(*since_ms.get_or_insert(now_ms)))
+}
