@@ -9,6 +9,9 @@ const NEGLIGIBLE_BYTES: f64 = (1 << 30) as f64;
 
 impl Planner<'_> {
     pub(super) fn shed_replicas(&mut self, scope: &Scope) {
+        for &(node, dir, _) in &scope.shedding {
+            self.model.nodes[node].dirs[dir].is_shedding = true;
+        }
         for &(node, dir, used_bytes) in &scope.shedding {
             self.count_topic_replicas();
             let above = |planner: &Self, percent| {
@@ -68,12 +71,11 @@ impl Planner<'_> {
                 }
                 let destination = &self.model.nodes[node].dirs[to];
                 let fits = |(part, bytes): &&(usize, u64)| {
-                    let added_bytes = destination.incoming_bytes + self.model.parts[*part].space_bytes();
                     *bytes <= bytes_max
                         && self.cause_of(*part).is_none()
                         && self.is_optionally_movable(*part)
                         && !scope.copied.contains(&self.model.parts[*part].id())
-                        && destination.is_below(self.limits.moves, added_bytes)
+                        && destination.has_room(self.model.parts[*part].space_bytes(), self.limits.moves)
                 };
                 let Some(&(part, _)) = candidates[from]
                     .iter()

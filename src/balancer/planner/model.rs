@@ -65,6 +65,7 @@ pub(crate) struct Dir {
     pub outgoing_bytes: u64,
     pub takes_replicas: bool,
     pub is_draining: bool,
+    pub is_shedding: bool,
 }
 
 pub(crate) struct Part<'a> {
@@ -282,9 +283,7 @@ impl<'a> Node<'a> {
 
     /// Returns the emptiest directory that stays below `percent` with `bytes` more, other than `except`.
     pub fn dir_with_room(&self, bytes: u64, percent: u64, except: Option<usize>) -> Option<usize> {
-        let fits = |(index, dir): &(usize, &Dir)| {
-            Some(*index) != except && dir.takes_replicas && dir.is_below(percent, dir.incoming_bytes + bytes)
-        };
+        let fits = |(index, dir): &(usize, &Dir)| Some(*index) != except && dir.has_room(bytes, percent);
         let usage =
             |dir: &Dir| (dir.log_bytes + dir.incoming_bytes + bytes) as f64 / dir.total_bytes.max(1) as f64;
         let dirs = self.dirs.iter().enumerate().filter(fits);
@@ -294,6 +293,15 @@ impl<'a> Node<'a> {
 }
 
 impl Dir {
+    /// Returns whether it stays below `percent` with `bytes` more, and would not have to shed replicas afterwards.
+    pub fn has_room(&self, bytes: u64, percent: u64) -> bool {
+        let added_bytes = self.incoming_bytes + bytes;
+        self.takes_replicas
+            && !self.is_shedding
+            && self.is_below(percent, added_bytes)
+            && self.is_below(100, added_bytes + self.growth_bytes)
+    }
+
     /// Returns whether the file system is less than `percent` full after `added_bytes` more.
     ///
     /// A file system that other files have filled, as on a developer's machine, is not full while the free space is ten times

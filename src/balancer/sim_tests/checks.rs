@@ -322,8 +322,21 @@ fn check_space(
         *started += partition.size_bytes();
         let used_bytes = dir.total_bytes - dir.usable_bytes + running.sum::<u64>() + *started;
         let percent = if change.cause == Cause::Repair { 90 } else { 80 };
+        // Other files, here the removed logs, do not make a directory full whose logs are tiny (decision 30).
+        let replicas = world
+            .cluster
+            .partitions()
+            .flat_map(|partition| &partition.replicas);
+        let logs = replicas
+            .filter(|replica| replica.broker == id)
+            .filter_map(|replica| replica.log);
+        let log_bytes: u64 = logs
+            .filter(|log| log.dir == index)
+            .map(|log| log.size_bytes)
+            .sum();
+        let is_tiny = 10 * (log_bytes + *started) < dir.total_bytes.saturating_sub(used_bytes);
         assert!(
-            used_bytes * 100 < dir.total_bytes * percent,
+            used_bytes * 100 < dir.total_bytes * percent || is_tiny,
             "invariant 4: {change:?} into {dir:?}"
         );
     }

@@ -280,6 +280,25 @@ fn a_full_directory_sheds_to_its_neighbour_first_and_only_once() {
 }
 
 #[test]
+fn two_full_directories_do_not_exchange_replicas() {
+    let mut cluster = Cluster::with_racks("--", 100 * GIB);
+    cluster.add_assignment(&[&[1][..]; 43], 2 * GIB);
+    cluster.add_assignment(&[&[2][..]; 43], 2 * GIB);
+    let mut simulation = Simulation::new(cluster);
+    simulation.enable("disks");
+    assert_eq!(reasons(&simulation.step(10, false)), [Reason::NoSpace; 2]);
+    // Retention frees some space while both are still shedding.
+    simulation
+        .world
+        .cluster
+        .topics
+        .iter_mut()
+        .for_each(|topic| topic.partitions.truncate(38));
+    simulation.world.settle();
+    assert!(simulation.step(10, false).status.is_idle);
+}
+
+#[test]
 fn growing_partitions_do_not_fill_a_small_destination() {
     let mut cluster = Cluster::with_racks("---", 4 * TIB);
     cluster.add_brokers("-", 60 * GIB);
