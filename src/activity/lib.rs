@@ -29,7 +29,7 @@ pub use history::{History, Metric, Range, SAMPLE_INTERVAL_MS, Sample, Series, Se
 pub use progress::{GroupProgress, OffsetSums, Position, Progress, Stall};
 pub use rebalances::{Rebalance, Rebalances};
 pub use refusals::{Cause, Refusal, Refusals, RefusedClient};
-pub use report::{Certificate, Query, Report, ResourceKind};
+pub use report::{BalancerActivity, Certificate, PartitionTraffic, Query, Report, ResourceKind};
 pub use telemetry::Telemetry;
 pub use usage::{PrincipalUsage, Usage};
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Application, GroupProgress, Range, Rebalance, Refusal, Series, SeriesName, Subject};
+use crate::{Application, GroupProgress, Range, Rebalance, Refusal, Series, SeriesName, Subject, shorten};
 
 /// Selects the parts of a [`Report`]. By default, it has only the fields that describe the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,9 +18,13 @@ pub struct Query {
     pub rebalances: bool,
     /// Selects the progress and the dead letters of groups.
     pub progress: bool,
+    /// Selects the traffic of the partitions that the broker leads.
+    pub traffic: bool,
+    /// Selects the state of the built-in balancer.
+    pub balancer: bool,
     /// Restricts the progress to this group.
     pub group: Option<String>,
-    /// Restricts the applications and the refusals to this topic.
+    /// Restricts the applications, the refusals and the traffic to this topic.
     pub topic: Option<String>,
     /// At most [`Self::SERIES_MAX`] series. For a disk metric without a subject, the report has one for each log directory.
     pub series: Vec<SeriesName>,
@@ -49,10 +53,40 @@ pub struct Report {
     /// Number of records that the broker has written to the dead-letter queue of each share group since its start.
     pub dead_letters: BTreeMap<String, u64>,
     pub series: Vec<Series>,
+    /// The partitions that the broker leads, the busiest first. Idle ones are omitted.
+    pub traffic: Vec<PartitionTraffic>,
+    /// Whether the broker has filled in `traffic`. Older versions do not, and their partitions are not known to be idle.
+    pub has_traffic: bool,
+    /// `None` unless the built-in balancer runs on this broker.
+    pub balancer: Option<BalancerActivity>,
     /// Whether rows are missing because the report was too large.
     pub is_truncated: bool,
     /// Whether the table of applications was full, so that a topic without rows may still be in use.
     pub has_overflowed: bool,
+}
+
+/// Client traffic of a partition, averaged over about 15 minutes.
+///
+/// A new leader knows the write rate from its time as a follower. During its first 10 seconds, it assumes that consumers read
+/// each record once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PartitionTraffic {
+    pub topic: String,
+    pub partition: i32,
+    pub produced_bytes_per_s: u64,
+    /// Without the bytes that consumers fetch from followers.
+    pub consumed_bytes_per_s: u64,
+}
+
+/// State of the built-in balancer that is not in the metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BalancerActivity {
+    /// The last error.
+    pub error: Option<String>,
+    /// Messages about work that waits for a delay to expire.
+    pub waiting: Vec<String>,
 }
 
 /// A certificate in the key store of a listener.
@@ -107,6 +141,8 @@ impl Report {
         });
         self.dead_letters
             .retain(|group, _| may_describe(ResourceKind::Group, group));
+        self.traffic
+            .retain(|row| may_describe(ResourceKind::Topic, &row.topic));
         self.series
             .retain(|Series { name, .. }| match name.metric.subject() {
                 Subject::Node | Subject::Disk => true,
@@ -115,7 +151,7 @@ impl Report {
             });
     }
 
-    /// Removes the rows and the refusals of other topics, and the applications that then have neither rows nor groups.
+    /// Removes the rows, refusals and traffic of other topics, and the applications that then have neither rows nor groups.
     /// Groups are kept because a consumer may read the topic from another broker than its coordinator.
     pub fn retain_topic(&mut self, topic: &str) {
         self.applications.retain_mut(|application| {
@@ -129,6 +165,7 @@ impl Report {
         });
         self.refusals
             .retain(|refusal| refusal.cause.resource() == Some((ResourceKind::Topic, topic)));
+        self.traffic.retain(|row| row.topic == topic);
     }
 
     /// Removes the older half of the applications. Repeated calls empty the report.
@@ -143,6 +180,11 @@ impl Report {
             self.progress.truncate(self.progress.len() / 2);
             self.dead_letters.clear();
             self.series.truncate(self.series.len() / 2);
+            self.traffic.truncate(self.traffic.len() / 2);
+            if let Some(balancer) = &mut self.balancer {
+                balancer.waiting.truncate(balancer.waiting.len() / 2);
+                balancer.error.iter_mut().for_each(shorten);
+            }
         }
         self.is_truncated = true;
     }

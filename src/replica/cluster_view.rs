@@ -18,7 +18,7 @@ use super::throttle::Throttles;
 pub(super) struct Cluster {
     pub node_id: i32,
     image: ArcSwap<Image>,
-    clock: Arc<dyn Clock>,
+    pub clock: Arc<dyn Clock>,
     /// `replica.lag.time.max.ms`
     lag_max_ms: i64,
     pub isr_changes: IsrChanges,

@@ -5,7 +5,7 @@
 //! whose disk hangs), `group_commit` (shared fsync), [`purgatory`] (requests that wait for records or replicas),
 //! [`verification`] (transaction verification, KIP-890), [`dir_moves`] (moves between log directories), `throttle`
 //! (replication quotas), [`log_manager`] (retention and flushing), [`log_cleaner`] (compaction), `topic_metrics`,
-//! `repair` (damaged segments), [`scrub`], `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
+//! `traffic_average`, `repair` (damaged segments), [`scrub`], `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
 //!
 //! The crate reads the metadata image and never changes it. Its requests to the controller go through traits that the caller
 //! implements.
@@ -33,6 +33,7 @@ mod sync;
 mod throttle;
 pub mod tiered;
 mod topic_metrics;
+mod traffic_average;
 mod unwritable;
 pub mod verification;
 
@@ -43,7 +44,8 @@ pub use manager::ReplicaManager;
 pub use partition::{Acks, FetchPosition, LeaderData, NO_EPOCH, Partition, ReadRequest};
 pub use purgatory::{NewBatch, PartitionWatcher, WaitingReader};
 pub use repair::{Damage, DamageState, REPAIR_REPLICA_ID, RepairCounts};
-pub use topic_metrics::{PartitionTraffic, ReadBy, TrafficCounts};
+pub use topic_metrics::{ReadBy, TrafficCounters, TrafficCounts};
+pub use traffic_average::TrafficRates;
 pub use verification::{TransactionVerifier, VerifyTransaction};
 
 #[cfg(test)]

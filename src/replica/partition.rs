@@ -32,7 +32,7 @@ use super::isr::{Isr, LeaderEnd};
 use super::purgatory::{Change, Purgatory, Registration, WaitingReader};
 use super::repair::RepairState;
 use super::throttle::Throttled;
-use super::topic_metrics::{PartitionTraffic, TrafficCounts};
+use super::topic_metrics::{TrafficCounters, TrafficCounts};
 use super::unwritable::Unwritable;
 
 pub use following::{FetchPosition, LeaderData};
@@ -55,7 +55,7 @@ pub struct Partition {
     queued_jobs: QueuedJobs,
     commits: GroupCommit,
     threads: DiskThreads,
-    traffic: PartitionTraffic,
+    traffic: TrafficCounters,
     pub(super) throttled: Throttled,
     pub(super) unwritable: Unwritable,
     pub(super) repair: RepairState,
@@ -134,6 +134,7 @@ impl Partition {
         Arc::new(Self {
             id,
             name: log.topic_partition().clone(),
+            traffic: TrafficCounters::new(cluster.clock.clone()),
             cluster,
             log: ArcSwap::new(log),
             role: RwLock::new(Role::Idle { epoch: NO_EPOCH }),
@@ -141,7 +142,6 @@ impl Partition {
             queued_jobs: QueuedJobs::default(),
             commits: GroupCommit::default(),
             threads,
-            traffic: PartitionTraffic::default(),
             throttled: Throttled::default(),
             unwritable: Unwritable::default(),
             repair: RepairState::default(),
@@ -161,7 +161,7 @@ impl Partition {
     }
 
     /// Returns the traffic counters.
-    pub fn traffic(&self) -> &PartitionTraffic {
+    pub fn traffic(&self) -> &TrafficCounters {
         &self.traffic
     }
 

@@ -1,18 +1,25 @@
 //! Traffic counters of a partition on this node, equivalent to Kafka's BrokerTopicMetrics.
 //!
 //! Updating them costs one or two additions per request. Records are not counted at all: their number is calculated
-//! from the offsets when the metrics are read.
+//! from the offsets when the metrics are read. The average rates are updated after each MiB and when they are read,
+//! so idle partitions cost nothing.
 
 use std::iter::Sum;
-use std::ops::AddAssign;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::ops::{AddAssign, Range};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use ottla_base::ErrorCode;
+use ottla_base::{Clock, ErrorCode};
 use parking_lot::Mutex;
 
+use crate::traffic_average::{ClientBytes, TrafficAverage, TrafficRates};
+
+/// The average is updated when a counter passes a multiple of this. The exact time of fewer bytes changes it by at most 1 KiB/s.
+const AVERAGE_STEP_BYTES: u64 = 1 << 20;
+const UNKNOWN_OFFSET: i64 = -1;
+
 /// Counters of one partition since it was assigned to this node.
-#[derive(Debug, Default)]
-pub struct PartitionTraffic {
+pub struct TrafficCounters {
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
     produce_requests: AtomicU64,
@@ -21,7 +28,14 @@ pub struct PartitionTraffic {
     failed_fetch_requests: AtomicU64,
     replication_bytes_in: AtomicU64,
     replication_bytes_out: AtomicU64,
+    /// Bytes that producers have written to other leaders while this node followed them.
+    followed_bytes_in: AtomicU64,
+    /// Highest offset that the current leader is known to have reached.
+    leader_end: AtomicI64,
     led: Mutex<LeaderTraffic>,
+    /// Locked after `led`.
+    average: Mutex<TrafficAverage>,
+    clock: Arc<dyn Clock>,
 }
 
 /// Number of records received as the leader. Only leaders receive records from producers, so each leadership counts
@@ -32,7 +46,7 @@ struct LeaderTraffic {
     since_offset: Option<i64>,
 }
 
-/// Snapshot of [`PartitionTraffic`], for one partition or as a total.
+/// Snapshot of [`TrafficCounters`], for one partition or as a total.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TrafficCounts {
     pub messages_in: u64,
@@ -57,23 +71,54 @@ fn add(counter: &AtomicU64, more: usize) {
     counter.fetch_add(more as u64, Ordering::Relaxed);
 }
 
-impl PartitionTraffic {
+/// Like [`add`]. Returns whether the average must be updated.
+fn add_averaged(counter: &AtomicU64, more: usize) -> bool {
+    counter.fetch_add(more as u64, Ordering::Relaxed) % AVERAGE_STEP_BYTES + more as u64 >= AVERAGE_STEP_BYTES
+}
+
+impl TrafficCounters {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            bytes_in: AtomicU64::new(0),
+            bytes_out: AtomicU64::new(0),
+            produce_requests: AtomicU64::new(0),
+            failed_produce_requests: AtomicU64::new(0),
+            fetch_requests: AtomicU64::new(0),
+            failed_fetch_requests: AtomicU64::new(0),
+            replication_bytes_in: AtomicU64::new(0),
+            replication_bytes_out: AtomicU64::new(0),
+            followed_bytes_in: AtomicU64::new(0),
+            leader_end: AtomicI64::new(UNKNOWN_OFFSET),
+            led: Mutex::default(),
+            average: Mutex::new(TrafficAverage::new(clock.monotonic_ms())),
+            clock,
+        }
+    }
+
     /// Starts counting at this offset when the node becomes the leader. Has no effect if it already is the leader.
     pub(super) fn lead(&self, log_end: i64) {
+        self.update_average(0, 0);
         self.led.lock().since_offset.get_or_insert(log_end);
     }
 
     /// Stops counting when the node is no longer the leader. Must be called before the log is truncated.
     pub(super) fn resign(&self, log_end: i64) {
+        self.update_average(0, 0);
         let mut led = self.led.lock();
         led.before = led.count(log_end);
         led.since_offset = None;
     }
 
+    /// Forgets the offsets of the previous leader.
+    pub(super) fn follow(&self) {
+        self.leader_end.store(UNKNOWN_OFFSET, Ordering::Relaxed);
+    }
+
     pub(super) fn produced(&self, bytes: usize, error: Option<ErrorCode>) {
         add(&self.produce_requests, 1);
         match error {
-            None => add(&self.bytes_in, bytes),
+            None if add_averaged(&self.bytes_in, bytes) => self.update_average(bytes, 0),
+            None => {}
             Some(error) => self.record_failure(&self.failed_produce_requests, error),
         }
     }
@@ -88,7 +133,7 @@ impl PartitionTraffic {
         add(&self.fetch_requests, 1);
         if bytes > 0 {
             match by {
-                ReadBy::Consumer => add(&self.bytes_out, bytes),
+                ReadBy::Consumer => self.consumed(bytes),
                 ReadBy::Follower => add(&self.replication_bytes_out, bytes),
             }
         }
@@ -97,14 +142,59 @@ impl PartitionTraffic {
         }
     }
 
-    /// Counts bytes that were sent to a share group member. Kafka has a separate counter for share fetches, but counts
-    /// their bytes together with other fetches.
-    pub fn shared(&self, bytes: usize) {
-        add(&self.bytes_out, bytes);
+    /// Counts bytes that were sent to a consumer or a share group member. Kafka has a separate counter for share fetches,
+    /// but counts their bytes together with other fetches.
+    pub fn consumed(&self, bytes: usize) {
+        if add_averaged(&self.bytes_out, bytes) {
+            self.update_average(0, bytes);
+        }
     }
 
-    pub(super) fn replicated(&self, bytes: usize) {
+    /// Counts an append as a follower. Returns the bytes that the leader has received since the previous one.
+    ///
+    /// For a follower that is catching up, the result is an estimate: the growth of the leader's high watermark, with the
+    /// average size of the appended records.
+    pub(super) fn replicated(&self, bytes: usize, offsets: Range<i64>, high_watermark: i64) -> usize {
         add(&self.replication_bytes_in, bytes);
+        let end = offsets.end.max(high_watermark);
+        let known_end = match self.leader_end.fetch_max(end, Ordering::Relaxed) {
+            UNKNOWN_OFFSET => offsets.start.max(high_watermark),
+            known_end => known_end,
+        };
+        let share =
+            end.saturating_sub(known_end) as f64 / offsets.end.saturating_sub(offsets.start).max(1) as f64;
+        let produced = (bytes as f64 * share).round() as u32 as usize;
+        if add_averaged(&self.followed_bytes_in, produced) {
+            self.update_average(produced, 0);
+        }
+        produced
+    }
+
+    /// Returns the average traffic of clients.
+    pub fn rates(&self) -> TrafficRates {
+        self.update_average(0, 0);
+        self.average.lock().rates()
+    }
+
+    /// The arguments are the bytes that the current request has added to the counters.
+    #[cold]
+    fn update_average(&self, produced: usize, consumed: usize) {
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let (led, mut average) = (self.led.lock(), self.average.lock());
+        let totals = ClientBytes {
+            produced: read(&self.bytes_in).wrapping_add(read(&self.followed_bytes_in)),
+            consumed: read(&self.bytes_out),
+        };
+        let latest = ClientBytes {
+            produced: produced as u64,
+            consumed: consumed as u64,
+        };
+        average.update(
+            totals,
+            latest,
+            led.since_offset.is_some(),
+            self.clock.monotonic_ms(),
+        );
     }
 
     /// Counts a failed request. Errors that are part of normal cluster operation, or that the client detects itself,
@@ -177,9 +267,9 @@ impl Sum for TrafficCounts {
 mod tests {
     use std::io;
     use std::path::Path;
-    use std::sync::Arc;
     use std::sync::atomic::AtomicBool;
 
+    use ottla_base::ManualClock;
     use ottla_metadata::records::PartitionChangeRecord;
     use ottla_storage::AppendOrigin;
     use ottla_storage::disk::{Disk, DiskOp, Faults};
@@ -255,8 +345,42 @@ mod tests {
     }
 
     #[test]
+    fn a_new_leader_knows_the_write_rate_but_does_not_count_the_records_that_it_has_copied() {
+        let clock = Arc::new(ManualClock::default());
+        let traffic = TrafficCounters::new(clock.clone());
+        // Records have 100 bytes. Producers write 1,000 per second, and the follower copies 11,000 until it has caught up.
+        let (mut own_end, mut leader_end) = (0, 1_000_000);
+        traffic.replicated(100, own_end..1, leader_end);
+        for second in 1..=200 {
+            clock.advance(1000);
+            leader_end += 1000;
+            let offsets = own_end..leader_end.min(own_end + 11_000);
+            let high_watermark = if second > 100 { own_end } else { leader_end };
+            own_end = offsets.end;
+            traffic.replicated(100 * offsets.clone().count(), offsets, high_watermark);
+            assert!(
+                traffic.rates().produced_bytes_per_s.abs_diff(100_000) < 100,
+                "{second}"
+            );
+        }
+        traffic.lead(own_end);
+        assert!(traffic.rates().consumed_bytes_per_s.abs_diff(100_000) < 100);
+    }
+
+    #[test]
+    fn old_traffic_decays_although_the_rates_were_never_read() {
+        let clock = Arc::new(ManualClock::default());
+        let traffic = TrafficCounters::new(clock.clone());
+        traffic.lead(0);
+        traffic.produced(1 << 30, None);
+        traffic.consumed(1 << 30);
+        clock.advance(86_400_000);
+        assert_eq!(traffic.rates(), TrafficRates::default());
+    }
+
+    #[test]
     fn expected_errors_are_not_counted_as_failures() {
-        let traffic = PartitionTraffic::default();
+        let traffic = TrafficCounters::new(Arc::new(ManualClock::default()));
         for error in [ErrorCode::NotLeaderOrFollower, ErrorCode::InvalidRecord] {
             traffic.refused(error);
         }

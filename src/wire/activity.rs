@@ -81,7 +81,7 @@ pub fn encode_response(error: ErrorCode, mut report: Report) -> Result<Body, Wir
 
 #[cfg(test)]
 mod tests {
-    use ottla_activity::Application;
+    use ottla_activity::{Application, PartitionTraffic};
 
     use super::*;
 
@@ -108,5 +108,26 @@ mod tests {
             (report.applications.len(), report.applications[0].last_seen_ms),
             (50, 99)
         );
+    }
+
+    #[test]
+    fn a_large_report_keeps_the_traffic_of_the_first_partitions() {
+        let row = |partition| PartitionTraffic {
+            topic: "x".repeat(100_000),
+            partition,
+            ..PartitionTraffic::default()
+        };
+        let report = Report {
+            traffic: (0..100).map(row).collect(),
+            ..Report::default()
+        };
+        let mut body = encode_response(ErrorCode::None, report)
+            .unwrap()
+            .into_bytes()
+            .unwrap();
+        let report = ActivityResponse::decode_response(KEY, VERSION, &mut body)
+            .unwrap()
+            .report;
+        assert!(report.is_truncated && report.traffic.into_iter().eq((0..50).map(row)));
     }
 }

@@ -42,6 +42,7 @@ fn everything() -> Query {
         applications: true,
         refusals: true,
         rebalances: true,
+        traffic: true,
         ..Query::default()
     }
 }
@@ -143,6 +144,19 @@ fn producers_and_consumers_are_listed_but_followers_are_not() {
 }
 
 #[test]
+fn traffic_is_reported_for_the_partitions_that_have_any() {
+    let node = Node::start();
+    let mut client = node.client();
+    let [small, large, _] = ["small", "large", "idle"].map(|name| create_topic(&mut client, name));
+    assert_eq!(produce(&mut client, &small, &[&"x".repeat(10_000)]), 0);
+    assert_eq!(produce(&mut client, &large, &[&"x".repeat(900_000)]), 0);
+    let report = report(&node);
+    let topics: Vec<&str> = report.traffic.iter().map(|row| row.topic.as_str()).collect();
+    assert_eq!((report.has_traffic, topics), (true, vec!["large", "small"]));
+    assert!(!query(&mut client, &Query::default()).unwrap().has_traffic);
+}
+
+#[test]
 fn rebalances_have_a_reason() {
     let node = Node::start_with(&[
         ("group.initial.rebalance.delay.ms", "0"),
@@ -186,7 +200,7 @@ fn reports_name_only_topics_that_the_client_may_describe() {
     assert_eq!(
         (
             produce(&mut alice, &public, &["a"]),
-            produce(&mut alice, &hidden, &["a"])
+            produce(&mut alice, &hidden, &[&"a".repeat(10_000)])
         ),
         (0, 0)
     );

@@ -3,8 +3,13 @@
 //! It requires Describe on the cluster, and the report names only resources that the client may describe. A client with
 //! ClusterAction gets everything: it is another node, whose console filters the report for its user.
 
-use ottla_activity::{Application, Certificate, Query, Report, ResourceKind, Series, SeriesName, Subject};
+use std::cmp::Reverse;
+
+use ottla_activity::{
+    Application, Certificate, PartitionTraffic, Query, Report, ResourceKind, Series, SeriesName, Subject,
+};
 use ottla_base::ErrorCode;
+use ottla_replica::TrafficRates;
 use ottla_wire::activity::{decode_query, encode_response};
 
 use super::{collect_counters, collect_rebalances};
@@ -67,6 +72,11 @@ pub fn retain_visible(ctx: &Ctx, report: &mut Report) {
     for rebalance in &mut report.rebalances {
         rebalance.reason = mask_names(&rebalance.reason, "(hidden)", is_hidden);
     }
+    if let Some(balancer) = &mut report.balancer {
+        for message in balancer.error.iter_mut().chain(&mut balancer.waiting) {
+            *message = mask_names(message, "(hidden)", is_hidden);
+        }
+    }
 }
 
 fn respond(ctx: &Ctx, error: ErrorCode, report: Report) -> Response {
@@ -103,7 +113,28 @@ fn report(node: &Node, query: &Query) -> Report {
             .map(|(group, counts)| (group, counts.written_records))
             .collect();
     }
+    if query.traffic {
+        report.traffic = traffic(node);
+        report.has_traffic = true;
+    }
     report
+}
+
+fn traffic(node: &Node) -> Vec<PartitionTraffic> {
+    let mut rows = Vec::new();
+    for partition in node.replicas.all().iter().filter(|one| one.is_leader()) {
+        let rates = partition.traffic().rates();
+        if rates != TrafficRates::default() {
+            rows.push(PartitionTraffic {
+                topic: partition.name().topic.to_string(),
+                partition: partition.name().partition,
+                produced_bytes_per_s: rates.produced_bytes_per_s,
+                consumed_bytes_per_s: rates.consumed_bytes_per_s,
+            });
+        }
+    }
+    rows.sort_by_key(|row| Reverse(row.produced_bytes_per_s.saturating_add(row.consumed_bytes_per_s)));
+    rows
 }
 
 fn certificates(node: &Node) -> Vec<Certificate> {

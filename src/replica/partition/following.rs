@@ -69,6 +69,7 @@ impl Partition {
     /// Truncates records that this node must not keep as a follower. Without leader epochs, the point of divergence is
     /// unknown, so everything above the high watermark is removed.
     pub(super) fn prepare_to_follow(&self) -> Result<(), StorageError> {
+        self.traffic.follow();
         let log = self.log.load();
         if log.latest_epoch().is_none() {
             log.truncate_to(log.high_watermark())?;
@@ -93,7 +94,8 @@ impl Partition {
                     log.truncate_to(position.offset)?;
                 }
                 appended = Some(append(log, data, position.leader_epoch, now_ms)?);
-                self.traffic.replicated(data.records.len());
+                let offsets = position.offset..log.log_end_offset();
+                self.traffic.replicated(data.records.len(), offsets, data.high_watermark);
                 if self.throttled.as_follower() {
                     self.cluster.throttles.fetched.record(data.records.len());
                 }

@@ -166,7 +166,7 @@ impl UnacquiredBatches {
             len: usize::try_from(end.checked_sub(position)?).ok()?,
         };
         if let Ok(partition) = share.led() {
-            partition.traffic().shared(slice.len);
+            partition.traffic().consumed(slice.len);
         }
         Some(AcquiredData { acquired, slice })
     }
