@@ -7,7 +7,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("topic consume", "consume"),
     ("broker list", "cluster brokers"),
     ("broker ls", "cluster brokers"),
-    ("broker", "cluster brokers"),
+    ("brokers", "cluster brokers"),
     ("health", "cluster health"),
     ("status", "cluster health"),
 ];
@@ -93,6 +93,7 @@ mod tests {
             ("topics consume orders", "consume orders"),
             ("broker list -o json", "cluster brokers -o json"),
             ("brokers", "cluster brokers"),
+            ("broker maintenance list", "broker maintenance list"),
             ("status --wait", "cluster health --wait"),
             ("consume -c 1 -t orders -e", "consume orders -c 1 -e"),
             ("produce a --topic orders", "produce orders a"),
