@@ -81,23 +81,28 @@ struct Budget {
 }
 
 impl Throttle {
-    fn set_limit(&self, limit: i64, memory: Memory) {
+    /// Sets the limit in bytes per second; `i64::MAX` removes it. Bytes in excess of the previous limit still count, so
+    /// frequent changes do not raise the rate.
+    pub fn set_limit(&self, limit: i64, memory: Memory) {
         let mut budget = self.0.lock();
-        if budget.as_ref().map_or(i64::MAX, |budget| budget.limit) != limit {
-            *budget = (limit != i64::MAX).then(|| Budget {
-                limit,
-                memory,
-                left: 0.0,
-                at: Instant::now(),
-            });
-        }
+        let left = budget.as_mut().map_or(0.0, |budget| {
+            budget.refill();
+            budget.left
+        });
+        *budget = (limit != i64::MAX).then(|| Budget {
+            limit,
+            memory,
+            left,
+            at: Instant::now(),
+        });
     }
 
     /// Counts transferred bytes, even if they exceed the limit.
     pub fn record(&self, bytes: usize) {
         if let Some(budget) = &mut *self.0.lock() {
             budget.refill();
-            budget.left = (budget.left - bytes as f64).max(-budget.bytes_for(budget.memory.delay_max_s));
+            budget.left -= bytes as f64;
+            budget.limit_left();
         }
     }
 
@@ -119,8 +124,21 @@ impl Budget {
     fn refill(&mut self) {
         let now = Instant::now();
         let come = self.bytes_for(now.saturating_duration_since(self.at).as_secs_f64());
-        self.left = (self.left + come).min(self.bytes_for(self.memory.burst_max_s));
+        self.limit_left();
+        self.left += come;
+        self.limit_left();
         self.at = now;
+    }
+
+    fn limit_left(&mut self) {
+        let Memory {
+            burst_max_s,
+            delay_max_s,
+        } = self.memory;
+        self.left = self
+            .left
+            .min(self.bytes_for(burst_max_s))
+            .max(-self.bytes_for(delay_max_s));
     }
 }
 
@@ -191,9 +209,10 @@ mod tests {
         let held_back = throttle.closed_until().unwrap() - Instant::now();
         assert_eq!(held_back.as_secs(), 11, "what came at once is forgotten");
         throttle.set_limit(1 << 20, KAFKAS);
+        sleep_until(Instant::now() + Duration::from_millis(11)).await;
         assert_eq!(throttle.closed_until(), None);
         throttle.set_limit(0, KAFKAS);
-        throttle.record(1);
+        throttle.record(2);
         assert!(throttle.closed_until().is_some());
 
         let short = Memory {
@@ -207,6 +226,20 @@ mod tests {
         throttle.record(1 << 30);
         let held_back = throttle.closed_until().unwrap() - Instant::now();
         assert_eq!(held_back.as_secs(), 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn frequent_changes_of_the_rate_do_not_exceed_it() {
+        let (throttle, mut moved) = (Throttle::default(), 0);
+        for second in 0..100 {
+            throttle.set_limit(999 + second % 2, KAFKAS);
+            if throttle.closed_until().is_none() {
+                throttle.record(5000);
+                moved += 5000;
+            }
+            sleep_until(Instant::now() + Duration::from_secs(1)).await;
+        }
+        assert_eq!(moved, 100_000);
     }
 
     #[test]

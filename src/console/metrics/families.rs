@@ -59,7 +59,7 @@ families! {
     OFFLINE_REPLICAS Gauge "kafka_server_replicamanager_offlinereplicacount" []
         "Replicas of this node in failed log directories.";
     UNDER_REPLICATED Gauge "kafka_server_replicamanager_underreplicatedpartitions" []
-        "Partitions led by this node with replicas outside the ISR.";
+        "Partitions led by this node with replicas outside the ISR, except those that a reassignment adds.";
     UNDER_MIN_ISR Gauge "kafka_server_replicamanager_underminisrpartitioncount" []
         "Partitions led by this node with fewer in-sync replicas than min.insync.replicas.";
     AT_MIN_ISR Gauge "kafka_server_replicamanager_atminisrpartitioncount" []

@@ -80,7 +80,8 @@ impl PartitionMetrics {
     }
 
     fn is_under_replicated(&self) -> bool {
-        self.isr() < self.replicas()
+        let adding = self.state.as_ref().map_or(0, |state| state.adding.len());
+        self.isr() + adding < self.replicas()
     }
 
     /// Returns the required number of in-sync replicas. If `min.insync.replicas` exceeds the number of replicas, all of

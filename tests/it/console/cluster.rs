@@ -205,6 +205,13 @@ fn a_throttled_move_is_listed_and_cancelled() {
     assert_eq!(json!([moving["adding"], moving["removing"]]), json!([[2], [3]]));
     assert!(moving["size_bytes"].is_string(), "{moving}");
     assert_eq!(
+        page.get("topic?topic=t").json()["partitions"][0]["adding"],
+        json!([2])
+    );
+    let metrics = super::metrics(&own);
+    let count = |name| metrics[&format!("kafka_server_replicamanager_{name}partitions")];
+    assert_eq!((count("reassigning"), count("underreplicated")), (1.0, 0.0));
+    assert_eq!(
         page.change("spread-partitions/preview", &all).error(),
         "409 conflict"
     );

@@ -22,6 +22,7 @@ import { hasRetention, Health, Retention, retentionText, sizeLimit } from "./top
  * @property {number} leader_epoch
  * @property {number[]} replicas
  * @property {number[]} isr
+ * @property {number[]} adding Replicas that a reassignment adds.
  * @property {string | null} start_offset
  * @property {string | null} end_offset
  * @property {string | null} size_bytes

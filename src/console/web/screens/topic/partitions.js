@@ -17,14 +17,16 @@ const SKEW_FACTOR = 2n;
 const SKEW_RECORDS_MIN = 1000n;
 
 const big = (value) => (value === null ? null : BigInt(value));
-const hasProblem = (/** @type {Row} */ row) => row.leader === null || row.isr.length < row.replicas.length;
+const factor = (/** @type {Row} */ row) => row.replicas.length - row.adding.length;
+const hasProblem = (/** @type {Row} */ row) => row.leader === null || row.isr.length < factor(row);
 
 /** @param {{row: Row}} props */
 const Replicas = ({ row }) =>
   html`<span class="chips">${row.replicas.map((broker) => {
     const isLeader = broker === row.leader;
     const isInSync = row.isr.includes(broker);
-    const role = isLeader ? "leader" : isInSync ? "in sync" : "out of sync";
+    const absence = row.adding.includes(broker) ? "being added" : "out of sync";
+    const role = isLeader ? "leader" : isInSync ? "in sync" : absence;
     return html`<span class=${classes("chip", isLeader && "leader", !isInSync && "lagging")}
       title="Broker ${broker}: ${role}">
       ${broker}<span class="sr-only"> ${role}, </span>
@@ -34,7 +36,7 @@ const Replicas = ({ row }) =>
 /** @param {Row} row */
 function state(row) {
   if (row.leader === null) return html`<${Badge} tone="bad">Offline<//>`;
-  if (hasProblem(row)) return html`<${Badge} tone="warn">${row.isr.length} of ${row.replicas.length} in sync<//>`;
+  if (hasProblem(row)) return html`<${Badge} tone="warn">${row.isr.length} of ${factor(row)} in sync<//>`;
   return html`<${Status} tone="good">In sync<//>`;
 }
 
@@ -72,7 +74,7 @@ function columns({ largest, meanRatio, isSkewed }) {
       label: "State",
       sort: "state",
       isBesideName: true,
-      value: (row) => (row.leader === null ? -Infinity : row.isr.length - row.replicas.length),
+      value: (row) => (row.leader === null ? -Infinity : row.isr.length - factor(row)),
       cell: state,
     },
     { label: "Replicas", sort: "leader", value: (row) => row.leader, cell: (row) => html`<${Replicas} row=${row} />` },
