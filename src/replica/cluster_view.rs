@@ -11,6 +11,7 @@ use ottla_peers::PeerError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::move_throttle::MoveThrottle;
 use super::partition::Partition;
 use super::repair::RepairCounts;
 use super::throttle::Throttles;
@@ -24,6 +25,7 @@ pub(super) struct Cluster {
     pub isr_changes: IsrChanges,
     pub isr_counts: IsrCounts,
     pub throttles: Throttles,
+    pub move_throttle: MoveThrottle,
     pub disconnected_leaders: DisconnectedLeaders,
     /// Notified when a replica has become unwritable or writable.
     pub writability_changed: Notify,
@@ -52,6 +54,7 @@ impl Cluster {
             isr_changes: IsrChanges::default(),
             isr_counts: IsrCounts::default(),
             throttles: Throttles::default(),
+            move_throttle: MoveThrottle::new(node_id),
             disconnected_leaders: DisconnectedLeaders::default(),
             writability_changed: Notify::new(),
             damage_found: Arc::default(),

@@ -268,12 +268,23 @@ impl Isr {
         moment: &ClusterSnapshot,
     ) -> Option<i64> {
         self.check_min_isr(min_insync_replicas).ok()?;
+        let awaited = self
+            .followers
+            .iter()
+            .filter(|f| self.awaits(f, own.log_end, moment));
+        Some(awaited.fold(own.settled, |least, follower| least.min(follower.log_end)))
+    }
+
+    /// Whether the high watermark waits for this replica.
+    pub fn awaits_replica(&self, id: i32, leader_end: i64, moment: &ClusterSnapshot) -> bool {
+        self.follower(id)
+            .is_some_and(|follower| self.awaits(follower, leader_end, moment))
+    }
+
+    fn awaits(&self, follower: &Follower, leader_end: i64, moment: &ClusterSnapshot) -> bool {
         // A follower that has caught up is about to join the ISR. It could not join if the high watermark moved past
         // its log end.
-        let joins =
-            |follower: &Follower| follower.is_caught_up(own.log_end, moment) && follower.may_join(moment);
-        let counting = self.followers.iter().filter(|f| self.counts(f.id) || joins(f));
-        Some(counting.fold(own.settled, |least, follower| least.min(follower.log_end)))
+        self.counts(follower.id) || (follower.is_caught_up(leader_end, moment) && follower.may_join(moment))
     }
 
     /// Proposes adding a follower to the ISR. Returns false if it has not caught up or is not eligible.

@@ -20,6 +20,7 @@ use super::cluster_view::{Cluster, IsrCounts};
 use super::dir_io::DirIo;
 use super::error::ReplicaError;
 use super::log_config::{effective, log_config};
+use super::move_throttle::MoveThrottle;
 use super::partition::{DiskThreads, Partition};
 use super::replication::fetchers::Fetchers;
 use super::topic_metrics::TrafficCounts;
@@ -221,6 +222,11 @@ impl ReplicaManager {
         (self.all(), *deleted)
     }
 
+    #[inline]
+    pub fn move_throttle(&self) -> &MoveThrottle {
+        &self.cluster.move_throttle
+    }
+
     pub fn isr_counts(&self) -> &IsrCounts {
         &self.cluster.isr_counts
     }
@@ -276,12 +282,17 @@ impl ReplicaManager {
         changes
     }
 
-    fn update_throttled(&self, partition: &Partition, image: &Image) {
+    fn update_throttled(&self, partition: &Arc<Partition>, image: &Image) {
         let TopicPartition {
             topic,
             partition: index,
         } = partition.name();
         partition.throttled.update(image, topic, *index, self.node_id());
+        if self.move_throttle().update(partition, image)
+            && let Some(fetchers) = self.fetchers.get()
+        {
+            fetchers.reassign(partition);
+        }
     }
 
     fn apply_partition(&self, change: &Change<'_>, image: &Image) {
@@ -327,6 +338,7 @@ impl ReplicaManager {
                     tracing::error!(topic = &*topic.name, partition = index, %error, "partition offline");
                 }
                 self.host(id, &topic.name, Entry::Offline);
+                self.move_throttle().remove(id);
                 if error.is_transient() {
                     self.retries.lock().insert(id);
                 }
@@ -382,6 +394,7 @@ impl ReplicaManager {
 
     fn remove(&self, topic: &Topic, index: i32) {
         self.retries.lock().remove(&id_of(topic, index));
+        self.move_throttle().remove(id_of(topic, index));
         let mut deleted = self.deleted.lock();
         let log = match self.hosted.write().remove(&id_of(topic, index)) {
             Some(Entry::Online(partition)) => {

@@ -51,6 +51,8 @@ pub struct Partition {
     /// Replaced when the replica moves to another log directory.
     log: ArcSwap<Log>,
     role: RwLock<Role>,
+    /// Held while a response of the leader is applied, after `role`. Two fetchers may have one if the partition has changed fetchers.
+    fetched_changes: Mutex<()>,
     waiters: Arc<Purgatory>,
     queued_jobs: QueuedJobs,
     commits: GroupCommit,
@@ -138,6 +140,7 @@ impl Partition {
             cluster,
             log: ArcSwap::new(log),
             role: RwLock::new(Role::Idle { epoch: NO_EPOCH }),
+            fetched_changes: Mutex::new(()),
             waiters: Arc::new(Purgatory::default()),
             queued_jobs: QueuedJobs::default(),
             commits: GroupCommit::default(),

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_base::{ManualClock, TopicIdPartition, Uuid};
+use ottla_config::balancer::{Marker, MoveMarker};
 use ottla_config::effective::EffectiveConfig;
 use ottla_config::{BrokerConfig, broker::Source};
 use ottla_metadata::records::{
@@ -243,6 +244,20 @@ pub fn partition(replicas: &[i32], isr: &[i32]) -> PartitionRecord {
         partition_epoch: 10,
         ..PartitionRecord::default()
     }
+}
+
+/// Returns the name of the config that marks the move of a partition to `target` as one of the balancer.
+pub fn move_marker(partition: i32, target: &[i32]) -> String {
+    let marker = MoveMarker {
+        partition: TopicIdPartition {
+            topic_id: TOPIC_ID,
+            partition,
+        },
+        target: target.to_vec(),
+        throttled_leaders: Vec::new(),
+        throttled_followers: Vec::new(),
+    };
+    Marker::Move(marker).to_string()
 }
 
 /// Returns a batch of `count` records of 100 bytes.

@@ -16,11 +16,11 @@ use tokio::time::Instant;
 /// Periods over which a limit is measured. They correspond to Kafka's sample windows, of which the oldest one is
 /// dropped.
 #[derive(Clone, Copy, Debug)]
-struct Memory {
+pub(super) struct Memory {
     /// Maximum burst after a pause, in seconds at the configured rate: one window.
-    burst_max_s: f64,
+    pub burst_max_s: f64,
     /// Maximum delay after a burst, in seconds: all windows.
-    delay_max_s: f64,
+    pub delay_max_s: f64,
 }
 
 impl Memory {
@@ -142,11 +142,13 @@ impl Budget {
     }
 }
 
-/// Whether a replica on this node is throttled, according to the topic configuration.
+/// Whether a replica on this node is throttled.
 #[derive(Debug, Default)]
 pub(super) struct Throttled {
     as_leader: AtomicBool,
     as_follower: AtomicBool,
+    /// Whether the [throttle of the balancer](super::move_throttle) has a move of this partition.
+    is_moving: AtomicBool,
 }
 
 impl Throttled {
@@ -165,6 +167,15 @@ impl Throttled {
 
     pub fn as_follower(&self) -> bool {
         self.as_follower.load(Ordering::Relaxed)
+    }
+
+    /// Returns the previous value.
+    pub fn set_moving(&self, is_moving: bool) -> bool {
+        self.is_moving.swap(is_moving, Ordering::Relaxed)
+    }
+
+    pub fn is_moving(&self) -> bool {
+        self.is_moving.load(Ordering::Relaxed)
     }
 }
 

@@ -150,11 +150,11 @@ impl TrafficCounters {
         }
     }
 
-    /// Counts an append as a follower. Returns the bytes that the leader has received since the previous one.
+    /// Counts an append as a follower.
     ///
-    /// For a follower that is catching up, the result is an estimate: the growth of the leader's high watermark, with the
-    /// average size of the appended records.
-    pub(super) fn replicated(&self, bytes: usize, offsets: Range<i64>, high_watermark: i64) -> usize {
+    /// While the follower is catching up, it estimates the writes of producers from the growth of the leader's high watermark
+    /// and the average size of the appended records.
+    pub(super) fn replicated(&self, bytes: usize, offsets: Range<i64>, high_watermark: i64) {
         add(&self.replication_bytes_in, bytes);
         let end = offsets.end.max(high_watermark);
         let known_end = match self.leader_end.fetch_max(end, Ordering::Relaxed) {
@@ -167,7 +167,12 @@ impl TrafficCounters {
         if add_averaged(&self.followed_bytes_in, produced) {
             self.update_average(produced, 0);
         }
-        produced
+    }
+
+    /// Returns the bytes that producers have written, to this node or to a leader that it followed.
+    pub(super) fn produced_bytes(&self) -> u64 {
+        let followed = self.followed_bytes_in.load(Ordering::Relaxed);
+        self.bytes_in.load(Ordering::Relaxed).wrapping_add(followed)
     }
 
     /// Returns the average traffic of clients.
@@ -179,11 +184,10 @@ impl TrafficCounters {
     /// The arguments are the bytes that the current request has added to the counters.
     #[cold]
     fn update_average(&self, produced: usize, consumed: usize) {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let (led, mut average) = (self.led.lock(), self.average.lock());
         let totals = ClientBytes {
-            produced: read(&self.bytes_in).wrapping_add(read(&self.followed_bytes_in)),
-            consumed: read(&self.bytes_out),
+            produced: self.produced_bytes(),
+            consumed: self.bytes_out.load(Ordering::Relaxed),
         };
         let latest = ClientBytes {
             produced: produced as u64,

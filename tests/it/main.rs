@@ -28,6 +28,7 @@ mod librdkafka;
 mod links;
 mod metadata_damage;
 mod monitoring;
+mod move_throttle;
 mod node;
 mod node_connections;
 mod oauth;

@@ -174,12 +174,13 @@ impl Fetch {
         let mut read = self.read(None).await;
         self.plan.record_follower_progress(&mut read, unrecorded);
         while !self.is_complete(&read) {
+            let wake_at = read.paused_until.map_or(deadline, |until| until.min(deadline));
             // The result can hold a batch in memory; do not keep it while waiting.
             drop(read);
             let woken = tokio::select! {
                 biased;
                 () = ctx.connection.next_request.waits() => None,
-                woken = timeout_at(deadline, reader.woken()) => woken.ok(),
+                woken = timeout_at(wake_at, reader.woken()) => woken.ok().or((wake_at < deadline).then_some(None)),
             };
             let must_end = woken.is_none();
             self.add_changed(&ctx, &reader, &mut registrations);

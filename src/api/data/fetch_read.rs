@@ -9,9 +9,12 @@
 use std::sync::Arc;
 
 use ottla_base::ErrorCode;
-use ottla_replica::{FollowerFetch, NewBatch, Partition, ReadBy, ReadRequest, ReplicaError};
+use ottla_replica::{
+    FollowerFetch, NewBatch, Partition, REPAIR_REPLICA_ID, ReadBy, ReadRequest, ReplicaError,
+};
 use ottla_storage::{Blocking, ReadBound, ReadOptions, ReadResult};
 use ottla_wire::messages::FetchPartition;
+use tokio::time::Instant;
 
 /// Partitions to read. They are looked up only once, because a waiting fetch reads them repeatedly.
 pub(super) struct ReadPlan {
@@ -98,6 +101,8 @@ pub(super) struct FetchRead {
     pub must_respond: bool,
     /// Blocking was forbidden and the data of a partition is not in memory. The pass must be repeated for the response.
     pub would_block: bool,
+    /// When the throttle of the balancer may permit a partition that this pass has skipped.
+    pub paused_until: Option<Instant>,
 }
 
 impl FetchRead {
@@ -118,10 +123,11 @@ impl ReadPlan {
             bytes: 0,
             must_respond: false,
             would_block: false,
+            paused_until: None,
         };
         for (partition, replica) in self.partitions.iter().zip(&self.replicas) {
             let result = match replica {
-                Ok(replica) => match self.read_one(partition, replica, read.bytes, new_batch, blocking) {
+                Ok(replica) => match self.read_one(partition, replica, &mut read, new_batch, blocking) {
                     Ok(result) => result,
                     Err(error) => {
                         read.would_block |= error.would_block();
@@ -175,16 +181,17 @@ impl ReadPlan {
 
     /// Updates the metrics for a response.
     pub fn record_metrics(&self, read: &FetchRead) {
-        let by = match self.reader {
-            Reader::Consumer { .. } => ReadBy::Consumer,
-            Reader::Follower { .. } | Reader::Repair => ReadBy::Follower,
+        let (by, replica_id) = match self.reader {
+            Reader::Consumer { .. } => (ReadBy::Consumer, -1),
+            Reader::Follower { replica_id, .. } => (ReadBy::Follower, replica_id),
+            Reader::Repair => (ReadBy::Follower, REPAIR_REPLICA_ID),
         };
         for (replica, result) in self.replicas.iter().zip(&read.partitions) {
             if let Ok(replica) = replica {
                 let bytes = result.read.records_bytes();
                 replica.traffic().fetched(by, bytes, result.error);
                 if by == ReadBy::Follower {
-                    replica.record_sent(bytes);
+                    replica.record_sent(replica_id, bytes);
                 }
             }
         }
@@ -197,31 +204,34 @@ impl ReadPlan {
             bytes: 0,
             must_respond: true,
             would_block: false,
+            paused_until: None,
         }
     }
 
-    /// Reads a partition. `bytes_so_far` is the size of the records from the partitions before it.
+    /// Reads a partition. `read` contains the partitions before it.
     fn read_one(
         &self,
         partition: &FetchPartition,
         replica: &Arc<Partition>,
-        bytes_so_far: usize,
+        read: &mut FetchRead,
         new_batch: Option<&NewBatch>,
         blocking: Blocking,
     ) -> Result<PartitionResult, ReplicaError> {
         let partition_bytes = usize::try_from(partition.max_bytes).unwrap_or(0);
-        let max_bytes = partition_bytes.min(self.max_bytes.saturating_sub(bytes_so_far));
+        let max_bytes = partition_bytes.min(self.max_bytes.saturating_sub(read.bytes));
         let mut options = ReadOptions::new(partition.fetch_offset, max_bytes, self.bound);
-        options.min_one_batch = bytes_so_far == 0;
+        options.min_one_batch = read.bytes == 0;
         options.blocking = blocking;
         options.new_batch = new_batch
             .filter(|new| new.partition == replica.id())
             .map(|new| &new.batch);
-        if let Reader::Follower { replica_id, .. } = self.reader
-            && replica.is_follower_throttled(replica_id)
-        {
-            options.max_bytes = 0;
-            options.min_one_batch = false;
+        if let Reader::Follower { replica_id, .. } = self.reader {
+            let paused_until = replica.move_paused_until(replica_id);
+            if paused_until.is_some() || replica.is_follower_throttled(replica_id) {
+                read.paused_until = read.paused_until.or(paused_until);
+                options.max_bytes = 0;
+                options.min_one_batch = false;
+            }
         }
         let request = ReadRequest {
             options,

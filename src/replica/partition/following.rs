@@ -7,9 +7,12 @@
 //! All changes are made under the read lock of `role` and only in the leader epoch of the request. Responses that
 //! arrive after this node has become the leader, or follows a different leader, are ignored.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ottla_storage::batch::AnyBatch;
 use ottla_storage::{AppendError, AppendInfo, Blocking, Log, StorageError};
+use tokio::time::Instant;
 
 use super::{NO_EPOCH, Partition, Role};
 use crate::error::ReplicaError;
@@ -57,6 +60,20 @@ impl Partition {
     /// throttled.
     pub(crate) fn is_throttled(&self) -> bool {
         self.throttled.as_follower() && !self.is_in_isr()
+    }
+
+    /// Returns the time until which this replica must not fetch, because a move of the balancer has exceeded its rate.
+    pub(crate) fn fetch_paused_until(&self) -> Option<Instant> {
+        self.cluster
+            .move_throttle
+            .paused_until(self, self.cluster.node_id)
+    }
+
+    /// Starts an fsync of the log, and does not wait for it.
+    pub(crate) fn start_sync(self: &Arc<Self>) {
+        if self.commits.request_round().is_first {
+            self.threads.syncers.submit(self.clone());
+        }
     }
 
     fn is_in_isr(&self) -> bool {
@@ -155,6 +172,7 @@ impl Partition {
         work: impl FnOnce(&Log) -> Result<T, ReplicaError>,
     ) -> Result<Option<T>, ReplicaError> {
         let role = self.role.read();
+        let one_at_a_time = self.fetched_changes.lock();
         let log = self.log.load();
         let is_current = matches!(&*role, Role::Follower { epoch, .. } if *epoch == position.leader_epoch)
             && fetched_end(&log, position.leader_epoch).1 == position.offset;
@@ -162,7 +180,7 @@ impl Partition {
             return Ok(None);
         }
         let done = work(&log)?;
-        drop(role);
+        drop((one_at_a_time, role));
         if self.waiters.wake() {
             self.threads.dir_io.record_woken(log.dir_id());
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
-use ottla_base::{ErrorCode, Uuid};
+use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_config::Address;
 use ottla_metadata::image::Endpoint;
 use ottla_peers::PeerError;
@@ -27,6 +27,7 @@ use super::reconciliation::Reconciliation;
 use super::schedule::{BUSY_WAIT_MAX, FetchSchedule, NextFetch, RequestedPartition, SessionChanges, Step};
 use super::{Connect, FetchSettings, Leader, OffsetQuery};
 use crate::cluster_view::Cluster;
+use crate::move_throttle::Operation;
 use crate::{LeaderData, Partition, ReplicaError, SubmittedJob};
 
 /// Delay before a fetch is repeated because one of the brokers has not received new metadata yet. It doubles with each
@@ -94,6 +95,13 @@ impl Fetcher {
         }
         drop(schedule);
         self.wake.notify_one();
+    }
+
+    /// Removes a partition. Returns whether this fetcher had it.
+    pub fn remove(&self, id: TopicIdPartition) -> bool {
+        let is_removed = self.schedule.lock().remove(id);
+        self.wake.notify_one();
+        is_removed
     }
 
     pub fn take(&self) -> Vec<Arc<Partition>> {
@@ -385,8 +393,8 @@ impl Fetcher {
         let RequestedPartition {
             partition, position, ..
         } = fetch;
-        let (here, position, now_ms) = (partition.clone(), *position, self.cluster.wall_ms());
         if let Some(diverging) = response.diverging_epoch {
+            let (here, position) = (partition.clone(), *position);
             let cut = partition.queue(move || here.truncate_diverging(&position, diverging));
             return cut.await.unwrap_or(Err(ReplicaError::Offline));
         }
@@ -395,12 +403,25 @@ impl Fetcher {
             log_start_offset: response.log_start_offset,
             records: response.records,
         };
-        if !partition.has_changes(&data) {
-            return Ok(());
+        let (bytes, high_watermark) = (data.records.len(), data.high_watermark);
+        let throttle = &self.cluster.move_throttle;
+        if partition.has_changes(&data) && self.may_append(fetch, &data).await? {
+            let is_timed = throttle.is_active() && bytes > 0 && position.offset >= high_watermark;
+            let started_at = is_timed.then(Instant::now);
+            self.append(fetch, data).await?;
+            if let Some(started_at) = started_at {
+                throttle.record_latency(Operation::FollowerAppend, started_at.elapsed());
+            }
         }
-        if !self.may_append(fetch, &data).await? {
-            return Ok(());
+        if throttle.record_fetched(partition, bytes, high_watermark) {
+            partition.start_sync();
         }
+        Ok(())
+    }
+
+    async fn append(&self, fetch: &RequestedPartition, data: LeaderData) -> Result<(), ReplicaError> {
+        let (partition, position) = (&fetch.partition, fetch.position);
+        let (here, now_ms) = (partition.clone(), self.cluster.wall_ms());
         let append = move || here.append_fetched(&position, &data, now_ms);
         let taken = if partition.append_may_sync(&position) {
             SubmittedJob::Queued(partition.queue(append))

@@ -1,4 +1,7 @@
 //! Replica fetchers of a node: `num.replica.fetchers` for each leader that it follows.
+//!
+//! Replicas that the balancer adds have separate fetchers until they are in the ISR. A fetcher has one request in flight, so
+//! in-sync replicas would otherwise wait for reads from the leader's disk, however low the rate of the move.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,12 +25,16 @@ pub(crate) struct Fetchers {
     runtime: Handle,
     /// Number of fetchers per leader.
     count: AtomicI32,
-    /// Running fetchers, by leader and number. `None` after the shutdown.
+    /// Running fetchers. `None` after the shutdown.
     running: Mutex<Option<HashMap<Key, Running>>>,
 }
 
-/// Leader id and fetcher number.
-type Key = (i32, u128);
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Key {
+    leader: i32,
+    number: u128,
+    is_for_moves: bool,
+}
 
 struct Running {
     fetcher: Arc<Fetcher>,
@@ -48,10 +55,26 @@ impl Fetchers {
 
     /// Starts fetching a partition from `leader`.
     pub fn follow(self: &Arc<Self>, partition: Arc<Partition>, leader: i32) {
-        let key = (leader, self.number_of(&partition.id()));
         if let Some(running) = &mut *self.running.lock() {
+            let key = Key {
+                leader,
+                number: self.number_of(&partition.id()),
+                is_for_moves: self.cluster.move_throttle.is_destination(&partition),
+            };
             let running = running.entry(key).or_insert_with(|| self.start(key));
             running.fetcher.add(partition);
+        }
+    }
+
+    /// Passes a partition to another fetcher after a move to this node has started or ended.
+    pub fn reassign(self: &Arc<Self>, partition: &Arc<Partition>) {
+        let running = self.running.lock();
+        let fetchers = running.iter().flat_map(HashMap::iter);
+        let previous = fetchers.filter(|(_, running)| running.fetcher.remove(partition.id()));
+        let leaders: Vec<i32> = previous.map(|(key, _)| key.leader).collect();
+        drop(running);
+        for leader in leaders {
+            self.follow(partition.clone(), leader);
         }
     }
 
@@ -63,7 +86,7 @@ impl Fetchers {
         }
         let running = self.running.lock();
         let fetchers = running.iter().flat_map(HashMap::iter);
-        let taken = fetchers.map(|((leader, _), running)| (*leader, running.fetcher.take()));
+        let taken = fetchers.map(|(key, running)| (key.leader, running.fetcher.take()));
         let taken: Vec<_> = taken.collect();
         drop(running);
         for (leader, partitions) in taken {
@@ -95,9 +118,8 @@ impl Fetchers {
     }
 
     fn start(self: &Arc<Self>, key: Key) -> Running {
-        let (leader, _) = key;
         let fetcher = Fetcher::new(
-            leader,
+            key.leader,
             self.cluster.clone(),
             self.connect.clone(),
             self.settings.clone(),

@@ -11,7 +11,7 @@ use super::*;
 use crate::test_node::{TOPIC_ID, TestNode, partition};
 
 /// A node that never responds. Reports its port for each Fetch request.
-struct Silent(u16, mpsc::UnboundedSender<u16>);
+pub(super) struct Silent(pub u16, pub mpsc::UnboundedSender<u16>);
 
 impl Leader for Silent {
     fn fetch(
@@ -43,7 +43,7 @@ impl IsrController for Silent {
     }
 }
 
-fn registered(broker_id: i32, broker_epoch: i64, port: u16) -> Record {
+pub(super) fn registered(broker_id: i32, broker_epoch: i64, port: u16) -> Record {
     let endpoint = Endpoint {
         name: "PLAINTEXT".into(),
         port,

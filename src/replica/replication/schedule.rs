@@ -202,6 +202,16 @@ impl FetchSchedule {
         }
     }
 
+    /// Removes a partition. Returns whether the schedule contained it.
+    pub fn remove(&mut self, id: TopicIdPartition) -> bool {
+        self.pending.remove(&id);
+        let state = self.partitions.remove(&id);
+        if state.as_ref().is_some_and(|state| state.position.is_some()) {
+            self.removed.insert(id);
+        }
+        state.is_some()
+    }
+
     /// Removes and returns all partitions.
     pub fn take_all(&mut self) -> Vec<Arc<Partition>> {
         let partitions = std::mem::take(&mut self.partitions);
@@ -238,7 +248,10 @@ impl PartitionState {
             _ if throttled_until.is_some() && self.partition.is_throttled() => {
                 Decision::Wait(throttled_until)
             }
-            _ => Decision::Fetch(position),
+            _ => match self.partition.fetch_paused_until() {
+                None => Decision::Fetch(position),
+                until => Decision::Wait(until),
+            },
         }
     }
 }
