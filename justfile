@@ -88,6 +88,7 @@ bench-smoke:
     benches/transactions --smoke
     benches/replication --smoke
     benches/repair --smoke
+    benches/balancing --smoke
     benches/failover --rounds 1 --broker ottla --client java --scenario controller --scenario transactions
 
 # Build the Debian package and the tarball in target/packages.

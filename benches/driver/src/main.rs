@@ -2,7 +2,7 @@
 //! cost of the broker. The results of a phase are one line of JSON.
 //!
 //! Throughput: [`produce`] and [`consume`]; lower bounds for the same bytes: [`floor`] and [`decode`]. Replication:
-//! [`follower_catch_up`]; lower bounds: [`floor::replicated`]. Durable writes: [`durable`]. Many partitions: [`topics`];
+//! [`follower_catch_up`] and [`produce_during`]; lower bounds: [`floor::replicated`]. Durable writes: [`durable`]. Many partitions: [`topics`];
 //! the lower bound: [`dirs`]. Startup: [`starts`]. Large logs: [`seek`] and [`catch_up`]. Transactions:
 //! [`transactions`]. Groups and their logs: [`scenario`], [`fill`], [`load`] and [`clean`]; the lower bound for their
 //! requests: [`responses`].
@@ -27,6 +27,7 @@ mod member;
 mod pipeline;
 mod process;
 mod produce;
+mod produce_during;
 mod responses;
 mod scenario;
 mod schedule;
@@ -71,6 +72,8 @@ enum Command {
     CatchUp(catch_up::CatchUpOptions),
     /// Send traffic at a fixed rate while a follower that was away fetches the missing records.
     FollowerCatchUp(follower_catch_up::Options),
+    /// Send traffic at a fixed rate while a command runs.
+    ProduceDuring(produce_during::Options),
     /// Look up records by timestamp.
     Seek(seek::SeekOptions),
     /// Wait until a broker that was just launched acknowledges a record.
@@ -120,6 +123,7 @@ fn main() -> Result<()> {
             Command::FloorDurable(options) => durable::floor(options),
             Command::CatchUp(options) => catch_up::run(options).await,
             Command::FollowerCatchUp(options) => follower_catch_up::run(options).await,
+            Command::ProduceDuring(options) => produce_during::run(options).await,
             Command::Seek(options) => seek::run(options).await,
             Command::FirstAck(options) => starts::first_ack(options).await,
             Command::Connections(options) => starts::connections(options).await,
