@@ -60,7 +60,7 @@ pub(crate) fn admit(
             break;
         }
         let roles = roles(part, change);
-        let is_silent = |id: &i32| {
+        let is_unresponsive = |id: &i32| {
             model
                 .cluster
                 .brokers
@@ -70,11 +70,10 @@ pub(crate) fn admit(
         if history.is_rejected(part.id()) {
             let message = "The move has been requested repeatedly without effect. The log of the balancer has the error.";
             obstacles.add(change.cause, (Reason::Rejected, message.to_owned()), Some(part));
-        } else if let Some(id) = roles.iter().map(|role| role.0).find(is_silent) {
+        } else if let Some(id) = roles.iter().map(|role| role.0).find(is_unresponsive) {
             let message = format!("Broker {id} does not respond.");
             obstacles.add(change.cause, (Reason::Waiting, message), Some(part));
-        } else if !ownership.is_marked(part.id()) && slots.has_room(&roles, part.size_bytes) {
-            // An observation without the marker of the previous move also has the outcome of that move.
+        } else if !ownership.awaits_cleanup(part) && slots.has_room(&roles, part.size_bytes) {
             slots.take(&roles, part.size_bytes);
             started.push((*index, change.clone()));
         }

@@ -189,7 +189,7 @@ impl Triggers {
         for (node_index, node) in model.nodes.iter().enumerate() {
             for (index, dir) in node.dirs.iter().enumerate() {
                 let key = (node.id, node.path(index).to_owned());
-                if !dir.is_below(limits.shed_from, 0) || !dir.is_below(100, dir.growth_bytes) {
+                if dir.is_filling_up(limits.shed_from) {
                     self.shedding.entry(key.clone()).or_insert(Shedding {
                         other_bytes: dir.used_bytes.saturating_sub(dir.log_bytes),
                         active_ms: now_ms,

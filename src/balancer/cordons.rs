@@ -9,8 +9,8 @@ use crate::{Broker, Cluster, ConfigChange};
 const CORDONED: &str = "cordoned.log.dirs";
 const ALL: &str = "*";
 
-/// Returns the changes of one broker's configs. The cordons of an operator stay.
-pub(crate) fn changes(cluster: &Cluster, id: i32, broker: &Broker) -> Vec<ConfigChange> {
+/// Returns the changes of one broker's configs. The cordons of an operator stay, even if the balancer's are lifted.
+pub(crate) fn changes(cluster: &Cluster, id: i32, broker: &Broker, is_lifted: bool) -> Vec<ConfigChange> {
     let Some(configs) = &broker.configs else {
         return Vec::new();
     };
@@ -26,7 +26,8 @@ pub(crate) fn changes(cluster: &Cluster, id: i32, broker: &Broker) -> Vec<Config
         .copied()
         .filter(|path| !owned.contains(*path))
         .collect();
-    let wanted = wanted(cluster, id, broker, &foreign, listed.is_empty());
+    let mut wanted = wanted(cluster, id, broker, &foreign, listed.is_empty());
+    wanted.retain(|_| !is_lifted);
     let is_complete = wanted.iter().all(|path| listed.contains(&path.as_str()));
     // Without its directories, it is unknown which cordons the broker needs.
     if (wanted == owned && is_complete) || broker.dirs.is_empty() {

@@ -43,8 +43,16 @@ impl<'a> Ownership<'a> {
     }
 
     /// Returns whether a marker names the partition, even if its move has ended.
-    pub fn is_marked(&self, partition: TopicIdPartition) -> bool {
+    fn is_marked(&self, partition: TopicIdPartition) -> bool {
         self.reassignments.contains_key(&partition) || self.dir_moves.contains_key(&partition)
+    }
+
+    /// Returns whether the markers of an earlier move have to be deleted first. An observation without them includes the
+    /// outcome of that move. A move on an offline broker must not delay a repair.
+    pub fn awaits_cleanup(&self, part: &Part<'_>) -> bool {
+        let mut brokers = self.dir_moves.get(&part.id()).into_iter().flatten();
+        self.reassignments.contains_key(&part.id())
+            || brokers.any(|broker| part.replica(*broker).is_none_or(|replica| !replica.is_offline))
     }
 
     pub fn markers(&self, partition: TopicIdPartition) -> &[&'a MoveMarker] {
@@ -84,7 +92,8 @@ impl<'a> Ownership<'a> {
         for part in parts {
             reassigning.extend(part.current.is_reassigning().then_some(part.id()));
             for replica in &part.current.replicas {
-                let is_unknown = replica.log.is_none() && !replica.is_offline;
+                // The move resumes when its broker returns.
+                let is_unknown = replica.log.is_none();
                 dir_moves.extend(
                     (replica.future_log.is_some() || is_unknown).then_some((part.id(), replica.broker)),
                 );

@@ -124,7 +124,7 @@ impl Balancer {
             .iter()
             .map(|(_, change)| change.clone())
             .collect();
-        let actions = actions(&planner.model, &ownership, &rates, decisions);
+        let actions = actions(&planner, &ownership, &rates, decisions);
         let status = Status {
             is_idle: actions.is_empty()
                 && moves.is_empty()
@@ -202,8 +202,13 @@ impl Balancer {
     }
 }
 
-fn actions(model: &Model<'_>, ownership: &Ownership<'_>, rates: &Rates, decisions: Decisions) -> Vec<Action> {
-    let cluster = model.cluster;
+fn actions(
+    planner: &Planner<'_>,
+    ownership: &Ownership<'_>,
+    rates: &Rates,
+    decisions: Decisions,
+) -> Vec<Action> {
+    let (model, cluster) = (&planner.model, planner.model.cluster);
     let ended = ownership.ended(model);
     let (markers, starts) = start(model, &decisions.started);
     let mut defaults: Vec<_> = ended.iter().map(ConfigChange::delete).collect();
@@ -215,6 +220,13 @@ fn actions(model: &Model<'_>, ownership: &Ownership<'_>, rates: &Rates, decision
             .chain(&markers)
             .map(ConfigChange::mark),
     );
+    // Kafka's tool clears the lists of a topic when its own reassignment is verified.
+    let own = model
+        .parts
+        .iter()
+        .filter(|part| ownership.has_moves() && ownership.owns_reassignment(part));
+    let running = own.flat_map(|part| ownership.markers(part.id()));
+    let running: Vec<Marker> = running.map(|marker| Marker::Move((*marker).clone())).collect();
     let alter_rates = |id: &i32| Action::AlterBroker(*id, rates.changes(cluster, *id));
     let (involved, others): (Vec<i32>, Vec<i32>) =
         cluster.brokers.keys().partition(|id| rates.involves(**id));
@@ -223,15 +235,12 @@ fn actions(model: &Model<'_>, ownership: &Ownership<'_>, rates: &Rates, decision
         Action::MoveToDirs(decisions.cancellations.dir_moves),
         throttles::remove_entries(cluster, ended.iter().copied()),
         Action::AlterDefaults(defaults),
-        throttles::add_entries(cluster, markers.iter()),
+        throttles::add_entries(cluster, markers.iter().chain(&running)),
     ];
     actions.extend(involved.iter().map(alter_rates));
     actions.extend(starts);
     // A failure of these actions delays no move.
     actions.extend(others.iter().map(alter_rates));
-    let brokers = cluster.brokers.iter();
-    actions
-        .extend(brokers.map(|(id, broker)| Action::AlterBroker(*id, cordons::changes(cluster, *id, broker))));
     let has_stopped = |id: &i32| {
         let is_kept = decisions
             .finished_requests
@@ -240,6 +249,10 @@ fn actions(model: &Model<'_>, ownership: &Ownership<'_>, rates: &Rates, decision
         !is_kept && cluster.brokers.get(id).is_some_and(|broker| broker.is_fenced)
     };
     actions.extend(drained_brokers(model).filter(has_stopped).map(Action::Unregister));
+    for (id, broker) in &cluster.brokers {
+        let changes = cordons::changes(cluster, *id, broker, planner.uncordoned.contains(id));
+        actions.push(Action::AlterBroker(*id, changes));
+    }
     actions.retain(|action| !action.is_empty());
     actions
 }

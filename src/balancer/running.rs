@@ -1,4 +1,4 @@
-//! The moves that are in progress: their progress, and the cancellation of those that cannot end well.
+//! The moves that are in progress: their progress, and the cancellation of those that cannot complete.
 
 use crate::automation::Triggers;
 use crate::ownership::Ownership;
@@ -7,7 +7,7 @@ use crate::planner::{DiskLimits, Planner, obstacles};
 use crate::{BrokerState, Cause, DirChange, Log, Reason, Reassignment, Replica, RunningMove};
 
 /// A move waits this long for a destination that is fenced, unless that is in maintenance.
-const DESTINATION_PATIENCE_MS: u64 = 60_000;
+const DESTINATION_TIMEOUT_MS: u64 = 60_000;
 
 pub(crate) struct Running {
     /// Indexes of the partitions that the balancer is moving.
@@ -52,7 +52,12 @@ impl Running {
         triggers: &Triggers,
         cancels_all: bool,
     ) -> Cancellations {
-        let Planner { model, obstacles, .. } = planner;
+        let Planner {
+            model,
+            obstacles,
+            uncordoned,
+            ..
+        } = planner;
         let mut cancellations = Cancellations::default();
         for part in self.own.iter().map(|part| &model.parts[*part]) {
             let replicas = &part.current.replicas;
@@ -60,8 +65,10 @@ impl Running {
                 .iter()
                 .filter(|replica| ownership.owns_dir_move(part, replica.broker))
             {
-                let is_hopeless = cancels_all || is_full(model, replica.broker, replica.future_log);
-                let dir = replica.future_log.and(replica.log).filter(|_| is_hopeless);
+                let must_cancel = cancels_all || is_full(model, replica.broker, replica.future_log);
+                let dir = replica.future_log.and(replica.log).filter(|_| must_cancel);
+                // A move is cancelled by naming the current directory, which must not be cordoned.
+                uncordoned.extend(dir.map(|_| replica.broker));
                 cancellations
                     .dir_moves
                     .extend(dir.zip(model.node(replica.broker)).map(|(log, node)| DirChange {
@@ -77,9 +84,18 @@ impl Running {
             let in_sync = replicas
                 .iter()
                 .filter(|replica| replica.is_in_sync && !replica.is_adding);
+            // A reassignment to fewer replicas would wait for an offline one, and keep it from being replaced.
+            let is_shorter = adding().count() < replicas.iter().filter(|replica| replica.is_removing).count();
+            let is_stuck = is_shorter
+                && replicas
+                    .iter()
+                    .any(|replica| replica.is_offline && !replica.is_removing);
             let obstacle = if part.current.leader.is_none() {
                 obstacles::no_leader()
-            } else if !cancels_all && !adding().any(|replica| has_failed(model, triggers, replica)) {
+            } else if !cancels_all
+                && !is_stuck
+                && !adding().any(|replica| has_failed(model, triggers, replica))
+            {
                 let Some(offline) = adding().find(|replica| replica.is_offline) else {
                     continue;
                 };
@@ -105,7 +121,7 @@ impl Running {
     }
 }
 
-/// Returns whether a new replica should give way to one on another broker.
+/// Returns whether a new replica should be replaced by one on another broker.
 fn has_failed(model: &Model<'_>, triggers: &Triggers, replica: &Replica) -> bool {
     let Some(node) = model.node(replica.broker) else {
         return true;
@@ -113,7 +129,7 @@ fn has_failed(model: &Model<'_>, triggers: &Triggers, replica: &Replica) -> bool
     match node.state {
         BrokerState::Draining => true,
         BrokerState::Maintenance => false,
-        BrokerState::Fenced => triggers.fenced_ms(node.id) >= DESTINATION_PATIENCE_MS,
+        BrokerState::Fenced => triggers.fenced_ms(node.id) >= DESTINATION_TIMEOUT_MS,
         BrokerState::Active | BrokerState::Cordoned => {
             replica.is_offline || is_full(model, node.id, replica.log)
         }

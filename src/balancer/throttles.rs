@@ -62,11 +62,16 @@ pub(crate) fn marker(part: &Part<'_>, change: &Move) -> MoveMarker {
     }
 }
 
-/// Adds the entries of these markers to the lists of their topics.
+/// Adds the entries of these markers that the lists of their topics lack.
 pub(crate) fn add_entries<'a>(cluster: &Cluster, markers: impl Iterator<Item = &'a Marker>) -> Action {
-    alter_lists(cluster, markers, |_, own| {
-        let own: Vec<&str> = own.iter().map(String::as_str).collect();
-        (!own.is_empty()).then(|| ConfigOperation::Append(own.join(",")))
+    alter_lists(cluster, markers, |list, own| {
+        let listed: BTreeSet<&str> = entries(list).collect();
+        let missing: Vec<&str> = own
+            .iter()
+            .map(String::as_str)
+            .filter(|entry| !listed.contains(entry))
+            .collect();
+        (!missing.is_empty() && !listed.contains("*")).then(|| ConfigOperation::Append(missing.join(",")))
     })
 }
 

@@ -11,9 +11,9 @@ use std::ops::Range;
 
 use fastrand::Rng;
 
-use super::model::{LEADER_GOALS, LEADERS, REPLICA_GOALS, REPLICAS, SIZE, Vector};
-use super::{Planner, Scope};
-use crate::{Cause, Reason};
+use super::model::{LEADER_GOALS, LEADERS, Part, REPLICA_GOALS, REPLICAS, SIZE, Vector};
+use super::{Planner, Scope, obstacles};
+use crate::{BrokerState, Cause, Reason};
 
 /// A broker that has been outside its band continues to this fraction of it, so that it does not leave the band again with the
 /// next fluctuation.
@@ -22,6 +22,8 @@ const AIM: f64 = 0.8;
 const SEARCHES: [(usize, usize); 2] = [(4, 32), (16, 512)];
 /// See [`Planner::keeps_proportions`]. Values from 0.6 to 0.8 give the best results in `target_tests`.
 const PROPORTION_MIN: f64 = 0.7;
+/// A broker that lacks this many bands has not been filled.
+const FAR_BELOW: f64 = 2.0;
 const GAIN_MIN: f64 = 1e-9;
 
 /// A replica or a leadership that goes from one node to another.
@@ -64,6 +66,10 @@ impl Planner<'_> {
             );
             return self.obstacles.add(Cause::Load, (Reason::Waiting, message), None);
         }
+        if self.model.has_mixed_racks() {
+            let obstacle = (Reason::Racks, obstacles::MIXED_RACKS.to_owned());
+            return self.obstacles.add(Cause::Load, obstacle, None);
+        }
         self.search(REPLICA_GOALS, scope);
     }
 
@@ -78,6 +84,62 @@ impl Planner<'_> {
             if is_due && self.cause_of(index).is_none() && self.is_optionally_movable(index) {
                 self.commit(index, Cause::Leaders, part.replicas.clone(), &[]);
             }
+        }
+    }
+
+    /// Reports why the cluster is uneven although no transfer has been found, so that the request stays open.
+    pub(super) fn explain_imbalance(&mut self, scope: &Scope) {
+        let is_far_below = |node: &usize| {
+            let is_short = |goal| self.deviation(*node, goal) < -FAR_BELOW * self.reachable(*node, goal);
+            scope.replica_destinations.contains(&self.model.nodes[*node].id)
+                && (is_short(SIZE) || is_short(REPLICAS))
+        };
+        let unfilled: Vec<usize> = self.model.active().filter(is_far_below).collect();
+        let is_uneven = |goals| self.model.active().any(|node| self.distance(node, &goals) > 1.0);
+        if !is_uneven(LEADER_GOALS) && (scope.replica_destinations.is_empty() || !is_uneven(REPLICA_GOALS)) {
+            return;
+        }
+        for part in self
+            .model
+            .parts
+            .iter()
+            .filter(|part| !self.excluded[part.topic_index] && !part.is_moving())
+        {
+            let mut replicas = part.current.replicas.iter();
+            let mut states = part.replicas.iter().map(|node| self.model.nodes[*node].state);
+            let (reason, message) = if replicas
+                .clone()
+                .any(|replica| !replica.is_in_sync && !replica.is_offline)
+            {
+                (Reason::Waiting, "Replicas are catching up.")
+            } else if unfilled.is_empty() {
+                continue;
+            } else if replicas.any(|replica| replica.is_offline || replica.is_damaged) {
+                (
+                    Reason::Waiting,
+                    "Partitions with offline or damaged replicas do not move to even out the load.",
+                )
+            } else if states.any(|state| state == BrokerState::Cordoned) {
+                (
+                    Reason::Cordoned,
+                    "Partitions with a replica on a cordoned broker cannot move. Uncordon or decommission it.",
+                )
+            } else {
+                continue;
+            };
+            self.obstacles
+                .add(Cause::Load, (reason, message.to_owned()), Some(part));
+        }
+        let space_bytes: u64 = self.model.parts.iter().map(Part::space_bytes).sum();
+        let average_bytes = space_bytes / self.model.parts.len().max(1) as u64;
+        let is_full = |node: &usize| {
+            self.model.nodes[*node]
+                .dir_with_room(average_bytes, self.limits.moves, None)
+                .is_none()
+        };
+        if unfilled.iter().any(is_full) {
+            self.obstacles
+                .add(Cause::Load, obstacles::no_space(self.limits.moves), None);
         }
     }
 

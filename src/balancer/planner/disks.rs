@@ -7,19 +7,26 @@ use crate::Cause;
 /// A smaller difference between two directories is ignored.
 const NEGLIGIBLE_BYTES: f64 = (1 << 30) as f64;
 
+/// Partitions with the sizes of their logs in one directory.
+type Logs = Vec<(usize, u64)>;
+
 impl Planner<'_> {
     pub(super) fn shed_replicas(&mut self, scope: &Scope) {
         for &(node, dir, _) in &scope.shedding {
             self.model.nodes[node].dirs[dir].is_shedding = true;
         }
+        let mut logs = Vec::new();
         for &(node, dir, used_bytes) in &scope.shedding {
             self.count_topic_replicas();
             let above = |planner: &Self, percent| {
                 let dir = &planner.model.nodes[node].dirs[dir];
-                used_bytes.saturating_sub(dir.outgoing_bytes + dir.bytes_at(percent))
+                let [used_bytes, log_bytes] =
+                    [used_bytes, dir.log_bytes].map(|bytes| bytes.saturating_sub(dir.outgoing_bytes));
+                // Exactly the limit is good enough.
+                dir.bytes_above(percent, used_bytes, log_bytes).saturating_sub(1)
             };
             // The replicas that grow fastest for their size come first. If that is not enough, the smallest that fits follows.
-            let mut replicas = self.unplanned_replicas(node, dir);
+            let mut replicas = self.logs_of(&mut logs, node)[dir].clone();
             let growth = |(part, bytes): &(usize, u64)| {
                 self.model.parts[*part].traffic.produced_bytes_per_s as f64 / *bytes as f64
             };
@@ -48,13 +55,15 @@ impl Planner<'_> {
     /// Returns whether the replica has found another directory or broker.
     fn shed(&mut self, part: usize, node: usize) -> bool {
         let mut draft = self.draft(part);
-        self.check_movable(part).is_ok()
+        self.cause_of(part).is_none()
+            && self.check_movable(part).is_ok()
             && self.relocate(&mut draft, node, self.limits.moves).is_ok()
             && self.finish(draft, Cause::Disk).is_ok()
     }
 
     /// Moves replicas from the fullest to the emptiest directory of each broker, until both are within the tolerance.
     pub(super) fn balance_dirs(&mut self, scope: &Scope) {
+        let mut logs = Vec::new();
         for node in 0..self.model.nodes.len() {
             let broker = &self.model.nodes[node];
             if !broker.is_active()
@@ -63,12 +72,8 @@ impl Planner<'_> {
             {
                 continue;
             }
-            let mut candidates = Vec::new();
             while let Some((from, to, bytes_max)) = self.uneven_dirs(node) {
-                if candidates.is_empty() {
-                    let dirs = 0..self.model.nodes[node].dirs.len();
-                    candidates = dirs.map(|dir| self.unplanned_replicas(node, dir)).collect();
-                }
+                let candidates = self.logs_of(&mut logs, node);
                 let destination = &self.model.nodes[node].dirs[to];
                 let fits = |(part, bytes): &&(usize, u64)| {
                     *bytes <= bytes_max
@@ -108,15 +113,26 @@ impl Planner<'_> {
         (surplus > band.max(NEGLIGIBLE_BYTES)).then_some((from, to, surplus as u64))
     }
 
-    /// Returns the partitions without a planned change that have a log in this directory, with its size. Omits empty logs.
-    fn unplanned_replicas(&self, node: usize, dir: usize) -> Vec<(usize, u64)> {
-        let id = self.model.nodes[node].id;
-        let parts = self.model.parts.iter().enumerate();
-        let replicas = parts.filter_map(|(index, part)| {
-            let log = part.replica(id)?.log?;
-            (log.dir == dir && log.size_bytes > 0 && self.cause_of(index).is_none())
-                .then_some((index, log.size_bytes))
-        });
-        replicas.collect()
+    /// Returns the logs that are not empty in each directory of a node. The first call fills `index` for all nodes.
+    fn logs_of<'i>(&self, index: &'i mut Vec<Vec<Logs>>, node: usize) -> &'i [Logs] {
+        if index.is_empty() {
+            index.extend(
+                self.model
+                    .nodes
+                    .iter()
+                    .map(|node| vec![Logs::new(); node.dirs.len()]),
+            );
+            for (position, part) in self.model.parts.iter().enumerate() {
+                for node in &part.replicas {
+                    let log = part
+                        .replica(self.model.nodes[*node].id)
+                        .and_then(|replica| replica.log);
+                    if let Some(log) = log.filter(|log| log.size_bytes > 0 && log.dir < index[*node].len()) {
+                        index[*node][log.dir].push((position, log.size_bytes));
+                    }
+                }
+            }
+        }
+        &index[node]
     }
 }

@@ -107,6 +107,8 @@ pub(crate) struct Planner<'a> {
     pub model: Model<'a>,
     pub shares: Shares,
     pub obstacles: Obstacles,
+    /// Draining brokers whose cordon would make the controller or the broker reject more urgent work.
+    pub uncordoned: BTreeSet<i32>,
     ownership: &'a Ownership<'a>,
     limits: DiskLimits,
     /// For each partition of the model, its position in `changes`.
@@ -134,6 +136,7 @@ impl<'a> Planner<'a> {
         Self {
             shares: Shares::of(&model),
             obstacles: Obstacles::default(),
+            uncordoned: BTreeSet::new(),
             ownership,
             limits: DiskLimits::of(model.cluster),
             change_of: vec![None; model.parts.len()],
@@ -167,6 +170,12 @@ impl<'a> Planner<'a> {
         }
         if !scope.leader_destinations.is_empty() {
             self.balance_leaders(scope);
+        }
+        if self.changes.is_empty()
+            && !self.obstacles.any_from(Cause::Load)
+            && !scope.leader_destinations.is_empty()
+        {
+            self.explain_imbalance(scope);
         }
     }
 

@@ -130,6 +130,12 @@ impl<'a> Model<'a> {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].is_active())
     }
 
+    /// Returns whether only some brokers have a rack, for example while `broker.rack` is being rolled out.
+    pub fn has_mixed_racks(&self) -> bool {
+        let mut brokers = self.cluster.brokers.values();
+        brokers.clone().any(|broker| broker.rack.is_some()) && brokers.any(|broker| broker.rack.is_none())
+    }
+
     /// Returns how many of `nodes` are in the rack of `node`.
     pub fn in_rack_of(&self, node: usize, nodes: &[usize]) -> usize {
         let rack = self.nodes[node].rack;
@@ -258,6 +264,15 @@ impl<'a> Node<'a> {
         self.state == BrokerState::Active
     }
 
+    /// Returns whether it is expected to take replicas again soon.
+    pub fn is_absent(&self) -> bool {
+        self.state == BrokerState::Maintenance || (self.state == BrokerState::Fenced && self.has_replicas)
+    }
+
+    pub fn is_draining(&self) -> bool {
+        self.state == BrokerState::Draining || self.dirs.iter().any(|dir| dir.is_draining)
+    }
+
     pub fn is_fenced(&self) -> bool {
         self.broker.is_none_or(|broker| broker.is_fenced)
     }
@@ -308,14 +323,28 @@ impl Dir {
     /// the size of the logs.
     pub fn is_below(&self, percent: u64, added_bytes: u64) -> bool {
         let used_bytes = self.used_bytes.saturating_add(added_bytes);
-        let free_bytes = self.total_bytes.saturating_sub(used_bytes);
-        self.total_bytes == 0
-            || used_bytes < self.bytes_at(percent)
-            || self.log_bytes.saturating_add(added_bytes) < free_bytes / 10
+        self.bytes_above(percent, used_bytes, self.log_bytes.saturating_add(added_bytes)) == 0
     }
 
-    pub fn bytes_at(&self, percent: u64) -> u64 {
-        self.total_bytes / 100 * percent
+    /// Returns how many bytes would have to leave for [`Self::is_below`].
+    pub fn bytes_above(&self, percent: u64, used_bytes: u64, log_bytes: u64) -> u64 {
+        let above_limit = used_bytes
+            .saturating_add(1)
+            .saturating_sub(self.total_bytes / 100 * percent);
+        let above_tenth = log_bytes
+            .saturating_add(1)
+            .saturating_sub(self.total_bytes.saturating_sub(used_bytes) / 10);
+        if self.total_bytes == 0 {
+            0
+        } else {
+            above_limit.min(above_tenth)
+        }
+    }
+
+    /// Returns whether it should start to shed replicas. Tiny logs get a margin, so that filling and shedding do not alternate.
+    pub fn is_filling_up(&self, percent: u64) -> bool {
+        let is_tiny = self.log_bytes < self.total_bytes.saturating_sub(self.used_bytes) / 5;
+        !is_tiny && !(self.is_below(percent, 0) && self.is_below(100, self.growth_bytes))
     }
 }
 

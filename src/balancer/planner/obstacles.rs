@@ -62,3 +62,11 @@ pub(crate) fn no_space(percent: u64) -> Obstacle {
     );
     (Reason::NoSpace, message)
 }
+
+pub(crate) fn absent_destination() -> Obstacle {
+    let message = "The brokers that could take the replicas are offline, in maintenance or not responding.";
+    (Reason::Waiting, message.to_owned())
+}
+
+pub(crate) const MIXED_RACKS: &str =
+    "Only some brokers have a rack. Set broker.rack for all of them, or for none.";

@@ -7,10 +7,10 @@ use std::collections::HashMap;
 
 use ottla_config::balancer::Marker;
 
-use super::model::{Model, Nodes, REPLICA_GOALS};
+use super::model::{Model, Node, Nodes, REPLICA_GOALS};
 use super::obstacles::{self, Obstacle};
 use super::{Planner, Scope};
-use crate::{BrokerState, Cause, Reason};
+use crate::{BrokerState, Cause, Log, Reason};
 
 /// The replicas of one partition while it is being planned.
 pub(super) struct Draft {
@@ -31,6 +31,14 @@ struct Task {
 impl Planner<'_> {
     /// Plans repairs, drains and replication factors.
     pub(super) fn replace_replicas(&mut self, scope: &Scope) {
+        for marker in &self.model.cluster.markers {
+            if let Marker::DrainDir(id, path) = marker
+                && self.model.node(*id).is_some_and(|node| node.dirs.is_empty())
+            {
+                let message = format!("Broker {id} has to run and respond while {path} is drained.");
+                self.obstacles.add(Cause::Drain, (Reason::Waiting, message), None);
+            }
+        }
         let mut tasks = self.tasks(scope);
         // Large partitions come first, so that the small ones can even out the destinations.
         tasks.sort_by_cached_key(|task| {
@@ -63,10 +71,8 @@ impl Planner<'_> {
             _ => None,
         });
         let factors: HashMap<_, _> = factors.collect();
-        let is_affected = self.model.nodes.iter().map(|node| {
-            let has_draining_dir = node.dirs.iter().any(|dir| dir.is_draining);
-            node.state == BrokerState::Draining || has_draining_dir || scope.lost.contains(&node.id)
-        });
+        let nodes = self.model.nodes.iter();
+        let is_affected = nodes.map(|node| node.is_draining() || scope.lost.contains(&node.id));
         let is_affected: Vec<bool> = is_affected.collect();
         let tasks = self.model.parts.iter().enumerate().filter_map(|(index, part)| {
             let affected = part.replicas.iter().filter(|node| is_affected[**node]);
@@ -147,6 +153,9 @@ impl Planner<'_> {
 
     /// Moves replicas out of racks that have at least two more of a partition than another rack.
     pub(super) fn repair_racks(&mut self) {
+        if self.model.has_mixed_racks() {
+            return self.warnings.push(obstacles::MIXED_RACKS.to_owned());
+        }
         let mut representatives: Vec<usize> = self.model.active().collect();
         representatives.sort_by_key(|node| self.model.nodes[*node].rack);
         representatives.dedup_by_key(|node| self.model.nodes[*node].rack);
@@ -236,10 +245,17 @@ impl Planner<'_> {
         };
         let copy = self.destination(draft, &others, in_rack_max, percent);
         let copy = copy.map_err(|reason| match reason {
-            Reason::Racks => same_rack(&self.model, node),
-            // The other directories of the broker would be the natural destination.
-            Reason::TooFewBrokers if source.is_active() && log.is_some() => obstacles::no_space(percent),
-            Reason::TooFewBrokers => too_few_brokers(&self.model, draft.replicas.len()),
+            Reason::Racks => same_rack(source, log),
+            Reason::Waiting => obstacles::absent_destination(),
+            Reason::TooFewBrokers if !source.is_active() => too_few_brokers(&self.model, draft.replicas.len()),
+            Reason::TooFewBrokers if log.is_none() => {
+                let message = format!(
+                    "A log directory of broker {} has failed, and all other brokers have these partitions already. Replace the \
+                     disk, or add a broker.",
+                    source.id
+                );
+                (reason, message)
+            }
             _ => obstacles::no_space(percent),
         })?;
         draft.replicas[position] = copy.0;
@@ -249,13 +265,18 @@ impl Planner<'_> {
 
     /// Adds a replica in one of the racks that have the fewest.
     fn grow(&self, draft: &mut Draft, factor: usize) -> Result<(), Obstacle> {
-        let candidates = self.model.active().filter(|node| !draft.replicas.contains(node));
+        let nodes = self.model.nodes.iter().enumerate();
+        let candidates = nodes
+            .filter(|(_, node)| node.is_active() || node.is_absent())
+            .map(|(index, _)| index);
+        let candidates = candidates.filter(|node| !draft.replicas.contains(node));
         let fewest = candidates
             .map(|node| self.model.in_rack_of(node, &draft.replicas))
             .min();
         let copy = self.destination(draft, &draft.replicas, fewest.unwrap_or(0), self.limits.moves);
         let copy = copy.map_err(|reason| match reason {
             Reason::NoSpace => obstacles::no_space(self.limits.moves),
+            Reason::Waiting => obstacles::absent_destination(),
             _ => too_few_brokers(&self.model, factor),
         })?;
         draft.replicas.push(copy.0);
@@ -274,19 +295,24 @@ impl Planner<'_> {
         let part = &self.model.parts[draft.part];
         let mut reason = Reason::TooFewBrokers;
         let mut best = None;
-        for index in self.model.active() {
-            let node = &self.model.nodes[index];
-            if draft.replicas.contains(&index) || part.replica(node.id).is_some() {
+        let needs_figures =
+            percent < self.limits.repairs && self.model.nodes.iter().any(|node| !node.dirs.is_empty());
+        for (index, node) in self.model.nodes.iter().enumerate() {
+            let is_listed = draft.replicas.contains(&index) || part.replica(node.id).is_some();
+            if is_listed || !(node.is_active() || node.is_absent()) {
                 continue;
             }
             let in_rack = self.model.in_rack_of(index, others);
-            if in_rack > in_rack_max {
-                reason = reason.max(Reason::Racks);
-                continue;
-            }
             let dir = node.dir_with_room(part.space_bytes(), percent, None);
-            if dir.is_none() && !node.dirs.is_empty() {
-                reason = Reason::NoSpace;
+            let obstacle = if in_rack > in_rack_max {
+                Some(Reason::Racks)
+            } else if node.is_absent() || (node.dirs.is_empty() && needs_figures) {
+                Some(Reason::Waiting)
+            } else {
+                (dir.is_none() && !node.dirs.is_empty()).then_some(Reason::NoSpace)
+            };
+            if let Some(obstacle) = obstacle {
+                reason = reason.max(obstacle);
                 continue;
             }
             // A broker whose free space is unknown is the last choice.
@@ -329,6 +355,9 @@ impl Planner<'_> {
     pub(super) fn finish(&mut self, draft: Draft, cause: Cause) -> Result<(), Obstacle> {
         let part = &self.model.parts[draft.part];
         if draft.replicas != part.replicas {
+            let kept = draft.replicas.iter().map(|node| &self.model.nodes[*node]);
+            let draining = kept.filter(|node| node.is_draining() && cause < Cause::Drain);
+            self.uncordoned.extend(draining.map(|node| node.id));
             self.check_reassignment(&draft)?;
         } else if draft.copies.is_empty() {
             return Ok(());
@@ -352,7 +381,9 @@ impl Planner<'_> {
         let in_sync = target
             .iter()
             .filter(|id| part.replica(**id).is_none_or(|replica| replica.is_in_sync));
-        if !part.tolerates_isr(in_sync.count()) {
+        // The controller completes a reassignment to fewer replicas only when all of them are in sync.
+        let (in_sync, is_shorter) = (in_sync.count(), target.len() < part.replicas.len());
+        if !part.tolerates_isr(in_sync) || (is_shorter && in_sync < target.len()) {
             let message = "Too few of the remaining replicas are in sync.";
             return Err((Reason::Waiting, message.to_owned()));
         }
@@ -378,11 +409,20 @@ fn too_few_brokers(model: &Model<'_>, factor: usize) -> Obstacle {
     (Reason::TooFewBrokers, message)
 }
 
-fn same_rack(model: &Model<'_>, node: usize) -> Obstacle {
-    let id = model.nodes[node].id;
+fn same_rack(node: &Node<'_>, log: Option<Log>) -> Obstacle {
+    let id = node.id;
+    let dir = log.filter(|log| node.dirs.get(log.dir).is_some_and(|dir| dir.is_draining));
+    let advice = match dir {
+        Some(log) => format!(
+            ", or accept that with `ottla broker decommission {id} --log-dir {} --relax-racks`",
+            node.path(log.dir)
+        ),
+        None if node.is_active() => String::new(),
+        None => format!(", or accept that with `ottla broker decommission {id} --relax-racks`"),
+    };
     let message = format!(
         "The replicas of broker {id} could only move to racks that already have a replica of the partition. Add a broker to its \
-         rack, or accept that with `ottla broker decommission {id} --relax-racks`."
+         rack{advice}."
     );
     (Reason::Racks, message)
 }

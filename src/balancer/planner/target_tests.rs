@@ -95,7 +95,7 @@ pub(crate) fn unevenness(cluster: &Cluster) -> f64 {
 /// Checks and prints the copied bytes relative to the lower bound, and the [`unevenness`], of several runs.
 ///
 /// The search is greedy. In a few clusters it ends slightly outside the target for the deviation (docs/balancing.md).
-pub(crate) fn check_targets(results: &[(f64, f64)], misses_percent: usize) {
+pub(crate) fn check_targets(results: &[(f64, f64)], misses_max: usize) {
     let ratio = results.iter().map(|result| result.0).fold(0.0, f64::max);
     let worst = results.iter().map(|result| result.1).fold(0.0, f64::max);
     let (runs, uneven) = (
@@ -105,7 +105,7 @@ pub(crate) fn check_targets(results: &[(f64, f64)], misses_percent: usize) {
     println!(
         "at most {ratio:.3} times the lower bound; {uneven} of {runs} miss the deviation, by a factor of {worst:.2} at most"
     );
-    assert!(ratio <= 1.10 && worst < 1.5 && uneven <= (runs * misses_percent).div_ceil(100));
+    assert!(ratio <= 1.10 && worst < 1.5 && uneven <= misses_max);
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn new_brokers_are_filled_with_few_bytes() {
         cluster.apply(&plan);
         (plan.copied_bytes as f64 / bound, before.max(unevenness(&cluster)))
     });
-    check_targets(&results, 1);
+    check_targets(&results, results.len().div_ceil(100));
 }
 
 #[test]

@@ -208,3 +208,31 @@ fn the_plan_names_topics_with_foreign_throttles_and_its_duration() {
         (30 * GIB, 30 * GIB, 30_000)
     );
 }
+
+#[test]
+fn changes_wait_for_a_broker_that_is_restarting() {
+    let mut cluster = cluster("abac", &[&[1, 2]]);
+    let factor = Marker::Replicas(cluster.topics[0].id, 3);
+    assert_eq!(
+        reasons(&planned(&cluster, [factor, Marker::Maintenance(4)])),
+        [Reason::Waiting]
+    );
+    cluster.brokers.get_mut(&3).unwrap().dirs.clear();
+    assert_eq!(
+        reasons(&planned(&cluster, [Marker::Drain(1), Marker::Drain(4)])),
+        [Reason::Waiting]
+    );
+}
+
+#[test]
+fn a_lower_factor_waits_until_the_remaining_replicas_are_in_sync() {
+    let mut cluster = cluster("----", &[&[1, 2, 3, 4]]);
+    cluster.topics[0].min_isr = 2;
+    cluster.topics[0].partitions[0].replicas[2..]
+        .iter_mut()
+        .for_each(|replica| replica.is_in_sync = false);
+    assert_eq!(
+        reasons(&planned(&cluster, [Marker::Replicas(cluster.topics[0].id, 3)])),
+        [Reason::Waiting]
+    );
+}

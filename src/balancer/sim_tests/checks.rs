@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_base::TopicPartition;
 use ottla_config::balancer::{Automation, Marker};
 
-use super::world::{CORDONED, World, in_sync};
+use super::world::{CORDONED, FOLLOWER_RATE, LEADER_RATE, World, in_sync};
 use crate::{Action, Cause, Cluster, Move, Partition, Reason, Reassignment, Replica, Round};
 
 pub struct Checks {
@@ -170,12 +170,23 @@ impl Checks {
             if target.is_some() { !is_running } else { is_own },
             "invariant 3: {context}"
         );
-        // The Admin API does not show the cordons of a fenced broker.
-        let is_accepted = |id: &i32| world.takes_replicas(*id) || world.cluster.brokers[id].is_fenced;
+        // The Admin API does not show the cordons of a broker that does not respond.
+        let is_accepted = |id: &i32| {
+            world.takes_replicas(*id)
+                || world.cluster.brokers[id].is_fenced
+                || world.unresponsive == Some(*id)
+        };
         assert!(
             target.into_iter().flatten().all(is_accepted),
             "cordoned: {context}"
         );
+        for added in target
+            .into_iter()
+            .flatten()
+            .filter(|id| !change.expected.contains(id))
+        {
+            assert!(is_throttled(world, change, *added), "not throttled: {context}");
+        }
         if self.load_moves.contains(&change.partition) && added > 0 {
             let last_ms = self.copied_ms.insert(change.partition.clone(), world.now_ms);
             let has_cooled = last_ms.is_none_or(|last_ms| world.now_ms - last_ms >= 6 * 3_600_000);
@@ -251,6 +262,27 @@ impl Checks {
         assert_eq!(configs.collect::<BTreeMap<_, _>>(), self.foreign_configs);
         self.after_action(world);
     }
+}
+
+fn is_throttled(world: &World, change: &Reassignment, added: i32) -> bool {
+    let (topic, partition) = (
+        world.topic(&change.partition.topic).unwrap(),
+        world.partition(&change.partition).unwrap(),
+    );
+    let source = (&topic.throttled_leaders, partition.leader.unwrap(), LEADER_RATE);
+    [source, (&topic.throttled_followers, added, FOLLOWER_RATE)]
+        .into_iter()
+        .all(|(list, id, rate)| {
+            let is_listed = list
+                .split(',')
+                .any(|entry| entry == "*" || entry == format!("{}:{id}", partition.index));
+            is_listed
+                && world.cluster.brokers[&id]
+                    .configs
+                    .as_ref()
+                    .unwrap()
+                    .contains_key(rate)
+        })
 }
 
 fn check_racks(world: &World, change: &Move) {
@@ -366,7 +398,6 @@ fn check_full_destinations(world: &World, round: &Round) {
 }
 
 fn check_progress(cluster: &Cluster, round: &Round) {
-    let repairs = cluster.settings.auto.contains(&Automation::DeadBrokers);
     let status = &round.status;
     let planned = status
         .plan
@@ -386,6 +417,23 @@ fn check_progress(cluster: &Cluster, round: &Round) {
             || !status.running.is_empty(),
         "invariant 8: nothing starts: {round:#?}"
     );
+    check_required_work(cluster, round, &moving);
+}
+
+/// Each partition that has to change is moving, or is counted by an obstacle.
+fn check_required_work(cluster: &Cluster, round: &Round, moving: &BTreeSet<(&String, i32)>) {
+    let required = round
+        .status
+        .plan
+        .blocked
+        .iter()
+        .filter(|blocked| blocked.cause <= Cause::ReplicationFactor);
+    let mut explained: usize = required.clone().map(|blocked| blocked.partitions).sum();
+    // Failed brokers that have to wait are reported without their partitions.
+    let is_delayed = required
+        .clone()
+        .any(|blocked| blocked.cause == Cause::Repair && blocked.partitions == 0);
+    let repairs = cluster.settings.auto.contains(&Automation::DeadBrokers) && !is_delayed;
     for topic in &cluster.topics {
         for partition in &topic.partitions {
             let must_leave = |replica: &&Replica| {
@@ -404,11 +452,10 @@ fn check_progress(cluster: &Cluster, round: &Round) {
             let has_work =
                 remaining.any(|replica| must_leave(&replica)) || cluster.markers.iter().any(is_resized);
             let is_moving = moving.contains(&(&topic.name, partition.index));
-            assert!(
-                !has_work || is_moving || is_blocked,
-                "invariant 8: {} {partition:?}",
-                topic.name
-            );
+            if has_work && !is_moving {
+                assert!(explained > 0, "invariant 8: {} {partition:?}", topic.name);
+                explained -= 1;
+            }
         }
     }
 }

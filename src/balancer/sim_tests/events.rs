@@ -78,12 +78,14 @@ pub fn failure(world: &mut World, random: &mut Rng) {
             replicas.for_each(|replica| replica.is_damaged |= random.u8(..30) == 0);
         }
         (2..=4, _) => world.set_fenced(id, true),
+        (5, _) => world.unresponsive = Some(id),
         _ => {}
     }
     world.settle();
 }
 
 pub fn recovery(world: &mut World, random: &mut Rng) {
+    world.unresponsive = None;
     let fenced = world
         .cluster
         .brokers
@@ -113,6 +115,7 @@ pub fn heal(simulation: &mut Simulation) {
         .flat_map(|partition| &mut partition.replicas);
     replicas.for_each(|replica| replica.is_damaged = false);
     world.withdraw(&Marker::Paused);
+    world.unresponsive = None;
     for (id, key) in simulation.checks.foreign_rates() {
         set_broker_config(simulation, id, &key, (50 * MIB).to_string());
     }

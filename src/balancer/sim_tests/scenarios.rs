@@ -80,7 +80,7 @@ fn executed_plans_copy_few_bytes() {
             unevenness(&simulation.world.cluster),
         )
     });
-    check_targets(&results, 5);
+    check_targets(&results, results.len() / 20);
 }
 
 /// The figures are one round old and have 20 % of noise, and the topics have their daily peaks at different hours.
@@ -377,4 +377,70 @@ fn a_second_request_waits_for_the_cooldown() {
         [1, 2, 3].map(|id| simulation.world.cluster.bytes_on(id) / GIB),
         [40, 40, 40]
     );
+}
+
+#[test]
+fn a_fill_stays_open_while_it_is_held_up() {
+    let mut simulation = small_cluster("----");
+    simulation.request(&Marker::Fill(4));
+    let mut observed = simulation.world.observe();
+    observed
+        .partitions_mut()
+        .for_each(|partition| partition.replicas[1].is_in_sync = false);
+    let mut outcome = |observed: &Cluster| {
+        let round = simulation.balancer.round(observed, 0);
+        (reasons(&round), round.actions.len())
+    };
+    assert_eq!(outcome(&observed), (vec![Reason::Waiting], 0));
+    observed = simulation.world.observe();
+    observed.brokers.get_mut(&4).unwrap().dirs[0].usable_bytes = GIB;
+    assert_eq!(outcome(&observed), (vec![Reason::NoSpace], 0));
+    observed = simulation.world.observe();
+    observed.brokers.get_mut(&1).unwrap().dirs[0].is_cordoned = true;
+    assert_eq!(outcome(&observed), (vec![Reason::Cordoned], 0));
+    observed = simulation.world.observe();
+    observed.brokers.get_mut(&4).unwrap().rack = Some("a".to_owned());
+    assert_eq!(outcome(&observed), (vec![Reason::Racks], 0));
+}
+
+#[test]
+fn the_cordon_of_a_stuck_drain_does_not_block_a_repair() {
+    let mut simulation = small_cluster("abcb");
+    simulation.request(&Marker::Drain(1));
+    assert_eq!(reasons(&simulation.run_until_quiet(10, false)), [Reason::Racks]);
+    simulation.request(&Marker::Drain(2));
+    simulation.world.set_fenced(2, true);
+    simulation.run_until_quiet(60, false);
+    assert_eq!(simulation.world.cluster.bytes_on(4), 120 * GIB);
+    assert!(!simulation.world.takes_replicas(1), "cordoned again");
+}
+
+#[test]
+fn a_move_out_of_a_cordoned_directory_is_cancelled_when_its_destination_is_full() {
+    let mut simulation = small_cluster("---");
+    simulation
+        .world
+        .cluster
+        .brokers
+        .insert(1, broker(None, &[TIB, TIB]));
+    simulation.request(&Marker::DrainDir(1, "/data/0".to_owned()));
+    simulation.step(1, false);
+    // The move remains the balancer's across a restart of its broker.
+    simulation.world.set_fenced(1, true);
+    assert_eq!(reasons(&simulation.step(1, false)), [Reason::Waiting]);
+    simulation.world.set_fenced(1, false);
+    simulation.world.cluster.brokers.get_mut(&1).unwrap().dirs[1].total_bytes = GIB;
+    simulation.world.settle();
+    let rounds = [0; 3].map(|seconds| simulation.step(seconds, false));
+    assert_eq!(rounds.map(|round| round.status.running.len()), [4, 4, 0]);
+}
+
+#[test]
+fn cleared_throttle_lists_are_restored() {
+    let mut simulation = small_cluster("----");
+    simulation.request(&Marker::Drain(3));
+    simulation.step(1, false);
+    let list = std::mem::take(&mut simulation.world.cluster.topics[0].throttled_followers);
+    simulation.step(1, false);
+    assert!(!list.is_empty() && list == simulation.world.cluster.topics[0].throttled_followers);
 }

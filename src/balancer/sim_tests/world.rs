@@ -25,6 +25,8 @@ pub struct World {
     /// Partitions whose running reassignment the balancer has requested.
     pub own: BTreeSet<TopicPartition>,
     pub copied_bytes: u64,
+    /// An unfenced broker that answers no request.
+    pub unresponsive: Option<i32>,
     /// Whether the logs grow. Otherwise retention deletes as much as is written.
     pub grows: bool,
     /// Directories that AlterReplicaLogDirs has named for replicas that do not exist yet.
@@ -40,6 +42,7 @@ impl World {
             now_ms: 0,
             own: BTreeSet::new(),
             copied_bytes: 0,
+            unresponsive: None,
             grows: false,
             preferred_dirs: BTreeMap::new(),
             deleted: Vec::new(),
@@ -49,13 +52,17 @@ impl World {
     /// Returns the cluster as the Admin API shows it.
     pub fn observe(&self) -> Cluster {
         let mut cluster = self.cluster.clone();
-        for broker in cluster.brokers.values_mut().filter(|broker| broker.is_fenced) {
+        let brokers = cluster.brokers.iter_mut();
+        for (_, broker) in brokers.filter(|(id, broker)| broker.is_fenced || Some(**id) == self.unresponsive)
+        {
             (broker.dirs, broker.configs) = (Vec::new(), None);
         }
         let replicas = cluster
             .partitions_mut()
             .flat_map(|partition| &mut partition.replicas);
-        for replica in replicas.filter(|replica| replica.is_offline) {
+        for replica in
+            replicas.filter(|replica| replica.is_offline || Some(replica.broker) == self.unresponsive)
+        {
             (replica.log, replica.future_log) = (None, None);
         }
         cluster
@@ -179,6 +186,9 @@ impl World {
     fn move_to_dir(&mut self, change: &DirChange) {
         let dirs = &self.cluster.brokers[&change.broker].dirs;
         let dir = dirs.iter().position(|dir| dir.path == change.path).unwrap();
+        if dirs[dir].is_cordoned {
+            return;
+        }
         let replicas = self
             .partition_mut(&change.partition)
             .into_iter()
@@ -395,7 +405,7 @@ impl World {
         }
         let adding = replicas.iter().filter(|replica| replica.is_adding).count();
         let is_shorter = adding < replicas.iter().filter(|replica| replica.is_removing).count();
-        if is_shorter && adding > 0 && replicas.iter().any(|it| !it.is_removing && !it.is_in_sync) {
+        if is_shorter && replicas.iter().any(|it| !it.is_removing && !it.is_in_sync) {
             return;
         }
         if self.own.contains(&TopicPartition::new(topic, partition.index)) {
