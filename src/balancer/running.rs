@@ -60,23 +60,12 @@ impl Running {
         } = planner;
         let mut cancellations = Cancellations::default();
         for part in self.own.iter().map(|part| &model.parts[*part]) {
-            let replicas = &part.current.replicas;
-            for replica in replicas
-                .iter()
-                .filter(|replica| ownership.owns_dir_move(part, replica.broker))
-            {
-                let must_cancel = cancels_all || is_full(model, replica.broker, replica.future_log);
-                let dir = replica.future_log.and(replica.log).filter(|_| must_cancel);
+            for change in dir_cancellations(model, ownership, part, cancels_all) {
                 // A move is cancelled by naming the current directory, which must not be cordoned.
-                uncordoned.extend(dir.map(|_| replica.broker));
-                cancellations
-                    .dir_moves
-                    .extend(dir.zip(model.node(replica.broker)).map(|(log, node)| DirChange {
-                        partition: part.name(),
-                        broker: node.id,
-                        path: node.path(log.dir).to_owned(),
-                    }));
+                uncordoned.insert(change.broker);
+                cancellations.dir_moves.push(change);
             }
+            let replicas = &part.current.replicas;
             if !ownership.owns_reassignment(part) {
                 continue;
             }
@@ -119,6 +108,27 @@ impl Running {
         }
         cancellations
     }
+}
+
+fn dir_cancellations(
+    model: &Model<'_>,
+    ownership: &Ownership<'_>,
+    part: &Part<'_>,
+    cancels_all: bool,
+) -> Vec<DirChange> {
+    let changes = part.current.replicas.iter().filter_map(|replica| {
+        let (broker, log) = (replica.broker, replica.future_log.and(replica.log)?);
+        let must_cancel = cancels_all || is_full(model, broker, replica.future_log);
+        let node = model
+            .node(broker)
+            .filter(|_| must_cancel && ownership.owns_dir_move(part, broker))?;
+        Some(DirChange {
+            partition: part.name(),
+            broker,
+            path: node.path(log.dir).to_owned(),
+        })
+    });
+    changes.collect()
 }
 
 /// Returns whether a new replica should be replaced by one on another broker.

@@ -344,7 +344,7 @@ impl Dir {
     /// Returns whether it should start to shed replicas. Tiny logs get a margin, so that filling and shedding do not alternate.
     pub fn is_filling_up(&self, percent: u64) -> bool {
         let is_tiny = self.log_bytes < self.total_bytes.saturating_sub(self.used_bytes) / 5;
-        !is_tiny && !(self.is_below(percent, 0) && self.is_below(100, self.growth_bytes))
+        !is_tiny && (!self.is_below(percent, 0) || !self.is_below(100, self.growth_bytes))
     }
 }
 
