@@ -14,7 +14,7 @@ Examples:
   ottla broker maintenance begin 4 && systemctl restart ottla      on node 4
   ottla broker maintenance end 4 --wait
 
-To restart all nodes, use 'ottla cluster roll'.";
+'ottla cluster brokers' lists the brokers, and 'ottla cluster roll' restarts all nodes.";
 
 #[derive(Subcommand)]
 pub enum Verb {

@@ -7,6 +7,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_base::ErrorCode;
 use ottla_config::balancer::{Maintenance, Marker};
 
@@ -152,9 +154,7 @@ impl Controller {
             records = self.move_leaders_away(image);
         }
         if records.is_empty() {
-            let mut displaced = std::mem::take(&mut self.displaced);
-            displaced.retain(|id, passes| self.return_leaders(image, *id, passes, &mut records));
-            self.displaced = displaced;
+            records = self.return_leaders(image);
         }
         Outcome {
             records,
@@ -164,71 +164,83 @@ impl Controller {
 
     /// Elects another in-sync replica wherever the leader is in maintenance. The ISR stays the same.
     fn move_leaders_away(&self, image: &Image) -> Vec<Record> {
-        let in_maintenance: Vec<i32> = nodes(image).collect();
-        let can_take_over = |id: &i32| !in_maintenance.contains(id) && !self.is_suspected(*id);
-        let mut records = Vec::new();
-        for id in &in_maintenance {
-            let can_move =
-                |partition: &Partition| partition.leader == *id && partition.isr.iter().any(can_take_over);
-            records.extend(self.changes(image, can_move, |change| {
-                change.election = Election::Online;
-                change.leaving = Some(*id);
-            }));
+        let in_maintenance: BTreeSet<i32> = nodes(image).collect();
+        if in_maintenance.is_empty() {
+            return Vec::new();
         }
+        let can_take_over = |id: &i32| !in_maintenance.contains(id) && !self.is_suspected(*id);
+        let can_move = |partition: &Partition| {
+            in_maintenance.contains(&partition.leader) && partition.isr.iter().any(can_take_over)
+        };
+        let mut records = self.changes(image, can_move, |change| change.replace_leader());
         records.retain(|record| {
             matches!(record, Record::PartitionChange(change) if change.leader >= 0 && can_take_over(&change.leader))
         });
         records
     }
 
-    /// Adds the next elections of a broker as the preferred leader, if its maintenance has ended and it is in all its ISRs.
-    /// Returns whether another pass is needed.
-    fn return_leaders(
-        &self,
-        image: &Image,
-        id: i32,
-        waiting_passes: &mut u32,
-        records: &mut Vec<Record>,
-    ) -> bool {
-        let Some(broker) = image.brokers.get(&id) else {
-            return false;
-        };
-        if is_in_maintenance(image, id) || !broker.is_active() || self.is_suspected(id) {
-            return true;
-        }
-        let partitions = || {
-            let topics = image.topics.iter();
-            topics.flat_map(|topic| {
-                topic
-                    .partitions
-                    .iter()
-                    .map(move |(index, partition)| (topic, *index, partition))
-            })
-        };
-        let is_catching_up = |partition: &Partition| {
-            partition.has_leader()
-                && partition.replicas.contains(&id)
-                && !partition.isr.contains(&id)
-                && !partition.adding.contains(&id)
-        };
-        if partitions().any(|(_, _, partition)| is_catching_up(partition)) {
-            *waiting_passes += 1;
-            return *waiting_passes < WAITING_PASSES_MAX;
+    /// Returns the next elections of preferred leaders on brokers whose maintenance has ended.
+    fn return_leaders(&mut self, image: &Image) -> Vec<Record> {
+        let mut counts: BTreeMap<i32, usize> = self
+            .recovered_brokers(image)
+            .into_iter()
+            .map(|id| (id, 0))
+            .collect();
+        let mut records = Vec::new();
+        if counts.is_empty() {
+            return records;
         }
         let rules = self.rules(image);
-        let away = partitions().filter(|(_, _, partition)| {
-            partition.preferred_leader() == id && partition.leader != id && partition.isr.contains(&id)
-        });
-        let elections = away.filter_map(|(topic, index, partition)| {
-            let mut change = rules.of(image, topic).change(image, topic, index, partition);
-            change.election = Election::Preferred;
-            change
-                .build()
-                .filter(|record| record.leader == id)
-                .map(Record::from)
-        });
-        let count_before = records.len();
-        records.extend(elections.take(RETURNED_PER_PASS_MAX));
-        records.len() - count_before == RETURNED_PER_PASS_MAX
+        for topic in image.topics.iter() {
+            for (index, partition) in &topic.partitions {
+                let id = partition.preferred_leader();
+                let is_away = partition.leader != id && partition.isr.contains(&id);
+                let Some(count) = counts
+                    .get_mut(&id)
+                    .filter(|count| is_away && **count < RETURNED_PER_PASS_MAX)
+                else {
+                    continue;
+                };
+                let mut change = rules.of(image, topic).change(image, topic, *index, partition);
+                change.election = Election::Preferred;
+                if let Some(record) = change.build().filter(|record| record.leader == id) {
+                    records.push(record.into());
+                    *count += 1;
+                }
+            }
+        }
+        self.displaced
+            .retain(|id, _| counts.get(id).is_none_or(|count| *count == RETURNED_PER_PASS_MAX));
+        records
+    }
+
+    /// Returns the displaced brokers whose maintenance has ended and that are in all their ISRs. Counts a waiting pass for those
+    /// that are still catching up.
+    fn recovered_brokers(&mut self, image: &Image) -> BTreeSet<i32> {
+        let is_running = |id: &i32| image.active_broker(*id).is_some() && !self.is_suspected(*id);
+        let ended = self
+            .displaced
+            .keys()
+            .copied()
+            .filter(|id| !is_in_maintenance(image, *id));
+        let mut recovered: BTreeSet<i32> = ended.filter(is_running).collect();
+        let partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+        for partition in partitions.filter(|partition| partition.has_leader()) {
+            if recovered.is_empty() {
+                break;
+            }
+            let is_behind = |id: &&i32| !partition.isr.contains(id) && !partition.adding.contains(id);
+            for id in partition
+                .replicas
+                .iter()
+                .filter(is_behind)
+                .filter(|id| recovered.remove(id))
+            {
+                *self.displaced.entry(*id).or_default() += 1;
+            }
+        }
+        self.displaced
+            .retain(|id, passes| image.brokers.contains_key(id) && *passes < WAITING_PASSES_MAX);
+        recovered
     }
 }

@@ -80,6 +80,12 @@ impl<'a> PartitionChange<'a> {
         self.directories.insert(broker_id, directory);
     }
 
+    /// Elects another in-sync replica, although the leader stays in the ISR.
+    pub(super) fn replace_leader(&mut self) {
+        self.election = Election::Online;
+        self.leaving = Some(self.partition.leader);
+    }
+
     /// Returns the record of the change, or `None` if nothing changes.
     pub fn build(mut self) -> Option<PartitionChangeRecord> {
         let mut record = PartitionChangeRecord {

@@ -1,8 +1,10 @@
 //! Simulation of a cluster of four brokers with random events: brokers start, stop, crash and time out, topics are
-//! created and deleted, replicas are reassigned, and leaders report ISRs. After each step the state of every partition
-//! must be consistent, and leaders that were elected uncleanly must be marked as recovering.
+//! created and deleted, replicas are reassigned, leaders report ISRs, and maintenance begins and ends. After each
+//! step the state of every partition must be consistent, and leaders that were elected uncleanly must be marked as recovering.
 
 use ottla_base::{TopicPartition, Uuid};
+use ottla_config::alter::{Change, Op};
+use ottla_config::balancer::Marker;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -31,6 +33,9 @@ enum Step {
     Elect(u8, bool),
     AllowUnclean(u8, bool),
     Unregister(i32),
+    /// Requests the maintenance of a broker, or ends it.
+    Maintenance(i32, bool),
+    MaintenancePass,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -48,6 +53,8 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (any::<u8>(), any::<bool>()).prop_map(|(at, unclean)| Step::Elect(at, unclean)),
         1 => (any::<u8>(), any::<bool>()).prop_map(|(at, on)| Step::AllowUnclean(at, on)),
         1 => broker().prop_map(Step::Unregister),
+        2 => (broker(), any::<bool>()).prop_map(|(id, begins)| Step::Maintenance(id, begins)),
+        3 => Just(Step::MaintenancePass),
     ]
 }
 
@@ -133,8 +140,31 @@ impl SimulatedCluster {
                 self.write(outcome.map(|o| o.records).unwrap_or_default());
             }
             Step::Create(partitions, factor) => self.create(*partitions, *factor),
+            Step::Maintenance(id, begins) => self.maintenance(*id, *begins),
+            Step::MaintenancePass => {
+                let outcome = self.controller.run_maintenance(&self.image(), self.now_ms);
+                self.write(outcome.records);
+            }
             other => self.run_on_partition(other),
         }
+    }
+
+    fn maintenance(&mut self, id: i32, begins: bool) {
+        let change = Change {
+            key: Marker::Maintenance(id).to_string(),
+            op: if begins { Op::Set } else { Op::Delete },
+            value: Some(format!("{},allow-unavailable", self.now_ms + 20_000)),
+        };
+        let options = AlterOptions {
+            may_change_balancer: true,
+            now_ms: self.now_ms,
+            ..AlterOptions::default()
+        };
+        let resources = [(ConfigResource::cluster_default(), vec![change])];
+        let outcome = self
+            .controller
+            .incremental_alter_configs(&self.image(), &resources, &options);
+        self.write(outcome.records);
     }
 
     fn run_on_partition(&mut self, step: &Step) {
@@ -339,6 +369,10 @@ fn check_change(step: &Step, before: &Image, after: &Image) {
                 "{}",
                 what()
             );
+            if matches!(step, Step::Maintenance(..) | Step::MaintenancePass) {
+                let kept = |p: &Partition| (p.replicas.clone(), p.isr.clone(), p.has_leader());
+                assert_eq!(kept(new), kept(old), "{}", what());
+            }
             if new.leader != old.leader {
                 assert!(new.leader_epoch > old.leader_epoch, "{}", what());
                 // The new leader is safe if the old leader's AlterPartition request added it to the ISR and thereby

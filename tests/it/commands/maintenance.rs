@@ -90,8 +90,9 @@ fn maintenance_is_a_lock_and_moves_the_leaders() {
     );
     commands.ok("broker maintenance end 1");
     wait_for_all(&nodes, &topic, 1, &[1, 2, 3]);
-    commands.ok("broker maintenance begin 1 --for 5s --wait");
-    wait_until(|| !commands.ok("config get broker/default").contains("maintenance"));
+    // The controller accepts the second node only after it has deleted the expired marker of the first.
+    commands.ok("broker maintenance begin 1 --for 10s --wait");
+    commands.ok("broker maintenance begin 2 --wait");
     wait_for_all(&nodes, &topic, 1, &[1, 2, 3]);
 }
 

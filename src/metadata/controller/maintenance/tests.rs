@@ -1,7 +1,5 @@
 //! Tests of maintenance, and of the controller's other rules for the balancer.
 
-use std::collections::BTreeMap;
-
 use ottla_base::{TopicPartition, Uuid};
 use ottla_config::alter::{Change, Op};
 
