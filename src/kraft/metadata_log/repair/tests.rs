@@ -131,6 +131,31 @@ fn damage_that_the_snapshot_covers_is_removed_without_loss() {
     assert!(golden(LOG).ends_with(&rest) && !controller.path(LOG).exists());
 }
 
+#[test]
+fn no_damage_remains_after_a_start() {
+    let original = golden(LOG);
+    for at in (0..original.len()).step_by(97) {
+        for kind in 0..5 {
+            let controller = Controller::new(THREE_VOTERS);
+            let (mut bytes, end) = (original.clone(), original.len().min(at + 512));
+            match kind {
+                0 => bytes[at] ^= 1,
+                1 => bytes[at..end].fill(0),
+                2 => bytes.truncate(at),
+                3 => bytes.copy_within(..end - at, at),
+                _ => bytes.copy_within(original.len() - (end - at).., at),
+            }
+            fs::write(controller.path(LOG), bytes).unwrap();
+            let log = controller.start().unwrap();
+            assert_eq!(**log.log().gaps(), [], "damage {kind} at {at}");
+            assert!(
+                !controller.path("damaged-segments").exists(),
+                "damage {kind} at {at}"
+            );
+        }
+    }
+}
+
 /// A disk that fails after this number of operations.
 struct FailsAfter(AtomicUsize);
 
