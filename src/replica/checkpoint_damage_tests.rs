@@ -5,12 +5,12 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_base::Uuid;
 use ottla_base::ids::uuid_to_string;
+use ottla_base::{ErrorCode, Uuid};
 use ottla_metadata::records::PartitionChangeRecord;
 use ottla_storage::batch::control::{EndTxn, end_txn_marker};
 use ottla_storage::batch::{AnyBatch, BatchBuilder, BatchOptions, ValidBatch};
-use ottla_storage::{AppendOrigin, Log, LogDirs, ReadBound, ReadOptions, StorageError};
+use ottla_storage::{AppendOrigin, Blocking, Log, LogDirs, ReadBound, ReadOptions, StorageError};
 
 use super::repair::Response;
 use super::test_node::{NODE_ID, TestNode, batch, partition};
@@ -326,10 +326,54 @@ fn a_diverged_replica_does_not_repair_a_batch_whose_epoch_is_unknown() {
 }
 
 #[test]
+fn a_lagging_follower_keeps_its_copy_of_a_batch_whose_epoch_is_unknown() {
+    for has_header in [true, false] {
+        let mut stopped = Stopped::new(true);
+        let original = batches(&stopped.start().log());
+        let (at, last_offset, _) = *original.iter().rfind(|batch| batch.2 == 7).unwrap();
+        let (at, end) = (
+            at as usize,
+            original.iter().find(|batch| batch.2 == 9).unwrap().0 as usize,
+        );
+        let segment = format!("{:020}.log", 0);
+        let (intact, mut damaged) = (stopped.original(&segment), stopped.original(&segment));
+        damaged[if has_header { end - 5 } else { at }..end].fill(0xff);
+        stopped.damage(&segment, Some(&damaged));
+        std::fs::write(stopped.dir.join("t-0/leader-epoch-checkpoint"), [0; 20]).unwrap();
+        let led = stopped.start();
+        let fetch = || {
+            let request = ReadRequest {
+                last_fetched_epoch: 7,
+                ..ReadRequest::new(ReadOptions::new(last_offset + 1, 1, ReadBound::LogEnd))
+            };
+            let read = led.read(&request).map_err(|error| error.code());
+            read.map(|read| read.diverging_epoch)
+        };
+        let state = ottla_metadata::image::Partition::from(&partition(&[NODE_ID, 2], &[NODE_ID]));
+        let repair = || {
+            led.repair_round(&state, &mut |_, _| Response::Records {
+                records: intact[at..end].to_vec().into(),
+                high_watermark: last_offset + 1,
+            });
+        };
+        assert_eq!(fetch(), Err(ErrorCode::CorruptMessage));
+        repair();
+        if has_header {
+            assert_eq!((fetch(), batches(&led.log())), (Ok(None), original));
+        } else {
+            assert_eq!((fetch(), led.lost_offsets()), (Err(ErrorCode::CorruptMessage), 1));
+            led.accept_loss(last_offset..last_offset + 1);
+            repair();
+            assert_eq!(fetch(), Ok(Some((7, last_offset))));
+        }
+    }
+}
+
+#[test]
 fn a_damaged_batch_keeps_its_leader_epoch() {
     let mut stopped = Stopped::new(true);
     let led = stopped.start();
-    let (expected, segment) = (diverging_epochs(&led), format!("{:020}.log", 0));
+    let (expected, segment) = (led.log().epoch_entries(), format!("{:020}.log", 0));
     let first_of_epoch = batches(&led.log())
         .into_iter()
         .find(|batch| batch.2 == 9)
@@ -338,7 +382,9 @@ fn a_damaged_batch_keeps_its_leader_epoch() {
     bytes[at + 15] = 0;
     bytes[at + 70] ^= 1;
     stopped.damage(&segment, Some(&bytes));
-    assert_eq!(diverging_epochs(&stopped.start()), expected);
+    let log = stopped.start().log();
+    log.verify_epochs(5, Blocking::Allowed).unwrap();
+    assert_eq!(log.epoch_entries(), expected);
 }
 
 #[test]

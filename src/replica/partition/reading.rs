@@ -1,7 +1,7 @@
 //! Reads from a partition. Fetches that wait at the log end receive the new batch directly from memory.
 
 use ottla_storage::batch::ValidBatch;
-use ottla_storage::{AppendInfo, Log, ReadBound, ReadOptions, ReadResult};
+use ottla_storage::{AppendInfo, Log, ReadBound, ReadError, ReadOptions, ReadResult};
 
 use super::{NO_EPOCH, Partition, Role, check_epoch};
 use crate::error::ReplicaError;
@@ -135,6 +135,9 @@ impl Partition {
 }
 
 /// Returns the diverging epoch and its end offset if the reader's last epoch conflicts with this log (KIP-595).
+///
+/// Fails if a follower would truncate at damaged records. Their epoch may be a guess, so the follower may have their only copy. It could
+/// not fetch them anyway.
 fn diverging_epoch(log: &Log, request: &ReadRequest<'_>) -> Result<Option<(i32, i64)>, ReplicaError> {
     if request.last_fetched_epoch == NO_EPOCH {
         return Ok(None);
@@ -146,6 +149,18 @@ fn diverging_epoch(log: &Log, request: &ReadRequest<'_>) -> Result<Option<(i32, 
     let offset = request.options.offset;
     if offset < log.log_start_offset() {
         return Err(ReplicaError::OffsetOutOfRange);
+    }
+    if end < offset && end >= log.log_start_offset() && request.options.bound == ReadBound::LogEnd {
+        let gaps = log.gaps();
+        if let Some(gap) = gaps
+            .iter()
+            .find(|gap| (gap.first_offset..gap.next_offset).contains(&end))
+        {
+            return Err(ReplicaError::Read(ReadError::Corrupt {
+                first_offset: gap.first_offset,
+                next_offset: gap.next_offset,
+            }));
+        }
     }
     Ok((epoch < request.last_fetched_epoch || end < offset).then_some((epoch, end)))
 }

@@ -2,13 +2,18 @@
 //!
 //! A leader epoch and an offset identify a batch (KIP-101), so a batch of any replica is accepted if its epoch matches the local
 //! leader epoch cache. That cache can be damaged or incomplete, too. A batch is therefore also accepted if it is committed on an
-//! in-sync replica, at an offset where the local log cannot have diverged.
+//! in-sync replica, at an offset where the local log cannot have diverged, or if the damaged bytes still contain its header.
 
+use std::fs::File;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use ottla_storage::Log;
-use ottla_storage::batch::AnyBatch;
+use ottla_storage::batch::{AnyBatch, BatchHeader, HEADER_BYTES};
+use ottla_storage::names::FileKind;
+
+use super::round::offsets_of;
 
 /// Another replica of the partition.
 #[derive(Clone, Copy, Debug)]
@@ -149,7 +154,10 @@ impl Sources<'_> {
             }
             let is_other_epoch = matches!(batch, AnyBatch::Current(_))
                 && self.log.expected_epoch(first) != batch.leader_epoch();
-            if is_other_epoch && batch.next_offset().min(offsets.end) > committed_end {
+            if is_other_epoch
+                && batch.next_offset().min(offsets.end) > committed_end
+                && !has_header(self.log, &bytes, first)
+            {
                 // An in-sync replica commits or truncates the batch soon.
                 return if is_first && source.is_in_sync {
                     Found::Unavailable
@@ -176,6 +184,29 @@ impl Sources<'_> {
         }
         finished(copy, offsets)
     }
+}
+
+/// Returns whether a damaged range of the log contains the header of `batch`, which starts at `offset`. The header has the leader epoch
+/// and the checksum, so this is the batch that was damaged. Blocks.
+fn has_header(log: &Log, batch: &[u8], offset: i64) -> bool {
+    let gaps = log.gaps();
+    let Some(gap) = gaps.iter().find(|gap| offsets_of(gap).contains(&offset)) else {
+        return false;
+    };
+    let Ok(file) = File::open(log.path().join(FileKind::Log.file_name(gap.segment_base))) else {
+        return false;
+    };
+    let (mut position, mut bytes) = (gap.position, [0; HEADER_BYTES]);
+    while position < gap.end
+        && file.read_exact_at(&mut bytes, position).is_ok()
+        && let Ok(header) = BatchHeader::parse(&bytes)
+    {
+        if header.base_offset >= offset {
+            return batch.starts_with(&bytes);
+        }
+        position += header.size_bytes() as u64;
+    }
+    false
 }
 
 fn finished(copy: Batches, offsets: &Range<i64>) -> Found {
