@@ -1,5 +1,7 @@
 """Replicas repair each other without an operator."""
 
+import shutil
+
 import pytest
 from _cluster import Cluster, TransactionalProducer, ottla, stays, succeeded
 from _records import decode, numbered
@@ -10,6 +12,7 @@ pytestmark = pytest.mark.ottla
 CORRUPT_MESSAGE, TOPIC_AUTHORIZATION_FAILED, ELECTION_NOT_NEEDED = 2, 29, 84
 CLUSTER, LITERAL, CLUSTER_ACTION, ALLOW = 4, 3, 9, 3
 REPAIR = -3
+RECOVERY_TIMEOUT = "ottla.unclean.recovery.timeout.ms"
 
 
 def restart_damaged(cluster, node_id, *offsets, topic="t", is_killed=False):
@@ -88,7 +91,7 @@ def test_segment_file_deleted_by_hand(ctx):
 def test_all_replicas_crash(ctx, damage):
     """The first broker that returns has lost synced records, and is elected. Its follower keeps these records."""
     intervals = {"log.flush.offset.checkpoint.interval.ms": 100, "replica.high.watermark.checkpoint.interval.ms": 100, "log.initial.task.delay.ms": 0}
-    cluster = Cluster(ctx, 3, settings=intervals)
+    cluster = Cluster(ctx, 3, settings={**intervals, RECOVERY_TIMEOUT: 0})
     cluster.create("t", [1, 2], flush_messages=1)
     cluster.write("t", *numbered(5))
     original, log_dir = log_bytes(cluster[1]), cluster[1].log_dirs[0]
@@ -123,15 +126,16 @@ def test_diverged_replica(ctx):
     cluster[2].start()
     cluster.wait_for("t", leader=2)
     cluster[1].start()
-    eventually(lambda: b"discarded" not in log_bytes(cluster[1]), "the diverged replica has truncated its log")
+    stays(lambda: cluster[2].read("t") == (["common"], 0), "consumers wait before the damaged batch", 5)
     cluster[3].start()
     for node_id in (1, 2, 3):
         expect_repaired(cluster[node_id], ["common", "first", "second"], original)
 
 
-def test_lagging_follower_truncates_its_copy(ctx):
-    """A known limit: the leader has lost the last batch of an epoch and its epoch checkpoint, and the only other copy is on a follower
-    without the next epoch. Consumers receive an error."""
+@pytest.mark.parametrize("header", ["intact", "destroyed"])
+def test_lagging_follower_keeps_its_copy(ctx, header):
+    """The leader has lost the last batch of an epoch and its epoch checkpoint, and the only other copy is on a follower without the next
+    epoch. Without the header of that batch, the repair waits until the operator has restored the checkpoint."""
     cluster = Cluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", "kept", "damaged")
@@ -139,13 +143,114 @@ def test_lagging_follower_truncates_its_copy(ctx):
     cluster[1].restart()
     cluster.write("t", "next epoch")
     cluster[1].stop()
-    cluster[1].flip_bit("t", 1)
-    (cluster[1].replica_dir("t") / "leader-epoch-checkpoint").write_bytes(bytes(20))
-    cluster[1].start()
-    cluster.wait_for("t", leader=1)
+    original, checkpoint = log_bytes(cluster[1]), cluster[1].replica_dir("t") / "leader-epoch-checkpoint"
+    epochs, batch = checkpoint.read_text(), list(decode(original))[1]
+    if header == "intact":
+        cluster[1].flip_bit("t", 1)
+    else:
+        cluster[1].segments("t")[0].write_bytes(original[: batch.position] + bytes(batch.size) + original[batch.position + batch.size :])
+    checkpoint.write_bytes(bytes(20))
+    if header == "destroyed":
+        cluster[1].start()
+        cluster.wait_for("t", leader=1)
+        cluster[2].start()
+        eventually(lambda: cluster[1].read("t") == (["kept"], CORRUPT_MESSAGE), "consumers receive an error")
+        stays(lambda: b"damaged" in log_bytes(cluster[2]), "the follower keeps its copy", 3)
+        cluster[2].stop()
+        cluster[1].stop()
+        checkpoint.write_text(epochs)
+    expect_repaired_as_leader(cluster, ["kept", "damaged", "next epoch"], original)
+
+
+def crash_and_truncate_the_last_leader(ctx, timeout_ms, controllers=1):
+    """Returns a cluster whose replicas 1, 2 and 3 have crashed. Broker 1 was the last leader, and has lost two of five records."""
+    cluster = Cluster(ctx, 4, controllers, {RECOVERY_TIMEOUT: timeout_ms})
+    cluster.create("t", [1, 2, 3], min_insync_replicas=2)
+    cluster.write("t", *numbered(5))
+    for node_id in (3, 2, 1):
+        cluster[node_id].kill9()
+        cluster.wait_for("t", isr=list(range(1, node_id)))
+    segment = cluster[1].segments("t")[0]
+    data = segment.read_bytes()
+    segment.write_bytes(data[: list(decode(data))[3].position + 10])
+    return cluster
+
+
+def test_last_leader_has_lost_its_tail(ctx):
+    """The election waits for the replica that has the records, also across a change of the active controller."""
+    cluster = crash_and_truncate_the_last_leader(ctx, 600_000, controllers=3)
+    cluster[2].segments("t")[0].write_bytes(b"")
     cluster[2].start()
-    eventually(lambda: b"damaged" not in log_bytes(cluster[2]), "the follower has truncated its copy")
-    eventually(lambda: cluster[1].read("t") == (["kept"], CORRUPT_MESSAGE), "consumers receive an error")
+    cluster[1].start()
+    cluster.wait_for("t", leader=-1, elr=[])
+    cluster.active_controller().stop()
+    cluster.wait_for_metadata()
+    stays(lambda: cluster.state("t").leader == -1, "the election waits for broker 3", 3)
+    cluster[3].start()
+    cluster.wait_for("t", leader=3, isr=[1, 2, 3])
+    for node_id in (1, 2, 3):
+        expect_repaired(cluster[node_id], numbered(5), log_bytes(cluster[3]))
+
+
+@pytest.mark.parametrize("end", ["timeout", "unclean election"])
+def test_replica_does_not_return_after_a_crash(ctx, end):
+    """The partition has no leader until the timeout or an unclean election. The longest log of the returned replicas is then elected."""
+    cluster = crash_and_truncate_the_last_leader(ctx, 3000 if end == "timeout" else 600_000)
+    cluster[2].start()
+    cluster[1].start()
+    if end == "unclean election":
+        stays(lambda: cluster.state("t").leader == -1, "the election waits for broker 3", 3)
+        assert cluster.elect("t", is_unclean=True) == 0
+    cluster.wait_for("t", leader=2, isr=[1, 2])
+    cluster.expect_values("t", numbered(5))
+
+
+def test_apache_kafka_does_not_report_its_log(ctx):
+    """The election does not wait for the report of a running broker of Apache Kafka, which can follow the elected replica."""
+    cluster = crash_and_truncate_the_last_leader(ctx, 600_000)
+    cluster[3].kind = "kafka"
+    for node_id in (2, 1, 3):
+        cluster[node_id].start()
+    cluster.wait_for("t", leader=2, isr=[1, 2, 3])
+    cluster.expect_values("t", numbered(5))
+
+
+def test_last_leader_without_its_directory(ctx):
+    """The only eligible replica has lost its directory after a clean shutdown. The replica that has the records is elected."""
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster.write("t", *numbered(5))
+    cluster[2].stop()
+    cluster[1].stop()
+    shutil.rmtree(cluster[1].replica_dir("t"))
+    cluster[1].start()
+    cluster[2].start()
+    cluster.wait_for("t", leader=2, isr=[1, 2])
+    cluster.expect_values("t", numbered(5))
+
+
+@pytest.mark.parametrize("broker", ["returns", "is unregistered"])
+def test_reassignment_waits_for_the_repair(ctx, broker):
+    """A reassignment does not remove the only intact copy, until the repair is done or its broker is unregistered."""
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster.write("t", *numbered(5))
+    cluster[2].stop()
+    cluster[1].stop()
+    cluster[1].flip_bit("t", 2)
+    cluster[1].start()
+    eventually(lambda: cluster[1].read("t") == (numbered(2), 0), "the leader has found the damage")
+    # The second restart ensures that the damage is in the first heartbeat.
+    cluster[1].restart()
+    cluster.reassign("t", [1])
+    stays(lambda: cluster.state("t").replicas == [1, 2], "the reassignment waits", 3)
+    if broker == "returns":
+        cluster[2].start()
+    else:
+        succeeded(cluster.any.call("UnregisterBroker", BrokerId=2))
+    cluster.wait_for("t", replicas=[1])
+    expected = (numbered(5), 0) if broker == "returns" else (numbered(2), CORRUPT_MESSAGE)
+    eventually(lambda: expect_eq(cluster[1].read("t"), expected, "values and error code") or True, "the repair has ended")
 
 
 def test_inherited_gap(ctx):

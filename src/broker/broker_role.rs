@@ -111,7 +111,12 @@ impl BrokerRole {
         let (lifecycle, dir_failures) = (Arc::new(lifecycle), Arc::new(dir_failures));
         let heartbeats = tokio::spawn(critical("broker heartbeats", {
             let (lifecycle, dir_failures) = (lifecycle.clone(), dir_failures.clone());
-            async move { lifecycle.send_heartbeats(&dir_failures).await }
+            let replicas = node.replicas.clone();
+            async move {
+                lifecycle
+                    .send_heartbeats(&dir_failures, || replicas.report())
+                    .await
+            }
         }));
         let log_manager = LogManager::spawn(log_dirs.data.clone(), clock.clone(), intervals(config));
         let log_cleaner = config

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use ottla_base::{ErrorCode, Uuid};
-use ottla_metadata::controller::{Heartbeat, HeartbeatResponse, RegisterBroker};
+use ottla_metadata::controller::{Heartbeat, HeartbeatResponse, RegisterBroker, ReplicaReport};
 use ottla_metadata::image::{Broker, Endpoint};
 use ottla_metadata::{Image, Problem};
 use ottla_storage::dirs::LogDir;
@@ -156,7 +156,7 @@ impl BrokerLifecycle {
     /// applied all earlier metadata changes.
     ///
     /// During the controlled shutdown of another broker, heartbeats also follow each metadata change.
-    pub async fn send_heartbeats(&self, dir_failures: &FailedDirs) {
+    pub async fn send_heartbeats(&self, dir_failures: &FailedDirs, report: impl Fn() -> ReplicaReport) {
         let mut was_fenced = true;
         let every = Duration::from_millis(self.identity.heartbeat_interval_ms);
         // A request to a controller that does not respond times out before the next heartbeat is due.
@@ -179,6 +179,7 @@ impl BrokerLifecycle {
             }
             let beat = Heartbeat {
                 offline_log_dirs: dir_failures.ids(),
+                report: Some(report()),
                 ..Heartbeat::default()
             };
             let response = self.heartbeat(&beat, limit);

@@ -26,7 +26,7 @@ use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_metadata::Problem;
 use ottla_metadata::controller::{
     AlterPartition, AlterPartitionResult, CreateTopic, CreateTopicsResult, CreatedTopic, Heartbeat,
-    HeartbeatResponse, ProducerIdBlock, RegisterBroker,
+    HeartbeatResponse, ProducerIdBlock, RegisterBroker, ReplicaReport,
 };
 use ottla_metadata::image::Partition;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
@@ -268,6 +268,7 @@ fn heartbeat(beat: &Heartbeat) -> BrokerHeartbeatRequest {
         want_shut_down: beat.want_shut_down,
         offline_log_dirs: beat.offline_log_dirs.clone(),
         cordoned_log_dirs: beat.cordoned_log_dirs.clone(),
+        ottla_replica_report: beat.report.as_ref().and_then(ReplicaReport::to_bytes),
     }
 }
 

@@ -1,8 +1,9 @@
 //! Tests of replicas with a damaged batch.
 
 use ottla_base::ErrorCode;
+use ottla_metadata::controller::ReplicaReport;
 use ottla_metadata::image::topics::NO_LEADER;
-use ottla_metadata::records::PartitionChangeRecord;
+use ottla_metadata::records::{PartitionChangeRecord, RegisterBrokerRecord};
 use ottla_storage::{AppendOrigin, ReadBound, ReadOptions};
 
 use super::test_node::{NODE_ID, TOPIC_ID, TestNode, batch, partition};
@@ -62,4 +63,35 @@ fn a_fetch_waits_for_the_repair_of_a_replicated_partition() {
     let request = ReadRequest::new(ReadOptions::new(1, 1 << 20, ReadBound::HighWatermark));
     let result = node.partition(0).read_or_wait(&request).unwrap();
     assert_eq!((result.records_bytes(), result.high_watermark), (0, 4));
+}
+
+#[test]
+fn the_report_contains_the_damage_and_the_log_of_a_partition_without_a_leader() {
+    let mut node = damaged_leader();
+    for broker_id in [NODE_ID, 2] {
+        let registration = RegisterBrokerRecord {
+            broker_id,
+            ..RegisterBrokerRecord::default()
+        };
+        node.apply(&[registration.into()]);
+    }
+    assert_eq!(node.manager.report(), ReplicaReport::default());
+    node.partition(0).log().rescan(0).unwrap();
+    // Epoch 6 has no records.
+    node.lead_by(NODE_ID);
+    node.change(PartitionChangeRecord {
+        leader: NO_LEADER,
+        isr: Some(Vec::new()),
+        ..PartitionChangeRecord::default()
+    });
+    let report = node.manager.report();
+    let ([log], [_]) = (&report.leaderless[..], &report.damaged[..]) else {
+        panic!("{report:?}")
+    };
+    let epochs: Vec<_> = log
+        .epochs
+        .iter()
+        .map(|entry| (entry.epoch, entry.start_offset))
+        .collect();
+    assert_eq!((log.leader_epoch, log.end_offset, epochs), (7, 4, vec![(5, 0)]));
 }

@@ -6,7 +6,8 @@
 //! [`verification`] (transaction verification, KIP-890), [`dir_moves`] (moves between log directories), `throttle`
 //! (replication quotas), [`move_throttle`] (rate of the moves of the balancer),
 //! [`log_manager`] (retention and flushing), [`log_cleaner`] (compaction), `topic_metrics`,
-//! `traffic_average`, `repair` (damaged segments), [`scrub`], `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
+//! `traffic_average`, `repair` (damaged segments), `report` (state of the logs, for the controller),
+//! [`scrub`], `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
 //!
 //! The crate reads the metadata image and never changes it. Its requests to the controller go through traits that the caller
 //! implements.
@@ -27,6 +28,7 @@ mod partition;
 pub mod purgatory;
 mod repair;
 pub mod replication;
+mod report;
 pub mod scheduler;
 pub mod scrub;
 pub mod share;

@@ -48,6 +48,28 @@ fn committed_records_survive_and_replicas_converge() {
     for_all_seeds(&[448, 1412, 8667], |seed| drop(play(seed, 400)));
 }
 
+#[test]
+fn committed_records_survive_a_crash_of_all_replicas_if_one_has_them() {
+    let damaged_leaders = for_all_seeds(&[], |seed| {
+        let mut world = SimulatedCluster::with_crashes(seed);
+        for _ in 0..4 {
+            for _ in 0..150 {
+                world.step();
+                world.check();
+            }
+            world.crash_all();
+        }
+        world.heal();
+        world.check_replicas();
+        world.counts.damaged
+    });
+    let count = damaged_leaders.len() as u32;
+    assert!(
+        damaged_leaders.iter().sum::<u32>() >= count / 4,
+        "{damaged_leaders:?}"
+    );
+}
+
 /// Verifies that the simulation has enough activity. Otherwise the test above could pass without testing anything.
 #[test]
 fn much_happens_in_the_world() {

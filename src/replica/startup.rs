@@ -43,14 +43,13 @@ pub fn with_load_options<T>(
     })
 }
 
-/// Returns a partition whose log is missing although this broker and another replica are both eligible leaders. The
+/// Returns a replicated partition whose log is missing although this broker is an eligible leader. The
 /// broker must then not report a clean shutdown, because it would stay in the ELR and could be elected without the
 /// records (KIP-966).
 pub fn missing_eligible_replica(dirs: &LogDirs, image: &Image, node_id: i32) -> Option<TopicPartition> {
     image.topics.iter().find_map(|topic| {
         let shared = topic.partitions.iter().filter(|(_, state)| {
-            eligible_replicas(state).any(|id| id == node_id)
-                && eligible_replicas(state).any(|id| id != node_id)
+            state.replicas.len() > 1 && eligible_replicas(state).any(|id| id == node_id)
         });
         let mut partitions = shared.map(|(index, _)| TopicPartition::new(&*topic.name, *index));
         partitions.find(|partition| dirs.get(partition).is_none())
@@ -66,7 +65,9 @@ fn is_replaceable(state: &Partition, node_id: i32) -> bool {
 
 /// Returns the replicas that the controller may elect without `unclean.leader.election.enable`.
 fn eligible_replicas(state: &Partition) -> impl Iterator<Item = i32> {
-    let has_none = state.isr.is_empty() && state.elr.is_empty();
-    let last_leader = state.last_known_elr.iter().filter(move |_| has_none);
+    let last_leader = state
+        .last_known_elr
+        .iter()
+        .filter(|_| state.lacks_eligible_replicas());
     state.isr.iter().chain(&state.elr).chain(last_leader).copied()
 }

@@ -31,12 +31,13 @@ const RESERVED_KEYS: [&str; 13] = [
     "process.roles",
 ];
 
-/// Defaults that speed up the first use of a coordinator and the unfencing of a broker.
-const DEFAULTS: [(&str, &str); 4] = [
+/// Defaults that speed up the first use of a coordinator, the unfencing of a broker, and the election after all brokers were killed.
+const DEFAULTS: [(&str, &str); 5] = [
     ("offsets.topic.num.partitions", "3"),
     ("transaction.state.log.num.partitions", "3"),
     ("share.coordinator.state.topic.num.partitions", "3"),
     ("broker.heartbeat.interval.ms", "250"),
+    ("ottla.unclean.recovery.timeout.ms", "0"),
 ];
 
 const REPLICATION_FACTOR_KEYS: [&str; 4] = [

@@ -41,6 +41,11 @@ SHARED = {
     "AcknowledgeTopic": ("super::share_fetch", "FetchTopic"),
     "TaskIds": ("super::streams_group_heartbeat", "TaskIds"),
 }
+# Tagged fields that only Ottla knows. Apache Kafka ignores them. The tag is `activity::TAG`.
+PRIVATE_FIELDS = {
+    "BrokerHeartbeatRequest": [{"name": "OttlaReplicaReport", "type": "bytes", "versions": "0+", "nullableVersions": "0+", "default": "null",
+                                "taggedVersions": "0+", "tag": 0x4F54}],
+}
 
 
 def main():
@@ -276,7 +281,7 @@ def response_of(request, generated):
 def write_module(folder, module, schemas):
     structs = {}
     for schema in schemas:
-        add_struct(schema, schema.name, schema.fields, structs)
+        add_struct(schema, schema.name, schema.fields + PRIVATE_FIELDS.get(schema.name, []), structs)
     text = "\n".join(structs.values())
     shared = [(path, name) for path, name in SHARED.values() if last_part(path) != module and used([name], text)]
     imports = "".join(f"use {path}::{name};\n" for path, name in shared)

@@ -1,9 +1,10 @@
 //! BrokerHeartbeat (63), versions 0-2: a broker reports that it is alive, the metadata offset that it has applied, and
 //! the state that it wants to enter. Version 1 adds the failed log directories, version 2 the cordoned ones.
+//! Brokers of Ottla add a report about their replicas in a tagged field (decision 31).
 
 use kafka_protocol::messages::BrokerHeartbeatResponse;
 use ottla_kraft::controller_loop::ended_brokers::HeartbeatConnection;
-use ottla_metadata::controller::Heartbeat;
+use ottla_metadata::controller::{Heartbeat, ReplicaReport};
 use ottla_wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 
 use super::run_on_controller;
@@ -41,5 +42,9 @@ fn heartbeat(request: &BrokerHeartbeatRequest) -> Heartbeat {
         want_shut_down: request.want_shut_down,
         offline_log_dirs: request.offline_log_dirs.clone(),
         cordoned_log_dirs: request.cordoned_log_dirs.clone(),
+        report: request
+            .ottla_replica_report
+            .as_deref()
+            .and_then(ReplicaReport::from_bytes),
     }
 }

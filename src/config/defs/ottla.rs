@@ -36,6 +36,9 @@ config_defs! { OTTLA for Broker:
     OTTLA_SCRUB_IO_MAX_BYTES_PER_SECOND
         "ottla.scrub.io.max.bytes.per.second" Long = "52428800", AtLeast(65536), Low ReadOnly Used,
         "Maximum rate at which the scrubber reads each log directory. `ottla scrub` reads at this rate.";
+    OTTLA_UNCLEAN_RECOVERY_TIMEOUT_MS "ottla.unclean.recovery.timeout.ms" Long = "300000", AtLeast(0), Medium ReadOnly Used,
+        "Maximum time for which the controller waits for the other replicas, after all eligible replicas of a partition have \
+         crashed and the last leader has returned. They may have records that the last leader has lost. Set it on the controllers.";
     OTTLA_CONSOLE_LOGIN_LISTENERS "ottla.console.login.listeners" List = "", Distinct, Low ReadOnly Used,
         "Names of the listeners whose PLAIN and SCRAM users can log in to the console. Empty means all listeners except those \
          of controllers.";

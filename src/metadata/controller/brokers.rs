@@ -3,7 +3,7 @@
 use ottla_base::{ErrorCode, Uuid};
 use ottla_config::{Settings as _, keys};
 
-use super::{Controller, Draft, Outcome, Problem};
+use super::{Controller, Draft, Outcome, Problem, ReplicaReport};
 use crate::image::{Broker, Image, Partition, Topic};
 use crate::records::{BrokerRegistrationChangeRecord, Record};
 
@@ -41,7 +41,7 @@ impl Session {
 }
 
 /// A BrokerHeartbeat request.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Heartbeat {
     pub broker_id: i32,
     pub broker_epoch: i64,
@@ -51,6 +51,8 @@ pub struct Heartbeat {
     pub offline_log_dirs: Vec<Uuid>,
     /// `None` until the broker has caught up with the metadata log.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
+    /// `None` from brokers of Apache Kafka, and during a shutdown.
+    pub report: Option<ReplicaReport>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,12 +104,17 @@ impl Controller {
             // The records that elect other leaders for the partitions of this broker are not after this offset.
             session.shutdown_offset.get_or_insert(image.offset);
         }
+        let elapsed_ms = now_ms - session.last_contact_ms;
+        let may_end_waits = self.record_report(image, broker, request.report.as_ref(), elapsed_ms);
         let next = self.next_state(image, broker, before, request);
         let mut draft = Draft::new(image);
         if next != before {
             self.enter(&mut draft, broker, next)?;
         }
         self.apply_directories(&mut draft, request)?;
+        if may_end_waits && next == State::Unfenced {
+            draft.extend(self.delayed_changes(&draft.image))?;
+        }
         if next == State::ShutdownNow {
             // End the session now, so that the restarted broker can register without waiting for the session timeout.
             self.sessions.remove(&broker.id);

@@ -3,7 +3,7 @@
 //!
 //! Each operation reads an image that includes all records proposed so far, and returns an [`Outcome`]. The records of
 //! an outcome form one atomic batch. State that is not in the log is kept in [`Controller`]: the last heartbeat of each
-//! broker, the brokers whose leaders return after maintenance, and the random number generator. Losing this state delays the
+//! broker with its report, the brokers whose leaders return after maintenance, and the random number generator. Losing this state delays the
 //! fencing of a broker by at most one session timeout, and leaves these leaders to `auto.leader.rebalance.enable`.
 
 mod acls;
@@ -23,6 +23,7 @@ mod quotas;
 mod random;
 mod reassignments;
 mod registration;
+mod replica_reports;
 mod scram;
 mod stop_check;
 mod suspected_brokers;
@@ -53,12 +54,14 @@ pub use quotas::QuotaChange;
 pub use random::Random;
 pub use reassignments::{OngoingReassignment, Reassignment, ongoing as ongoing_reassignments};
 pub use registration::RegisterBroker;
+pub use replica_reports::{DamagedReplica, ReplicaReport, ReportedEpoch, ReportedLog};
 pub use scram::ScramChange;
 pub use stop_check::{Obstacle, PartitionState, StopCheck, Voters};
 pub use suspected_brokers::Failover;
 pub use tokens::{CreateToken, TokenChange};
 pub use topics::{CreateTopic, CreateTopicsResult, CreatedTopic, validate_topic_name};
 
+use self::replica_reports::ReplicaReports;
 use crate::delta::Delta;
 use crate::image::{ConfigResource, Image, Partition, Topic};
 use crate::records::Record;
@@ -137,6 +140,7 @@ pub struct Controller {
     /// Nodes that are in maintenance, or whose leaders have not returned since. The value counts the passes of
     /// [`Self::run_maintenance`] that have waited for the ISRs.
     displaced: BTreeMap<i32, u32>,
+    reports: Arc<ReplicaReports>,
 }
 
 impl Controller {
@@ -147,6 +151,7 @@ impl Controller {
             random: Random::new(seed),
             sessions: BTreeMap::new(),
             displaced: BTreeMap::new(),
+            reports: Arc::default(),
         }
     }
 
@@ -160,6 +165,7 @@ impl Controller {
             .map(|broker| (broker.id, brokers::Session::new(now_ms)))
             .collect();
         self.displaced = maintenance::nodes(image).map(|id| (id, 0)).collect();
+        self.reports = Arc::new(ReplicaReports::pending(image));
     }
 
     /// Returns the broker of this process, if it has one.
@@ -180,20 +186,20 @@ impl Controller {
     }
 
     fn rules(&self, image: &Image) -> Rules {
-        Rules(self.effective(image))
+        Rules(self.effective(image), Arc::clone(&self.reports))
     }
 }
 
-/// Effective configs that determine elections.
-struct Rules(EffectiveConfig);
+/// Effective configs and reports that determine elections.
+struct Rules(EffectiveConfig, Arc<ReplicaReports>);
 
 /// Election settings of a topic.
-#[derive(Clone, Copy)]
 struct TopicRules {
     /// `min.insync.replicas`. Nothing can be committed with a smaller ISR, so replicas that leave it then remain
     /// eligible leaders.
     min_isr: usize,
     allows_unclean_election: bool,
+    reports: Arc<ReplicaReports>,
 }
 
 impl Rules {
@@ -202,6 +208,7 @@ impl Rules {
         TopicRules {
             min_isr: usize::try_from(settings.get(keys::topic::MIN_INSYNC_REPLICAS)).unwrap_or(1),
             allows_unclean_election: settings.get(keys::topic::UNCLEAN_LEADER_ELECTION_ENABLE),
+            reports: Arc::clone(&self.1),
         }
     }
 }
@@ -210,7 +217,7 @@ impl TopicRules {
     /// Creates a change of the partition that uses the topic's `min.insync.replicas` and
     /// `unclean.leader.election.enable`.
     fn change<'a>(
-        self,
+        &self,
         image: &'a Image,
         topic: &Topic,
         partition_id: i32,
@@ -218,6 +225,7 @@ impl TopicRules {
     ) -> PartitionChange<'a> {
         let mut change = PartitionChange::new(image, topic.id, partition_id, partition);
         change.min_isr = self.min_isr.min(partition.replicas.len());
+        change.reports = Some(Arc::clone(&self.reports));
         if self.allows_unclean_election {
             change.election = Election::Unclean;
         }

@@ -4,10 +4,12 @@
 //! elect a leader, start a new leader epoch if needed, then write the fields that differ from the current state.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use ottla_base::Uuid;
+use ottla_base::{TopicIdPartition, Uuid};
 
 use super::maintenance::is_in_maintenance;
+use super::replica_reports::{Leaderless, ReplicaReports};
 use crate::image::topics::{NO_LEADER, NO_LEADER_CHANGE, RECOVERING};
 use crate::image::{Broker, Image, Partition};
 use crate::records::PartitionChangeRecord;
@@ -41,6 +43,8 @@ pub struct PartitionChange<'a> {
     pub unclean_shutdown: Option<i32>,
     /// Broker that must not lead, although the image still lists it as active.
     pub leaving: Option<i32>,
+    /// Reports of the brokers about their logs (decision 31).
+    pub(super) reports: Option<Arc<ReplicaReports>>,
     directories: BTreeMap<i32, Uuid>,
     elr: Vec<i32>,
 }
@@ -71,6 +75,7 @@ impl<'a> PartitionChange<'a> {
             leader_recovery: partition.leader_recovery,
             unclean_shutdown: None,
             leaving: None,
+            reports: None,
             directories: directories.collect(),
             elr: partition.elr.clone(),
         }
@@ -122,12 +127,28 @@ impl<'a> PartitionChange<'a> {
         let in_sync = self.adding.iter().all(|id| isr.contains(id));
         let is_shorter = self.adding.len() < self.removing.len();
         let lacks_one = is_shorter && !replicas.iter().all(|id| isr.contains(id));
-        if isr.is_empty() || replicas.is_empty() || !in_sync || lacks_one {
+        if isr.is_empty() || replicas.is_empty() || !in_sync || lacks_one || self.awaits_repair(&isr) {
             return;
         }
         (self.replicas, self.isr) = (replicas, isr);
         self.removing.clear();
         self.adding.clear();
+    }
+
+    /// Returns whether one of the `remaining` replicas may need the removed ones for its repair. The repair cannot complete if one of
+    /// their brokers never returns, so unregistering that broker ends the wait.
+    fn awaits_repair(&self, remaining: &[i32]) -> bool {
+        let is_registered = |id: &i32| self.image.brokers.contains_key(id);
+        let has_sources = !self.removing.is_empty() && self.removing.iter().all(is_registered);
+        let reports = self.reports.as_ref().filter(|_| has_sources);
+        reports.is_some_and(|reports| remaining.iter().any(|id| reports.may_be_damaged(*id, self.id())))
+    }
+
+    fn id(&self) -> TopicIdPartition {
+        TopicIdPartition {
+            topic_id: self.topic_id,
+            partition: self.partition_id,
+        }
     }
 
     /// A partition whose ISR was empty when ELR was disabled keeps its ELR until it has a leader again.
@@ -213,16 +234,34 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// Returns the last known leader if the ISR and the ELR are empty. It can be elected uncleanly, because it has most
-    /// of the data.
+    /// of the data. If another replica has more, that one is returned instead.
     fn last_known_leader(&self) -> Option<Elected> {
         match self.partition.last_known_elr.as_slice() {
             [last] if self.tracks_elr() && self.elr.is_empty() && self.isr.is_empty() => {
                 // The last known leader may belong to a cancelled reassignment and no longer be a replica.
                 let may_return = self.replicas.contains(last) && self.is_alive(*last);
-                may_return.then_some(unclean(*last))
+                may_return
+                    .then(|| self.most_complete_replica(*last))?
+                    .map(unclean)
             }
             _ => None,
         }
+    }
+
+    /// Returns `None` while the election waits for the reports of other replicas.
+    fn most_complete_replica(&self, last_leader: i32) -> Option<i32> {
+        let Some(reports) = &self.reports else {
+            return Some(last_leader);
+        };
+        reports.most_complete_replica(&Leaderless {
+            image: self.image,
+            id: self.id(),
+            leader_epoch: self.partition.leader_epoch,
+            replicas: &self.replicas,
+            last_leader,
+            is_alive: &|id| self.is_alive(id),
+            may_wait: self.election != Election::Unclean,
+        })
     }
 
     fn may_lead(&self, id: i32) -> bool {

@@ -245,6 +245,11 @@ impl Partition {
         self.leader != NO_LEADER
     }
 
+    /// Returns whether the ISR and the ELR are empty, so that no replica is known to have all committed records.
+    pub fn lacks_eligible_replicas(&self) -> bool {
+        self.isr.is_empty() && self.elr.is_empty()
+    }
+
     pub fn preferred_leader(&self) -> i32 {
         self.replicas.first().copied().unwrap_or(NO_LEADER)
     }

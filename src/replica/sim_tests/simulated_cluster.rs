@@ -1,6 +1,7 @@
 //! Simulated cluster: brokers, controller, and the messages between them.
 
 mod checks;
+mod crashes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +42,8 @@ pub(super) struct SimulatedCluster {
     committed: BTreeMap<i64, u32>,
     now_ms: i64,
     incarnations: u128,
+    /// Whether any broker that restarts may lose the end of its log, instead of only those that cannot be elected.
+    has_crashes: bool,
     pub counts: Counts,
 }
 
@@ -109,7 +112,10 @@ impl SimulatedCluster {
         };
         let source = Source {
             file: None,
-            overrides: &[("node.id".into(), "9".into())],
+            overrides: &[
+                ("node.id".into(), "9".into()),
+                ("ottla.unclean.recovery.timeout.ms".into(), i64::MAX.to_string()),
+            ],
             environment: &|_| None,
         };
         let mut world = Self {
@@ -122,6 +128,7 @@ impl SimulatedCluster {
             committed: BTreeMap::new(),
             now_ms: 0,
             incarnations: 1000,
+            has_crashes: false,
             counts: Counts::default(),
             random,
         };
@@ -405,6 +412,7 @@ impl SimulatedCluster {
             broker_id: id,
             broker_epoch: self.broker(id).epoch,
             current_metadata_offset: self.broker(id).applied_records as i64 - 1,
+            report: Some(self.broker(id).node.manager.report()),
             ..Heartbeat::default()
         };
         if let Ok(outcome) = self.controller.heartbeat(&self.image, &request, self.now_ms) {
@@ -443,7 +451,12 @@ impl SimulatedCluster {
         self.write(registered.records);
         self.counts.restarts += u32::from(self.broker(id).epoch >= 0);
         let (image, applied_records) = (self.image.clone(), self.records.len());
-        if is_dispensable(&image, id) && !self.brokers.iter().any(Broker::is_damaged) && self.below(4) > 0 {
+        if self.has_crashes {
+            self.lose_end_of_log(id);
+        } else if is_dispensable(&image, id)
+            && !self.brokers.iter().any(Broker::is_damaged)
+            && self.below(4) > 0
+        {
             let (kind, at) = (self.random.next_u64(), self.random.next_u64());
             let is_damaged = self.broker(id).node.damage_log(kind, at);
             self.counts.damaged += u32::from(is_damaged);

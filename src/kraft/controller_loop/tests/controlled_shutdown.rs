@@ -35,8 +35,8 @@ async fn other_brokers_report_new_leaders_without_waiting_for_the_next_heartbeat
     let failed_dirs = FailedDirs::watch(test_dirs::open(log_dir.path()), Duration::from_secs(3600));
     let stopped = {
         let mut heartbeats = pin!(futures::future::join(
-            staying.send_heartbeats(&failed_dirs),
-            node.lifecycle.send_heartbeats(&failed_dirs),
+            staying.send_heartbeats(&failed_dirs, Default::default),
+            node.lifecycle.send_heartbeats(&failed_dirs, Default::default),
         ));
         // The first heartbeats are sent now, the second one of `staying` in an hour.
         let first = tokio::time::timeout(Duration::from_millis(100), &mut heartbeats);

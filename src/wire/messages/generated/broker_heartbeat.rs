@@ -1,5 +1,6 @@
 //! BrokerHeartbeat, versions 0-2. Written by `generate.py`.
 
+use bytes::Bytes;
 use ottla_base::{Uuid, record_schema};
 
 record_schema! {
@@ -11,5 +12,6 @@ record_schema! {
         want_shut_down: bool;
         offline_log_dirs: Vec<Uuid>, versions 1.., tag 0;
         cordoned_log_dirs: Option<Vec<Uuid>>, versions 2.., tag 1;
+        ottla_replica_report: Option<Bytes>, tag 20308;
     }
 }

@@ -1,0 +1,57 @@
+//! Crashes of all replicas, after which the last leader may lack the end of its log (decision 31).
+
+use super::*;
+
+impl SimulatedCluster {
+    /// Returns a cluster with ELR in which all brokers crash from time to time.
+    pub fn with_crashes(seed: u64) -> Self {
+        let mut world = Self::new(seed);
+        world.write(vec![level(ELR_VERSION, 1)]);
+        world.has_crashes = true;
+        world
+    }
+
+    /// Kills all brokers, replaces the active controller, and restarts some brokers after their sessions have expired.
+    pub fn crash_all(&mut self) {
+        (1..=BROKERS).for_each(|id| self.kill(id));
+        self.controller.activate(&self.image, self.now_ms);
+        self.pass(SILENCE_MS, None);
+        for _ in 0..2 * BROKERS {
+            let id = self.any_broker();
+            self.start(id);
+        }
+    }
+
+    /// Truncates the log of a stopped broker, if another replica has all committed records.
+    pub(super) fn lose_end_of_log(&mut self, id: i32) {
+        let state = self.image.partition("t", 0).cloned();
+        let others = state.iter().flat_map(|state| &state.replicas);
+        let has_copy = others
+            .filter(|other| **other != id)
+            .any(|other| self.has_all_committed(*other));
+        if has_copy && self.below(2) == 0 {
+            let at = self.random.next_u64();
+            let is_damaged = self.broker(id).node.damage_log(0, at);
+            let is_last_leader = state.is_some_and(|state| state.last_known_elr == [id]);
+            self.counts.damaged += u32::from(is_damaged && is_last_leader);
+        }
+    }
+
+    fn has_all_committed(&self, id: i32) -> bool {
+        let broker = &self.brokers[id as usize - 1];
+        // A broker that has not applied all metadata may be about to delete its log.
+        let is_current = broker.node.image.partition("t", 0).map(|state| &state.replicas)
+            == self.image.partition("t", 0).map(|state| &state.replicas);
+        let Some(partition) = broker.node.manager.by_name("t", 0).filter(|_| is_current) else {
+            return false;
+        };
+        let log = partition.log();
+        let batches = batches(&log, log.log_start_offset(), ReadBound::LogEnd);
+        let mut committed = self.committed.range(log.log_start_offset()..);
+        committed.all(|(last_offset, crc)| {
+            batches
+                .iter()
+                .any(|batch| (batch.last_offset(), batch.crc) == (*last_offset, *crc))
+        })
+    }
+}
