@@ -46,6 +46,8 @@ class Node(Broker):
         self.name, self.address = f"node-{node_id}.{inter_node.DOMAIN}", f"127.0.1.{node_id}"
         self.internal_port, self.apps_port = free_ports(2)
         self.is_paused = False
+        # A command that runs the node, inside its mount namespace.
+        self.wrapper = []
         # By default, the JVM caches addresses for 30 s.
         self.env = {"KAFKA_OPTS": "-Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=1"}
 
@@ -193,7 +195,7 @@ class Node(Broker):
     def _command(self):
         # As with a pod, other nodes cannot resolve the name of the machine.
         prepare = f'mount --bind "$0" /etc/hosts && hostname pod-{self.id} && exec "$@"'
-        return ["unshare", "--map-root-user", "--mount", "--uts", "sh", "-c", prepare, str(self.hosts_path), *super()._command()]
+        return ["unshare", "--map-root-user", "--mount", "--uts", "sh", "-c", prepare, str(self.hosts_path), *self.wrapper, *super()._command()]
 
     def _wait_until_serving(self):
         def serves():

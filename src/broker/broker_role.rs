@@ -28,6 +28,7 @@ use tokio::time::timeout;
 use tracing::{error, info};
 
 use super::assignments_manager::AssignmentsManager;
+use super::peer_settings::PeerSettingsResult;
 use super::{BrokerError, LogDirSet, client_redirection};
 
 /// How long a shutdown waits until the controller has elected other leaders; the same limit as in Kafka.
@@ -91,6 +92,8 @@ pub(super) struct BrokerRole {
     /// `None` when `log.cleaner.enable` is false.
     log_cleaner: Option<LogCleaner>,
     scrubber: ScrubTasks,
+    /// `None` until the broker serves clients.
+    balancer: Option<JoinHandle<()>>,
 }
 
 impl BrokerRole {
@@ -136,6 +139,7 @@ impl BrokerRole {
             log_manager,
             log_cleaner,
             scrubber: node.scrubber.spawn(initial_delay),
+            balancer: None,
         }
     }
 
@@ -164,6 +168,12 @@ impl BrokerRole {
         }
     }
 
+    /// Starts the built-in driver of the balancer. It connects to the inter-broker listener of this node, which must be open.
+    pub fn start_balancer(&mut self, node: &Arc<Node>, brokers: &PeerSettingsResult) {
+        let start = || tokio::spawn(ottla_balancer_runtime::run(node.clone(), brokers.clone()));
+        self.balancer.get_or_insert_with(start);
+    }
+
     /// Returns a function that reads the metrics of the log cleaner, if there is one.
     pub fn cleaner_stats(&self) -> Option<impl Fn() -> CleanerStats + Send + Sync + use<>> {
         self.log_cleaner.as_ref().map(LogCleaner::stats)
@@ -181,6 +191,7 @@ impl BrokerRole {
     /// Performs the controlled shutdown, if it is enabled: serves requests until other brokers have taken over the partitions and
     /// the clients have moved to them. Then stops replication.
     pub async fn leave(&mut self, node: &Node) {
+        self.balancer.iter().for_each(JoinHandle::abort);
         if !node.config.get(keys::CONTROLLED_SHUTDOWN_ENABLE) {
             return self.abort().await;
         }

@@ -104,7 +104,7 @@ pub struct Listening {
 pub struct Broker {
     node: Arc<Node>,
     service: Arc<dyn Service>,
-    /// Settings for connections to other brokers, for the console.
+    /// Settings for connections to other brokers, for the console and the balancer.
     brokers: PeerSettingsResult,
     server: Server,
     bound: Vec<(String, SocketAddr)>,
@@ -243,6 +243,9 @@ impl Broker {
             tokio::spawn(critical("sampler", sample_regularly(Arc::downgrade(&self.node))));
         }
         serve(&mut self.server, &self.node, &self.service, |_| true)?;
+        if let Some(role) = &mut self.broker_role {
+            role.start_balancer(&self.node, &self.brokers);
+        }
         self.console = Some(console::open(self).await);
         Ok(())
     }

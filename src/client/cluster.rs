@@ -58,13 +58,13 @@ pub enum CoordinatorKind {
 /// Client for one cluster. Requests can be sent concurrently.
 pub struct Client {
     settings: ClientSettings,
-    peers: BrokerPeers,
+    peers: Arc<BrokerPeers>,
     /// Separate connections for controller requests. While there is no active controller, a broker cannot answer a
     /// forwarded request, which blocks all later requests on the same connection.
-    controller_peers: BrokerPeers,
+    controller_peers: Arc<BrokerPeers>,
     /// Node that answered the last call of [`Self::any`]. The next call tries this node first.
-    responsive: Mutex<Option<Arc<Peer>>>,
-    cluster: Mutex<Arc<Cluster>>,
+    responsive: Arc<Mutex<Option<Arc<Peer>>>>,
+    cluster: Arc<Mutex<Arc<Cluster>>>,
     /// Time of the last refresh of `cluster`. `None` if a node has been unreachable since then.
     refreshed_at: Mutex<Option<Instant>>,
 }
@@ -92,13 +92,45 @@ impl Client {
 
     pub(crate) fn new(settings: ClientSettings) -> Self {
         Self {
-            peers: BrokerPeers::new(settings.peer.clone()),
-            controller_peers: BrokerPeers::new(settings.peer.clone()),
-            responsive: Mutex::default(),
-            cluster: Mutex::default(),
+            peers: Arc::new(BrokerPeers::new(settings.peer.clone())),
+            controller_peers: Arc::new(BrokerPeers::new(settings.peer.clone())),
+            responsive: Arc::default(),
+            cluster: Arc::default(),
             refreshed_at: Mutex::default(),
             settings,
         }
+    }
+
+    /// Returns a client on the same connections that does not retry, and waits at most `limit` for a response.
+    pub fn without_retries(&self, limit: Duration) -> Self {
+        Self {
+            settings: ClientSettings {
+                request_timeout: limit,
+                api_timeout: Duration::ZERO,
+                ..self.settings.clone()
+            },
+            peers: self.peers.clone(),
+            controller_peers: self.controller_peers.clone(),
+            responsive: self.responsive.clone(),
+            cluster: self.cluster.clone(),
+            refreshed_at: Mutex::new(*self.refreshed_at.lock()),
+        }
+    }
+
+    /// Sends requests for the controller, and those that any broker can serve, only to `node`, so that the metadata in the
+    /// responses never goes back in time. A client inside a broker keeps that broker.
+    pub fn pinned_to(mut self, node: &Node) -> Self {
+        if self.settings.pinned_broker.is_none() {
+            self.settings.pinned_broker = Some(node.id);
+            self.settings.bootstrap = vec![node.address.clone()];
+            self.responsive = Arc::default();
+        }
+        self
+    }
+
+    /// Returns the broker of [`Self::pinned_to`], or the one in whose process this client runs.
+    pub fn pinned_broker(&self) -> Option<i32> {
+        self.settings.pinned_broker
     }
 
     pub fn settings(&self) -> &ClientSettings {
@@ -180,7 +212,7 @@ impl Client {
     ///
     /// This is not part of the generic [`Self::any`], so that the sort is compiled once and not for each request type.
     fn all_peers(&self) -> Vec<Arc<Peer>> {
-        if let Some((_, peer)) = self.local_peer() {
+        if let Some((_, peer)) = self.pinned_peer() {
             return vec![peer];
         }
         let cluster = self.cluster();
@@ -195,9 +227,8 @@ impl Client {
         peers
     }
 
-    /// Returns the broker in whose process this client runs.
-    fn local_peer(&self) -> Option<(i32, Arc<Peer>)> {
-        let (id, address) = (self.settings.local_broker?, self.settings.bootstrap.first()?);
+    fn pinned_peer(&self) -> Option<(i32, Arc<Peer>)> {
+        let (id, address) = (self.settings.pinned_broker?, self.settings.bootstrap.first()?);
         Some((id, self.controller_peers.at(id, address.clone())))
     }
 
@@ -267,8 +298,8 @@ impl Client {
     }
 
     async fn controller_peer(&self) -> Result<(i32, Arc<Peer>), ClientError> {
-        if let Some(local) = self.local_peer() {
-            return Ok(local);
+        if let Some(pinned) = self.pinned_peer() {
+            return Ok(pinned);
         }
         let known = self.cluster().controller;
         let id = match known {

@@ -69,6 +69,18 @@ pub enum ConfigSource {
     Group,
 }
 
+/// Operation of IncrementalAlterConfigs. The discriminants are the protocol's codes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AlterOperation {
+    Set = 0,
+    Delete = 1,
+    Append = 2,
+    Subtract = 3,
+}
+
+/// A change of one config: its name, the operation and the value.
+pub type Alteration<'a> = (&'a str, AlterOperation, &'a str);
+
 impl ConfigSource {
     fn from_code(code: i8) -> Self {
         match code {
@@ -153,7 +165,16 @@ impl Client {
         topics: &[&str],
         name: Option<&str>,
     ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, ApiError>>, ClientError> {
-        let names = name.map(|name| vec![text(name)]);
+        self.selected_topic_configs(topics, name.as_slice()).await
+    }
+
+    /// Like [`Self::topic_configs`], for the configs with these names. An empty list selects all.
+    pub async fn selected_topic_configs(
+        &self,
+        topics: &[&str],
+        names: &[&str],
+    ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, ApiError>>, ClientError> {
+        let names = (!names.is_empty()).then(|| names.iter().copied().map(text).collect::<Vec<_>>());
         let resource = |topic: &&str| {
             let resource = ConfigResource::new(ResourceKind::Topic, *topic);
             described(&resource).with_configuration_keys(names.clone())
@@ -173,31 +194,53 @@ impl Client {
         changes: &[(String, Option<String>)],
         validate_only: bool,
     ) -> Result<(), ClientError> {
-        let config = |(name, value): &(String, Option<String>)| {
-            AlterableConfig::default()
-                .with_name(text(name))
-                .with_config_operation(i8::from(value.is_none()))
-                .with_value(Some(text(value.as_deref().unwrap_or_default())))
-        };
-        let altered = AlterConfigsResource::default()
-            .with_resource_type(resource.kind as i8)
-            .with_resource_name(text(&resource.name))
-            .with_configs(changes.iter().map(config).collect());
-        let request = IncrementalAlterConfigsRequest::default()
-            .with_resources(vec![altered])
-            .with_validate_only(validate_only);
-        let is_logger = resource.kind == ResourceKind::BrokerLogger;
+        let alterations = changes.iter().map(|(name, value)| match value {
+            Some(value) => (name.as_str(), AlterOperation::Set, value.as_str()),
+            None => (name.as_str(), AlterOperation::Delete, ""),
+        });
+        let resources = [(resource.clone(), alterations.collect())];
+        let mut results = self.alter_resources(&resources, validate_only).await?;
+        let (_, outcome) = results.pop().ok_or_else(no_result)?;
+        Ok(outcome.map_err(|error| resource.explain(error))?)
+    }
+
+    /// Changes the configs of several resources in one request, and returns the name and the result of each. A request for a
+    /// particular broker must have no other resource.
+    pub async fn alter_resources(
+        &self,
+        resources: &[(ConfigResource, Vec<Alteration<'_>>)],
+        validate_only: bool,
+    ) -> Result<Vec<(String, Result<(), ApiError>)>, ClientError> {
+        let mut request = IncrementalAlterConfigsRequest::default().with_validate_only(validate_only);
+        for (resource, alterations) in resources {
+            let configs = alterations.iter().map(|(name, operation, value)| {
+                AlterableConfig::default()
+                    .with_name(text(*name))
+                    .with_config_operation(*operation as i8)
+                    .with_value(Some(text(*value)))
+            });
+            let altered = AlterConfigsResource::default()
+                .with_resource_type(resource.kind as i8)
+                .with_resource_name(text(&resource.name))
+                .with_configs(configs.collect());
+            request.resources.push(altered);
+        }
+        let broker = resources.first().and_then(|(resource, _)| {
+            let is_logger = resource.kind == ResourceKind::BrokerLogger;
+            let is_direct = is_logger || self.settings().endpoints == Endpoints::Brokers;
+            resource.broker().filter(|_| is_direct)
+        });
         let response = self.retry(|| async {
-            match resource.broker() {
-                Some(id) if is_logger || self.settings().endpoints == Endpoints::Brokers => {
-                    self.broker(id, &request).await
-                }
-                _ => self.any_or_controller(&request).await,
+            match broker {
+                Some(id) => self.broker(id, &request).await,
+                None => self.any_or_controller(&request).await,
             }
         });
-        let result = response.await?.responses.pop().ok_or_else(no_result)?;
-        let outcome = check(result.error_code, result.error_message.as_ref());
-        Ok(outcome.map_err(|error| resource.explain(error))?)
+        let results = response.await?.responses.into_iter().map(|result| {
+            let outcome = check(result.error_code, result.error_message.as_ref());
+            (result.resource_name.to_string(), outcome)
+        });
+        Ok(results.collect())
     }
 
     /// Returns the names of all resources of a kind that have configs, or `None` if the cluster cannot list them.

@@ -141,6 +141,19 @@ impl ClientError {
         }
     }
 
+    /// Returns whether the authorizer of the cluster has denied the request.
+    pub fn is_denied(&self) -> bool {
+        matches!(
+            self.code(),
+            Some(
+                ErrorCode::TopicAuthorizationFailed
+                    | ErrorCode::GroupAuthorizationFailed
+                    | ErrorCode::ClusterAuthorizationFailed
+                    | ErrorCode::TransactionalIdAuthorizationFailed
+            )
+        )
+    }
+
     /// Returns whether the error shows that the client has connected to a controller instead of a broker.
     pub fn is_from_controller(&self) -> bool {
         const METADATA: i16 = <MetadataRequest as PeerRequest>::KEY;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_config::{Address, ClientConfig, StartError};
 use ottla_peers::brokers::Connector;
-use ottla_peers::{PeerSettings, Security, Transport};
+use ottla_peers::{PeerSettings, Security};
 
 use crate::ClientError;
 
@@ -34,8 +34,8 @@ pub struct ClientSettings {
     /// Time after which the metadata is requested again. `metadata.max.age.ms`
     pub metadata_age: Duration,
     pub(crate) peer: Connector,
-    /// Id of the broker in whose process the client runs. It is the only bootstrap server.
-    pub(crate) local_broker: Option<i32>,
+    /// Id of the broker that receives all requests that are not for a particular broker. It is the only bootstrap server.
+    pub(crate) pinned_broker: Option<i32>,
 }
 
 impl ClientSettings {
@@ -66,16 +66,16 @@ impl ClientSettings {
                 security: Arc::new(security),
                 response_bytes_max: RESPONSE_BYTES_MAX,
             }),
-            local_broker: None,
+            pinned_broker: None,
         })
     }
 
-    /// Settings for a client inside a broker, which sends all requests through `transport`. Requests for the controller and
+    /// Settings for a client inside a broker, which sends all requests through `connector`. Requests for the controller and
     /// those that any broker can serve go only to this broker, even if it fails: other brokers would see another principal.
     pub fn inside_broker(
         broker_id: i32,
         address: Address,
-        transport: Arc<dyn Transport>,
+        connector: Connector,
         request_timeout: Duration,
         api_timeout: Duration,
     ) -> Self {
@@ -85,8 +85,8 @@ impl ClientSettings {
             request_timeout,
             api_timeout,
             metadata_age: LOCAL_METADATA_AGE,
-            peer: Connector::Transport(transport),
-            local_broker: Some(broker_id),
+            peer: connector,
+            pinned_broker: Some(broker_id),
         }
     }
 }

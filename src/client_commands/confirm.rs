@@ -28,11 +28,11 @@ impl Confirm {
 
     /// Prints `lines`, which describe the changes, and asks for confirmation. A dry run prints the changes as the result
     /// of the command and returns false. Without a terminal, `--yes` is required.
-    pub fn ask<T: Serialize>(
+    pub fn ask<T: Serialize + ?Sized>(
         self,
         client: &Client,
         output: Output,
-        changes: &[T],
+        changes: &T,
         lines: &[String],
     ) -> Result<bool, CommandError> {
         let lines: Vec<_> = lines.iter().map(|line| escape_line(line)).collect();

@@ -3,7 +3,6 @@
 use std::io;
 use std::process::ExitCode;
 
-use ottla_base::ErrorCode;
 use ottla_client::{ApiError, ClientError, join};
 use ottla_client_operations::OperationError;
 use ottla_client_operations::maintenance::MaintenanceError;
@@ -45,15 +44,7 @@ impl CommandError {
     /// Returns whether the authorizer of the cluster has denied a request.
     pub fn is_denied(&self) -> bool {
         match self {
-            Self::Bootstrap(error) | Self::Client(error) => matches!(
-                error.code(),
-                Some(
-                    ErrorCode::TopicAuthorizationFailed
-                        | ErrorCode::GroupAuthorizationFailed
-                        | ErrorCode::ClusterAuthorizationFailed
-                        | ErrorCode::TransactionalIdAuthorizationFailed
-                )
-            ),
+            Self::Bootstrap(error) | Self::Client(error) => error.is_denied(),
             // Errors of several resources are joined into one message, so their error codes are no longer available.
             Self::Failed(message) => message.to_lowercase().contains("authorization failed"),
             _ => false,

@@ -9,6 +9,7 @@
 extern crate ottla_client;
 
 mod acl;
+mod balance;
 mod bench;
 mod broker;
 mod client;
@@ -78,7 +79,7 @@ pub enum Command {
     Config(Noun<config::Verb>),
     /// Show the id, the nodes and the health of a cluster, restart all nodes, and unregister brokers.
     Cluster(Noun<cluster::Verb>),
-    /// Take a broker or a controller out of service.
+    /// Remove brokers or log directories, or prepare a node for a restart.
     #[command(after_help = broker::EXAMPLES)]
     Broker(Noun<broker::Verb>),
     /// Show the disk usage of brokers and topics.
@@ -87,7 +88,10 @@ pub enum Command {
     Scrub(scrub::Scrub),
     /// Show damaged records, and accept the loss of those that no replica has.
     Repair(repair::Repair),
-    /// Move partitions to other brokers.
+    /// Even out the load of the brokers, once or automatically.
+    #[command(aliases = ["balancer", "rebalance"], after_help = balance::EXAMPLES)]
+    Balance(Noun<balance::Verb>),
+    /// Move partitions to the brokers that a plan names.
     #[command(after_help = reassign::EXAMPLES)]
     Reassign(Noun<reassign::Verb>),
     /// List, describe and abort transactions.
@@ -127,6 +131,7 @@ impl Command {
             Self::LogDirs(log_dirs) => log_dirs.run(),
             Self::Scrub(scrub) => scrub.run(),
             Self::Repair(repair) => repair.run(),
+            Self::Balance(noun) => noun.run(),
             Self::Reassign(noun) => noun.run(),
             Self::Txn(noun) => noun.run(),
             Self::Acl(noun) => noun.run(),
@@ -158,6 +163,10 @@ impl Command {
             Self::Repair(repair) => return repair.permissions(),
             Self::Group(noun) => return noun.verb.permissions(),
             Self::Config(noun) => return noun.verb.permissions(),
+            Self::Broker(Noun {
+                verb: broker::Verb::Decommission(_),
+                ..
+            }) => ottla_client_operations::balancer::PERMISSIONS,
             Self::Broker(_)
             | Self::Cluster(Noun {
                 verb: cluster::Verb::Roll(_),
@@ -165,7 +174,11 @@ impl Command {
             }) => {
                 "describe, describe-configs, alter and alter-configs on cluster; describe and describe-configs on all topics"
             }
-            Self::Cluster(_) | Self::Reassign(_) | Self::Acl(_) | Self::User(_) => {
+            Self::Balance(noun) => noun.verb.permissions(),
+            Self::Reassign(_) => {
+                "describe on cluster; for changes, alter on cluster; for --throttle, also alter-configs on cluster and on all topics"
+            }
+            Self::Cluster(_) | Self::Acl(_) | Self::User(_) => {
                 "describe on cluster; for changes, alter on cluster"
             }
             Self::Client(_) | Self::LogDirs(_) => "describe on cluster",

@@ -7,14 +7,16 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ottla_client::Client;
 use ottla_client::partitions::reassignment_plan::{Assignment, Plan};
+use ottla_client_operations::OperationError;
+use ottla_client_operations::balancer::{self, Request, Role, Targets, describe_blocked};
 use ottla_client_operations::reassignment::{self, Change, Move};
-use ottla_client_operations::{OperationError, replication_factor};
 use serde::Deserialize;
 use tokio::time::sleep;
 
+use super::balance::{self, follow};
 use super::connection::Verbs;
 use super::output::{Output, ids};
-use super::{CommandError, Confirm, units};
+use super::{CommandError, Confirm};
 
 /// Time between two requests for the progress.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -26,14 +28,15 @@ Examples:
   ottla reassign plan orders --replication-factor 3 > plan.json
   ottla reassign apply plan.json --throttle 50MB
   ottla reassign status
-  ottla reassign cancel orders";
+  ottla reassign cancel orders
+
+'ottla balance run', 'ottla broker decommission' and 'ottla topic alter --replication-factor' need no plan file.";
 
 #[derive(Subcommand)]
 pub enum Verb {
-    /// Print a plan that spreads topics evenly over brokers and racks.
+    /// Print a plan that spreads topics evenly over brokers and racks, with as few copies as possible.
     Plan {
-        /// Topics to move. Default: all. Internal topics are only included if they have replicas on a broker that
-        /// the plan omits.
+        /// Topics to move. Default: all, including internal topics.
         #[arg(value_name = "TOPIC")]
         topics: Vec<String>,
         /// Brokers for the replicas. Default: all that are running.
@@ -49,6 +52,8 @@ pub enum Verb {
     #[command(visible_alias = "list")]
     Status,
     /// Cancel moves. Partitions stay on the brokers where they were.
+    ///
+    /// The balancer starts its own moves again; cancel them with 'ottla balance stop'.
     Cancel {
         /// Topics whose moves are cancelled. Default: all.
         #[arg(value_name = "TOPIC")]
@@ -63,10 +68,10 @@ pub struct Apply {
     /// The plan, or - for standard input.
     #[arg(value_name = "FILE")]
     plan: PathBuf,
-    /// Limit for the traffic between brokers, such as 50MB. The command waits for the moves, and then removes the
-    /// limit. If it is interrupted, 'kafka-reassign-partitions --verify' removes the limit.
-    #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = units::bytes)]
-    throttle: Option<i64>,
+    /// Maximum rate of the copies for each broker, such as 50MB. The command waits for the moves. An Ottla broker then
+    /// removes the throttles. In a cluster without one, this command does; run it again after an interruption.
+    #[arg(long, alias = "rate", value_name = "BYTES_PER_SECOND", value_parser = balance::rate)]
+    throttle: Option<u64>,
     /// Wait until the moves are complete.
     #[arg(long)]
     wait: bool,
@@ -100,17 +105,17 @@ async fn plan(
     to: &[i32],
     factor: Option<usize>,
 ) -> Result<(), CommandError> {
-    let plan = match factor {
-        Some(factor) => replication_factor::plan(client, names, to, factor).await,
-        None => reassignment::plan(client, names, to).await,
-    };
-    let plan = match plan {
+    let plan = match balancer::plan_topics(client, names, to, factor).await {
         Err(OperationError::BrokerNotRunning { id, .. }) => {
             let message = format!("broker {id} is not running. List all with: ottla cluster brokers");
             return Err(CommandError::Failed(message));
         }
         plan => plan?,
     };
+    for blocked in &plan.blocked {
+        eprintln!("warning: the plan is incomplete: {}", describe_blocked(blocked));
+    }
+    let plan = reassignment::assignments(&plan);
     let plan =
         serde_json::to_string_pretty(&plan).map_err(|error| CommandError::Failed(error.to_string()))?;
     println!("{plan}");
@@ -127,7 +132,8 @@ fn read(path: &Path) -> Result<Plan, CommandError> {
     }
     let file: PlanFile = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
     let plan = Plan::from(file.partitions);
-    if let Some(problem) = plan.problem() {
+    // The plan for an even cluster is empty.
+    if let Some(problem) = plan.problem().filter(|_| !plan.partitions.is_empty()) {
         return Err(invalid(&problem));
     }
     if !plan.log_dirs().is_empty() {
@@ -140,36 +146,49 @@ fn read(path: &Path) -> Result<Plan, CommandError> {
 
 impl Apply {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
-        let change = Change::new(client, &read(&self.plan)?).await?;
+        let plan = read(&self.plan)?;
+        let change = Change::new(client, &plan).await?;
         let moves = &change.moves;
-        if moves.is_empty() {
-            return output.print(moves, || println!("all partitions are where the plan has them"));
-        }
-        let lines = moves.iter().map(describe);
-        if !self
-            .confirm
-            .ask(client, output, moves, &lines.collect::<Vec<_>>())?
+        let lines: Vec<String> = moves.iter().map(describe).collect();
+        if (!moves.is_empty() || self.confirm.is_dry_run())
+            && !self.confirm.ask(client, output, moves, &lines)?
         {
             return Ok(());
         }
-        if let Some(limit) = self.throttle {
-            change.throttle(client, limit).await?;
+        if let Some(rate) = self.throttle {
+            move_throttled(client, &change.targets, rate).await?;
+        } else if !moves.is_empty() {
+            change.start(client).await?;
+            if !self.wait {
+                return output.print(moves, || {
+                    println!("started. Show the progress with: ottla reassign status")
+                });
+            }
+            wait(client, output, &change).await?;
         }
-        let started = change.start(client).await.map_err(CommandError::from);
-        if !self.wait && self.throttle.is_none() {
-            started?;
-            return output.print(moves, || {
-                println!("started. Show the progress with: ottla reassign status");
-            });
-        }
-        // Wait even if `start` failed, because some moves may have started. They stay throttled until they are complete.
-        let completed = wait(client, output, &change).await;
-        if completed.is_ok() && self.throttle.is_some() {
-            change.clear_throttles(client).await?;
-        }
-        started.and(completed)?;
-        output.print(moves, || println!("all moves are complete"))
+        output.print(moves, || match moves[..] {
+            [] => println!("all partitions are where the plan has them"),
+            _ => println!("all moves are complete"),
+        })
     }
+}
+
+async fn move_throttled(
+    client: &Client,
+    targets: &Targets,
+    rate_bytes_per_s: u64,
+) -> Result<(), CommandError> {
+    let started = match balancer::start_throttled(client, targets, rate_bytes_per_s).await {
+        Err(OperationError::Client(error)) if error.is_denied() => return Err(error.into()),
+        started => started,
+    };
+    // Wait even after a failure, because some moves may have started.
+    let end = follow(client, Role::Command, |progress| {
+        balancer::throttled_stage(targets, progress)
+    })
+    .await?;
+    started?;
+    Ok(balancer::check_moved(targets, &end.observation.cluster)?)
 }
 
 fn describe(
@@ -233,6 +252,17 @@ async fn cancel(
     if !confirm.ask(client, output, &cancelled, &lines.collect::<Vec<_>>())? {
         return Ok(());
     }
-    reassignment::cancel(client, &cancelled, true).await?;
+    reassignment::cancel(client, &cancelled).await?;
+    // Without an Ottla broker, this command removes the throttles of 'apply'. It must not continue a request instead.
+    if let Ok(state) = balance::observe(client).await
+        && state.driver.is_none()
+        && state.requests.is_empty()
+        && !state.status.running.iter().any(|running| running.is_own)
+    {
+        follow(client, Role::Command, |progress| {
+            Request::default().stage(progress)
+        })
+        .await?;
+    }
     output.print(&cancelled, || println!("cancelled"))
 }

@@ -90,7 +90,7 @@ pub async fn check_unused(client: &Client, id: i32) -> Result<(), OperationError
     match topics.first() {
         None => Ok(()),
         Some(topic) => Err(OperationError::Failed(format!(
-            "broker {id} still has replicas of {}, such as {}. Move them with: ottla reassign plan --to ID,...",
+            "broker {id} still has replicas of {}, such as {}. Move them with: ottla broker decommission {id}",
             count(topics.len(), "topic"),
             topic.name
         ))),

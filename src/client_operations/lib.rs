@@ -4,6 +4,7 @@
 //! can show the plan before it is applied.
 
 pub mod access;
+pub mod balancer;
 pub mod clients;
 pub mod cluster;
 pub mod configs;
@@ -21,7 +22,6 @@ pub mod reassignment;
 pub mod records;
 pub mod repairs;
 pub mod replica_comparison;
-pub mod replication_factor;
 pub mod seek;
 pub mod transactions;
 

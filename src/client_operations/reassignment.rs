@@ -1,17 +1,13 @@
-//! Plans, starts and cancels moves of partitions to other brokers.
+//! Starts, lists and cancels moves of partitions to given brokers.
 
 use std::collections::BTreeMap;
 
 use ottla_base::TopicPartition;
 use ottla_client::partitions::reassignment_plan::Plan;
-use ottla_client::{
-    Client, ClientError, Cluster, Node, Partition, PartitionResults, Reassignment, Topic, count, join,
-    topic_names,
-};
+use ottla_client::{Client, ClientError, Cluster, PartitionResults, Reassignment, topic_names};
 use serde::Serialize;
 
 use crate::OperationError;
-use crate::lookup::{check_broker, missing_topic};
 
 /// Replicas of a partition before and after a move.
 #[derive(Debug, Serialize)]
@@ -31,54 +27,23 @@ pub struct Moving {
     pub removing: Vec<i32>,
 }
 
-/// Plans an even distribution of the topics `names` over the brokers `to` and their racks. An empty `to` selects all
-/// running brokers. An empty `names` selects all topics, but internal topics only if they have replicas on other brokers.
-pub async fn plan(client: &Client, names: &[String], to: &[i32]) -> Result<Plan, OperationError> {
-    let mut topics = client.all_topics().await?;
-    let unknown = names
-        .iter()
-        .find(|name| !topics.iter().any(|topic| topic.name == **name));
-    if let Some(unknown) = unknown {
-        return Err(missing_topic(client, unknown).await);
-    }
-    let cluster = client.current_cluster().await;
-    for id in to {
-        check_broker(&cluster, *id)?;
-    }
-    let brokers = cluster
-        .nodes
-        .values()
-        .filter(|node| to.is_empty() || to.contains(&node.id));
-    let brokers: Vec<Node> = brokers.cloned().collect();
-    topics.retain(|topic| match names {
-        [] => !topic.is_internal || has_replicas_outside(topic, &brokers),
-        names => names.contains(&topic.name),
+/// Returns the partitions whose replicas a plan of the balancer changes. The brokers choose the log directories.
+pub fn assignments(plan: &ottla_balancer::Plan) -> Plan {
+    let moves = plan.moves.iter().filter(|one| one.from != one.to);
+    let targets = moves.map(|one| {
+        (
+            TopicPartition::new(one.topic.as_str(), one.partition),
+            one.to.clone(),
+        )
     });
-    let too_few = || {
-        let is_too_large = |partition: &Partition| partition.replicas.len() > brokers.len();
-        let topics = topics
-            .iter()
-            .filter(|topic| topic.partitions.iter().any(is_too_large));
-        let topics = join(topics.map(|topic| &topic.name), ", ");
-        OperationError::Failed(format!(
-            "the plan has {}, fewer than the replication factor of {topics}",
-            count(brokers.len(), "broker")
-        ))
-    };
-    Plan::spread(&topics, &brokers).ok_or_else(too_few)
-}
-
-fn has_replicas_outside(topic: &Topic, brokers: &[Node]) -> bool {
-    let mut replicas = topic.partitions.iter().flat_map(|partition| &partition.replicas);
-    replicas.any(|id| brokers.iter().all(|broker| broker.id != *id))
+    Plan::new(&targets.collect(), &BTreeMap::new())
 }
 
 /// Difference between a plan and the current replicas.
 #[derive(Debug)]
 pub struct Change {
     pub moves: Vec<Move>,
-    current: BTreeMap<TopicPartition, Vec<i32>>,
-    targets: BTreeMap<TopicPartition, Vec<i32>>,
+    pub targets: BTreeMap<TopicPartition, Vec<i32>>,
 }
 
 impl Change {
@@ -94,19 +59,7 @@ impl Change {
         targets.retain(|partition, replicas| current.get(partition) != Some(replicas));
         let cluster = client.current_cluster().await;
         let moves = moves(&cluster, &current, &targets)?;
-        Ok(Self {
-            moves,
-            current,
-            targets,
-        })
-    }
-
-    /// Limits the traffic of the moves until [`Self::clear_throttles`] is called.
-    pub async fn throttle(&self, client: &Client, bytes_per_second: i64) -> Result<(), ClientError> {
-        let in_progress = client.reassignments().await?;
-        client
-            .throttle_reassignment(&in_progress, &self.current, &self.targets, bytes_per_second)
-            .await
+        Ok(Self { moves, targets })
     }
 
     /// Starts the moves. Some moves may have started even if this returns an error.
@@ -125,10 +78,6 @@ impl Change {
             .keys()
             .filter(|partition| self.targets.contains_key(partition))
             .count())
-    }
-
-    pub async fn clear_throttles(&self, client: &Client) -> Result<(), ClientError> {
-        clear_throttles(client, &topic_names(self.targets.keys())).await
     }
 }
 
@@ -178,23 +127,13 @@ fn moving((partition, change): (TopicPartition, Reassignment)) -> Moving {
     }
 }
 
-/// Cancels moves. With `clears_throttles`, also removes the throttles if no other move is in progress, which requires
-/// AlterConfigs on the cluster and on the topics.
-pub async fn cancel(client: &Client, moves: &[Moving], clears_throttles: bool) -> Result<(), OperationError> {
+/// Cancels moves. Their throttles belong to the tool that has started them, and stay.
+pub async fn cancel(client: &Client, moves: &[Moving]) -> Result<(), OperationError> {
     let mut cancelled = BTreeMap::new();
     for moving in moves {
         cancelled.insert(TopicPartition::new(moving.topic.as_str(), moving.partition), None);
     }
-    let in_progress = client.reassignments().await?;
-    finish(client.reassign(&cancelled, true).await?)?;
-    if clears_throttles
-        && in_progress
-            .keys()
-            .all(|partition| cancelled.contains_key(partition))
-    {
-        clear_throttles(client, &topic_names(cancelled.keys())).await?;
-    }
-    Ok(())
+    finish(client.reassign(&cancelled, true).await?)
 }
 
 /// Fails if a partition has an error.
@@ -211,13 +150,4 @@ fn fail_if_any(failures: &[String]) -> Result<(), OperationError> {
         [] => Ok(()),
         _ => Err(OperationError::Failed(failures.join("\n"))),
     }
-}
-
-async fn clear_throttles(client: &Client, topics: &[&str]) -> Result<(), ClientError> {
-    let brokers = client.current_cluster().await.nodes.keys().copied().collect();
-    client.clear_broker_throttles(brokers).await?;
-    for topic in topics {
-        client.clear_topic_throttles(topic).await?;
-    }
-    Ok(())
 }

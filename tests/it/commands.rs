@@ -1,6 +1,7 @@
 //! Tests of the commands for clusters, such as `ottla consume`, against a broker in the test process.
 
 mod administration;
+mod balancing;
 mod expressions;
 mod hints;
 mod maintenance;

@@ -93,6 +93,7 @@ fn report(node: &Node, query: &Query) -> Report {
         now_ms: node.clock.now_ms(),
         certificates: certificates(node),
         series: series(node, query),
+        balancer: (node.activity.balancer().filter(|_| query.balancer)).map(|state| state.activity),
         ..Report::default()
     };
     if query.applications {

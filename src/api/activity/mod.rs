@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ottla_activity::{
-    Cause, Clients, History, PrincipalUsage, Progress, Rebalances, Refusals, RefusedClient,
+    BalancerActivity, Cause, Clients, History, PrincipalUsage, Progress, Rebalances, Refusals, RefusedClient,
 };
 use ottla_coordinator::request::TakeRebalances;
 use parking_lot::Mutex;
@@ -35,6 +35,20 @@ pub struct Activity {
     unsampled_rebalances: Mutex<HashMap<String, u64>>,
     progress: Mutex<Progress>,
     history: Mutex<History>,
+    balancer: Mutex<Option<BalancerState>>,
+}
+
+/// The result of the last round of the built-in balancer, for DescribeActivity and the metrics.
+#[derive(Clone, Debug, Default)]
+pub struct BalancerState {
+    pub activity: BalancerActivity,
+    pub running_moves: usize,
+    pub planned_moves: usize,
+    pub remaining_bytes: u64,
+    /// By reason.
+    pub blocked_partitions: BTreeMap<String, usize>,
+    pub deviation_percent: f64,
+    pub planning_time: Duration,
 }
 
 impl Activity {
@@ -46,7 +60,17 @@ impl Activity {
             unsampled_rebalances: Mutex::default(),
             progress: Mutex::default(),
             history: Mutex::new(History::new(now_ms)),
+            balancer: Mutex::default(),
         }
+    }
+
+    /// Returns `None` unless the built-in balancer has work and runs on this node.
+    pub fn balancer(&self) -> Option<BalancerState> {
+        self.balancer.lock().clone()
+    }
+
+    pub fn set_balancer(&self, state: Option<BalancerState>) {
+        *self.balancer.lock() = state;
     }
 
     /// Returns the totals by principal as of the last sample.

@@ -7,7 +7,8 @@ use futures::future::try_join_all;
 use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
 use ottla_base::TopicPartition;
-use ottla_wire::messages::describe_log_dirs::{DescribeLogDirsResponse, DescribeLogDirsResult};
+use ottla_wire::messages::describe_log_dirs::DescribeLogDirsResponse;
+pub use ottla_wire::messages::describe_log_dirs::DescribeLogDirsResult;
 use ottla_wire::{PeerRequest, WireError};
 
 use super::indexes_by_topic;

@@ -1,5 +1,6 @@
 //! `ottla broker`: takes nodes out of service.
 
+mod decommission;
 pub mod maintenance;
 
 use clap::Subcommand;
@@ -11,6 +12,8 @@ use super::output::Output;
 
 pub const EXAMPLES: &str = "\
 Examples:
+  ottla broker decommission 4
+  ottla broker decommission 4 --log-dir /data/2
   ottla broker maintenance begin 4 && systemctl restart ottla      on node 4
   ottla broker maintenance end 4 --wait
 
@@ -18,6 +21,9 @@ Examples:
 
 #[derive(Subcommand)]
 pub enum Verb {
+    /// Move all replicas off brokers or out of a log directory, to remove them for good.
+    #[command(visible_aliases = ["drain", "remove"])]
+    Decommission(decommission::Decommission),
     /// Prepare a node for a restart: check that it can be stopped, and move its leaders away.
     #[command(subcommand, after_help = maintenance::HELP)]
     Maintenance(maintenance::Verb),
@@ -26,6 +32,7 @@ pub enum Verb {
 impl Verbs for Verb {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         match self {
+            Self::Decommission(decommission) => decommission.run(client, output).await,
             Self::Maintenance(verb) => verb.run(client, output).await,
         }
     }

@@ -11,9 +11,11 @@ use clap::{Args, Subcommand};
 use ottla_base::ErrorCode;
 use ottla_client::configs::{ConfigResource, ResourceKind};
 use ottla_client::{Client, ClientError, NewPartitions, NewTopic, Topic};
+use ottla_client_operations::balancer::{Goal, PERMISSIONS, Request};
 use ottla_client_operations::configs::suggestion;
 use serde::Serialize;
 
+use super::balance::MoveOptions;
 use super::config_changes;
 use super::connection::Verbs;
 use super::error::{fail_if_any, permission, split_results};
@@ -27,6 +29,7 @@ Examples:
   ottla topic create orders -p 6 -c retention.ms=7d
   ottla topic describe orders
   ottla topic alter orders --partitions 12
+  ottla topic alter orders --replication-factor 3
   ottla topic alter orders -c cleanup.policy=compact --reset retention.ms
   ottla topic delete orders --dry-run
   ottla topic delete --regex 'test-.*'
@@ -49,7 +52,7 @@ pub enum Verb {
     /// Show the partitions, replicas and configs of topics.
     #[command(visible_alias = "info")]
     Describe(Selection),
-    /// Add partitions or change configs.
+    /// Add partitions, or change configs or the replication factor.
     #[command(visible_alias = "update")]
     Alter(Alter),
     /// Delete topics with all their records.
@@ -115,6 +118,11 @@ pub struct Alter {
     /// Reset a config to the default. Can be repeated.
     #[arg(long, value_name = "KEY")]
     reset: Vec<String>,
+    /// Add or remove replicas until each partition has this many. The copies are throttled, and the command waits for them.
+    #[arg(short, long, visible_alias = "replicas", value_name = "COUNT", conflicts_with_all = ["partitions", "configs", "reset"])]
+    replication_factor: Option<u16>,
+    #[command(flatten)]
+    moves: MoveOptions,
     #[command(flatten)]
     confirm: Confirm,
 }
@@ -156,6 +164,7 @@ impl Verb {
             Self::List { .. } => "describe on the topics".to_owned(),
             Self::Create(create) => permission("create", "topic", &create.names),
             Self::Describe(selection) => selection.permission("describe"),
+            Self::Alter(alter) if alter.replication_factor.is_some() => PERMISSIONS.to_owned(),
             Self::Alter(alter) => {
                 permission("alter (for partitions) or alter-configs", "topic", [&alter.name])
             }
@@ -260,12 +269,17 @@ impl Create {
 
 impl Alter {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
+        if let Some(factor) = self.replication_factor {
+            return self
+                .change_replication_factor(client, output, factor.into())
+                .await;
+        }
         let dry_run = self.confirm.is_dry_run();
         let sets = self.configs.into_iter().map(|(key, value)| (key, Some(value)));
         let resets = self.reset.into_iter().map(|key| (key, None));
         let configs: Vec<(String, Option<String>)> = sets.chain(resets).collect();
         if configs.is_empty() && self.partitions.is_none() {
-            let why = "nothing to change: use --partitions, --topic-config or --reset";
+            let why = "nothing to change: use --partitions, --replication-factor, --topic-config or --reset";
             return Err(CommandError::Usage(why.to_owned()));
         }
         selection::find(client, std::slice::from_ref(&self.name)).await?;
@@ -292,6 +306,23 @@ impl Alter {
             configs: configs.into_iter().collect(),
         };
         output.print(&altered, || altered.print(dry_run))
+    }
+
+    async fn change_replication_factor(
+        self,
+        client: &Client,
+        output: Output,
+        factor: usize,
+    ) -> Result<(), CommandError> {
+        let done = format!("each partition of {} has {}", self.name, count(factor, "replica"));
+        let request = Request::new([Goal::ReplicationFactor {
+            topic: self.name,
+            factor,
+        }]);
+        match self.moves.run(client, output, self.confirm, request).await? {
+            Some(progress) => output.print(&progress, || println!("{done}")),
+            None => Ok(()),
+        }
     }
 }
 

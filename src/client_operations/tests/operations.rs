@@ -8,7 +8,9 @@ use ottla_client::{Client, ClientSettings, ConsumerSettings, Isolation, NewTopic
 use ottla_client_operations::clients::{ClusterActivity, Query};
 use ottla_client_operations::records::{self, Bound, RangeReader, RecordFilter, RecordRange};
 use ottla_client_operations::seek::{SeekPlan, Target};
-use ottla_client_operations::{OperationError, groups, health, log_dirs, measurement, reassignment};
+use ottla_client_operations::{
+    OperationError, balancer, groups, health, log_dirs, measurement, reassignment,
+};
 use ottla_config::ClientConfig;
 use ottla_testing::Cluster;
 
@@ -23,8 +25,8 @@ fn futures_are_send() {
         send(groups::describe(client, ""));
         send(SeekPlan::new(client, "", target));
         send(log_dirs::usage(client, &[], &[]));
-        send(reassignment::plan(client, &[], &[]));
-        send(reassignment::cancel(client, &[], true));
+        send(balancer::plan_topics(client, &[], &[], None));
+        send(reassignment::cancel(client, &[]));
         send(records::last(
             client,
             settings,

@@ -255,6 +255,21 @@ families! {
     DISK_USABLE Gauge "ottla_log_directory_usable_bytes" ["logDirectory"]
         "Free space of that file system for unprivileged users.";
 
+    BALANCER_ACTIVE Gauge "ottla_balancer_active" []
+        "1 while the balancer has work and runs on this node. Otherwise the next six families are 0.";
+    BALANCER_FAILING Gauge "ottla_balancer_failing" []
+        "1 if the last round of the balancer has failed.";
+    BALANCER_MOVES Gauge "ottla_balancer_moves" ["state"]
+        "Moves of the balancer that are running or planned.";
+    BALANCER_REMAINING Gauge "ottla_balancer_remaining_bytes" []
+        "Bytes that these moves still have to copy.";
+    BALANCER_BLOCKED Gauge "ottla_balancer_blocked_partitions" ["reason"]
+        "Partitions that should move but cannot.";
+    BALANCER_DEVIATION Gauge "ottla_balancer_deviation_percent" []
+        "Largest deviation of an active broker from its share of the disk usage, the traffic, the replicas or the leaders.";
+    BALANCER_PLANNING_TIME Gauge "ottla_balancer_planning_seconds" []
+        "Time for which the last round has planned.";
+
     CLIENT_REQUESTS Counter "ottla_client_requests_total" ["principal" "client_id"]
         "Requests of clients. This and the next five families have the label client_id only on request.";
     CLIENT_RECORDS_IN Counter "ottla_client_produced_records_total" ["principal" "client_id"]

@@ -4,6 +4,7 @@
 //! Nearly all values are calculated during the scrape, from offsets, logs and the cluster metadata. Request handling
 //! only updates a few counters. A scrape takes no lock that would delay requests.
 
+mod balancer;
 mod dead_letters;
 mod disks;
 mod failures;
@@ -83,6 +84,7 @@ impl Scraper {
                 groups::write(&mut page, &sources.node, groups);
             }
             dead_letters::write(&mut page, &sources.node);
+            balancer::write(&mut page, &sources.node);
             principals::write(&mut page, &sources.node, options.client_ids);
             process::write(&mut page, &sources.node);
             page.into_text()

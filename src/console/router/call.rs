@@ -10,6 +10,7 @@ use ottla_base::ErrorCode;
 use ottla_client::{Client, ClientSettings};
 use ottla_client_operations::clients::{ClusterActivity, Query, Report};
 use ottla_config::Address;
+use ottla_peers::brokers::Connector;
 use ottla_security::acls::CLUSTER;
 use serde::Serialize;
 
@@ -162,8 +163,8 @@ impl Call {
                 .map_or(0, |listener| listener.port),
         };
         let Timeouts { request, retries } = self.timeouts;
-        let settings =
-            ClientSettings::inside_broker(node_id, address, self.transport.clone(), request, retries);
+        let connector = Connector::Transport(self.transport.clone());
+        let settings = ClientSettings::inside_broker(node_id, address, connector, request, retries);
         Ok(Client::connect(settings).await?)
     }
 

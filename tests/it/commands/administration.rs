@@ -9,7 +9,7 @@ use crate::cluster::{controller_with, create_with, free_address, join_with, wait
 use crate::console;
 use crate::node::Node;
 
-const SETTINGS: [(&str, &str); 6] = [
+pub const SETTINGS: [(&str, &str); 6] = [
     ("broker.session.timeout.ms", "30000"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("offsets.topic.num.partitions", "4"),
@@ -29,7 +29,7 @@ fn start_cluster() -> (Vec<Node>, Commands) {
 }
 
 /// Stops the nodes while the controller is still running.
-fn stop(mut nodes: Vec<Node>) {
+pub fn stop(mut nodes: Vec<Node>) {
     while nodes.pop().is_some() {}
 }
 
@@ -98,19 +98,13 @@ fn a_missing_controller_is_not_blamed_on_a_broker() {
     stop(vec![controller, broker]);
 }
 
-/// The procedure "Remove a broker" of `docs/clusters.md`.
 #[test]
 fn a_broker_is_removed_with_its_replicas_of_internal_topics() {
     let (mut nodes, ottla) = start_cluster();
     ottla.create("-p 4 -r 1");
     ottla.ok("produce t a");
     assert_eq!(ottla.ok("consume t -g g -e"), "a\n");
-    assert!(!ottla.ok("reassign plan").contains("__consumer_offsets"));
-    ottla.fails(
-        "reassign plan --to 2",
-        1,
-        "replication factor of __consumer_offsets",
-    );
+    ottla.fails("reassign plan --to 2", 1, "too-few-brokers");
 
     ottla.fails("cluster unregister 5", 1, "still active");
     let plan = ottla.ok("reassign plan --to 2,3,4");

@@ -196,13 +196,9 @@ fn a_throttled_move_is_listed_and_cancelled() {
     until("the throttle is set", || is_throttled(&mut page));
 
     let all = json!({"topic": null});
-    let spread = apply(&mut page, "spread-partitions", &all);
-    assert_eq!(
-        spread["command"],
-        "ottla reassign plan | ottla reassign apply - --yes"
-    );
+    apply(&mut page, "set-replication-factor", &factor(2));
     let moving = &page.get("cluster/reassignments").json()["moves"][0];
-    assert_eq!(json!([moving["adding"], moving["removing"]]), json!([[2], [3]]));
+    assert_eq!(json!([moving["adding"], moving["removing"]]), json!([[2], []]));
     assert!(moving["size_bytes"].is_string(), "{moving}");
     assert_eq!(
         page.get("topic?topic=t").json()["partitions"][0]["adding"],
@@ -220,7 +216,17 @@ fn a_throttled_move_is_listed_and_cancelled() {
         "3"
     );
     assert_eq!(page.get("cluster/reassignments").json()["moves"], json!([]));
-    until("the throttle is removed", || !is_throttled(&mut page));
+
+    for name in ["a", "b", "c", "d", "e"] {
+        let topic = create_with(&mut own.client(), name, &[3], 1);
+        wait_until_led(&[&own], &topic, 3, &[3]);
+    }
+    assert!(is_throttled(&mut page), "the throttle belongs to the operator");
+    let spread = apply(&mut page, "spread-partitions", &all);
+    assert_eq!(
+        json!([spread["command"], spread["differences"][0]["new"]]),
+        json!(["ottla reassign plan | ottla reassign apply - --yes", "2"])
+    );
 }
 
 #[test]

@@ -172,8 +172,14 @@ fn docs_list_all_metrics() {
     for family in ALL {
         let kind = format!("{:?}", family.kind).to_lowercase();
         assert_eq!(kinds[family.name], kind, "{}", family.name);
-        let is_of_event = ["_errors_", "_throttle", "_certificate_", "ottla_client_"]
-            .map(|part| family.name.contains(part));
+        let is_of_event = [
+            "_errors_",
+            "_throttle",
+            "_certificate_",
+            "ottla_client_",
+            "_balancer_blocked_",
+        ]
+        .map(|part| family.name.contains(part));
         if family.labels == ["group"] || is_of_event.contains(&true) {
             // These have samples only after an event or with TLS: see `groups::dead_letters`, `monitoring`, `quotas` and `tls`.
             continue;

@@ -16,6 +16,7 @@ use ottla_client::{Client, ClientError, ClientSettings};
 use ottla_config::{Address, Settings, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::ConfigKind;
+use ottla_peers::brokers::Connector;
 use ottla_peers::{InProcess, PeerError, Transport, UntypedRequest};
 use ottla_security::acls::CLUSTER;
 use ottla_wire::service::Service;
@@ -304,8 +305,9 @@ async fn remove_as_creator(
         port: 0,
     };
     let node_id = node.config.node_id;
+    let connector = Connector::Transport(transport);
     let settings =
-        ClientSettings::inside_broker(node_id, address, transport, REMOVAL_WAIT_MAX, REMOVAL_WAIT_MAX);
+        ClientSettings::inside_broker(node_id, address, connector, REMOVAL_WAIT_MAX, REMOVAL_WAIT_MAX);
     subscription.remove(&Client::connect(settings).await?).await
 }
 

@@ -1,22 +1,18 @@
 //! Elections of leaders, and reassignments. They concern only the topics that the user may describe.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use axum::http::Method;
 use futures::future::join_all;
-use ottla_api::authorizer::Operation::{Alter, AlterConfigs, Describe};
+use ottla_api::authorizer::Operation::{Alter, Describe};
 use ottla_api::authorizer::Resource;
 use ottla_base::TopicPartition;
-use ottla_client::partitions::reassignment_plan::Plan;
 use ottla_client::{Client, count, join};
 use ottla_client_operations::reassignment::{self, Move, Moving};
-use ottla_client_operations::{elections, log_dirs, replication_factor};
-use ottla_metadata::image::Topic;
+use ottla_client_operations::{balancer, elections, log_dirs};
 use serde::{Deserialize, Serialize};
 
 use super::{on_cluster, topics_with};
-use crate::api::partition_figures::sizes;
 use crate::api::topics::find;
 use crate::error::{Code, Error, sentence};
 use crate::router::{Access, Call, Change, Difference, Gap, NoInput, Preview, Route, command};
@@ -211,23 +207,20 @@ impl Change for ElectLeaders {
 async fn preview_plan(
     call: &Call,
     client: &Client,
-    plan: &Plan,
+    plan: &balancer::Plan,
+    topics: &[String],
     planning: &str,
 ) -> Result<(Preview, reassignment::Change), Error> {
-    let names: BTreeSet<&str> = plan.partitions.iter().map(|one| one.topic.as_str()).collect();
-    // During a move, a partition has more replicas than its replication factor, and the plan would keep that number.
-    let in_progress = visible_moves(call, client, &[]).await?;
-    if let Some(moving) = in_progress
-        .iter()
-        .find(|moving| names.contains(moving.topic.as_str()))
-    {
+    if let Some(moving) = visible_moves(call, client, topics).await?.first() {
         let why = format!(
             "Partitions of {} are being moved. Wait for the moves, or cancel them.",
             moving.topic
         );
         return Err(Error::new(Code::Conflict, why));
     }
-    let change = reassignment::Change::new(client, plan).await?;
+    let change = reassignment::Change::new(client, &reassignment::assignments(plan)).await?;
+    let mut consequences = vec![describe_traffic(&change.moves, plan.copied_bytes)];
+    consequences.extend(plan.blocked.iter().map(|blocked| blocked.message.clone()));
     let differences = change.moves.iter().take(DIFFERENCES_MAX).map(|one| Difference {
         name: format!("replicas of {}-{}", one.topic, one.partition),
         old: Some(join(&one.from, ", ")),
@@ -236,35 +229,23 @@ async fn preview_plan(
     let preview = Preview {
         summary: format!("Reassign {}", count(change.moves.len(), "partition")),
         differences: differences.collect(),
-        consequences: vec![describe_traffic(call, client, &change.moves).await],
+        consequences,
         command: format!("{planning} | ottla reassign apply - --yes"),
         confirm: None,
     };
     Ok((preview, change))
 }
 
-async fn describe_traffic(call: &Call, client: &Client, moves: &[Move]) -> String {
+fn describe_traffic(moves: &[Move], copied_bytes: u64) -> String {
     let added = |one: &Move| one.to.iter().filter(|id| !one.from.contains(id)).count();
     let replicas: usize = moves.iter().map(added).sum();
     if replicas == 0 {
         return "Copies no records.".to_owned();
     }
-    let image = call.ctx.image();
-    let names: BTreeSet<&str> = moves.iter().map(|one| one.topic.as_str()).collect();
-    let topics: Vec<Arc<Topic>> = names
-        .into_iter()
-        .filter_map(|name| image.topics.by_name(name).cloned())
-        .collect();
-    let sizes = sizes(call, client, &topics).await;
-    let copied = moves.iter().map(|one| {
-        let bytes = sizes.of_partition(image.topics.by_name(&one.topic)?, one.partition)?;
-        Some(bytes as f64 * added(one) as f64)
-    });
-    let size = match copied.sum::<Option<f64>>() {
-        None => "of unknown size".to_owned(),
-        Some(..1e6) => "with less than 1 MB".to_owned(),
-        Some(bytes @ ..1e9) => format!("with about {:.0} MB", bytes / 1e6),
-        Some(bytes) => format!("with about {:.1} GB", bytes / 1e9),
+    let size = match copied_bytes as f64 {
+        ..1e6 => "with less than 1 MB".to_owned(),
+        bytes @ ..1e9 => format!("with about {:.0} MB", bytes / 1e6),
+        bytes => format!("with about {:.1} GB", bytes / 1e9),
     };
     format!(
         "Copies {} {size} between brokers, without a throttle. To limit the traffic, use the command with --throttle.",
@@ -288,6 +269,7 @@ struct Spread {
 impl Change for Spread {
     const NAME: &'static str = "spread-partitions";
     const SUMMARY: &'static str = "Spread partitions evenly over the running brokers and their racks";
+    const FOLLOWS_TRAFFIC: bool = true;
     type Plan = reassignment::Change;
 
     fn access() -> Access<Self> {
@@ -300,9 +282,9 @@ impl Change for Spread {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
         let (names, client) = (self.topic.check(call)?, call.client().await?);
-        let plan = reassignment::plan(&client, names, &[]).await?;
+        let plan = balancer::plan_topics(&client, names, &[], None).await?;
         let planning = self.topic.command("reassign plan");
-        let (mut preview, change) = preview_plan(call, &client, &plan, &planning).await?;
+        let (mut preview, change) = preview_plan(call, &client, &plan, names, &planning).await?;
         let image = call.ctx.image();
         for broker in image.brokers.values().filter(|broker| broker.fenced) {
             let id = broker.id;
@@ -330,6 +312,7 @@ struct SetReplicationFactor {
 impl Change for SetReplicationFactor {
     const NAME: &'static str = "set-replication-factor";
     const SUMMARY: &'static str = "Change the replication factor of a topic";
+    const FOLLOWS_TRAFFIC: bool = true;
     type Plan = reassignment::Change;
 
     fn access() -> Access<Self> {
@@ -344,10 +327,11 @@ impl Change for SetReplicationFactor {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
         let (client, factor) = (call.client().await?, usize::from(self.replication_factor));
-        let plan = replication_factor::plan(&client, std::slice::from_ref(&self.topic), &[], factor).await?;
+        let names = std::slice::from_ref(&self.topic);
+        let plan = balancer::plan_topics(&client, names, &[], Some(factor)).await?;
         let options = ["--replication-factor".to_owned(), factor.to_string()];
         let planning = command("reassign plan", &self.topic, &options);
-        let (mut preview, change) = preview_plan(call, &client, &plan, &planning).await?;
+        let (mut preview, change) = preview_plan(call, &client, &plan, names, &planning).await?;
         preview.summary = format!(
             "Give each partition of {} {}",
             self.topic,
@@ -382,19 +366,13 @@ struct Cancel {
     topic: Scope,
 }
 
-fn may_clear_throttles(call: &Call, moves: &[Moving]) -> bool {
-    let mut topics = moves.iter().map(|moving| &moving.topic);
-    call.allows_on_cluster(AlterConfigs)
-        && topics.all(|topic| call.allows(AlterConfigs, Resource::Topic, topic))
-}
-
 impl Change for Cancel {
     const NAME: &'static str = "cancel-reassignment";
     const SUMMARY: &'static str = "Cancel the reassignments of a topic, or all";
     type Plan = Vec<Moving>;
 
     fn access() -> Access<Self> {
-        may_change().and(Access::filtered_by(AlterConfigs, Resource::Cluster))
+        may_change()
     }
 
     fn resource(&self) -> String {
@@ -411,17 +389,12 @@ impl Change for Cancel {
                 ", ",
             )),
         });
-        let mut consequences = vec![match moves.len() {
+        let consequences = vec![match moves.len() {
             0 => "No partition is being moved.".to_owned(),
             _ => {
                 "The partitions stay on their previous brokers. The incomplete copies are deleted.".to_owned()
             }
         }];
-        if !moves.is_empty() && !may_clear_throttles(call, &moves) {
-            let note =
-                "Throttles remain, because removing them needs AlterConfigs on the cluster and the topics.";
-            consequences.push(note.to_owned());
-        }
         let preview = Preview {
             summary: format!("Cancel the reassignment of {}", count(moves.len(), "partition")),
             differences: differences.collect(),
@@ -434,7 +407,7 @@ impl Change for Cancel {
 
     async fn apply(&self, call: &Call, moves: Self::Plan) -> Result<(), Error> {
         if !moves.is_empty() {
-            reassignment::cancel(&call.client().await?, &moves, may_clear_throttles(call, &moves)).await?;
+            reassignment::cancel(&call.client().await?, &moves).await?;
         }
         Ok(())
     }

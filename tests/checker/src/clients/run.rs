@@ -1,5 +1,7 @@
 //! A run: creates the topics, runs the workers until the time is up, then reads every partition to its end.
 
+use std::path::PathBuf;
+
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -32,12 +34,18 @@ pub struct Options {
     /// are moved during the run.
     #[arg(long, default_value_t = 1)]
     pub replicas: i16,
+    /// Do not move replicas and leaders, because another tool does.
+    #[arg(long)]
+    pub no_moves: bool,
     /// Segments are damaged for a while during the run, so consumers retry at damaged batches. The final reads must succeed.
     #[arg(long)]
     pub temporary_damage: bool,
     /// How long the workers run, not including the final reads.
     #[arg(long)]
     pub seconds: u64,
+    /// The workers stop earlier, as soon as this file exists.
+    #[arg(long)]
+    pub stop_file: Option<PathBuf>,
     /// Seconds after the workers stop in which everything must complete: the last restart, open transactions and the
     /// final reads.
     #[arg(long, default_value_t = 60)]
@@ -53,12 +61,12 @@ pub struct Options {
 /// Returns the history and the errors, even if the run failed. Must be called within a `LocalSet`.
 pub async fn run(options: &Options) -> (History, Errors, Result<()>) {
     let shared = Shared::new(options);
-    let ended = work(&shared).await;
+    let ended = work(&shared, options).await;
     let (history, errors) = shared.into_history();
     (history, errors, ended)
 }
 
-async fn work(shared: &Shared) -> Result<()> {
+async fn work(shared: &Shared, options: &Options) -> Result<()> {
     prepare(shared).await?;
     let mut workers = JoinSet::new();
     for _ in 0..WRITERS {
@@ -71,7 +79,7 @@ async fn work(shared: &Shared) -> Result<()> {
         workers.spawn_local(Reader::new(shared).watch(isolation));
     }
     workers.spawn_local(offset_poller::poll(shared.clone()));
-    if shared.is_cluster() {
+    if shared.is_cluster() && !options.no_moves {
         workers.spawn_local(reassigner::reassign(shared.clone()));
     }
     let mut all = Ok(());

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -25,8 +26,9 @@ struct Inner {
     temporary_damage: bool,
     /// Name of the run, which distinguishes its topics from those of other runs.
     name: String,
-    until: Instant,
-    last_response_by: Instant,
+    until: Cell<Instant>,
+    stop_file: Option<PathBuf>,
+    patience: Duration,
     ticks: Cell<u64>,
     numbers: Cell<u64>,
     random: Cell<u64>,
@@ -47,8 +49,9 @@ impl Shared {
             replicas: options.replicas,
             temporary_damage: options.temporary_damage,
             name: options.name.clone(),
-            until,
-            last_response_by: until + Duration::from_secs(options.patience),
+            until: Cell::new(until),
+            stop_file: options.stop_file.clone(),
+            patience: Duration::from_secs(options.patience),
             ticks: Cell::new(0),
             numbers: Cell::new(0),
             random: Cell::new(options.seed),
@@ -97,12 +100,16 @@ impl Shared {
 
     /// Returns whether the time is up; workers then start nothing new.
     pub fn is_over(&self) -> bool {
-        Instant::now() >= self.0.until
+        let (now, until) = (Instant::now(), &self.0.until);
+        if now < until.get() && self.0.stop_file.as_ref().is_some_and(|file| file.exists()) {
+            until.set(now);
+        }
+        now >= until.get()
     }
 
     /// Time by which the broker, which is no longer killed, must have completed and answered everything.
     pub fn last_response_by(&self) -> Instant {
-        self.0.last_response_by
+        self.0.until.get() + self.0.patience
     }
 
     pub fn tick(&self) -> u64 {

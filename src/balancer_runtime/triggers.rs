@@ -1,0 +1,105 @@
+//! The parts of the metadata that wake the driver.
+
+use std::sync::Arc;
+
+use ottla_config::balancer::{BalancerSettings, Marker, PREFIX};
+use ottla_metadata::Image;
+use ottla_metadata::image::{Broker, ConfigKind, ConfigResource, Partition};
+
+/// Returns whether a config of the balancer needs rounds: a request, automation, or a change that it has to revert.
+pub fn has_work(image: &Image) -> bool {
+    let mut resources = image.configs.of_kind(ConfigKind::Broker);
+    resources.any(|(resource, configs)| {
+        let own = configs.range(PREFIX.to_owned()..);
+        let mut own = own.take_while(|(name, _)| name.starts_with(PREFIX));
+        own.any(|(name, value)| match (Marker::parse(name), resource.parse()) {
+            // Only a running broker accepts changes of its configs.
+            (Some(Marker::OwnsRate(..) | Marker::OwnsCordon(_)), id) => {
+                id.is_ok_and(|id| image.active_broker(id).is_some())
+            }
+            (_, Ok(_)) | (Some(Marker::Paused | Marker::Maintenance(_)), _) => false,
+            (Some(_), _) => true,
+            (None, _) => !BalancerSettings::from_configs([(name.as_str(), value.as_str())])
+                .auto
+                .is_empty(),
+        })
+    })
+}
+
+/// The metadata whose change starts a round before its time.
+#[derive(PartialEq)]
+pub struct Triggers {
+    configs: Vec<(String, String)>,
+    brokers: Vec<Arc<Broker>>,
+    /// The partitions that the balancer moves.
+    moving: Vec<Arc<Partition>>,
+}
+
+impl Triggers {
+    pub fn of(image: &Image) -> Self {
+        let configs = image.configs.get(&ConfigResource::cluster_default()).iter();
+        let configs = configs.filter(|(name, _)| name.starts_with(PREFIX));
+        let configs: Vec<_> = configs
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect();
+        let moving = configs.iter().filter_map(|(name, _)| {
+            let moved = match Marker::parse(name)? {
+                Marker::Move(marker) => marker.partition,
+                Marker::DirMove(partition, _) => partition,
+                _ => return None,
+            };
+            image
+                .topics
+                .by_id(moved.topic_id)?
+                .partitions
+                .get(&moved.partition)
+                .cloned()
+        });
+        Self {
+            moving: moving.collect(),
+            brokers: image.brokers.values().cloned().collect(),
+            configs,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::Delta;
+    use ottla_metadata::records::ConfigRecord;
+
+    use super::*;
+
+    #[test]
+    fn only_requests_and_automation_are_work() {
+        let has_work_with = |resource: &str, name: &str, value: &str| {
+            let record = ConfigRecord {
+                resource_type: ConfigKind::Broker.code(),
+                resource_name: resource.to_owned(),
+                name: format!("{PREFIX}{name}"),
+                value: Some(value.to_owned()),
+            };
+            let mut image = Image::empty();
+            image.apply(&record.into(), 0, &mut Delta::default()).unwrap();
+            has_work(&image)
+        };
+        assert!(!has_work(&Image::empty()));
+        assert!(has_work_with("", "drain.4", "true") && has_work_with("", "auto", "disks"));
+        for (name, value) in [
+            ("auto", ""),
+            ("paused", "true"),
+            ("maintenance.1", "5"),
+            ("rate.max", "9"),
+        ] {
+            assert!(!has_work_with("", name, value), "{name}");
+        }
+        assert!(
+            !has_work_with("4", "owns.cordon.2a", "true"),
+            "broker 4 is not registered"
+        );
+        assert!(
+            !has_work_with("4", "drain.4", "true"),
+            "requests are cluster-wide"
+        );
+    }
+}

@@ -1,0 +1,218 @@
+//! Submits a request to the balancer and waits for it. Without an Ottla broker, the command itself executes the rounds.
+
+use std::time::Duration;
+
+use clap::Args;
+use ottla_client::signals::Signals;
+use ottla_client::{Client, ClientError};
+use ottla_client_operations::balancer::{Driver, Observation, Progress, Request, Role, Stage};
+use tokio::time::{Instant, sleep};
+
+use super::progress_bar::ProgressBar;
+use super::view::{self, PlanDocument};
+use crate::output::Output;
+use crate::{CommandError, Confirm, units};
+
+/// Limits of the time between two steps, which grows with the duration of a step.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The command fails if an obstacle that needs the operator persists for this time.
+const OBSTACLE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The balancer deletes a marker shortly before the last step of its request.
+const CANCELLATION_WAIT_MAX: Duration = Duration::from_secs(3);
+/// The command fails if it cannot observe the cluster for this time.
+const OUTAGE_MAX: Duration = Duration::from_secs(300);
+
+/// Options of commands that start moves.
+#[derive(Args, Clone, Copy)]
+pub struct MoveOptions {
+    /// Maximum rate of the copies for each broker, such as 100MB. Ottla's brokers copy more slowly if the latency of
+    /// clients rises. Default: 200MiB, and 50MiB for Apache Kafka's brokers.
+    #[arg(long, alias = "throttle", value_name = "BYTES_PER_SECOND", value_parser = rate)]
+    rate: Option<u64>,
+    /// Return when the cluster has stored the request. Requires an Ottla broker.
+    #[arg(long)]
+    no_wait: bool,
+    /// The default. Other commands need this option to wait.
+    #[arg(long, hide = true, conflicts_with = "no_wait")]
+    wait: bool,
+}
+
+pub fn rate(text: &str) -> Result<u64, String> {
+    match units::bytes(text)? {
+        0 => Err("the rate must not be 0".to_owned()),
+        rate => Ok(rate.unsigned_abs()),
+    }
+}
+
+impl MoveOptions {
+    /// Previews, confirms and submits a request, and waits for it. Returns the final state, or `None` if the command is done
+    /// without waiting.
+    pub async fn run(
+        self,
+        client: &Client,
+        output: Output,
+        confirm: Confirm,
+        mut request: Request,
+    ) -> Result<Option<Progress>, CommandError> {
+        request.rate_bytes_per_s = self.rate;
+        let observation = Observation::read(client).await?;
+        let preview = request.preview(&observation.cluster).await?;
+        preview.check()?;
+        if self.no_wait && observation.driver().is_none() {
+            let why = "no Ottla broker is running, so this command has to execute the moves. Omit --no-wait";
+            return Err(CommandError::Usage(why.to_owned()));
+        }
+        if preview.is_needless && !confirm.is_dry_run() {
+            return super::observe(client).await.map(Some);
+        }
+        let document = PlanDocument::new(&preview.plan);
+        if !confirm.ask(
+            client,
+            output,
+            &document,
+            &view::plan(&preview.plan, &observation),
+        )? {
+            return Ok(None);
+        }
+        preview.submit(client).await?;
+        if self.no_wait {
+            output.print(&document, || {
+                println!("Started. Show the progress with: ottla balance status --watch")
+            })?;
+            return Ok(None);
+        }
+        follow(client, Role::Command, |progress| request.stage(progress))
+            .await
+            .map(Some)
+    }
+}
+
+/// Repeats the steps of a driver and shows their progress, until `stage` is complete. Returns the last state.
+pub async fn follow(
+    client: &Client,
+    role: Role,
+    stage: impl Fn(&Progress) -> Stage,
+) -> Result<Progress, CommandError> {
+    let mut signals = Signals::new()?;
+    let mut follower = Follower {
+        driver: Driver::new(role),
+        role,
+        bar: ProgressBar::default(),
+        is_driving: None,
+        failing_since: None,
+        last_success: Instant::now(),
+    };
+    let result = tokio::select! {
+        result = follower.run(client, stage) => result,
+        code = signals.next() => Err(CommandError::Interrupted(code)),
+    };
+    follower.bar.clear();
+    if result.is_err() && role == Role::Command {
+        match follower.is_driving {
+            Some(true) => eprintln!(
+                "Running moves continue. Run the command again to complete the others and remove the throttles."
+            ),
+            _ => eprintln!("The cluster keeps its requests. Show them with: ottla balance status"),
+        }
+    }
+    result
+}
+
+struct Follower {
+    driver: Driver,
+    role: Role,
+    bar: ProgressBar,
+    /// `None` before the first step.
+    is_driving: Option<bool>,
+    failing_since: Option<Instant>,
+    last_success: Instant,
+}
+
+impl Follower {
+    async fn run(
+        &mut self,
+        client: &Client,
+        stage: impl Fn(&Progress) -> Stage,
+    ) -> Result<Progress, CommandError> {
+        loop {
+            let start = Instant::now();
+            match self.driver.step(client).await {
+                Ok(progress) => {
+                    // Another of Apache Kafka's brokers may show the new markers later than the one that has received them.
+                    let is_current = self.is_driving.is_some() || progress.driver.is_some();
+                    let stage = stage(&progress);
+                    if stage == Stage::Complete && is_current {
+                        return Ok(progress);
+                    }
+                    self.show(&progress);
+                    self.check(&progress, stage)?;
+                    self.last_success = Instant::now();
+                }
+                Err(error) => self.tolerate(error)?,
+            }
+            sleep((start.elapsed() * 2).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        }
+    }
+
+    fn show(&mut self, progress: &Progress) {
+        let was_driving = self.is_driving.replace(progress.is_driving) == Some(true);
+        let mut notes = progress.obstacles();
+        match (self.role, progress.driver) {
+            (Role::Command, None) if progress.is_driving && !was_driving => {
+                self.bar.print(
+                    "No Ottla broker is running, so this command executes the moves. Keep it running.",
+                );
+            }
+            (Role::Command, Some(id)) if was_driving => {
+                self.bar.print(&format!("Broker {id} has taken over the moves."))
+            }
+            (Role::Observer, None) => notes.push(view::NO_DRIVER.to_owned()),
+            _ => {}
+        }
+        self.bar.update(progress, notes);
+    }
+
+    /// Fails if the request cannot be completed without the operator.
+    fn check(&mut self, progress: &Progress, stage: Stage) -> Result<(), CommandError> {
+        let is_waiting_for_driver = self.role == Role::Command && !progress.is_driving;
+        let (why, limit) = match (stage, progress.driver, &progress.driver_error) {
+            (Stage::Cancelled, ..) => ("the request was cancelled".to_owned(), CANCELLATION_WAIT_MAX),
+            (Stage::Blocked(obstacles), ..) => {
+                (format!("the request is blocked:\n{obstacles}"), OBSTACLE_WAIT_MAX)
+            }
+            (_, Some(id), Some(error)) if is_waiting_for_driver => (
+                format!("the balancer on broker {id} fails: {error}"),
+                OBSTACLE_WAIT_MAX,
+            ),
+            _ if is_waiting_for_driver && !progress.is_driver_active() => (
+                "no broker that this command can reach runs the balancer".to_owned(),
+                OBSTACLE_WAIT_MAX,
+            ),
+            _ => {
+                self.failing_since = None;
+                return Ok(());
+            }
+        };
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() < limit {
+            return Ok(());
+        }
+        Err(CommandError::Failed(why))
+    }
+
+    /// Fails unless the next step may succeed, for example after a failover.
+    fn tolerate(&mut self, error: ClientError) -> Result<(), CommandError> {
+        // A rejected action may have lost a race, such as one with the deletion of a topic.
+        let limit = if error.is_temporary() {
+            OUTAGE_MAX
+        } else {
+            OBSTACLE_WAIT_MAX
+        };
+        if error.is_denied() || self.last_success.elapsed() >= limit {
+            return Err(error.into());
+        }
+        self.failing_since = None;
+        self.bar.note(vec![error.to_string()]);
+        Ok(())
+    }
+}

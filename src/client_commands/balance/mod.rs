@@ -1,0 +1,322 @@
+//! `ottla balance`: plans, starts, shows and stops the work of the balancer.
+
+mod follow;
+mod progress_bar;
+mod view;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand};
+use ottla_client::{Client, join};
+use ottla_client_operations::balancer::{
+    self, Automation, Driver, Goal, Observation, PERMISSIONS, Request, Role, Stage,
+};
+use serde_json::json;
+
+use super::connection::Verbs;
+use super::output::{Output, count};
+use super::{CommandError, Confirm};
+pub use follow::{MoveOptions, follow, rate};
+use view::PlanDocument;
+
+/// Limit of `--add-brokers`.
+const NEW_BROKERS_MAX: usize = 1000;
+
+pub const EXAMPLES: &str = "\
+Examples:
+  ottla balance plan                        what 'run' would move
+  ottla balance run                         even out the brokers, for example after adding one
+  ottla balance run --to 7,8 --rate 100MB   move replicas only to these brokers
+  ottla balance status --watch
+  ottla balance enable                      from now on, fill new brokers and replace dead ones
+
+To remove a broker or a log directory, use 'ottla broker decommission'.";
+
+#[derive(Subcommand)]
+pub enum Verb {
+    /// Show what 'run' would move, and each broker before and after. Changes nothing.
+    #[command(after_help = "\
+Examples:
+  ottla balance plan --add-brokers 1:a,1:b,1:c   with three more brokers in the racks a, b and c
+  ottla balance plan --without 4                 would the other brokers have room?
+  ottla balance plan -o json                     all moves; kafka-reassign-partitions accepts this file")]
+    Plan(PlanOptions),
+    /// Even out disk usage, traffic, replicas and leaders, with as few copies as possible.
+    ///
+    /// The moves are throttled, and the command waits for them. An Ottla broker executes them, so they continue after
+    /// Ctrl-C. In a cluster without one, this command executes them; run it again after an interruption.
+    Run {
+        #[command(flatten)]
+        scope: Scope,
+        #[command(flatten)]
+        moves: MoveOptions,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Show the load of each broker, the moves, and why work is blocked.
+    Status {
+        /// Show a progress bar until the balancer is idle.
+        #[arg(short, long, visible_alias = "wait")]
+        watch: bool,
+    },
+    /// Let the balancer start moves without a command. Requires an Ottla broker.
+    Enable {
+        /// Kinds of work to add. Default: all except load.
+        #[arg(value_name = "KIND", value_delimiter = ',', value_parser = automation())]
+        kinds: Vec<Automation>,
+    },
+    /// Start no more moves without a command. Running moves and requests continue.
+    Disable {
+        /// Kinds of work to remove. Default: all.
+        #[arg(value_name = "KIND", value_delimiter = ',', value_parser = automation())]
+        kinds: Vec<Automation>,
+    },
+    /// Start no moves until 'resume'. Running moves continue.
+    Pause,
+    /// Continue after 'pause'.
+    Resume,
+    /// Cancel all requests and moves of the balancer, remove its throttles, and disable it.
+    ///
+    /// This includes decommissions. Moves and throttles of other tools stay as they are.
+    #[command(alias = "cancel")]
+    Stop {
+        /// Also delete the settings of the balancer and any maintenance, for example before a switch to Apache Kafka.
+        #[arg(long)]
+        purge: bool,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+}
+
+#[derive(Args)]
+pub struct Scope {
+    /// Only change leaders, which copies no data.
+    #[arg(long, conflicts_with = "to")]
+    leaders_only: bool,
+    /// Move replicas only to these brokers.
+    #[arg(long, value_name = "ID,...", value_delimiter = ',')]
+    to: Vec<i32>,
+}
+
+#[derive(Args)]
+pub struct PlanOptions {
+    #[command(flatten)]
+    scope: Scope,
+    /// Plan as if the cluster had this many additional brokers, optionally in a rack.
+    #[arg(long, value_name = "COUNT[:RACK],...", value_delimiter = ',', value_parser = new_brokers)]
+    add_brokers: Vec<(usize, Option<String>)>,
+    /// Plan the decommission of these brokers.
+    #[arg(long, value_name = "ID,...", value_delimiter = ',')]
+    without: Vec<i32>,
+}
+
+fn automation() -> impl TypedValueParser<Value = Automation> {
+    let values = Automation::ALL.map(|kind| {
+        PossibleValue::new(kind.name()).help(match kind {
+            Automation::NewBrokers => "Fill a broker 5 minutes after it has joined",
+            Automation::DeadBrokers => {
+                "Replace the replicas of a broker or log directory that is offline for 30 minutes"
+            }
+            Automation::Disks => "Move replicas off a disk that is 85 % full",
+            Automation::Racks => "Spread the replicas of each partition over the racks",
+            Automation::Leaders => "Even out the leaders",
+            Automation::Load => "Even out disk usage, traffic and replicas",
+        })
+    });
+    PossibleValuesParser::new(values).try_map(|name| {
+        let kind = Automation::ALL.into_iter().find(|kind| kind.name() == name);
+        kind.ok_or("unknown kind")
+    })
+}
+
+fn new_brokers(text: &str) -> Result<(usize, Option<String>), String> {
+    let (number, rack) = text.split_once(':').unwrap_or((text, ""));
+    let number = number
+        .parse()
+        .ok()
+        .filter(|number| (1..=NEW_BROKERS_MAX).contains(number));
+    let number = number.ok_or(format!(
+        "expected 1 to {NEW_BROKERS_MAX} brokers, as in 3 or 3:rack-a"
+    ))?;
+    Ok((number, (!rack.is_empty()).then(|| rack.to_owned())))
+}
+
+impl Verb {
+    pub fn permissions(&self) -> &'static str {
+        match self {
+            Self::Plan(_) | Self::Status { .. } => {
+                "describe and describe-configs on cluster and on all topics"
+            }
+            Self::Pause | Self::Resume => "alter and alter-configs on cluster",
+            _ => PERMISSIONS,
+        }
+    }
+}
+
+impl Verbs for Verb {
+    async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
+        match self {
+            Self::Plan(options) => options.run(client, output).await,
+            Self::Run {
+                scope,
+                moves,
+                confirm,
+            } => {
+                match moves.run(client, output, confirm, Request::new(scope.goals())).await? {
+                    Some(progress) => output.print(&progress, || {
+                        let deviation = progress.deviation_percent();
+                        println!("No moves are left. The largest deviation of a broker from its share is {deviation:.0} %.");
+                    }),
+                    None => Ok(()),
+                }
+            }
+            Self::Status { watch } => status(client, output, watch).await,
+            Self::Enable { kinds } => automate(client, output, kinds, true).await,
+            Self::Disable { kinds } => automate(client, output, kinds, false).await,
+            Self::Pause => pause(client, output, true).await,
+            Self::Resume => pause(client, output, false).await,
+            Self::Stop { purge, confirm } => stop(client, output, purge, confirm).await,
+        }
+    }
+}
+
+impl Scope {
+    fn goals(&self) -> Vec<Goal> {
+        match self.to[..] {
+            [] if self.leaders_only => vec![Goal::BalanceLeaders],
+            [] => vec![Goal::Balance],
+            _ => self.to.iter().copied().map(Goal::Fill).collect(),
+        }
+    }
+}
+
+impl PlanOptions {
+    async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
+        let new = self.add_brokers.into_iter();
+        let racks: Vec<_> = new.flat_map(|(number, rack)| vec![rack; number]).collect();
+        let mut goals = self.scope.goals();
+        if !self.without.is_empty() && racks.is_empty() {
+            goals.retain(|goal| *goal != Goal::Balance);
+        }
+        goals.extend(self.without.into_iter().map(Goal::Drain));
+        let observation = Observation::read(client).await?;
+        let cluster = balancer::with_new_brokers(&observation.cluster, &racks);
+        let preview = Request::new(goals).preview(&cluster).await?;
+        let lines = view::plan(&preview.plan, &observation);
+        output.print(&PlanDocument::new(&preview.plan), || view::print(&lines))?;
+        if preview.refusals.is_empty() {
+            return Ok(());
+        }
+        Err(CommandError::Failed(
+            "the plan is incomplete, so its request would be refused".to_owned(),
+        ))
+    }
+}
+
+/// Returns the current state, and retries like other commands.
+pub async fn observe(client: &Client) -> Result<balancer::Progress, CommandError> {
+    Ok(client
+        .retry(|| async { Driver::new(Role::Observer).step(client).await })
+        .await?)
+}
+
+async fn status(client: &Client, output: Output, watch: bool) -> Result<(), CommandError> {
+    let progress = if watch {
+        let stage = |progress: &balancer::Progress| {
+            if progress.status.is_idle {
+                Stage::Complete
+            } else {
+                Stage::Running
+            }
+        };
+        follow(client, Role::Observer, stage).await?
+    } else {
+        observe(client).await?
+    };
+    output.print(&progress, || view::print(&view::status(&progress)))
+}
+
+async fn automate(
+    client: &Client,
+    output: Output,
+    mut kinds: Vec<Automation>,
+    is_enabled: bool,
+) -> Result<(), CommandError> {
+    if kinds.is_empty() {
+        kinds.extend(Automation::ALL);
+        kinds.retain(|kind| !is_enabled || *kind != Automation::Load);
+    }
+    let observation = Observation::read(client).await?;
+    if is_enabled && observation.driver().is_none() {
+        let why = "automatic balancing needs an Ottla broker, and none is running. To balance once, use: ottla balance run";
+        return Err(CommandError::Failed(why.to_owned()));
+    }
+    let mut enabled: BTreeSet<Automation> = observation.cluster.settings.auto.clone();
+    if is_enabled {
+        enabled.extend(kinds);
+    } else {
+        enabled.retain(|kind| !kinds.contains(kind));
+    }
+    balancer::set_automation(client, &enabled).await?;
+    let names: Vec<&str> = enabled.iter().map(|kind| kind.name()).collect();
+    output.print(&json!({ "automation": names }), || match names[..] {
+        [] => println!("Nothing moves without a command."),
+        _ => println!(
+            "Automatic: {}. Show the moves with: ottla balance status",
+            join(&names, ", ")
+        ),
+    })
+}
+
+async fn pause(client: &Client, output: Output, is_paused: bool) -> Result<(), CommandError> {
+    balancer::set_paused(client, is_paused).await?;
+    output.print(&json!({ "is_paused": is_paused }), || {
+        if is_paused {
+            println!("Paused. Running moves continue. Resume with: ottla balance resume");
+        } else {
+            println!("Resumed.");
+        }
+    })
+}
+
+async fn stop(client: &Client, output: Output, purge: bool, confirm: Confirm) -> Result<(), CommandError> {
+    let before = observe(client).await?;
+    let moves = before
+        .status
+        .running
+        .iter()
+        .filter(|running| running.is_own)
+        .count();
+    let mut changes: Vec<String> = (before
+        .requests
+        .iter()
+        .map(|request| format!("cancel the request: {request}")))
+    .collect();
+    changes.extend((moves > 0).then(|| format!("cancel {}", count(moves, "running move"))));
+    changes.extend(before.automation.iter().map(|kind| format!("disable {kind}")));
+    changes.extend(purge.then(|| "delete all settings of the balancer, and end any maintenance".to_owned()));
+    if (confirm.is_dry_run() || !changes.is_empty()) && !confirm.ask(client, output, &changes, &changes)? {
+        return Ok(());
+    }
+    // A built-in driver may be in the middle of a round that starts more moves.
+    let stage = |progress: &balancer::Progress| {
+        let is_stopped = progress.status.is_idle && progress.is_settled && !progress.is_driver_active();
+        if is_stopped {
+            Stage::Complete
+        } else {
+            Stage::Running
+        }
+    };
+    let progress = follow(client, Role::Stop, stage).await?;
+    if purge {
+        balancer::purge(client, &progress.observation).await?;
+    }
+    output.print(&changes, || println!("The balancer is stopped."))
+}
+
+/// Formats a duration such as `12 min`.
+fn duration(duration: Duration) -> String {
+    ottla_client_operations::groups::duration_text(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
+}

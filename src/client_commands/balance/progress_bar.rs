@@ -1,0 +1,125 @@
+//! Progress of the moves on standard error: a bar on a terminal, and otherwise a line from time to time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{IsTerminal as _, stderr};
+use std::time::{Duration, Instant};
+
+use ottla_client_operations::balancer::Progress;
+
+use super::duration;
+use super::view::bytes;
+use crate::output::count;
+
+const WIDTH: usize = 20;
+/// The rate is the average of this time.
+const RATE_WINDOW: Duration = Duration::from_secs(30);
+/// Minimum time between two lines if standard error is not a terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
+/// Minimum time between two notes that differ only in their figures.
+const NOTE_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub struct ProgressBar {
+    /// The remaining bytes within [`RATE_WINDOW`], the oldest first.
+    samples: VecDeque<(Instant, u64)>,
+    /// The most bytes and moves that have remained.
+    total_bytes: u64,
+    total_moves: usize,
+    last_line: Option<(Instant, String)>,
+    /// The current notes without their digits, with the time and the text of their last output.
+    notes: BTreeMap<String, (Instant, String)>,
+}
+
+impl ProgressBar {
+    /// Shows the remaining work, and the `notes` that are new.
+    pub fn update(&mut self, progress: &Progress, notes: Vec<String>) {
+        self.note(notes);
+        let (moves, now) = (progress.remaining_moves(), Instant::now());
+        if moves == 0 {
+            return self.clear();
+        }
+        let (share, line) = self.record(now, moves, progress.remaining_bytes());
+        if stderr().is_terminal() {
+            let bar = "#".repeat((share * WIDTH as f64) as usize);
+            std::eprint!("\r\x1b[K[{bar:WIDTH$}] {line}");
+        } else if (self.last_line.as_ref())
+            .is_none_or(|(time, last)| now - *time >= LINE_INTERVAL && *last != line)
+        {
+            eprintln!("{line}");
+            self.last_line = Some((now, line));
+        }
+    }
+
+    /// Returns the completed share of the work, and its description.
+    fn record(&mut self, now: Instant, moves: usize, remaining_bytes: u64) -> (f64, String) {
+        self.total_bytes = self.total_bytes.max(remaining_bytes);
+        self.total_moves = self.total_moves.max(moves);
+        self.samples.retain(|(time, _)| now - *time <= RATE_WINDOW);
+        self.samples.push_back((now, remaining_bytes));
+        let share = match self.total_bytes {
+            0 => 1.0 - moves as f64 / self.total_moves as f64,
+            total => 1.0 - remaining_bytes as f64 / total as f64,
+        };
+        let (percent, moves) = ((share * 100.0).floor(), count(moves, "move"));
+        let mut line = format!("{percent:.0} %, {moves} and {} left", bytes(remaining_bytes));
+        if let Some(&(time, earlier_bytes)) = self.samples.front()
+            && earlier_bytes > remaining_bytes
+        {
+            let rate = (earlier_bytes - remaining_bytes) as f64 / (now - time).as_secs_f64();
+            let left = Duration::try_from_secs_f64(remaining_bytes as f64 / rate).unwrap_or(Duration::MAX);
+            line += &format!(", {}/s, about {}", bytes(rate as u64), duration(left));
+        }
+        (share, line)
+    }
+
+    /// Prints the `notes` that the previous call did not have.
+    pub fn note(&mut self, notes: Vec<String>) {
+        let mut previous = std::mem::take(&mut self.notes);
+        for note in notes {
+            let key = note.replace(|c: char| c.is_ascii_digit(), "");
+            let printed = previous.remove(&key);
+            let printed = printed.filter(|(time, text)| *text == note || time.elapsed() < NOTE_INTERVAL);
+            if printed.is_none() && !self.notes.contains_key(&key) {
+                self.print(&format!("waiting: {note}"));
+            }
+            self.notes
+                .entry(key)
+                .or_insert(printed.unwrap_or((Instant::now(), note)));
+        }
+    }
+
+    /// Prints a line in place of the bar.
+    pub fn print(&self, line: &str) {
+        self.clear();
+        eprintln!("{line}");
+    }
+
+    pub fn clear(&self) {
+        if stderr().is_terminal() {
+            std::eprint!("\r\x1b[K");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_follows_the_recent_rate() {
+        let (mut bar, start) = (ProgressBar::default(), Instant::now());
+        let mut line = |seconds, moves, mib: u64| {
+            bar.record(start + Duration::from_secs(seconds), moves, mib << 20)
+                .1
+        };
+        assert_eq!(line(0, 4, 400), "0 %, 4 moves and 400 MiB left");
+        assert_eq!(
+            line(20, 2, 200),
+            "50 %, 2 moves and 200 MiB left, 10.0 MiB/s, about 20 s"
+        );
+        assert_eq!(
+            line(40, 1, 100),
+            "75 %, 1 move and 100 MiB left, 5.0 MiB/s, about 20 s"
+        );
+    }
+}

@@ -1,0 +1,48 @@
+//! Changes of the balancer's state that need no plan.
+
+use std::collections::BTreeSet;
+
+use ottla_client::{Client, ClientError, join};
+use ottla_config::balancer::{Automation, Marker, PREFIX};
+
+use super::execute::{alter_defaults, delete, set};
+use super::{Cluster, Goal, Observation};
+
+/// While the balancer is paused, no move starts. Running moves continue.
+pub async fn set_paused(client: &Client, is_paused: bool) -> Result<(), ClientError> {
+    let change = if is_paused {
+        set(Marker::Paused, Marker::VALUE)
+    } else {
+        delete(Marker::Paused)
+    };
+    alter_defaults(client, &[change]).await
+}
+
+/// Replaces the kinds of work that start without a command.
+pub async fn set_automation(client: &Client, kinds: &BTreeSet<Automation>) -> Result<(), ClientError> {
+    let name = format!("{PREFIX}auto");
+    let change = if kinds.is_empty() {
+        delete(name)
+    } else {
+        set(name, &join(kinds.iter().map(|kind| kind.name()), ","))
+    };
+    alter_defaults(client, &[change]).await
+}
+
+/// Deletes the markers of drains. A driver then removes the cordons. Replicas that have already moved do not return.
+pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) -> Result<(), ClientError> {
+    let mut markers = BTreeSet::new();
+    for goal in goals {
+        markers.extend(goal.marker(cluster));
+        if let Goal::Drain(id) = goal {
+            markers.insert(Marker::RelaxRacks(*id));
+        }
+    }
+    alter_defaults(client, &markers.iter().map(delete).collect::<Vec<_>>()).await
+}
+
+/// Deletes all cluster-wide settings and markers of the balancer. The balancer must have been stopped,
+/// because its throttles would otherwise lose their owner.
+pub async fn purge(client: &Client, observation: &Observation) -> Result<(), ClientError> {
+    alter_defaults(client, &observation.own_configs().map(delete).collect::<Vec<_>>()).await
+}

@@ -1,0 +1,199 @@
+//! Executes the actions of the balancer.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_balancer::{Action, ConfigChange, ConfigOperation, DirChange, Reassignment};
+use ottla_base::{ErrorCode, TopicPartition};
+use ottla_client::configs::{AlterOperation, Alteration, ConfigResource, ResourceKind};
+use ottla_client::partitions::reassignment_plan::Replica;
+use ottla_client::time::now_ms;
+use ottla_client::{ApiError, Client, ClientError, Election};
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::observe::check_visible;
+use super::probe::{self, POLL_INTERVAL, RESPONSE_WAIT_MAX};
+use super::{Observation, failure};
+
+/// No action starts later after its observation, for example because the process was suspended.
+const OBSERVATION_AGE_MAX_MS: u64 = 30_000;
+const ACTION_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The controller writes at most 10,000 records for a request.
+const CHANGES_PER_REQUEST_MAX: usize = 2000;
+/// Only a principal that may describe all topics learns that this one does not exist.
+const UNUSED_TOPIC: &str = "permission-check-of-the-balancer";
+
+/// Executes actions in order, without retries. Returns the partitions whose change was rejected, with the errors.
+pub(super) async fn execute(
+    observation: &Observation,
+    actions: &[Action],
+) -> Result<BTreeMap<TopicPartition, ApiError>, ClientError> {
+    let client = &observation.source.without_retries(ACTION_WAIT_MAX);
+    let mut rejected = BTreeMap::new();
+    for action in actions {
+        // The monotonic clock stops while the machine is suspended.
+        if now_ms().abs_diff(observation.time_ms) > OBSERVATION_AGE_MAX_MS {
+            let why = "the round was abandoned, because its observation of the cluster is too old";
+            return Err(failure(ErrorCode::RequestTimedOut, why));
+        }
+        for (partition, error) in execute_one(client, action).await? {
+            if error.code == ErrorCode::ClusterAuthorizationFailed {
+                return Err(error.into());
+            }
+            warn!(%partition, %error, "change of the balancer was rejected");
+            rejected.insert(partition, error);
+        }
+    }
+    for action in actions {
+        match action {
+            Action::AlterDefaults(changes) => wait_until_shown(client, None, changes).await,
+            Action::AlterBroker(id, changes) => wait_until_shown(client, Some(*id), changes).await,
+            _ => {}
+        }
+    }
+    Ok(rejected)
+}
+
+type Rejections = Vec<(TopicPartition, ApiError)>;
+
+async fn execute_one(client: &Client, action: &Action) -> Result<Rejections, ClientError> {
+    match action {
+        Action::AlterDefaults(changes) => alter_broker(client, None, changes).await?,
+        Action::AlterBroker(id, changes) => alter_broker(client, Some(*id), changes).await?,
+        Action::AlterTopics(topics) => alter_topics(client, topics).await?,
+        Action::MoveToDirs(changes) => return move_to_dirs(client, changes).await,
+        Action::Reassign(reassignments) => return reassign(client, reassignments).await,
+        Action::Elect(partitions) => {
+            let results = client.elect_leaders(Election::Preferred, Some(partitions));
+            return Ok(rejections(results.await?, ErrorCode::ElectionNotNeeded));
+        }
+        Action::Unregister(id) => {
+            // The observation cannot detect a hidden topic whose replicas are all offline.
+            check_visible(client, &[UNUSED_TOPIC]).await?;
+            client.unregister_broker(*id).await?;
+            info!(broker = id, "balancer unregistered a drained broker");
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// Changes the configs of a broker, or the cluster-wide defaults for `None`.
+async fn alter_broker(
+    client: &Client,
+    broker: Option<i32>,
+    changes: &[ConfigChange],
+) -> Result<(), ClientError> {
+    for batch in changes.chunks(CHANGES_PER_REQUEST_MAX) {
+        let resources = [(probe::broker_resource(broker), alterations(batch))];
+        for (_, result) in client.alter_resources(&resources, false).await? {
+            result?;
+        }
+    }
+    Ok(())
+}
+
+async fn alter_topics(client: &Client, topics: &[(String, Vec<ConfigChange>)]) -> Result<(), ClientError> {
+    for batch in topics.chunks(CHANGES_PER_REQUEST_MAX) {
+        let mut resources = Vec::new();
+        for (name, changes) in batch {
+            resources.push((
+                ConfigResource::new(ResourceKind::Topic, name),
+                alterations(changes),
+            ));
+        }
+        for (_, result) in client.alter_resources(&resources, false).await? {
+            match result {
+                Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {}
+                result => result?,
+            }
+        }
+    }
+    Ok(())
+}
+
+fn alterations(changes: &[ConfigChange]) -> Vec<Alteration<'_>> {
+    let alterations = changes.iter().map(|change| {
+        let (operation, value) = match &change.operation {
+            ConfigOperation::Set(value) => (AlterOperation::Set, value.as_str()),
+            ConfigOperation::Delete => (AlterOperation::Delete, ""),
+            ConfigOperation::Append(value) => (AlterOperation::Append, value.as_str()),
+            ConfigOperation::Subtract(value) => (AlterOperation::Subtract, value.as_str()),
+        };
+        (change.name.as_str(), operation, value)
+    });
+    alterations.collect()
+}
+
+/// Waits until a broker shows the last of `changes`. Apache Kafka's brokers apply broker configs later than the other metadata.
+/// Gives up after a while, because another client may have reverted the change.
+async fn wait_until_shown(client: &Client, broker: Option<i32>, changes: &[ConfigChange]) {
+    let expected = changes.iter().rev().find_map(|change| match &change.operation {
+        ConfigOperation::Set(value) => Some((&change.name, Some(value))),
+        ConfigOperation::Delete => Some((&change.name, None)),
+        ConfigOperation::Append(_) | ConfigOperation::Subtract(_) => None,
+    });
+    let Some((name, value)) = expected else { return };
+    let deadline = Instant::now() + RESPONSE_WAIT_MAX;
+    while let Ok(configs) = probe::dynamic_configs(client, broker).await {
+        let shown = configs.get(name);
+        let is_hidden = value.is_some() && shown.is_some_and(String::is_empty);
+        if shown == value || is_hidden || Instant::now() >= deadline {
+            return;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn move_to_dirs(client: &Client, changes: &[DirChange]) -> Result<Rejections, ClientError> {
+    let mut targets = BTreeMap::new();
+    for change in changes.iter().cloned() {
+        let (broker, partition) = (change.broker, change.partition);
+        targets.insert(Replica { broker, partition }, change.path);
+    }
+    let results = client.move_replicas(&targets).await?.into_iter();
+    let results = results.map(|(replica, result)| (replica.partition, result));
+    Ok(rejections(results, ErrorCode::ReplicaNotAvailable))
+}
+
+async fn reassign(client: &Client, reassignments: &[Reassignment]) -> Result<Rejections, ClientError> {
+    let mut rejected = Vec::new();
+    for batch in reassignments.chunks(CHANGES_PER_REQUEST_MAX) {
+        let changes = batch
+            .iter()
+            .cloned()
+            .map(|one| (one.partition, one.expected, one.target));
+        let results = client.reassign_if(&changes.collect::<Vec<_>>()).await?;
+        rejected.extend(rejections(results, ErrorCode::NoReassignmentInProgress));
+    }
+    Ok(rejected)
+}
+
+fn rejections(
+    results: impl IntoIterator<Item = (TopicPartition, Result<(), ApiError>)>,
+    harmless: ErrorCode,
+) -> Rejections {
+    let errors = (results.into_iter()).filter_map(|(partition, result)| Some((partition, result.err()?)));
+    errors.filter(|(_, error)| error.code != harmless).collect()
+}
+
+/// Changes the cluster-wide defaults for a command. Unlike the actions of a round, this does not depend on an observation.
+pub(super) async fn alter_defaults(client: &Client, changes: &[ConfigChange]) -> Result<(), ClientError> {
+    client.retry(|| alter_broker(client, None, changes)).await?;
+    wait_until_shown(client, None, changes).await;
+    Ok(())
+}
+
+pub(super) fn set(name: impl ToString, value: &str) -> ConfigChange {
+    ConfigChange {
+        name: name.to_string(),
+        operation: ConfigOperation::Set(value.to_owned()),
+    }
+}
+
+pub(super) fn delete(name: impl ToString) -> ConfigChange {
+    ConfigChange {
+        name: name.to_string(),
+        operation: ConfigOperation::Delete,
+    }
+}

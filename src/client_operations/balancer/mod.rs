@@ -1,0 +1,52 @@
+//! Drives the state machine of [`ottla_balancer`] through the Admin API of any Kafka cluster (decision 30).
+//!
+//! ```text
+//! Request::preview -> Preview::submit -> markers in the broker configs
+//!                                           |
+//!                    Driver::step:  observe -> Balancer::round -> execute -> Progress
+//! ```
+//!
+//! The unfenced Ottla broker with the lowest id runs the driver. In a cluster without one, a command runs it.
+
+mod controls;
+mod driver;
+mod execute;
+mod given_moves;
+mod observe;
+mod probe;
+mod progress;
+mod request;
+mod topic_plan;
+
+pub use controls::{cancel_drain, purge, set_automation, set_paused};
+pub use driver::{Driver, Role};
+pub use given_moves::{Targets, check_moved, start_throttled, throttled_stage};
+pub use observe::Observation;
+pub use ottla_balancer::{
+    Blocked, BrokerBalance, BrokerState, Cause, Cluster, Load, Move, Plan, Reason, RunningMove, Status,
+};
+pub use ottla_config::balancer::Automation;
+pub use progress::{Progress, describe_blocked};
+pub use request::{Goal, Preview, Request, Stage, with_new_brokers};
+pub use topic_plan::plan_topics;
+
+use ottla_base::ErrorCode;
+use ottla_client::{ApiError, ClientError};
+
+/// The ACLs that a driver needs, in the terms of `ottla acl`.
+pub const PERMISSIONS: &str = "alter and alter-configs on cluster; describe and alter-configs on all topics";
+
+/// Runs the planner, which can take seconds, on a thread that may block.
+async fn planning<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ClientError> {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|error| {
+        failure(
+            ErrorCode::UnknownServerError,
+            &format!("the planner failed: {error}"),
+        )
+    })
+}
+
+fn failure(code: ErrorCode, message: &str) -> ClientError {
+    ApiError::new(code, Some(message)).into()
+}

@@ -1,0 +1,452 @@
+//! Reads the input of the balancer from a cluster.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use ottla_activity::BalancerActivity;
+use ottla_balancer::{Broker, Cluster, Log, LogDir, Partition, Replica, Topic, Traffic};
+use ottla_base::{ErrorCode, TopicPartition};
+use ottla_client::time::now_ms;
+use ottla_client::{Client, ClientError, Node, Reassignment};
+use ottla_config::balancer::{BalancerSettings, Maintenance, Marker, PREFIX};
+use tokio::time::sleep;
+
+use super::probe::{self, POLL_INTERVAL, Probe, RESPONSE_WAIT_MAX};
+use super::{failure, planning};
+
+const MIN_ISR: &str = "min.insync.replicas";
+pub(super) const THROTTLED_LEADERS: &str = "leader.replication.throttled.replicas";
+pub(super) const THROTTLED_FOLLOWERS: &str = "follower.replication.throttled.replicas";
+const TOPICS_PER_REQUEST_MAX: usize = 500;
+/// Number of attempts to read metadata that agrees with the reassignments.
+const ATTEMPTS_MAX: usize = 10;
+/// The level of `metadata.version` 4.3-IV0.
+const CORDON_LEVEL: i16 = 30;
+
+type Reassignments = BTreeMap<TopicPartition, Reassignment>;
+
+/// The state of a cluster. It includes all changes that the controller had committed when the observation began.
+pub struct Observation {
+    pub cluster: Arc<Cluster>,
+    /// Unfenced brokers whose figures are missing, with the error.
+    pub unresponsive: BTreeMap<i32, String>,
+    /// The state of the built-in driver; `None` while it has no work.
+    pub(super) activity: Option<BalancerActivity>,
+    /// Unfenced brokers that may or may not be Ottla brokers.
+    pub(super) unidentified: BTreeSet<i32>,
+    /// Pinned to the broker that has supplied the metadata.
+    pub(super) source: Client,
+    pub(super) time_ms: i64,
+}
+
+/// The topics that an observation covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    All,
+    /// The topics that the principal may describe, without configs that it may not describe.
+    Permitted,
+}
+
+/// The responses of the brokers.
+#[derive(Default)]
+struct Probes {
+    by_broker: BTreeMap<i32, Probe>,
+    unresponsive: BTreeMap<i32, String>,
+}
+
+impl Observation {
+    /// Observes the whole cluster, and retries until the API timeout expires.
+    ///
+    /// # Errors
+    /// Fails without an active controller, and if the principal may not describe the cluster, all topics or their configs.
+    pub async fn read(client: &Client) -> Result<Self, ClientError> {
+        client.retry(|| Self::read_once(client)).await
+    }
+
+    /// Like [`Self::read`], but omits the topics and the configs that the principal may not describe. A driver must not use it.
+    pub async fn read_permitted(client: &Client) -> Result<Self, ClientError> {
+        client.retry(|| Self::read_in(client, Scope::Permitted)).await
+    }
+
+    pub(super) async fn read_once(client: &Client) -> Result<Self, ClientError> {
+        Self::read_in(client, Scope::All).await
+    }
+
+    async fn read_in(client: &Client, scope: Scope) -> Result<Self, ClientError> {
+        let (source, mut probes) = Probes::identify(client).await?;
+        let earlier = source.reassignments().await?;
+        let offset = probe::committed_offset(&source).await?;
+        if let Some(id) = source.pinned_broker() {
+            probe::wait_for_metadata(&source, id, offset).await?;
+        }
+        probes.read(&source, offset, scope).await?;
+
+        let time_ms = now_ms();
+        let defaults = match probe::dynamic_configs(&source, None).await {
+            Err(error) if error.is_denied() && scope == Scope::Permitted => BTreeMap::new(),
+            defaults => defaults?,
+        };
+        let nodes = source.describe_nodes(true).await?;
+        let mut topics = topics(&source, earlier).await?;
+        add_configs(&source, &mut topics, scope).await?;
+        if scope == Scope::All {
+            check_visible(&source, &probes.unknown_topics(&topics)).await?;
+        }
+        let features = source.features(None).await?.finalized;
+        let settings = defaults
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        let mut cluster = Cluster {
+            brokers: (nodes
+                .iter()
+                .map(|(node, is_fenced)| probes.broker(node, *is_fenced)))
+            .collect(),
+            topics,
+            markers: markers(&defaults, time_ms),
+            settings: BalancerSettings::from_configs(settings),
+            supports_cordon: features.get("metadata.version") >= Some(&CORDON_LEVEL),
+            defaults,
+        };
+
+        let (mut unresponsive, mut unidentified) = (BTreeMap::new(), BTreeSet::new());
+        for (node, _) in nodes.iter().filter(|(_, is_fenced)| !is_fenced) {
+            unresponsive.extend(probes.unresponsive.remove_entry(&node.id));
+            unidentified.extend((!probes.by_broker.contains_key(&node.id)).then_some(node.id));
+        }
+        let activity = (probes.by_broker.values()).find_map(|probe| probe.report.as_ref()?.balancer.clone());
+        let cluster = planning(move || {
+            probes.add_figures(&mut cluster);
+            Arc::new(cluster)
+        });
+        Ok(Self {
+            cluster: cluster.await?,
+            unresponsive,
+            activity,
+            unidentified,
+            source,
+            time_ms,
+        })
+    }
+
+    /// Returns the broker that runs the built-in driver whenever there is work: the unfenced Ottla broker with the lowest id.
+    pub fn driver(&self) -> Option<i32> {
+        let mut brokers = self.cluster.brokers.iter();
+        brokers.find_map(|(id, broker)| (broker.is_ottla && !broker.is_fenced).then_some(*id))
+    }
+
+    /// Returns whether a built-in driver is working, and waits for nothing.
+    pub(super) fn has_no_delays(&self) -> bool {
+        let activity = self.activity.as_ref();
+        activity.is_some_and(|activity| activity.error.is_none() && activity.waiting.is_empty())
+    }
+
+    /// Returns the names of the settings that are set but have no effect, because Apache Kafka's brokers hide their values.
+    pub fn hidden_settings(&self) -> Vec<&str> {
+        let settings = self.own_configs().filter(|name| Marker::parse(name).is_none());
+        settings.filter(|_| self.driver().is_none()).collect()
+    }
+
+    /// Returns the names of the balancer's cluster-wide settings and markers.
+    pub(super) fn own_configs(&self) -> impl Iterator<Item = &str> {
+        let names = self.cluster.defaults.keys().map(String::as_str);
+        names.filter(|name| name.starts_with(PREFIX))
+    }
+}
+
+impl Probes {
+    /// Finds out which brokers respond, and which of them are Ottla brokers. Returns a client that is pinned to the best one.
+    async fn identify(client: &Client) -> Result<(Client, Self), ClientError> {
+        let client = client.without_retries(RESPONSE_WAIT_MAX);
+        let cluster = client.refresh().await?;
+        let requests: Vec<_> = (cluster.nodes.keys().map(|id| probe::report(&client, *id))).collect();
+        let (mut probes, mut last_error) = (Self::default(), ClientError::NoController);
+        for (&id, report) in cluster.nodes.keys().zip(join_all(requests).await) {
+            match report {
+                Ok(report) => probes.by_broker.entry(id).or_default().report = report,
+                Err(error) if error.is_denied() => return Err(error),
+                Err(error) => {
+                    probes.unresponsive.insert(id, error.to_string());
+                    last_error = error;
+                }
+            }
+        }
+        // Apache Kafka's brokers hide the values of the settings.
+        let best = (probes.by_broker.iter()).min_by_key(|(_, probe)| probe.report.is_none());
+        let node = best.and_then(|(id, _)| cluster.nodes.get(id));
+        Ok((client.pinned_to(node.ok_or(last_error)?), probes))
+    }
+
+    async fn read(&mut self, client: &Client, offset: i64, scope: Scope) -> Result<(), ClientError> {
+        let mut requests = Vec::new();
+        for (&id, probe) in &mut self.by_broker {
+            requests.push(async move { (id, probe.read(client, id, offset, scope == Scope::All).await) });
+        }
+        for (id, result) in join_all(requests).await {
+            match result {
+                Ok(()) => {}
+                Err(error) if error.is_denied() => return Err(error),
+                Err(error) => drop(self.unresponsive.insert(id, error.to_string())),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the topics that have logs but are not among `topics`.
+    fn unknown_topics(&self, topics: &[Topic]) -> Vec<&str> {
+        let dirs = self.by_broker.values().flat_map(|probe| &probe.dirs);
+        let mut names: BTreeSet<&str> = dirs
+            .flat_map(|dir| &dir.topics)
+            .map(|topic| &*topic.name)
+            .collect();
+        for topic in topics {
+            names.remove(topic.name.as_str());
+        }
+        names.into_iter().collect()
+    }
+
+    fn broker(&self, node: &Node, is_fenced: bool) -> (i32, Broker) {
+        let probe = self.by_broker.get(&node.id);
+        let dirs = probe.into_iter().flat_map(|probe| &probe.dirs).map(|dir| LogDir {
+            path: dir.log_dir.clone(),
+            total_bytes: unsigned(dir.total_bytes),
+            usable_bytes: unsigned(dir.usable_bytes),
+            is_cordoned: dir.is_cordoned,
+            is_offline: dir.error_code != 0,
+        });
+        let broker = Broker {
+            rack: node.rack.clone(),
+            is_fenced,
+            is_ottla: probe.is_some_and(|probe| probe.report.is_some()),
+            dirs: dirs.collect(),
+            configs: probe.and_then(|probe| probe.configs.clone()),
+        };
+        (node.id, broker)
+    }
+
+    /// Adds the logs, the damage and the traffic to the partitions, and marks the replicas of missing brokers as offline.
+    fn add_figures(&self, cluster: &mut Cluster) {
+        let mut partitions: HashMap<(&str, i32), &mut Partition> = HashMap::new();
+        for topic in &mut cluster.topics {
+            for partition in &mut topic.partitions {
+                for replica in &mut partition.replicas {
+                    let broker = cluster.brokers.get(&replica.broker);
+                    replica.is_offline |= broker.is_none_or(|broker| broker.is_fenced);
+                }
+                // A report omits idle partitions.
+                let report = (partition.leader).and_then(|id| self.by_broker.get(&id)?.report.as_ref());
+                partition.traffic = report
+                    .filter(|report| report.has_traffic)
+                    .map(|_| Traffic::default());
+                partitions.insert((&topic.name, partition.index), partition);
+            }
+        }
+        for (&id, probe) in &self.by_broker {
+            for (index, dir) in probe.dirs.iter().enumerate() {
+                for topic in &dir.topics {
+                    for found in &topic.partitions {
+                        let partition = partitions.get_mut(&(&*topic.name, found.partition_index));
+                        let Some(replica) = replica_on(partition, id) else {
+                            continue;
+                        };
+                        let log = Some(Log {
+                            dir: index,
+                            size_bytes: unsigned(found.partition_size),
+                        });
+                        if found.is_future_key {
+                            replica.future_log = log;
+                        } else {
+                            replica.log = log;
+                        }
+                    }
+                }
+            }
+            for offsets in probe.damage.iter().map(|damage| &damage.offsets) {
+                let partition = partitions.get_mut(&(&*offsets.topic, offsets.partition));
+                if let Some(replica) = replica_on(partition, id) {
+                    replica.is_damaged = true;
+                }
+            }
+            for row in probe.report.iter().flat_map(|report| &report.traffic) {
+                if let Some(partition) = partitions.get_mut(&(&*row.topic, row.partition)) {
+                    // If the leader has just changed, the report of the previous one is the only one.
+                    partition.traffic = Some(Traffic {
+                        produced_bytes_per_s: row.produced_bytes_per_s,
+                        consumed_bytes_per_s: row.consumed_bytes_per_s,
+                    });
+                }
+            }
+        }
+    }
+}
+
+fn replica_on<'a>(partition: Option<&'a mut &mut Partition>, broker: i32) -> Option<&'a mut Replica> {
+    (partition?.replicas.iter_mut()).find(|replica| replica.broker == broker)
+}
+
+fn unsigned(bytes: i64) -> u64 {
+    u64::try_from(bytes).unwrap_or(0)
+}
+
+/// Returns the markers without maintenance that has expired. A hidden expiry time never passes.
+fn markers(defaults: &BTreeMap<String, String>, now_ms: i64) -> BTreeSet<Marker> {
+    let markers = defaults.iter().filter_map(|(name, value)| {
+        let marker = Marker::parse(name)?;
+        let has_expired = matches!(marker, Marker::Maintenance(_))
+            && Maintenance::parse(value).is_some_and(|maintenance| maintenance.expiry_ms <= now_ms);
+        (!has_expired).then_some(marker)
+    });
+    markers.collect()
+}
+
+/// Reads the topics with their reassignments. The metadata must already include the `earlier` reassignments.
+async fn topics(source: &Client, mut earlier: Reassignments) -> Result<Vec<Topic>, ClientError> {
+    for _ in 0..ATTEMPTS_MAX {
+        let topics = source.all_topics().await?;
+        let later = source.reassignments().await?;
+        if let Some(topics) = topics.iter().map(|one| topic(one, &earlier, &later)).collect() {
+            return Ok(topics);
+        }
+        earlier.extend(later);
+        sleep(POLL_INTERVAL).await;
+    }
+    let why = "reassignments start faster than the metadata can be read";
+    Err(failure(ErrorCode::RequestTimedOut, why))
+}
+
+/// Combines the metadata of a topic with the reassignments that the controller has listed before and after it was read.
+/// Returns `None` if the metadata lacks a reassignment.
+fn topic(topic: &ottla_client::Topic, earlier: &Reassignments, later: &Reassignments) -> Option<Topic> {
+    let partitions = topic.named_partitions().map(|(name, partition)| {
+        let agrees = |running: &&Reassignment| running.replicas == partition.replicas;
+        let running = match later.get(&name) {
+            Some(running) => Some(Some(running).filter(agrees)?),
+            // The reassignment may have ended after the metadata was read.
+            None => earlier.get(&name).filter(agrees),
+        };
+        let replicas = partition.replicas.iter().map(|id| Replica {
+            broker: *id,
+            is_in_sync: partition.isr.contains(id),
+            is_offline: partition.offline.contains(id),
+            is_adding: running.is_some_and(|running| running.adding.contains(id)),
+            is_removing: running.is_some_and(|running| running.removing.contains(id)),
+            ..Replica::default()
+        });
+        Some(Partition {
+            index: partition.index,
+            replicas: replicas.collect(),
+            leader: partition.leader,
+            traffic: None,
+        })
+    });
+    Some(Topic {
+        id: topic.id,
+        name: topic.name.clone(),
+        min_isr: 1,
+        partitions: partitions.collect::<Option<_>>()?,
+        ..Topic::default()
+    })
+}
+
+/// Adds their configs to the topics, and removes the topics that have been deleted meanwhile.
+async fn add_configs(source: &Client, topics: &mut Vec<Topic>, scope: Scope) -> Result<(), ClientError> {
+    const KEYS: [&str; 3] = [MIN_ISR, THROTTLED_LEADERS, THROTTLED_FOLLOWERS];
+    let mut deleted = BTreeSet::new();
+    for batch in topics.chunks_mut(TOPICS_PER_REQUEST_MAX) {
+        let names: Vec<&str> = batch.iter().map(|topic| topic.name.as_str()).collect();
+        let mut results = source.selected_topic_configs(&names, &KEYS).await?;
+        for topic in batch {
+            let entries = match results.remove(&topic.name).unwrap_or(Ok(Vec::new())) {
+                Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {
+                    deleted.insert(topic.id);
+                    continue;
+                }
+                Err(_) if scope == Scope::Permitted => continue,
+                entries => entries?,
+            };
+            for entry in entries {
+                let value = entry.value.unwrap_or_default();
+                match entry.name.as_str() {
+                    MIN_ISR => topic.min_isr = value.parse().unwrap_or(1),
+                    THROTTLED_LEADERS => topic.throttled_leaders = value,
+                    THROTTLED_FOLLOWERS => topic.throttled_followers = value,
+                    _ => {}
+                }
+            }
+        }
+    }
+    topics.retain(|topic| !deleted.contains(&topic.id));
+    Ok(())
+}
+
+/// Fails if the principal may not describe one of these topics. They need not exist.
+pub(super) async fn check_visible(client: &Client, names: &[&str]) -> Result<(), ClientError> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let denied = ErrorCode::TopicAuthorizationFailed;
+    let mut results = client.topics(names).await?.into_iter();
+    if results.any(|(_, topic)| topic.is_err_and(|error| error.code == denied)) {
+        let why = "the principal may not describe all topics, so the balancer would overlook replicas";
+        return Err(failure(denied, why));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_metadata_must_agree_with_the_later_reassignments() {
+        let running = Reassignment {
+            replicas: vec![2, 1],
+            adding: vec![2],
+            removing: vec![1],
+        };
+        let (listed, none) = (
+            BTreeMap::from([(TopicPartition::new("t", 0), running)]),
+            BTreeMap::new(),
+        );
+        let target = |replicas: &[i32], earlier, later| {
+            let partition = ottla_client::Partition {
+                index: 0,
+                leader: Some(1),
+                leader_epoch: 0,
+                replicas: replicas.to_vec(),
+                isr: vec![1],
+                offline: Vec::new(),
+                elr: None,
+                last_known_elr: None,
+            };
+            let metadata = ottla_client::Topic {
+                name: "t".to_owned(),
+                id: ottla_base::Uuid::nil(),
+                is_internal: false,
+                partitions: vec![partition],
+                authorized_operations: i32::MIN,
+            };
+            topic(&metadata, earlier, later).map(|topic| topic.partitions[0].target())
+        };
+        assert_eq!(target(&[1], &none, &listed), None, "started after the metadata");
+        assert_eq!(target(&[2, 1], &none, &listed), Some(vec![2]));
+        assert_eq!(
+            target(&[2, 1], &listed, &none),
+            Some(vec![2]),
+            "ended after the metadata"
+        );
+        assert_eq!(
+            target(&[1], &listed, &none),
+            Some(vec![1]),
+            "cancelled before the metadata"
+        );
+    }
+
+    #[test]
+    fn maintenance_expires_only_if_its_time_is_visible() {
+        let values = [(1, "1000"), (2, "1001"), (3, "")];
+        let defaults = values.map(|(id, value)| (Marker::Maintenance(id).to_string(), value.to_owned()));
+        let remaining = [2, 3].map(Marker::Maintenance);
+        assert_eq!(markers(&defaults.into(), 1000), remaining.into());
+    }
+}

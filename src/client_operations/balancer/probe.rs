@@ -1,0 +1,106 @@
+//! The requests of an observation that go to each broker.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_activity::{Query, Report};
+use ottla_base::ErrorCode;
+use ottla_client::configs::{ConfigResource, ConfigSource, ResourceKind};
+use ottla_client::partitions::log_dirs::DescribeLogDirsResult;
+use ottla_client::repairs::Damage;
+use ottla_client::{Client, ClientError};
+use tokio::time::{Instant, sleep};
+
+use super::failure;
+
+/// A broker that takes longer for a request counts as unresponsive.
+pub(super) const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(5);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The responses of one broker.
+#[derive(Default)]
+pub(super) struct Probe {
+    /// `None` for other brokers than Ottla.
+    pub report: Option<Report>,
+    pub configs: Option<BTreeMap<String, String>>,
+    pub dirs: Vec<DescribeLogDirsResult>,
+    pub damage: Vec<Damage>,
+}
+
+/// Returns the report of an Ottla broker, or `None` if another broker responds.
+pub(super) async fn report(client: &Client, broker: i32) -> Result<Option<Report>, ClientError> {
+    let query = Query {
+        traffic: true,
+        balancer: true,
+        ..Query::default()
+    };
+    let report = client.activity(broker, &query, RESPONSE_WAIT_MAX).await?;
+    if report.is_none() {
+        // The broker has not received that request.
+        client.api_versions(Some(broker)).await?;
+    }
+    Ok(report)
+}
+
+/// Returns the offset of the last committed metadata record, or -1 if the cluster has no KRaft quorum.
+pub(super) async fn committed_offset(client: &Client) -> Result<i64, ClientError> {
+    match client.describe_quorum().await {
+        Ok(quorum) if quorum.high_watermark < 0 => Err(ClientError::NoController),
+        Ok(quorum) => Ok(quorum.high_watermark - 1),
+        Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Ok(-1),
+        Err(error) => Err(error),
+    }
+}
+
+/// Waits until a broker has applied the metadata up to `offset`. Its finalized features epoch is the offset of its metadata.
+pub(super) async fn wait_for_metadata(client: &Client, broker: i32, offset: i64) -> Result<(), ClientError> {
+    let deadline = Instant::now() + RESPONSE_WAIT_MAX;
+    while client.api_versions(Some(broker)).await?.finalized_features_epoch < offset {
+        if Instant::now() >= deadline {
+            let why = format!("the metadata of broker {broker} is behind that of the controller");
+            return Err(failure(ErrorCode::RequestTimedOut, &why));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Returns the dynamic configs of a broker, or the cluster-wide defaults for `None`. Hidden values are empty.
+pub(super) async fn dynamic_configs(
+    client: &Client,
+    broker: Option<i32>,
+) -> Result<BTreeMap<String, String>, ClientError> {
+    let entries = client.describe_configs(&broker_resource(broker)).await?;
+    let own = (entries.into_iter()).filter(|entry| broker.is_none() || entry.source == ConfigSource::Broker);
+    Ok(own
+        .map(|entry| (entry.name, entry.value.unwrap_or_default()))
+        .collect())
+}
+
+pub(super) fn broker_resource(broker: Option<i32>) -> ConfigResource {
+    let name = broker.map(|id| id.to_string());
+    ConfigResource::new(ResourceKind::Broker, name.unwrap_or_default())
+}
+
+impl Probe {
+    /// Reads the state of a broker as of `offset` or later. After an error, it keeps the previous responses.
+    pub async fn read(
+        &mut self,
+        client: &Client,
+        broker: i32,
+        offset: i64,
+        with_configs: bool,
+    ) -> Result<(), ClientError> {
+        wait_for_metadata(client, broker, offset).await?;
+        self.configs = Some(if with_configs {
+            dynamic_configs(client, Some(broker)).await?
+        } else {
+            BTreeMap::new()
+        });
+        let repairs = client.describe_repairs(broker).await?;
+        self.damage = repairs.map(|status| status.damage).unwrap_or_default();
+        // This request is the last one, because a disk that hangs delays it.
+        self.dirs = client.log_dirs(broker).await?;
+        Ok(())
+    }
+}

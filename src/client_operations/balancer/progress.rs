@@ -1,0 +1,167 @@
+//! The state of the balancer, for people and for metrics.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_activity::BalancerActivity;
+use ottla_balancer::{Blocked, BrokerState, Cluster, Reason, Status};
+use ottla_client::{count, join};
+use ottla_config::balancer::Marker;
+use serde::Serialize;
+
+use super::Observation;
+
+/// The result of a step of a [`Driver`](super::Driver).
+#[derive(Serialize)]
+pub struct Progress {
+    /// The broker that runs the built-in driver; `None` if no Ottla broker is running.
+    pub driver: Option<i32>,
+    /// Why the last round of the built-in driver failed.
+    pub driver_error: Option<String>,
+    pub is_paused: bool,
+    /// The kinds of work that start without a command.
+    pub automation: Vec<&'static str>,
+    /// The requests that are not complete, such as `decommission broker 4`.
+    pub requests: Vec<String>,
+    /// Obstacles that only the built-in driver knows, in the format of [`describe_blocked`].
+    pub driver_obstacles: Vec<String>,
+    /// The throttle of each broker that has one, in bytes per second.
+    pub throttles: BTreeMap<i32, u64>,
+    /// Unfenced brokers whose figures are missing, with the error.
+    pub unresponsive: BTreeMap<i32, String>,
+    #[serde(flatten)]
+    pub status: Status,
+    #[serde(skip)]
+    pub observation: Observation,
+    /// Whether the step has had the role to execute actions.
+    #[serde(skip)]
+    pub is_driving: bool,
+    /// False if the step has executed actions or postponed its round, so that the next step should follow soon.
+    #[serde(skip)]
+    pub is_settled: bool,
+    #[serde(skip)]
+    pub planning_time: Duration,
+}
+
+impl Progress {
+    pub(super) fn new(observation: Observation, mut status: Status, is_driving: bool) -> Self {
+        let activity = observation.activity.clone().filter(|_| !is_driving);
+        if activity.is_some() {
+            status.plan.blocked.retain(|blocked| !needs_history(blocked));
+        }
+        let (activity, cluster) = (activity.unwrap_or_default(), &observation.cluster);
+        let throttles = cluster.brokers.iter().filter_map(|(id, broker)| {
+            let configs = broker.configs.as_ref()?;
+            let rate = |side| {
+                configs
+                    .get(&format!("{side}.replication.throttled.rate"))?
+                    .parse()
+                    .ok()
+            };
+            Some((*id, rate("leader").max(rate("follower"))?))
+        });
+        Self {
+            driver: observation.driver(),
+            driver_error: activity.error,
+            is_paused: cluster.markers.contains(&Marker::Paused),
+            automation: cluster.settings.auto.iter().map(|kind| kind.name()).collect(),
+            requests: (cluster
+                .markers
+                .iter()
+                .filter_map(|marker| request(cluster, marker)))
+            .collect(),
+            driver_obstacles: activity.waiting,
+            throttles: throttles.collect(),
+            unresponsive: observation.unresponsive.clone(),
+            status,
+            observation,
+            is_driving,
+            is_settled: true,
+            planning_time: Duration::ZERO,
+        }
+    }
+
+    /// Returns the number of running and planned moves of the balancer.
+    pub fn remaining_moves(&self) -> usize {
+        let running = self.status.running.iter().filter(|running| running.is_own);
+        running.count() + self.status.plan.moves.len()
+    }
+
+    /// Returns the bytes that these moves still have to copy.
+    pub fn remaining_bytes(&self) -> u64 {
+        let running = self.status.running.iter().filter(|running| running.is_own);
+        let running = running.map(|running| running.total_bytes.saturating_sub(running.copied_bytes));
+        running.fold(self.status.plan.copied_bytes, u64::saturating_add)
+    }
+
+    /// Describes everything that delays the work.
+    pub fn obstacles(&self) -> Vec<String> {
+        let blocked = self.status.plan.blocked.iter().map(describe_blocked);
+        let unresponsive = self.unresponsive.iter();
+        let unresponsive = unresponsive.map(|(id, error)| format!("broker {id} does not respond: {error}"));
+        let failure = self.driver_error.iter();
+        let failure = failure.map(|error| format!("the last round of the balancer failed: {error}"));
+        let all = blocked.chain(self.driver_obstacles.iter().cloned());
+        all.chain(unresponsive).chain(failure).collect()
+    }
+
+    /// Returns the largest deviation of an active broker from its share, without its sign.
+    pub fn deviation_percent(&self) -> f64 {
+        let brokers = self.status.plan.brokers.iter();
+        let active = brokers.filter(|broker| broker.state == BrokerState::Active);
+        active.fold(0.0, |max, broker| broker.before.deviation_percent.abs().max(max))
+    }
+
+    /// Returns whether a built-in driver has work.
+    pub fn is_driver_active(&self) -> bool {
+        self.observation.activity.is_some()
+    }
+
+    /// Returns the part of the state that a built-in driver has to report, because other observers cannot derive it.
+    pub fn activity(&self) -> BalancerActivity {
+        let blocked = self.status.plan.blocked.iter();
+        BalancerActivity {
+            error: None,
+            waiting: (blocked
+                .filter(|blocked| needs_history(blocked))
+                .map(describe_blocked))
+            .collect(),
+        }
+    }
+}
+
+fn needs_history(blocked: &Blocked) -> bool {
+    matches!(
+        blocked.reason,
+        Reason::WriteRate | Reason::Rejected | Reason::Waiting
+    )
+}
+
+/// Formats an obstacle as one line that starts with its reason.
+pub fn describe_blocked(blocked: &Blocked) -> String {
+    let (reason, message) = (blocked.reason, &blocked.message);
+    let (partitions, examples) = (
+        count(blocked.partitions, "partition"),
+        join(&blocked.examples, ", "),
+    );
+    match blocked.partitions {
+        0 => format!("{reason}: {message}"),
+        all if all == blocked.examples.len() => format!("{reason}: {message} ({examples})"),
+        _ => format!("{reason}: {message} ({partitions}, such as {examples})"),
+    }
+}
+
+fn request(cluster: &Cluster, marker: &Marker) -> Option<String> {
+    Some(match marker {
+        Marker::Rebalance => "even out the brokers".to_owned(),
+        Marker::RebalanceLeaders => "even out the leaders".to_owned(),
+        Marker::Fill(id) => format!("fill broker {id}"),
+        Marker::Drain(id) => format!("decommission broker {id}"),
+        Marker::DrainDir(id, path) => format!("decommission {path} of broker {id}"),
+        Marker::Replicas(id, factor) => {
+            let topic = cluster.topics.iter().find(|topic| topic.id == *id)?;
+            format!("change the replication factor of {} to {factor}", topic.name)
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,64 @@
+//! Plans for selected topics and brokers, which the caller executes itself.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_client::Client;
+use ottla_config::balancer::Marker;
+
+use super::request::{find_topic, running_broker};
+use super::{Goal, Observation, Plan, Request};
+use crate::OperationError;
+
+/// Plans an even distribution of the topics `names` over the brokers `to`. With a `factor`, it only adds and removes replicas.
+///
+/// An empty `names` selects all topics that the principal may describe. An empty `to` selects all running brokers that are not
+/// being decommissioned.
+pub async fn plan_topics(
+    client: &Client,
+    names: &[String],
+    to: &[i32],
+    factor: Option<usize>,
+) -> Result<Plan, OperationError> {
+    let mut cluster = Arc::unwrap_or_clone(Observation::read_permitted(client).await?.cluster);
+    for name in names {
+        find_topic(&cluster, name)?;
+    }
+    for id in to {
+        running_broker(&cluster, *id)?;
+    }
+    cluster
+        .topics
+        .retain(|topic| names.is_empty() || names.contains(&topic.name));
+    let partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);
+    let mut omitted: BTreeSet<i32> = partitions.flat_map(|partition| partition.brokers()).collect();
+    omitted.extend(cluster.brokers.keys());
+    omitted.retain(|id| match to {
+        [] => running_broker(&cluster, *id).is_err() || cluster.markers.contains(&Marker::Drain(*id)),
+        _ => !to.contains(id),
+    });
+    cluster
+        .markers
+        .retain(|marker| matches!(marker, Marker::Maintenance(_)));
+    let goals: Vec<Goal> = match factor {
+        Some(factor) => {
+            // A broker in maintenance keeps its replicas, but receives no new ones.
+            cluster
+                .markers
+                .extend(omitted.into_iter().map(Marker::Maintenance));
+            (names
+                .iter()
+                .cloned()
+                .map(|topic| Goal::ReplicationFactor { topic, factor }))
+            .collect()
+        }
+        None => omitted
+            .into_iter()
+            .map(Goal::Drain)
+            .chain([Goal::Balance])
+            .collect(),
+    };
+    let preview = Request::new(goals).preview(&cluster).await?;
+    preview.check()?;
+    Ok(preview.plan)
+}
