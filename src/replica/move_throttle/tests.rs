@@ -80,6 +80,20 @@ async fn a_move_ends_with_the_new_replica_in_the_isr_or_with_its_topic() {
     }
 }
 
+/// Otherwise the fetch would wait for its timeout, and the saved bytes would follow in a burst.
+#[tokio::test(start_paused = true)]
+async fn a_pause_at_the_ceiling_ends_when_kafkas_throttle_permits() {
+    let mut node = node(1, &[1, 2]);
+    node.set_config("t", "leader.replication.throttled.replicas", "0:1");
+    node.set_broker_config("leader.replication.throttled.rate", "1000");
+    node.partition(0).record_sent(3, 2000);
+    assert_eq!(
+        node.partition(0).move_paused_until(2),
+        Some(Instant::now() + Duration::from_secs(2))
+    );
+    assert_eq!(node.partition(0).move_paused_until(3), None);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_partition_below_min_isr_is_not_paused() {
     for id in [1, 2] {

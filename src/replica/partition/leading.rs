@@ -35,8 +35,11 @@ impl Partition {
     }
 
     /// Returns the time until which the leader sends no records to a follower, because a move of the balancer has exceeded
-    /// its rate. A follower for which the high watermark waits is never paused.
+    /// its rate. Only Kafka's throttle pauses a follower for which the high watermark waits.
     pub fn move_paused_until(&self, replica_id: i32) -> Option<Instant> {
+        if self.throttled.is_moving() && self.is_follower_throttled(replica_id) {
+            return self.cluster.throttles.sent.closed_until();
+        }
         let until = self.cluster.move_throttle.paused_until(self, replica_id)?;
         let (role, log_end) = (self.read_role(), self.log.load().log_end_offset());
         let isr = role.leadership().ok()?.isr.lock();
