@@ -205,6 +205,24 @@ def test_replica_does_not_return_after_a_crash(ctx, end):
     cluster.expect_values("t", numbered(5))
 
 
+def test_longest_log_has_a_hole(ctx):
+    """The elected replica has the only copy of the last records, and one is damaged. Consumers stop there until the operator accepts that."""
+    cluster = crash_and_truncate_the_last_leader(ctx, 600_000)
+    cluster[2].segments("t")[0].write_bytes(b"")
+    cluster[3].flip_bit("t", 3)
+    for node_id in (1, 2, 3):
+        cluster[node_id].start()
+    cluster.wait_for("t", leader=3)
+    eventually(lambda: cluster[3].fetch("t", 3, ReplicaId=REPAIR)["ErrorCode"] == CORRUPT_MESSAGE, "the record is damaged")
+    stays(lambda: cluster.state("t").isr == [3], "the followers stop at the damage", 2)
+
+    def accept():
+        ottla("repair", "t", "--accept-loss", "--yes", "-b", cluster.any.bootstrap)
+        return cluster.state("t").isr == [1, 2, 3]
+    eventually(accept, "the followers continue after the loss is accepted")
+    cluster.expect_values("t", ["v0", "v1", "v2", "v4"])
+
+
 def test_apache_kafka_does_not_report_its_log(ctx):
     """The election does not wait for the report of a running broker of Apache Kafka, which can follow the elected replica."""
     cluster = crash_and_truncate_the_last_leader(ctx, 600_000)

@@ -57,6 +57,8 @@ fn reported_log(
     // Read the epoch of the role first, not that of the image: the log can grow until the partition has applied the image.
     let (leader_epoch, log) = (partition.leader_epoch(), partition.log());
     let (end_offset, mut entries) = (log.log_end_offset(), log.epoch_entries());
+    // After a crash, the log may start with deleted records again. The leader epochs still start after them.
+    let first_epoch_start = entries.first().map_or(0, |first| first.start_offset);
     entries.retain(|entry| entry.start_offset < end_offset);
     let latest = entries.iter().skip(entries.len().saturating_sub(EPOCHS_MAX));
     let epochs = latest.map(|entry| ReportedEpoch {
@@ -66,7 +68,7 @@ fn reported_log(
     ReportedLog {
         leader_epoch,
         is_offline: false,
-        start_offset: log.log_start_offset(),
+        start_offset: log.log_start_offset().max(first_epoch_start),
         end_offset,
         epochs: epochs.collect(),
         ..offline

@@ -45,12 +45,12 @@ fn play(seed: u64, steps: usize) -> SimulatedCluster {
 
 #[test]
 fn committed_records_survive_and_replicas_converge() {
-    for_all_seeds(&[448, 1412, 8667], |seed| drop(play(seed, 400)));
+    for_all_seeds(&[252, 413, 448, 1412, 8667], |seed| drop(play(seed, 400)));
 }
 
 #[test]
 fn committed_records_survive_a_crash_of_all_replicas_if_one_has_them() {
-    let damaged_leaders = for_all_seeds(&[], |seed| {
+    let damaged_leaders = for_all_seeds(&[115], |seed| {
         let mut world = SimulatedCluster::with_crashes(seed);
         for _ in 0..4 {
             for _ in 0..150 {

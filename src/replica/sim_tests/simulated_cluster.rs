@@ -520,6 +520,7 @@ impl SimulatedCluster {
                 self.start(id);
             }
             self.pass(2_000, None);
+            self.accept_loss_of_uncommitted_records();
             for _ in 0..4 {
                 for id in 1..=BROKERS {
                     self.hear(id, usize::MAX / 2);

@@ -1,6 +1,7 @@
 //! Crashes of all replicas, after which the last leader may lack the end of its log (decision 31).
 
 use super::*;
+use crate::{Damage, DamageState};
 
 impl SimulatedCluster {
     /// Returns a cluster with ELR in which all brokers crash from time to time.
@@ -34,6 +35,22 @@ impl SimulatedCluster {
             let is_damaged = self.broker(id).node.damage_log(0, at);
             let is_last_leader = state.is_some_and(|state| state.last_known_elr == [id]);
             self.counts.damaged += u32::from(is_damaged && is_last_leader);
+        }
+    }
+
+    /// Acts as the operator if a replica was elected for its longer log, and the only copy of an uncommitted record in it is damaged.
+    pub(super) fn accept_loss_of_uncommitted_records(&self) {
+        let state = self.image.partition("t", 0);
+        let recovering =
+            state.filter(|state| state.has_leader() && state.leader_recovery == topics::RECOVERING);
+        let Some(leader) = recovering.and_then(|state| self.brokers[state.leader as usize - 1].partition())
+        else {
+            return;
+        };
+        for Damage { offsets, state } in leader.damage() {
+            if state == DamageState::Lost && self.committed.range(offsets.start..).next().is_none() {
+                leader.accept_loss(offsets);
+            }
         }
     }
 
