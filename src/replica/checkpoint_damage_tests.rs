@@ -260,6 +260,18 @@ fn a_follower_verifies_its_epochs_before_it_truncates() {
 }
 
 #[test]
+fn a_replica_verifies_its_epochs_before_the_controller_compares_them() {
+    let mut stopped = Stopped::new(true);
+    change(&mut stopped.node, -1, &[]);
+    stopped.damage("leader-epoch-checkpoint", Some(b"0\n3\n5 3\n7 4\n9 5\n"));
+    let entries = stopped.start().log().epoch_entries();
+    assert_eq!(
+        entries.last().map(|entry| (entry.epoch, entry.start_offset)),
+        Some((9, 9))
+    );
+}
+
+#[test]
 fn a_leader_corrects_the_epoch_of_one_of_its_last_batches() {
     for is_clean in [true, false] {
         let mut stopped = Stopped::new(is_clean);

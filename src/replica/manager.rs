@@ -216,21 +216,6 @@ impl ReplicaManager {
         online.collect()
     }
 
-    /// Returns the ids of all hosted replicas, with the partition if its log could be opened.
-    pub(super) fn all_with_offline(&self) -> Vec<(TopicIdPartition, Option<Arc<Partition>>)> {
-        let (hosted, mut all) = (self.hosted.read(), Vec::new());
-        for (&topic_id, topic) in &hosted.topics {
-            for (&partition, entry) in &topic.partitions {
-                let id = TopicIdPartition { topic_id, partition };
-                all.push(match entry {
-                    Entry::Online(partition) => (id, Some(partition.clone())),
-                    Entry::Offline => (id, None),
-                });
-            }
-        }
-        all
-    }
-
     /// Returns all online partitions and the traffic of removed ones. Every partition is in exactly one of the two.
     pub fn all_and_deleted(&self) -> (Vec<Arc<Partition>>, TrafficCounts) {
         let deleted = self.deleted.lock();

@@ -19,7 +19,9 @@ use ottla_base::{ErrorCode, TopicIdPartition, TopicPartition};
 use ottla_metadata::image;
 use ottla_metadata::image::topics::NO_LEADER;
 use ottla_storage::batch::{ValidBatch, ValidationRules};
-use ottla_storage::{AppendInfo, AppendOrigin, Log, ProducerSummary, TransactionStart, VerificationGuard};
+use ottla_storage::{
+    AppendInfo, AppendOrigin, Blocking, Log, ProducerSummary, TransactionStart, VerificationGuard,
+};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -202,6 +204,11 @@ impl Partition {
             self.traffic.resign(self.log.load().log_end_offset());
         }
         if state.leader == NO_LEADER {
+            if state.isr.is_empty() && state.replicas.len() > 1 && !state.elr.contains(&self.cluster.node_id)
+            {
+                // The controller may elect a replica by the leader epochs that it reports (decision 31).
+                self.log.load().verify_epochs(i32::MIN, Blocking::Allowed)?;
+            }
             *role = Role::Idle {
                 epoch: state.leader_epoch,
             };

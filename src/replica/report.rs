@@ -2,7 +2,6 @@
 
 use ottla_base::TopicIdPartition;
 use ottla_metadata::controller::{DamagedReplica, ReplicaReport, ReportedEpoch, ReportedLog};
-use ottla_metadata::image;
 
 use crate::{Partition, ReplicaManager};
 
@@ -17,19 +16,18 @@ impl ReplicaManager {
             return report;
         }
         let image = self.image();
-        for (id, partition) in self.all_with_offline() {
+        for partition in self.all().into_iter().filter(|partition| !partition.is_offline()) {
+            let id = partition.id();
             let topic = image.topics.by_id(id.topic_id);
             let state = topic.and_then(|topic| topic.partitions.get(&id.partition));
             let Some(state) = state.filter(|state| state.replicas.len() > 1) else {
                 continue;
             };
-            let partition = partition.filter(|partition| !partition.is_offline());
+
             if state.isr.is_empty() {
-                report
-                    .leaderless
-                    .push(reported_log(id, state, partition.as_deref()));
+                report.leaderless.push(reported_log(id, &partition));
             }
-            if partition.is_some_and(|partition| partition.log().first_damaged_offset().is_some()) {
+            if partition.log().first_damaged_offset().is_some() {
                 let TopicIdPartition { topic_id, partition } = id;
                 report.damaged.push(DamagedReplica { topic_id, partition });
             }
@@ -38,39 +36,25 @@ impl ReplicaManager {
     }
 }
 
-/// `partition` is `None` if the replica is offline.
-fn reported_log(
-    id: TopicIdPartition,
-    state: &image::Partition,
-    partition: Option<&Partition>,
-) -> ReportedLog {
-    let offline = ReportedLog {
-        topic_id: id.topic_id,
-        partition: id.partition,
-        leader_epoch: state.leader_epoch,
-        is_offline: true,
-        ..ReportedLog::default()
-    };
-    let Some(partition) = partition else {
-        return offline;
-    };
+fn reported_log(id: TopicIdPartition, partition: &Partition) -> ReportedLog {
     // Read the epoch of the role first, not that of the image: the log can grow until the partition has applied the image.
     let (leader_epoch, log) = (partition.leader_epoch(), partition.log());
     let (end_offset, mut entries) = (log.log_end_offset(), log.epoch_entries());
     // After a crash, the log may start with deleted records again. The leader epochs still start after them.
     let first_epoch_start = entries.first().map_or(0, |first| first.start_offset);
-    entries.retain(|entry| entry.start_offset < end_offset);
+    let start_offset = log.log_start_offset().max(first_epoch_start);
+    entries.retain(|entry| entry.start_offset < end_offset || start_offset >= end_offset);
     let latest = entries.iter().skip(entries.len().saturating_sub(EPOCHS_MAX));
     let epochs = latest.map(|entry| ReportedEpoch {
         epoch: entry.epoch,
         start_offset: entry.start_offset,
     });
     ReportedLog {
+        topic_id: id.topic_id,
+        partition: id.partition,
         leader_epoch,
-        is_offline: false,
-        start_offset: log.log_start_offset().max(first_epoch_start),
+        start_offset,
         end_offset,
         epochs: epochs.collect(),
-        ..offline
     }
 }

@@ -135,13 +135,15 @@ impl<'a> PartitionChange<'a> {
         self.adding.clear();
     }
 
-    /// Returns whether one of the `remaining` replicas may need the removed ones for its repair. The repair cannot complete if one of
-    /// their brokers never returns, so unregistering that broker ends the wait.
+    /// Returns whether one of the `remaining` replicas may need the removed ones for its repair. The state of an offline replica is
+    /// unknown. Unregistering the brokers of all removed replicas ends the wait.
     fn awaits_repair(&self, remaining: &[i32]) -> bool {
-        let is_registered = |id: &i32| self.image.brokers.contains_key(id);
-        let has_sources = !self.removing.is_empty() && self.removing.iter().all(is_registered);
+        let has_sources = self.removing.iter().any(|id| self.image.brokers.contains_key(id));
         let reports = self.reports.as_ref().filter(|_| has_sources);
-        reports.is_some_and(|reports| remaining.iter().any(|id| reports.may_be_damaged(*id, self.id())))
+        reports.is_some_and(|reports| {
+            let may_be_damaged = |id: &i32| !self.is_alive(*id) || reports.may_be_damaged(*id, self.id());
+            remaining.iter().any(may_be_damaged)
+        })
     }
 
     fn id(&self) -> TopicIdPartition {

@@ -21,7 +21,7 @@ use crate::records::Record;
 record_schema! {
     /// State of the replicas of a broker. It is empty in a healthy cluster.
     pub struct ReplicaReport: versions 0..=0, flexible 0.. {
-        /// Logs of the replicated partitions whose ISR is empty.
+        /// Logs of the replicated partitions whose ISR is empty, except those that cannot be read.
         leaderless: Vec<ReportedLog>;
         /// Replicas with damage that is not repaired yet.
         damaged: Vec<DamagedReplica>;
@@ -32,11 +32,9 @@ record_schema! {
         partition: i32;
         /// Leader epoch of the partition. It has no leader in this epoch, so the end of the log cannot change.
         leader_epoch: i32;
-        /// Whether the log cannot be read. The following fields are then unset.
-        is_offline: bool;
         start_offset: i64;
         end_offset: i64;
-        /// The latest leader epochs that have records, oldest first.
+        /// The latest leader epochs that have records, oldest first. An empty log has the epoch in which it ends, if that is known.
         epochs: Vec<ReportedEpoch>;
     }
 
@@ -79,7 +77,10 @@ impl ReportedLog {
     fn extends(&self, other: &Self) -> bool {
         let end = other.end_offset;
         let is_continued = match other.last_epoch() {
-            _ if other.start_offset >= end => true,
+            // The other log is empty. With an earlier epoch, this one has diverged before it.
+            _ if other.start_offset >= end => {
+                self.last_epoch() >= other.epochs.last().map(|entry| entry.epoch)
+            }
             None => false,
             // This log has deleted these offsets. With an earlier epoch, it has missed an unclean election of the shorter log.
             Some(epoch) if self.start_offset >= end => self.last_epoch() >= Some(epoch),
@@ -117,7 +118,7 @@ struct ReceivedLog {
 enum LogState<'a> {
     /// The broker may still report the log.
     Awaited,
-    /// The broker is unregistered, sends no reports, or cannot read the log.
+    /// The broker is unregistered, sends no reports, or has lost the log directory.
     Unavailable,
     Reported(&'a ReceivedLog),
 }
@@ -159,7 +160,7 @@ impl ReplicaReports {
         let received = report.logs.get(&partition.id);
         match received.filter(|received| received.log.leader_epoch == partition.leader_epoch) {
             None => LogState::Awaited,
-            Some(received) if received.log.is_offline => LogState::Unavailable,
+
             Some(received) => LogState::Reported(received),
         }
     }

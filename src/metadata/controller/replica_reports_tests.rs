@@ -223,22 +223,11 @@ fn no_replica_is_elected_without_the_last_leader() {
 
 #[test]
 fn elections_do_not_wait_for_logs_that_cannot_be_compared() {
-    let offline = || ReportedLog {
-        is_offline: true,
-        ..log("")
-    };
     assert_eq!(Cluster::crashed(&[1], &[]).report(1, log("1")), 1);
     assert_eq!(Cluster::crashed(&[1, 2], &[]).heartbeat(1, None), 1);
-    assert_eq!(Cluster::crashed(&[1, 2], &[]).report(1, offline()), 1);
-    for report in [None, Some(offline())] {
-        let mut cluster = Cluster::crashed(&[1, 2], &[]);
-        assert_eq!(cluster.report(1, log("1")), NO_LEADER);
-        let leader = match report {
-            Some(log) => cluster.report(2, log),
-            None => cluster.heartbeat(2, None),
-        };
-        assert_eq!(leader, 1);
-    }
+    let mut cluster = Cluster::crashed(&[1, 2], &[]);
+    assert_eq!(cluster.report(1, log("1")), NO_LEADER);
+    assert_eq!(cluster.heartbeat(2, None), 1);
     let mut cluster = Cluster::crashed(&[1, 2], &[]);
     cluster.unregister(2);
     assert_eq!(cluster.heartbeat(1, Some(ReplicaReport::default())), 1);
@@ -312,4 +301,46 @@ fn a_reassignment_continues_after_a_failover_with_brokers_of_apache_kafka() {
     cluster.heartbeat(1, None);
     cluster.heartbeat(2, None);
     assert_eq!(cluster.partition().replicas, [1, 2]);
+}
+
+#[test]
+fn a_last_leader_that_cannot_open_its_log_is_not_elected() {
+    let mut cluster = Cluster::crashed(&[1, 2], &[]);
+    cluster.report(2, log("11"));
+    assert_eq!(cluster.heartbeat(1, Some(ReplicaReport::default())), NO_LEADER);
+    assert_eq!(cluster.report(1, log("1")), 2);
+}
+
+#[test]
+fn a_log_that_retention_has_emptied_is_not_replaced_by_a_diverged_one() {
+    for (other, leader) in [("1111", 1), ("1222", 2)] {
+        let mut cluster = Cluster::crashed(&[1, 2], &[]);
+        let epochs = vec![ReportedEpoch {
+            epoch: 2,
+            start_offset: 3,
+        }];
+        cluster.report(1, ReportedLog { epochs, ..log("---") });
+        assert_eq!(cluster.report(2, log(other)), leader);
+    }
+}
+
+#[test]
+fn a_reassignment_waits_while_one_removed_replica_can_serve_the_repair() {
+    let mut cluster = Cluster::damaged();
+    cluster.unregister(3);
+    cluster.reassign(&[2]);
+    assert_eq!(cluster.partition().removing, [1, 3]);
+}
+
+#[test]
+fn a_reassignment_waits_while_the_remaining_replica_is_offline() {
+    let mut cluster = Cluster::new(PartitionRecord {
+        replicas: vec![1, 2],
+        isr: vec![1],
+        leader: NO_LEADER,
+        ..PartitionRecord::default()
+    });
+    cluster.image.brokers = elr_cluster(&[(1, true), (2, false)]).brokers;
+    cluster.reassign(&[1]);
+    assert_eq!(cluster.partition().removing, [2]);
 }
