@@ -381,6 +381,24 @@ def test_only_kafka(ctx):
     expect_records(cluster, "t", 1200)
 
 
+def test_request_without_alter(ctx):
+    """Apache Kafka stores the request of a user who has only AlterConfigs. It is executed only by a command that has shown it."""
+    cluster = start(ctx, 2, kafka=(101, 2))
+    create(cluster, "t", [1], kilobytes=1)
+    run(cluster, "acl", "allow", "alice", "alter-configs", "cluster")
+    cluster.wait_for_metadata()
+    change = {"Name": "ottla.balancer.drain.1", "ConfigOperation": 0, "Value": "true"}
+    succeeded(cluster[2].call("IncrementalAlterConfigs", "alice", Resources=[{"ResourceType": 4, "ResourceName": "", "Configs": [change]}])["Responses"][0])
+    eventually(lambda: log_lines(cluster, "only commands execute moves, because User:alice"), "the built-in driver refuses the request")
+    assert (replicas(cluster), status(cluster)["driver"]) == ({1: 1, 2: 0}, None)
+    expect_in("also executes these requests: decommission broker 1", run(cluster, "balance", "run", "--dry-run").out)
+    run(cluster, "balance", "stop", "--yes")
+    expect_in("this command executes the moves", run(cluster, "topic", "alter", "t", "-r", 2, "--yes").err)
+    assert replicas(cluster) == {1: 1, 2: 1}
+    run(cluster, "acl", "allow", "alice", "alter", "cluster")
+    eventually(lambda: status(cluster)["driver"] == 1, "broker 1 is the driver")
+
+
 def roll(cluster):
     """Runs `ottla cluster roll`. Its command passes the id of each node through a file, and waits for the restart."""
     request = cluster.ctx.work_dir / "restart"

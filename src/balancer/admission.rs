@@ -6,7 +6,7 @@ use crate::history::History;
 use crate::ownership::Ownership;
 use crate::planner::Planner;
 use crate::planner::model::Part;
-use crate::running::Running;
+use crate::running::{Running, likely_cause};
 use crate::{Cause, Move, Reason};
 
 /// Number of copies that a broker sends at once, and that it receives.
@@ -16,6 +16,8 @@ const SMALL_MOVES_MAX: usize = 50;
 const SMALL_BYTES: u64 = 256 << 20;
 /// Keeps the lists of throttled replicas below Kafka's limit of 32,767 characters for a value.
 const MOVES_MAX: usize = 500;
+/// Number of repairs that may run even if other moves have reached [`MOVES_MAX`].
+const RESERVED_REPAIRS: usize = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
@@ -39,26 +41,33 @@ pub(crate) fn admit(
     history: &History,
 ) -> Vec<(usize, Move)> {
     let Planner { model, obstacles, .. } = planner;
-    let mut slots = Slots::default();
+    // Repairs compete only with each other, because other moves may be numerous and slow.
+    let (mut slots, mut repair_slots, mut repairs) = (Slots::default(), Slots::default(), 0);
     for part in running.own.iter().map(|part| &model.parts[*part]) {
         let copies = part
             .current
             .replicas
             .iter()
             .filter(|replica| replica.is_adding || replica.future_log.is_some());
-        slots.take(
-            &copy_roles(part, copies.map(|replica| replica.broker)),
-            part.size_bytes,
-        );
+        let roles = copy_roles(part, copies.map(|replica| replica.broker));
+        slots.take(&roles, part.size_bytes);
+        if likely_cause(model, part) == Cause::Repair {
+            repair_slots.take(&roles, part.size_bytes);
+            repairs += 1;
+        }
     }
     // Copies change leaders too, so elections come last.
     let is_copying = !running.own.is_empty() || moves.iter().any(|(_, change)| change.cause < Cause::Leaders);
     let mut started = Vec::new();
     for (index, change) in moves {
         let part = &model.parts[*index];
-        if running.own.len() + started.len() >= MOVES_MAX || (change.cause == Cause::Leaders && is_copying) {
+        let is_repair = change.cause == Cause::Repair;
+        let is_reserved = is_repair && repairs < RESERVED_REPAIRS;
+        let is_full = running.own.len() + started.len() >= MOVES_MAX && !is_reserved;
+        if is_full || (change.cause == Cause::Leaders && is_copying) {
             break;
         }
+        let competing = if is_repair { &repair_slots } else { &slots };
         let roles = roles(part, change);
         let is_unresponsive = |id: &i32| {
             model
@@ -73,8 +82,12 @@ pub(crate) fn admit(
         } else if let Some(id) = roles.iter().map(|role| role.0).find(is_unresponsive) {
             let message = format!("Broker {id} does not respond.");
             obstacles.add(change.cause, (Reason::Waiting, message), Some(part));
-        } else if !ownership.awaits_cleanup(part) && slots.has_room(&roles, part.size_bytes) {
+        } else if !ownership.awaits_cleanup(part) && competing.has_room(&roles, part.size_bytes) {
             slots.take(&roles, part.size_bytes);
+            if is_repair {
+                repair_slots.take(&roles, part.size_bytes);
+                repairs += 1;
+            }
             started.push((*index, change.clone()));
         }
     }

@@ -34,7 +34,10 @@ pub struct Broker {
 
 #[derive(Clone, Debug, Default)]
 pub struct LogDir {
+    /// The absolute path, as DescribeLogDirs reports it.
     pub path: String,
+    /// The entry of `log.dirs`, if it is known.
+    pub configured_path: Option<String>,
     /// Size of the file system; 0 if it is unknown.
     pub total_bytes: u64,
     pub usable_bytes: u64,
@@ -93,6 +96,13 @@ pub struct Log {
     /// Index in [`Broker::dirs`].
     pub dir: usize,
     pub size_bytes: u64,
+}
+
+impl LogDir {
+    /// Returns the path for `cordoned.log.dirs`, which accepts only the spelling of `log.dirs`.
+    pub fn cordon_path(&self) -> &str {
+        self.configured_path.as_ref().unwrap_or(&self.path)
+    }
 }
 
 impl Partition {

@@ -68,10 +68,11 @@ fn wanted(cluster: &Cluster, id: i32, broker: &Broker, foreign: &[&str], is_unse
     if is_unset && broker.dirs.iter().any(|dir| dir.is_cordoned) {
         return BTreeSet::new();
     }
-    let paths = broker.dirs.iter().map(|dir| dir.path.clone());
+    let dirs = broker.dirs.iter();
     let draining =
-        paths.filter(|path| drains_broker || cluster.markers.contains(&Marker::DrainDir(id, path.clone())));
+        dirs.filter(|dir| drains_broker || cluster.markers.contains(&Marker::DrainDir(id, dir.path.clone())));
     draining
+        .map(|dir| dir.cordon_path().to_owned())
         .filter(|path| !foreign.contains(&path.as_str()))
         .collect()
 }

@@ -146,6 +146,35 @@ pub(crate) fn warning(cluster: &Cluster) -> Option<String> {
     })
 }
 
+/// Describes the effects of a new [`Marker::Limit`] that the operator may not expect. Each of `moves` has the replicas before
+/// and after it.
+pub fn rate_warnings<'a>(
+    cluster: &Cluster,
+    moves: impl Iterator<Item = (&'a [i32], &'a [i32])>,
+    rate_bytes_per_s: u64,
+) -> Vec<String> {
+    let mut needed = BTreeSet::new();
+    for (from, to) in moves {
+        for added in to.iter().filter(|id| !from.contains(id)) {
+            needed.insert((*added, FOLLOWER_RATE));
+            needed.extend(from.iter().map(|id| (*id, LEADER_RATE)));
+        }
+    }
+    let replaced = cluster.markers.iter().filter_map(|marker| match marker {
+        Marker::Limit(old) if *old != rate_bytes_per_s => Some(format!(
+            "The rate of {rate_bytes_per_s} bytes per second replaces that of {old} for all moves of the balancer, including running ones."
+        )),
+        _ => None,
+    });
+    let foreign = needed.into_iter().filter_map(|(broker, key)| {
+        let rate = foreign_rate(cluster, broker, key)?;
+        Some(format!(
+            "Broker {broker} keeps {key}={rate}, which an operator has set. It applies instead of {rate_bytes_per_s}."
+        ))
+    });
+    replaced.chain(foreign).collect()
+}
+
 fn lists(topic: &Topic) -> [&str; 2] {
     [&topic.throttled_leaders, &topic.throttled_followers]
 }

@@ -18,6 +18,12 @@ pub fn has_work(image: &Image) -> bool {
                 id.is_ok_and(|id| image.active_broker(id).is_some())
             }
             (_, Ok(_)) | (Some(Marker::Paused | Marker::Maintenance(_)), _) => false,
+            // The marker stays until the broker returns or loses the replica.
+            (Some(Marker::DirMove(moved, id)), _) => {
+                let topic = image.topics.by_id(moved.topic_id);
+                let partition = topic.and_then(|topic| topic.partitions.get(&moved.partition));
+                image.active_broker(id).is_some() || partition.is_none_or(|one| !one.replicas.contains(&id))
+            }
             (Some(_), _) => true,
             (None, _) => !BalancerSettings::from_configs([(name.as_str(), value.as_str())])
                 .auto

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use ottla_client::Client;
 use ottla_client::partitions::reassignment_plan::{Assignment, Plan};
 use ottla_client_operations::OperationError;
-use ottla_client_operations::balancer::{self, Request, Role, Targets, describe_blocked};
+use ottla_client_operations::balancer::{self, Driver, Observation, Request, Targets, describe_blocked};
 use ottla_client_operations::reassignment::{self, Change, Move};
 use serde::Deserialize;
 use tokio::time::sleep;
@@ -149,14 +149,22 @@ impl Apply {
         let plan = read(&self.plan)?;
         let change = Change::new(client, &plan).await?;
         let moves = &change.moves;
-        let lines: Vec<String> = moves.iter().map(describe).collect();
-        if (!moves.is_empty() || self.confirm.is_dry_run())
+        let mut lines: Vec<String> = moves.iter().map(describe).collect();
+        let mut throttled = None;
+        if let Some(rate) = self.throttle {
+            let observation = Observation::read(client).await?;
+            let replicas = moves.iter().map(|one| (&one.from[..], &one.to[..]));
+            let warnings = balancer::throttle_warnings(&observation, replicas, rate);
+            lines.extend(warnings.iter().map(|warning| format!("Warning: {warning}")));
+            throttled = Some((rate, Driver::for_command(&observation, &[])));
+        }
+        if (!lines.is_empty() || self.confirm.is_dry_run())
             && !self.confirm.ask(client, output, moves, &lines)?
         {
             return Ok(());
         }
-        if let Some(rate) = self.throttle {
-            move_throttled(client, &change.targets, rate).await?;
+        if let Some((rate, driver)) = throttled {
+            move_throttled(client, driver, &change.targets, rate).await?;
         } else if !moves.is_empty() {
             change.start(client).await?;
             if !self.wait {
@@ -175,6 +183,7 @@ impl Apply {
 
 async fn move_throttled(
     client: &Client,
+    driver: Driver,
     targets: &Targets,
     rate_bytes_per_s: u64,
 ) -> Result<(), CommandError> {
@@ -183,7 +192,7 @@ async fn move_throttled(
         started => started,
     };
     // Wait even after a failure, because some moves may have started.
-    let end = follow(client, Role::Command, |progress| {
+    let end = follow(client, driver, |progress| {
         balancer::throttled_stage(targets, progress)
     })
     .await?;
@@ -259,7 +268,7 @@ async fn cancel(
         && state.requests.is_empty()
         && !state.status.running.iter().any(|running| running.is_own)
     {
-        follow(client, Role::Command, |progress| {
+        follow(client, Driver::for_command(&state.observation, &[]), |progress| {
             Request::default().stage(progress)
         })
         .await?;

@@ -69,7 +69,7 @@ struct Runner<'a> {
     roll: Roll,
     planned: &'a [Planned],
     timeout: Duration,
-    /// The commands of the current step, by node id. They are never killed, because that could leave a node stopped.
+    /// The commands whose restart has not been seen yet, by node id. They are never killed, because that could leave a node stopped.
     children: Vec<(i32, Child)>,
 }
 
@@ -112,8 +112,10 @@ impl RollOptions {
             code = signal.wait() => Err(CommandError::Interrupted(code)),
             result = runner.run() => result,
         };
-        if result.is_err() {
-            runner.clean_up().await;
+        if let Err(error) = &result {
+            runner
+                .clean_up(matches!(error, CommandError::Interrupted(_)))
+                .await;
         }
         result?;
         output.print(&planned, || {
@@ -143,7 +145,6 @@ impl Runner<'_> {
                 nodes_text(&ids),
                 self.continuation()
             );
-            self.children.clear();
             for planned in self
                 .planned
                 .iter()
@@ -159,6 +160,7 @@ impl Runner<'_> {
             };
             let restarted = async { step.restarted(client, waiting(limit)).await.map_err(timed_out) };
             tokio::try_join!(commands, restarted)?;
+            self.children.clear();
             self.roll
                 .end_step(client, step, waiting(limit))
                 .await
@@ -174,12 +176,17 @@ impl Runner<'_> {
     }
 
     /// Ends the maintenance, unless a command may still stop its node.
-    async fn clean_up(&mut self) {
-        if timeout(EXIT_TIMEOUT, wait_for_exits(&mut self.children))
-            .await
-            .is_err()
-        {
-            eprintln!("warning: the command is still running, so its node stays in maintenance");
+    async fn clean_up(&mut self, is_interrupted: bool) {
+        let _ = timeout(EXIT_TIMEOUT, wait_for_exits(&mut self.children)).await;
+        // A command that Ctrl-C has ended may already have requested the restart.
+        let has_failed = |child: &mut Child| {
+            !is_interrupted && matches!(child.try_wait(), Ok(Some(status)) if !status.success())
+        };
+        if !self.children.iter_mut().all(|(_, child)| has_failed(child)) {
+            let ids = join(self.children.iter().map(|(id, _)| id), ",");
+            eprintln!(
+                "warning: the restart may still happen, so the maintenance continues. To end it: ottla broker maintenance end {ids}"
+            );
         } else if let Err(error) = self.roll.abandon(self.client).await {
             eprintln!("warning: failed to end the maintenance, which will expire: {error}");
         }

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use ottla_base::TopicPartition;
-use ottla_config::balancer::{Marker, PREFIX};
+use ottla_base::{TopicIdPartition, TopicPartition};
+use ottla_config::balancer::{Marker, MoveMarker, PREFIX};
 
 use super::Simulation;
-use super::world::{CORDONED, FOLLOWER_RATE};
+use super::world::{CORDONED, FOLLOWER_RATE, World};
 use crate::planner::target_tests::{balanced, check_targets, grow, lower_bound_bytes, unevenness};
 use crate::test_clusters::{GIB, MIB, TIB, broker, for_each_seed};
-use crate::{Action, Cause, Cluster, ConfigChange, Reason, Round};
+use crate::{Action, Balancer, Cause, Cluster, ConfigChange, Reason, Round};
 
 const HOUR_S: u64 = 3600;
 const ALL: &str = "new-brokers,dead-brokers,disks,racks,leaders,load";
@@ -160,6 +160,39 @@ fn a_repair_waits_and_copies_only_the_lost_bytes() {
         simulation.world.cluster.brokers.contains_key(&5),
         "only a decommission unregisters"
     );
+}
+
+/// `ottla reassign apply --throttle` starts any number of moves with the markers of the balancer.
+#[test]
+fn other_moves_do_not_delay_a_repair() {
+    for count in [4, 500] {
+        let mut cluster = Cluster::with_racks("---", 10 * TIB);
+        cluster.add_assignment(&[&[1, 3]], GIB);
+        let topic = cluster.add_assignment(&[&[2, 1][..]].repeat(count), GIB);
+        let (topic_id, mut markers) = (topic.id, vec![Marker::Drain(3)]);
+        for moving in &mut topic.partitions {
+            moving.leader = Some(1);
+            (moving.replicas[0].is_adding, moving.replicas[0].is_in_sync) = (true, false);
+            markers.push(Marker::Move(MoveMarker {
+                partition: TopicIdPartition {
+                    topic_id,
+                    partition: moving.index,
+                },
+                target: vec![2, 1],
+                throttled_leaders: Vec::new(),
+                throttled_followers: Vec::new(),
+            }));
+        }
+        cluster.markers.extend(markers);
+        let mut world = World::new(cluster);
+        world.set_fenced(3, true);
+        let started = Balancer::default().round(&world.observe(), 0).started;
+        assert_eq!(
+            started.first().map(|one| one.cause),
+            Some(Cause::Repair),
+            "{count}"
+        );
+    }
 }
 
 #[test]

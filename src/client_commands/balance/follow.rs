@@ -1,11 +1,11 @@
-//! Submits a request to the balancer and waits for it. Without an Ottla broker, the command itself executes the rounds.
+//! Submits a request to the balancer and waits for it. Without a built-in driver, the command itself executes the rounds.
 
 use std::time::Duration;
 
 use clap::Args;
 use ottla_client::signals::Signals;
 use ottla_client::{Client, ClientError};
-use ottla_client_operations::balancer::{Driver, Observation, Progress, Request, Role, Stage};
+use ottla_client_operations::balancer::{Completion, Driver, Observation, Progress, Request, Role, Stage};
 use tokio::time::{Instant, sleep};
 
 use super::progress_bar::ProgressBar;
@@ -20,6 +20,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const OBSTACLE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The balancer deletes a marker shortly before the last step of its request.
 const CANCELLATION_WAIT_MAX: Duration = Duration::from_secs(3);
+/// `balance stop` fails after this time even without a known obstacle. A built-in driver may need several rounds.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The command fails if it cannot observe the cluster for this time.
 const OUTAGE_MAX: Duration = Duration::from_secs(300);
 
@@ -47,21 +49,28 @@ pub fn rate(text: &str) -> Result<u64, String> {
 
 impl MoveOptions {
     /// Previews, confirms and submits a request, and waits for it. Returns the final state, or `None` if the command is done
-    /// without waiting.
+    /// without waiting. The preview includes `warnings`.
     pub async fn run(
         self,
         client: &Client,
         output: Output,
         confirm: Confirm,
         mut request: Request,
+        warnings: Vec<String>,
     ) -> Result<Option<Progress>, CommandError> {
         request.rate_bytes_per_s = self.rate;
         let observation = Observation::read(client).await?;
-        let preview = request.preview(&observation.cluster).await?;
+        let mut preview = request.preview(&observation.cluster).await?;
         preview.check()?;
+        preview
+            .plan
+            .warnings
+            .extend(warnings.into_iter().chain(observation.request_warning()));
         if self.no_wait && observation.driver().is_none() {
-            let why = "no Ottla broker is running, so this command has to execute the moves. Omit --no-wait";
-            return Err(CommandError::Usage(why.to_owned()));
+            let why = observation.why_no_driver();
+            return Err(CommandError::Usage(format!(
+                "{why}, so this command has to execute the moves. Omit --no-wait"
+            )));
         }
         if preview.is_needless && !confirm.is_dry_run() {
             return super::observe(client).await.map(Some);
@@ -82,21 +91,23 @@ impl MoveOptions {
             })?;
             return Ok(None);
         }
-        follow(client, Role::Command, |progress| request.stage(progress))
-            .await
-            .map(Some)
+        let mut completion = Completion::new(request, &preview);
+        let driver = Driver::for_command(&observation, &preview.added);
+        let end = follow(client, driver, |progress| completion.stage(progress)).await?;
+        completion.check(&end).await?;
+        Ok(Some(end))
     }
 }
 
 /// Repeats the steps of a driver and shows their progress, until `stage` is complete. Returns the last state.
 pub async fn follow(
     client: &Client,
-    role: Role,
-    stage: impl Fn(&Progress) -> Stage,
+    driver: Driver,
+    stage: impl FnMut(&Progress) -> Stage,
 ) -> Result<Progress, CommandError> {
-    let mut signals = Signals::new()?;
+    let (mut signals, role) = (Signals::new()?, driver.role());
     let mut follower = Follower {
-        driver: Driver::new(role),
+        driver,
         role,
         bar: ProgressBar::default(),
         is_driving: None,
@@ -133,7 +144,7 @@ impl Follower {
     async fn run(
         &mut self,
         client: &Client,
-        stage: impl Fn(&Progress) -> Stage,
+        mut stage: impl FnMut(&Progress) -> Stage,
     ) -> Result<Progress, CommandError> {
         loop {
             let start = Instant::now();
@@ -160,14 +171,15 @@ impl Follower {
         let mut notes = progress.obstacles();
         match (self.role, progress.driver) {
             (Role::Command, None) if progress.is_driving && !was_driving => {
-                self.bar.print(
-                    "No Ottla broker is running, so this command executes the moves. Keep it running.",
-                );
+                let why = progress.observation.why_no_driver();
+                self.bar.print(&format!(
+                    "Note: {why}, so this command executes the moves. Keep it running."
+                ));
             }
             (Role::Command, Some(id)) if was_driving => {
                 self.bar.print(&format!("Broker {id} has taken over the moves."))
             }
-            (Role::Observer, None) => notes.push(view::NO_DRIVER.to_owned()),
+            (Role::Observer, None) => notes.push(view::no_driver(&progress.observation)),
             _ => {}
         }
         self.bar.update(progress, notes);
@@ -177,6 +189,19 @@ impl Follower {
     fn check(&mut self, progress: &Progress, stage: Stage) -> Result<(), CommandError> {
         let is_waiting_for_driver = self.role == Role::Command && !progress.is_driving;
         let (why, limit) = match (stage, progress.driver, &progress.driver_error) {
+            _ if self.role == Role::Stop => match (progress.obstacles().join("\n"), progress.is_driver_active()) {
+                (obstacles, _) if !obstacles.is_empty() && progress.is_settled => {
+                    (format!("the balancer cannot stop yet:\n{obstacles}"), OBSTACLE_WAIT_MAX)
+                }
+                (_, true) if progress.is_settled => (
+                    "the balancer is still active, for example because a move waits for an offline log directory".to_owned(),
+                    STOP_WAIT_MAX,
+                ),
+                _ => (
+                    "the balancer still has moves or throttles. Show them with: ottla balance status".to_owned(),
+                    STOP_WAIT_MAX,
+                ),
+            },
             (Stage::Cancelled, ..) => ("the request was cancelled".to_owned(), CANCELLATION_WAIT_MAX),
             (Stage::Blocked(obstacles), ..) => {
                 (format!("the request is blocked:\n{obstacles}"), OBSTACLE_WAIT_MAX)

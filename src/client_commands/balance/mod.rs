@@ -164,7 +164,7 @@ impl Verbs for Verb {
                 moves,
                 confirm,
             } => {
-                match moves.run(client, output, confirm, Request::new(scope.goals())).await? {
+                match moves.run(client, output, confirm, Request::new(scope.goals()), Vec::new()).await? {
                     Some(progress) => output.print(&progress, || {
                         let deviation = progress.deviation_percent();
                         println!("No moves are left. The largest deviation of a broker from its share is {deviation:.0} %.");
@@ -231,7 +231,7 @@ async fn status(client: &Client, output: Output, watch: bool) -> Result<(), Comm
                 Stage::Running
             }
         };
-        follow(client, Role::Observer, stage).await?
+        follow(client, Driver::new(Role::Observer), stage).await?
     } else {
         observe(client).await?
     };
@@ -250,8 +250,10 @@ async fn automate(
     }
     let observation = Observation::read(client).await?;
     if is_enabled && observation.driver().is_none() {
-        let why = "automatic balancing needs an Ottla broker, and none is running. To balance once, use: ottla balance run";
-        return Err(CommandError::Failed(why.to_owned()));
+        let why = observation.why_no_driver();
+        return Err(CommandError::Failed(format!(
+            "automatic balancing needs an Ottla broker as the driver, but {why}. To balance once, use: ottla balance run"
+        )));
     }
     let mut enabled: BTreeSet<Automation> = observation.cluster.settings.auto.clone();
     if is_enabled {
@@ -309,7 +311,7 @@ async fn stop(client: &Client, output: Output, purge: bool, confirm: Confirm) ->
             Stage::Running
         }
     };
-    let progress = follow(client, Role::Stop, stage).await?;
+    let progress = follow(client, Driver::new(Role::Stop), stage).await?;
     if purge {
         balancer::purge(client, &progress.observation).await?;
     }

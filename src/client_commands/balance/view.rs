@@ -14,7 +14,12 @@ use crate::output::{Table, count, ids, or_dash};
 /// Number of running moves that the status lists.
 const MOVES_MAX: usize = 20;
 
-pub const NO_DRIVER: &str = "no Ottla broker is running, so moves start only while a command executes them";
+pub fn no_driver(observation: &Observation) -> String {
+    format!(
+        "{}, so moves start only while a command executes them",
+        observation.why_no_driver()
+    )
+}
 
 /// A plan that is also a file for `kafka-reassign-partitions` and `ottla reassign apply`.
 #[derive(Serialize)]
@@ -133,7 +138,8 @@ pub fn status(progress: &Progress) -> Vec<String> {
             bytes(progress.remaining_bytes())
         ),
     };
-    let driver = (progress.driver).map_or(NO_DRIVER.to_owned(), |id| format!("broker {id}"));
+    let driver =
+        (progress.driver).map_or_else(|| no_driver(&progress.observation), |id| format!("broker {id}"));
     let mut lines = vec![
         format!("State      {state}"),
         format!("Requests   {}", list(join(&progress.requests, "; "))),

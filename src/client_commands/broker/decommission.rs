@@ -4,7 +4,7 @@ use clap::Args;
 use ottla_base::ids::uuid_to_string;
 use ottla_client::Client;
 use ottla_client::quorum::Quorum;
-use ottla_client_operations::balancer::{self, Goal, Observation, Progress, Request, Role, Stage};
+use ottla_client_operations::balancer::{self, Driver, Goal, Observation, Progress, Request, Stage};
 use serde::Serialize;
 
 use crate::balance::{MoveOptions, follow};
@@ -15,12 +15,13 @@ use crate::{CommandError, Confirm};
 #[command(after_help = "\
 Examples:
   ottla broker decommission 4 --dry-run
-  ottla broker decommission 4,5 --yes && ssh ... systemctl disable --now ottla
+  ottla broker decommission 4,5
   ottla broker decommission 4 --log-dir /data/2
   ottla broker decommission 4 --cancel
 
 The command returns when the brokers are empty. A broker is unregistered as soon as it is empty and stopped. A broker
-that has failed is removed in the same way; its replicas are copied from the other brokers.
+that has failed is removed in the same way; its replicas are copied from the other brokers. If a broker is also a
+controller, remove it from the quorum before you stop it; the command prints how.
 
 An Ottla broker executes the moves, so they continue after Ctrl-C. In a cluster without one, this command executes
 them; run it again after an interruption, and after you have stopped the brokers.")]
@@ -75,7 +76,20 @@ impl Decommission {
         }
         // Afterwards, the broker to which the client is connected may be gone.
         let quorum = client.describe_quorum().await?;
-        let Some(progress) = self.moves.run(client, output, self.confirm, request).await? else {
+        let warnings = self
+            .brokers
+            .iter()
+            .filter(|_| self.log_dir.is_none())
+            .filter_map(|id| {
+                Some(format!(
+                    "Before you stop broker {id}: {}",
+                    voter_step(*id, &quorum)?
+                ))
+            });
+        let run = self
+            .moves
+            .run(client, output, self.confirm, request, warnings.collect());
+        let Some(progress) = run.await? else {
             return Ok(());
         };
         let outcomes: Vec<Outcome> = self
@@ -149,7 +163,11 @@ impl Decommission {
             }
             changes.push(format!("cancel the decommission of {}", self.name(*id)));
         }
-        if !self.confirm.ask(client, output, &changes, &changes)? {
+        let warning = observation
+            .request_warning()
+            .map(|warning| format!("Warning: {warning}"));
+        let lines: Vec<String> = changes.iter().cloned().chain(warning).collect();
+        if !self.confirm.ask(client, output, &changes, &lines)? {
             return Ok(());
         }
         balancer::cancel_drain(client, &observation.cluster, goals).await?;
@@ -162,7 +180,7 @@ impl Decommission {
             }
             Request::default().stage(progress)
         };
-        follow(client, Role::Command, stage).await?;
+        follow(client, Driver::for_command(&observation, &[]), stage).await?;
         output.print(&changes, || {
             println!("Cancelled. To even out the brokers again, use: ottla balance run")
         })

@@ -319,7 +319,11 @@ impl Alter {
             topic: self.name,
             factor,
         }]);
-        match self.moves.run(client, output, self.confirm, request).await? {
+        match self
+            .moves
+            .run(client, output, self.confirm, request, Vec::new())
+            .await?
+        {
             Some(progress) => output.print(&progress, || println!("{done}")),
             None => Ok(()),
         }

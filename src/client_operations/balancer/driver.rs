@@ -5,27 +5,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_balancer::{Action, Balancer, Cause, Cluster, Move, Reason, Round, Status};
-use ottla_base::TopicPartition;
+use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{Client, ClientError, join};
 use ottla_config::balancer::{Marker, MoveMarker};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::execute::execute;
-use super::{Observation, Progress, describe_blocked, planning};
+use super::execute::{START_WAIT_MAX, execute, is_about_move};
+use super::progress::describe_request;
+use super::{Observation, Progress, describe_blocked, failure, planning};
 
 /// Minimum time between two changes of broker configs if the cluster has Apache Kafka's brokers, which log about 900 lines for each.
 const JAVA_CONFIG_INTERVAL: Duration = Duration::from_secs(10);
-/// Time that another process has between writing the marker of a move and starting it.
-const START_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Determines when a [`Driver`] executes actions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Never.
     Observer,
-    /// While no Ottla broker is running.
+    /// While there is no built-in driver.
     Command,
     /// While this broker is the unfenced Ottla broker with the lowest id.
     Broker(i32),
@@ -36,6 +35,8 @@ pub enum Role {
 /// Runs the balancer. Its memory only improves the decisions: a new driver continues the work of the previous one.
 pub struct Driver {
     role: Role,
+    /// The markers that the user of a command has seen.
+    confirmed: BTreeSet<Marker>,
     balancer: Arc<Mutex<Balancer>>,
     start: Instant,
     /// Whether each broker was an Ottla broker when it last responded.
@@ -50,6 +51,7 @@ impl Driver {
     pub fn new(role: Role) -> Self {
         Self {
             role,
+            confirmed: BTreeSet::new(),
             balancer: Arc::default(),
             start: Instant::now(),
             is_ottla: BTreeMap::new(),
@@ -57,6 +59,19 @@ impl Driver {
             next_round: Instant::now(),
             logged: BTreeSet::new(),
         }
+    }
+
+    /// Returns the driver of a command whose user has confirmed the requests of `observation` and those of the command. If requests
+    /// may lack authorization, it executes no others.
+    pub fn for_command(observation: &Observation, added: &[Marker]) -> Self {
+        Self {
+            confirmed: observation.cluster.markers.iter().chain(added).cloned().collect(),
+            ..Self::new(Role::Command)
+        }
+    }
+
+    pub fn role(&self) -> Role {
+        self.role
     }
 
     /// Observes the cluster and, if the role allows it, executes a round. Returns the state before that round.
@@ -68,19 +83,31 @@ impl Driver {
         let is_driving = match self.role {
             Role::Observer => false,
             Role::Command => observation.driver().is_none() && observation.unidentified.is_empty(),
-            Role::Broker(id) => observation.driver() == Some(id),
+            Role::Broker(id) => observation.first_ottla_broker() == Some(id),
             Role::Stop => true,
         };
+        if is_driving {
+            self.check_authorization(&mut observation)?;
+        }
         if !is_driving && observation.has_no_delays() {
             // The built-in driver has seen the offline brokers for longer than this one.
             Arc::make_mut(&mut observation.cluster).settings.repair_delay_ms = 0;
         }
         let is_due = !self.is_move_starting(&observation.cluster) && Instant::now() >= self.next_round;
         let planning_start = Instant::now();
-        let round = self.plan(&observation, is_driving && is_due).await?;
+        let mut round = self.plan(&observation, is_driving && is_due).await?;
         let planning_time = planning_start.elapsed();
         if is_driving {
             self.log_blocked(&round.status);
+        }
+        let is_settled = is_due && round.actions.is_empty();
+        if self.role == Role::Stop
+            && observation
+                .activity
+                .as_ref()
+                .is_some_and(|one| one.error.is_none())
+        {
+            round.actions.retain_mut(without_cleanup);
         }
         self.prepare(&observation.cluster, &round.actions);
         let rejected = execute(&observation, &round.actions).await?;
@@ -91,13 +118,41 @@ impl Driver {
         }
         let mut progress = Progress::new(observation, round.status, is_driving);
         progress.planning_time = planning_time;
-        progress.is_settled = is_due && round.actions.is_empty();
+        progress.is_settled = is_settled;
         Ok(progress)
     }
 
     /// Returns the time before which a step only observes.
     pub fn next_round(&self) -> Instant {
         self.next_round
+    }
+
+    /// Fails if the round might use the principal of this driver for a request of a principal without the permission.
+    fn check_authorization(&self, observation: &mut Observation) -> Result<(), ClientError> {
+        let Some(writer) = &observation.unchecked_writer else {
+            return Ok(());
+        };
+        let refuse = |what: &str| {
+            let why = format!("{what}, because {}", writer.describe());
+            Err(failure(ErrorCode::PolicyViolation, &why))
+        };
+        match self.role {
+            Role::Observer | Role::Stop => Ok(()),
+            _ if !writer.is_certain => {
+                let why = "the principal may not change the configs of the balancer";
+                Err(failure(ErrorCode::ClusterAuthorizationFailed, why))
+            }
+            Role::Broker(_) => refuse("only commands execute moves"),
+            Role::Command => {
+                let cluster = Arc::make_mut(&mut observation.cluster);
+                cluster.settings.auto.clear();
+                let mut added = cluster.markers.difference(&self.confirmed);
+                match added.find_map(|marker| describe_request(cluster, marker)) {
+                    Some(request) => refuse(&format!("the new request \"{request}\" needs a confirmation")),
+                    None => Ok(()),
+                }
+            }
+        }
     }
 
     async fn plan(&mut self, observation: &Observation, is_round: bool) -> Result<Round, ClientError> {
@@ -191,6 +246,20 @@ impl Driver {
                 warn!(cause = %blocked.cause, "balancer is blocked: {}", describe_blocked(blocked));
             }
         }
+    }
+}
+
+/// Reduces an action to cancellations and the deletion of requests, and returns whether anything is left.
+///
+/// A working built-in driver does the cleanup itself. Otherwise it could restore throttled replicas whose marker is already deleted.
+fn without_cleanup(action: &mut Action) -> bool {
+    match action {
+        Action::Reassign(_) | Action::MoveToDirs(_) => true,
+        Action::AlterDefaults(changes) => {
+            changes.retain(|change| !is_about_move(change));
+            !changes.is_empty()
+        }
+        _ => false,
     }
 }
 

@@ -9,6 +9,7 @@ use ottla_client::configs::{AlterOperation, Alteration, ConfigResource, Resource
 use ottla_client::partitions::reassignment_plan::Replica;
 use ottla_client::time::now_ms;
 use ottla_client::{ApiError, Client, ClientError, Election};
+use ottla_config::balancer::Marker;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -19,6 +20,11 @@ use super::{Observation, failure};
 /// No action starts later after its observation, for example because the process was suspended.
 const OBSERVATION_AGE_MAX_MS: u64 = 30_000;
 const ACTION_WAIT_MAX: Duration = Duration::from_secs(10);
+/// No move is throttled or started later after the request that writes its marker.
+const MARKER_AGE_MAX_MS: u64 = 15_000;
+/// The time within which a move starts after its marker, if it starts at all.
+pub(super) const START_WAIT_MAX: Duration =
+    ACTION_WAIT_MAX.saturating_add(Duration::from_millis(MARKER_AGE_MAX_MS));
 /// The controller writes at most 10,000 records for a request.
 const CHANGES_PER_REQUEST_MAX: usize = 2000;
 /// Only a principal that may describe all topics learns that this one does not exist.
@@ -31,12 +37,13 @@ pub(super) async fn execute(
 ) -> Result<BTreeMap<TopicPartition, ApiError>, ClientError> {
     let client = &observation.source.without_retries(ACTION_WAIT_MAX);
     let mut rejected = BTreeMap::new();
+    let mut times = Times {
+        observed_ms: observation.time_ms,
+        marked_ms: None,
+    };
     for action in actions {
         // The monotonic clock stops while the machine is suspended.
-        if now_ms().abs_diff(observation.time_ms) > OBSERVATION_AGE_MAX_MS {
-            let why = "the round was abandoned, because its observation of the cluster is too old";
-            return Err(failure(ErrorCode::RequestTimedOut, why));
-        }
+        times.begin(action, now_ms())?;
         for (partition, error) in execute_one(client, action).await? {
             if error.code == ErrorCode::ClusterAuthorizationFailed {
                 return Err(error.into());
@@ -53,6 +60,44 @@ pub(super) async fn execute(
         }
     }
     Ok(rejected)
+}
+
+/// The times that limit the duration of a round.
+struct Times {
+    observed_ms: i64,
+    /// When the round has sent the markers of its moves.
+    marked_ms: Option<i64>,
+}
+
+impl Times {
+    /// Fails if it is too late for the action. Another driver may have deleted the markers of moves that have not started.
+    fn begin(&mut self, action: &Action, now_ms: i64) -> Result<(), ClientError> {
+        let needs_markers = matches!(
+            action,
+            Action::AlterTopics(_) | Action::MoveToDirs(_) | Action::Reassign(_)
+        );
+        let marked_ms = self.marked_ms.filter(|_| needs_markers);
+        if now_ms.abs_diff(self.observed_ms) > OBSERVATION_AGE_MAX_MS
+            || marked_ms.is_some_and(|marked_ms| now_ms.abs_diff(marked_ms) > MARKER_AGE_MAX_MS)
+        {
+            let why = "the round was abandoned, because it has taken too long";
+            return Err(failure(ErrorCode::RequestTimedOut, why));
+        }
+        let is_marking =
+            |change: &ConfigChange| change.operation != ConfigOperation::Delete && is_about_move(change);
+        if matches!(action, Action::AlterDefaults(changes) if changes.iter().any(is_marking)) {
+            self.marked_ms.get_or_insert(now_ms);
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the change writes or deletes the marker of a move.
+pub(super) fn is_about_move(change: &ConfigChange) -> bool {
+    matches!(
+        Marker::parse(&change.name),
+        Some(Marker::Move(_) | Marker::DirMove(..))
+    )
 }
 
 type Rejections = Vec<(TopicPartition, ApiError)>;
@@ -195,5 +240,27 @@ pub(super) fn delete(name: impl ToString) -> ConfigChange {
     ConfigChange {
         name: name.to_string(),
         operation: ConfigOperation::Delete,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_move_starts_long_after_its_marker() {
+        let mut times = Times {
+            observed_ms: 0,
+            marked_ms: None,
+        };
+        let marker = set(
+            "ottla.balancer.move.AAAAAAAAAAAAAAAAAAA-_w.0.2.1.2",
+            Marker::VALUE,
+        );
+        times.begin(&Action::AlterDefaults(vec![marker]), 1000).unwrap();
+        let start = Action::Reassign(Vec::new());
+        assert!(times.begin(&start, 16_000).is_ok());
+        assert!(times.begin(&start, 16_001).is_err());
+        assert!(times.begin(&Action::Unregister(1), 16_001).is_ok());
     }
 }

@@ -41,6 +41,17 @@ pub async fn start_throttled(
     }
 }
 
+/// Returns the warnings to show before [`start_throttled`]. Each of `moves` has the replicas before and after it.
+pub fn throttle_warnings<'a>(
+    observation: &Observation,
+    moves: impl Iterator<Item = (&'a [i32], &'a [i32])>,
+    rate_bytes_per_s: u64,
+) -> Vec<String> {
+    let mut warnings = ottla_balancer::rate_warnings(&observation.cluster, moves, rate_bytes_per_s);
+    warnings.extend(observation.request_warning());
+    warnings
+}
+
 /// Returns the stage of the moves of [`start_throttled`]. It is complete when they have ended, even if they were cancelled.
 pub fn throttled_stage(targets: &Targets, progress: &Progress) -> Stage {
     let mut running = progress.status.running.iter().filter(|one| one.is_own);

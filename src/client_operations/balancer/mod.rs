@@ -6,8 +6,10 @@
 //!                    Driver::step:  observe -> Balancer::round -> execute -> Progress
 //! ```
 //!
-//! The unfenced Ottla broker with the lowest id runs the driver. In a cluster without one, a command runs it.
+//! The unfenced Ottla broker with the lowest id runs the driver. A command runs it in a cluster without one, and while the
+//! stored requests cannot be trusted.
 
+mod completion;
 mod controls;
 mod driver;
 mod execute;
@@ -17,10 +19,12 @@ mod probe;
 mod progress;
 mod request;
 mod topic_plan;
+mod trust;
 
+pub use completion::Completion;
 pub use controls::{cancel_drain, purge, set_automation, set_paused};
 pub use driver::{Driver, Role};
-pub use given_moves::{Targets, check_moved, start_throttled, throttled_stage};
+pub use given_moves::{Targets, check_moved, start_throttled, throttle_warnings, throttled_stage};
 pub use observe::Observation;
 pub use ottla_balancer::{
     Blocked, BrokerBalance, BrokerState, Cause, Cluster, Load, Move, Plan, Reason, RunningMove, Status,

@@ -8,11 +8,13 @@ use ottla_activity::BalancerActivity;
 use ottla_balancer::{Broker, Cluster, Log, LogDir, Partition, Replica, Topic, Traffic};
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::time::now_ms;
-use ottla_client::{Client, ClientError, Node, Reassignment};
+use ottla_client::{Client, ClientError, Node, Reassignment, join};
 use ottla_config::balancer::{BalancerSettings, Maintenance, Marker, PREFIX};
 use tokio::time::sleep;
 
 use super::probe::{self, POLL_INTERVAL, Probe, RESPONSE_WAIT_MAX};
+use super::progress::describe_request;
+use super::trust::UncheckedWriter;
 use super::{failure, planning};
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -38,6 +40,7 @@ pub struct Observation {
     /// Pinned to the broker that has supplied the metadata.
     pub(super) source: Client,
     pub(super) time_ms: i64,
+    pub(super) unchecked_writer: Option<UncheckedWriter>,
 }
 
 /// The topics that an observation covers.
@@ -90,8 +93,10 @@ impl Observation {
         let nodes = source.describe_nodes(true).await?;
         let mut topics = topics(&source, earlier).await?;
         add_configs(&source, &mut topics, scope).await?;
+        let mut unchecked_writer = None;
         if scope == Scope::All {
             check_visible(&source, &probes.unknown_topics(&topics)).await?;
+            unchecked_writer = UncheckedWriter::find(&source).await?;
         }
         let features = source.features(None).await?.finalized;
         let settings = defaults
@@ -126,11 +131,40 @@ impl Observation {
             unidentified,
             source,
             time_ms,
+            unchecked_writer,
         })
     }
 
     /// Returns the broker that runs the built-in driver whenever there is work: the unfenced Ottla broker with the lowest id.
+    /// There is none while a principal can store requests without the permission.
     pub fn driver(&self) -> Option<i32> {
+        self.first_ottla_broker().filter(|_| self.distrust().is_none())
+    }
+
+    /// Returns the reason why [`Self::driver`] is `None`, as a clause.
+    pub fn why_no_driver(&self) -> String {
+        let distrust = self.first_ottla_broker().and(self.distrust());
+        distrust.unwrap_or_else(|| "no Ottla broker is running".to_owned())
+    }
+
+    /// Names the open requests if they may lack authorization. A command shows this before it executes them with its principal.
+    pub fn request_warning(&self) -> Option<String> {
+        let (why, markers) = (self.distrust()?, self.cluster.markers.iter());
+        let requests = join(
+            markers.filter_map(|marker| describe_request(&self.cluster, marker)),
+            "; ",
+        );
+        (!requests.is_empty()).then(|| {
+            format!("This command also executes these requests: {requests}. Check them, because {why}.")
+        })
+    }
+
+    fn distrust(&self) -> Option<String> {
+        let writer = self.unchecked_writer.as_ref().filter(|writer| writer.is_certain);
+        writer.map(UncheckedWriter::describe)
+    }
+
+    pub(super) fn first_ottla_broker(&self) -> Option<i32> {
         let mut brokers = self.cluster.brokers.iter();
         brokers.find_map(|(id, broker)| (broker.is_ottla && !broker.is_fenced).then_some(*id))
     }
@@ -144,7 +178,7 @@ impl Observation {
     /// Returns the names of the settings that are set but have no effect, because Apache Kafka's brokers hide their values.
     pub fn hidden_settings(&self) -> Vec<&str> {
         let settings = self.own_configs().filter(|name| Marker::parse(name).is_none());
-        settings.filter(|_| self.driver().is_none()).collect()
+        settings.filter(|_| self.first_ottla_broker().is_none()).collect()
     }
 
     /// Returns the names of the balancer's cluster-wide settings and markers.
@@ -207,8 +241,10 @@ impl Probes {
 
     fn broker(&self, node: &Node, is_fenced: bool) -> (i32, Broker) {
         let probe = self.by_broker.get(&node.id);
+        let configured = probe.map_or("", |probe| &probe.configured_dirs);
         let dirs = probe.into_iter().flat_map(|probe| &probe.dirs).map(|dir| LogDir {
             path: dir.log_dir.clone(),
+            configured_path: probe::configured_path(configured, &dir.log_dir).map(str::to_owned),
             total_bytes: unsigned(dir.total_bytes),
             usable_bytes: unsigned(dir.usable_bytes),
             is_cordoned: dir.is_cordoned,
@@ -304,10 +340,14 @@ async fn topics(source: &Client, mut earlier: Reassignments) -> Result<Vec<Topic
     for _ in 0..ATTEMPTS_MAX {
         let topics = source.all_topics().await?;
         let later = source.reassignments().await?;
-        if let Some(topics) = topics.iter().map(|one| topic(one, &earlier, &later)).collect() {
-            return Ok(topics);
+        let combined = planning(move || {
+            let combined: Option<Vec<_>> = topics.iter().map(|one| topic(one, &earlier, &later)).collect();
+            combined.ok_or_else(|| earlier.into_iter().chain(later).collect())
+        });
+        match combined.await? {
+            Ok(topics) => return Ok(topics),
+            Err(all) => earlier = all,
         }
-        earlier.extend(later);
         sleep(POLL_INTERVAL).await;
     }
     let why = "reassignments start faster than the metadata can be read";

@@ -1,11 +1,12 @@
 //! The requests of an observation that go to each broker.
 
 use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use ottla_activity::{Query, Report};
 use ottla_base::ErrorCode;
-use ottla_client::configs::{ConfigResource, ConfigSource, ResourceKind};
+use ottla_client::configs::{ConfigEntry, ConfigResource, ConfigSource, ResourceKind};
 use ottla_client::partitions::log_dirs::DescribeLogDirsResult;
 use ottla_client::repairs::Damage;
 use ottla_client::{Client, ClientError};
@@ -23,6 +24,8 @@ pub(super) struct Probe {
     /// `None` for other brokers than Ottla.
     pub report: Option<Report>,
     pub configs: Option<BTreeMap<String, String>>,
+    /// The value of `log.dirs`, or else of `log.dir`.
+    pub configured_dirs: String,
     pub dirs: Vec<DescribeLogDirsResult>,
     pub damage: Vec<Damage>,
 }
@@ -71,10 +74,35 @@ pub(super) async fn dynamic_configs(
     broker: Option<i32>,
 ) -> Result<BTreeMap<String, String>, ClientError> {
     let entries = client.describe_configs(&broker_resource(broker)).await?;
+    Ok(own_values(entries, broker))
+}
+
+fn own_values(entries: Vec<ConfigEntry>, broker: Option<i32>) -> BTreeMap<String, String> {
     let own = (entries.into_iter()).filter(|entry| broker.is_none() || entry.source == ConfigSource::Broker);
-    Ok(own
-        .map(|entry| (entry.name, entry.value.unwrap_or_default()))
-        .collect())
+    own.map(|entry| (entry.name, entry.value.unwrap_or_default()))
+        .collect()
+}
+
+/// Returns the entry of `log.dirs` for a path that DescribeLogDirs has reported. The entry may be relative.
+pub(super) fn configured_path<'a>(log_dirs: &'a str, reported: &str) -> Option<&'a str> {
+    let entries = log_dirs
+        .split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty());
+    let matching = entries.filter(|entry| normalized(reported).ends_with(normalized(entry)));
+    matching.max_by_key(|entry| normalized(entry).components().count())
+}
+
+fn normalized(path: &str) -> PathBuf {
+    let mut result = PathBuf::new();
+    for component in Path::new(path).components() {
+        match component {
+            Component::CurDir => {}
+            Component::ParentDir => drop(result.pop()),
+            name => result.push(name),
+        }
+    }
+    result
 }
 
 pub(super) fn broker_resource(broker: Option<i32>) -> ConfigResource {
@@ -92,15 +120,41 @@ impl Probe {
         with_configs: bool,
     ) -> Result<(), ClientError> {
         wait_for_metadata(client, broker, offset).await?;
-        self.configs = Some(if with_configs {
-            dynamic_configs(client, Some(broker)).await?
+        let entries = if with_configs {
+            client.describe_configs(&broker_resource(Some(broker))).await?
         } else {
-            BTreeMap::new()
-        });
+            Vec::new()
+        };
+        let value = |name: &str| {
+            let entry = entries.iter().find(|entry| entry.name == name)?;
+            entry.value.clone().filter(|value| !value.is_empty())
+        };
+        self.configured_dirs = value("log.dirs").or(value("log.dir")).unwrap_or_default();
+        self.configs = Some(own_values(entries, Some(broker)));
         let repairs = client.describe_repairs(broker).await?;
         self.damage = repairs.map(|status| status.damage).unwrap_or_default();
         // This request is the last one, because a disk that hangs delays it.
         self.dirs = client.log_dirs(broker).await?;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reported_paths_are_found_in_log_dirs() {
+        let log_dirs = "/data/1/, ./data/1, 1, ../up, /data//x/../2";
+        for (reported, expected) in [
+            ("/data/1", Some("/data/1/")),
+            ("/srv/./data/1", Some("./data/1")),
+            ("/srv/1", Some("1")),
+            ("/srv/../up", Some("../up")),
+            ("/data/2", Some("/data//x/../2")),
+            ("/data/11", None),
+        ] {
+            assert_eq!(configured_path(log_dirs, reported), expected);
+        }
     }
 }

@@ -14,7 +14,7 @@ use super::Observation;
 /// The result of a step of a [`Driver`](super::Driver).
 #[derive(Serialize)]
 pub struct Progress {
-    /// The broker that runs the built-in driver; `None` if no Ottla broker is running.
+    /// The broker that runs the built-in driver; see [`Observation::driver`].
     pub driver: Option<i32>,
     /// Why the last round of the built-in driver failed.
     pub driver_error: Option<String>,
@@ -68,7 +68,7 @@ impl Progress {
             requests: (cluster
                 .markers
                 .iter()
-                .filter_map(|marker| request(cluster, marker)))
+                .filter_map(|marker| describe_request(cluster, marker)))
             .collect(),
             driver_obstacles: activity.waiting,
             throttles: throttles.collect(),
@@ -151,13 +151,14 @@ pub fn describe_blocked(blocked: &Blocked) -> String {
     }
 }
 
-fn request(cluster: &Cluster, marker: &Marker) -> Option<String> {
+pub(super) fn describe_request(cluster: &Cluster, marker: &Marker) -> Option<String> {
     Some(match marker {
         Marker::Rebalance => "even out the brokers".to_owned(),
         Marker::RebalanceLeaders => "even out the leaders".to_owned(),
         Marker::Fill(id) => format!("fill broker {id}"),
         Marker::Drain(id) => format!("decommission broker {id}"),
         Marker::DrainDir(id, path) => format!("decommission {path} of broker {id}"),
+        Marker::RelaxRacks(id) => format!("let the replicas of broker {id} share racks"),
         Marker::Replicas(id, factor) => {
             let topic = cluster.topics.iter().find(|topic| topic.id == *id)?;
             format!("change the replication factor of {} to {factor}", topic.name)

@@ -46,7 +46,8 @@ pub struct Preview {
     pub refusals: Vec<Blocked>,
     /// Whether the goals are already reached, and nothing is left to clean up.
     pub is_needless: bool,
-    added: Vec<Marker>,
+    /// The markers that [`Self::submit`] writes.
+    pub added: Vec<Marker>,
     replaced: Vec<Marker>,
 }
 
@@ -84,15 +85,26 @@ impl Request {
         let is_replaced = |old: &&Marker| added.iter().any(|new| replaces(new, old));
         let replaced: Vec<Marker> = cluster.markers.iter().filter(is_replaced).cloned().collect();
         let required = self.goals.iter().filter_map(Goal::cause).max();
-        let has_own_work = |goal: &Goal| goal.cause() == Some(Cause::Drain) || goal.is_requested(cluster);
+        // The plan counts a running reassignment as complete.
+        let has_own_work = |goal: &Goal| match goal {
+            Goal::Drain(_) | Goal::DrainDir(..) => true,
+            Goal::ReplicationFactor { topic, factor } if !has_factor(cluster, topic, *factor) => true,
+            _ => goal.is_requested(cluster),
+        };
         let is_idle =
             replaced.is_empty() && !has_move_markers(cluster) && !self.goals.iter().any(has_own_work);
-        let mut cluster = cluster.clone();
+        let (mut cluster, rate) = (cluster.clone(), self.rate_bytes_per_s);
         let preview = planning(move || {
             let before = refused_partitions(&ottla_balancer::plan(&cluster));
             cluster.markers.retain(|marker| !replaced.contains(marker));
             cluster.markers.extend(added.iter().cloned());
-            let plan = ottla_balancer::plan(&cluster);
+            let mut plan = ottla_balancer::plan(&cluster);
+            if let Some(rate) = rate {
+                cluster.markers.extend(replaced.iter().cloned());
+                let moves = plan.moves.iter().map(|one| (&one.from[..], &one.to[..]));
+                plan.warnings
+                    .extend(ottla_balancer::rate_warnings(&cluster, moves, rate));
+            }
             let after = refused_partitions(&plan);
             let is_new = |one: &&Blocked| after.get(&one.cause) > before.get(&one.cause);
             // Balancing is useful even if it cannot move some partitions.
@@ -163,8 +175,13 @@ fn has_move_markers(cluster: &Cluster) -> bool {
     let mut owned = configs
         .flat_map(BTreeMap::keys)
         .filter_map(|name| Marker::parse(name));
-    (cluster.markers.iter()).any(|marker| matches!(marker, Marker::Move(_) | Marker::DirMove(..)))
-        || owned.any(|marker| matches!(marker, Marker::OwnsRate(..)))
+    let is_active = |marker: &Marker| match marker {
+        Marker::Move(_) => true,
+        // The marker of a fenced broker stays until the broker returns.
+        Marker::DirMove(_, id) => cluster.brokers.get(id).is_some_and(|broker| !broker.is_fenced),
+        _ => false,
+    };
+    cluster.markers.iter().any(is_active) || owned.any(|marker| matches!(marker, Marker::OwnsRate(..)))
 }
 
 impl Preview {
@@ -214,7 +231,18 @@ impl Goal {
     pub fn has_cordon(&self, cluster: &Cluster) -> bool {
         let (id, path) = match self {
             Self::Drain(id) => (id, "*"),
-            Self::DrainDir(id, path) => (id, path.as_str()),
+            Self::DrainDir(id, path) => {
+                let mut dirs = cluster
+                    .brokers
+                    .get(id)
+                    .into_iter()
+                    .flat_map(|broker| &broker.dirs);
+                (
+                    id,
+                    dirs.find(|dir| dir.path == *path)
+                        .map_or(path.as_str(), LogDir::cordon_path),
+                )
+            }
             _ => return false,
         };
         let configs = cluster.brokers.get(id).and_then(|broker| broker.configs.as_ref());
@@ -276,14 +304,17 @@ impl Goal {
             },
             Self::DrainDir(id, path) => status.drained_dirs.contains(&(*id, path.clone())),
             Self::ReplicationFactor { topic, factor } => {
-                let mut partitions = find_topic(cluster, topic)
-                    .into_iter()
-                    .flat_map(|topic| &topic.partitions);
-                partitions.all(|partition| partition.replicas.len() == *factor && !partition.is_reassigning())
-                    && !self.is_requested(cluster)
+                has_factor(cluster, topic, *factor) && !self.is_requested(cluster)
             }
         }
     }
+}
+
+fn has_factor(cluster: &Cluster, topic: &str, factor: usize) -> bool {
+    let mut partitions = find_topic(cluster, topic)
+        .into_iter()
+        .flat_map(|topic| &topic.partitions);
+    partitions.all(|partition| partition.replicas.len() == factor && !partition.is_reassigning())
 }
 
 fn has_replicas(cluster: &Cluster, broker: i32) -> bool {

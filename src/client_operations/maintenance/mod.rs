@@ -7,6 +7,7 @@ mod restart;
 pub mod roll;
 mod view;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_base::{ErrorCode, TopicPartition};
@@ -104,7 +105,7 @@ pub async fn begin(
         let view = View::read(client).await?;
         view.check_known(nodes)?;
         view.check(nodes, terms.allows_unavailable)?;
-        lock(client, nodes, terms).await
+        lock(client, nodes, terms, &BTreeMap::new()).await
     };
     waiting.until(CHECK_INTERVAL, attempt).await
 }
@@ -158,16 +159,25 @@ async fn finish(
     futures::future::try_join_all(returns).await.map(drop)
 }
 
-/// Writes the markers without a check of its own.
-async fn lock(client: &Client, nodes: &[i32], terms: Terms) -> Result<i64, MaintenanceError> {
+/// Writes the markers without a check of its own. No marker expires before its time in `kept_ms`.
+async fn lock(
+    client: &Client,
+    nodes: &[i32],
+    terms: Terms,
+    kept_ms: &BTreeMap<i32, i64>,
+) -> Result<i64, MaintenanceError> {
     let value = Maintenance {
         expiry_ms: now_ms().saturating_add(i64::try_from(terms.duration.as_millis()).unwrap_or(i64::MAX)),
         allows_unavailable: terms.allows_unavailable,
     };
-    match client
-        .alter_configs(&defaults(), &markers(nodes, Some(value.to_string())), false)
-        .await
-    {
+    let changes = nodes.iter().flat_map(|id| {
+        // The controller checks only values that change.
+        let kept_ms = kept_ms.get(id).map_or(0, |kept_ms| kept_ms.saturating_add(1));
+        let expiry_ms = value.expiry_ms.max(kept_ms);
+        markers(&[*id], Some(Maintenance { expiry_ms, ..value }.to_string()))
+    });
+    let changes: Vec<_> = changes.collect();
+    match client.alter_configs(&defaults(), &changes, false).await {
         Ok(()) => Ok(value.expiry_ms),
         Err(ClientError::Api(error)) if error.code == ErrorCode::PolicyViolation => {
             let (is_permanent, reason) = (false, error.message);

@@ -11,7 +11,7 @@ use ottla_client::quorum::{Quorum, QuorumReplica};
 use ottla_client::{Client, ClientError};
 use ottla_peers::PeerError;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::view::View;
 use super::{MaintenanceError, Waiting};
@@ -20,12 +20,27 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A voter fetches every 500 ms, so after this time without a fetch it has stopped.
 const SILENT_AFTER_MS: i64 = 2_000;
+/// A broker of Apache Kafka has stopped if all requests fail for this time. A single failure may be a closed connection.
+const DOWN_AFTER: Duration = Duration::from_secs(2);
+const FENCED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Identity of a node before its restart.
 pub(super) struct Watch {
     id: i32,
     is_voter: bool,
     before: Before,
+    failures: Failures,
+}
+
+/// The time of the first of consecutive failed requests.
+#[derive(Default)]
+struct Failures(Option<Instant>);
+
+impl Failures {
+    /// Records a failure, and returns whether the broker counts as stopped.
+    fn add(&mut self, now: Instant) -> bool {
+        now - *self.0.get_or_insert(now) >= DOWN_AFTER
+    }
 }
 
 enum Before {
@@ -63,7 +78,12 @@ impl Watch {
             Before::Down { is_broker }
         };
         let is_voter = view.voters.all.contains(&id);
-        Ok(Self { id, is_voter, before })
+        Ok(Self {
+            id,
+            is_voter,
+            before,
+            failures: Failures::default(),
+        })
     }
 
     /// Waits until a new process of the node serves requests and, if it is a voter, has caught up with the metadata log.
@@ -91,10 +111,14 @@ impl Watch {
         match &self.before {
             Before::Down { is_broker } => !is_broker || incarnation(client, id, id).await.is_ok(),
             Before::Broker(before) => match incarnation(client, id, id).await {
-                Ok(now) => now != *before,
+                Ok(now) => {
+                    self.failures = Failures::default();
+                    now != *before
+                }
                 Err(ClientError::Peer(PeerError::TimedOut { .. })) => false,
                 Err(_) => {
-                    if before.is_none() {
+                    if before.is_none() && (self.failures.add(Instant::now()) || is_fenced(client, id).await)
+                    {
                         self.before = Before::Down { is_broker: true };
                     }
                     false
@@ -109,6 +133,13 @@ impl Watch {
             } => connection.as_ref().is_some_and(is_closed) || has_left_quorum(client, id, *led_epoch).await,
         }
     }
+}
+
+/// Returns false if no other broker responds.
+async fn is_fenced(client: &Client, id: i32) -> bool {
+    let nodes = timeout(FENCED_TIMEOUT, client.describe_nodes(true)).await;
+    // Apache Kafka before 4.0 omits fenced brokers.
+    matches!(nodes, Ok(Ok(nodes)) if nodes.iter().all(|(node, is_fenced)| node.id != id || *is_fenced))
 }
 
 /// Returns the incarnation id of a node according to one broker.
@@ -162,4 +193,16 @@ async fn has_left_quorum(client: &Client, id: i32, led_epoch: Option<i32>) -> bo
 async fn has_caught_up(client: &Client, id: i32, since_ms: &mut Option<i64>) -> bool {
     let state = voter_state(client, id).await;
     state.is_some_and(|(_, now_ms, voter)| voter.last_caught_up_ms > Some(*since_ms.get_or_insert(now_ms)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_brief_failure_is_no_restart() {
+        let (mut failures, start) = (Failures::default(), Instant::now());
+        let results = [Duration::ZERO, POLL_INTERVAL, DOWN_AFTER].map(|time| failures.add(start + time));
+        assert_eq!(results, [false, false, true]);
+    }
 }

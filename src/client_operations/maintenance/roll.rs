@@ -161,7 +161,7 @@ impl Roll {
         let is_new = |id: &&i32| !view.in_maintenance.contains(id) && !self.locked.contains(id);
         let new: Vec<i32> = ids.iter().filter(is_new).copied().collect();
         self.locked.extend(new);
-        let locked = lock(client, &ids, terms).await;
+        let locked = lock(client, &ids, terms, &view.expiries_ms).await;
         if let Err(MaintenanceError::Pending(_)) = locked {
             self.locked.truncate(count_before);
             // The controller also sees the topics that the user may not describe.

@@ -1,5 +1,7 @@
 //! State of a cluster from which a client decides whether nodes can be stopped.
 
+use std::collections::BTreeMap;
+
 use ottla_base::ErrorCode;
 use ottla_client::quorum::Quorum;
 use ottla_client::{ApiError, Client, ClientError, Topic};
@@ -16,12 +18,14 @@ pub(super) struct View {
     pub quorum: Quorum,
     pub voters: Voters,
     pub in_maintenance: Vec<i32>,
+    /// The expiry times of these nodes, unless a broker of Apache Kafka has hidden them.
+    pub expiries_ms: BTreeMap<i32, i64>,
 }
 
 impl View {
     /// Fails unless the state of the quorum and `min.insync.replicas` of all visible topics are known.
     pub async fn read(client: &Client) -> Result<Self, MaintenanceError> {
-        let in_maintenance = list(client).await?.iter().map(|node| node.id).collect();
+        let listed = list(client).await?;
         let mut state = State::read(client).await?;
         if state.is_quorum_denied {
             let denied = ApiError::new(ErrorCode::ClusterAuthorizationFailed, None);
@@ -51,7 +55,11 @@ impl View {
             state,
             quorum,
             voters,
-            in_maintenance,
+            in_maintenance: listed.iter().map(|node| node.id).collect(),
+            expiries_ms: listed
+                .iter()
+                .filter_map(|node| Some((node.id, node.expiry_ms?)))
+                .collect(),
         })
     }
 

@@ -233,7 +233,7 @@ fn the_replication_factor_is_changed_and_a_dead_broker_is_removed() {
 fn a_log_directory_is_emptied_and_used_again() {
     let folder = tempfile::tempdir().expect("a directory");
     let [kept, drained] = ["a", "b"].map(|name| folder.path().join(name).display().to_string());
-    let node = Node::start_with(&[("log.dirs", &format!("{kept},{drained}"))]);
+    let node = Node::start_with(&[("log.dirs", &format!("{kept},{drained}/"))]);
     let ottla = Commands(node.address());
     ottla.create("-p 4");
     let is_used = || ottla.ok("log-dirs --topic t").contains(&drained);
@@ -264,12 +264,22 @@ fn an_interrupted_throttled_plan_leaves_only_the_throttles_of_the_operator() {
         .ottla
         .ok("config set broker/3 follower.replication.throttled.rate=1");
     let mut before = cluster.configs(&["t"]);
+    let plan = r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": [3]}]}"#;
+    let preview = |rate: &str| {
+        let mut apply = cluster
+            .ottla
+            .spawn(&format!("reassign apply - --dry-run --throttle {rate}"));
+        apply.write(plan);
+        apply.finish().1
+    };
+    assert!(preview("5").contains("Broker 3 keeps follower.replication.throttled.rate=1,"));
     let mut apply = cluster.ottla.spawn("reassign apply - --yes --throttle 1MB");
-    apply.write(r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": [3]}]}"#);
+    apply.write(plan);
     apply.0.stdin = None;
     cluster.wait_for_status("1 move and");
     apply.signal(Signal::SIGKILL);
     let during = cluster.configs(&["t"]);
+    assert!(preview("5").contains("The rate of 5 bytes per second replaces that of"));
     assert_eq!(during["topic/t leader.replication.throttled.replicas"], "0:4,0:2");
     assert!(
         during.contains_key("broker/2 leader.replication.throttled.rate"),
@@ -284,6 +294,68 @@ fn an_interrupted_throttled_plan_leaves_only_the_throttles_of_the_operator() {
     assert_eq!(
         (cluster.load("replicas"), cluster.configs(&["t"])),
         (vec![0, 1, 0], before)
+    );
+}
+
+#[test]
+fn a_stopped_request_is_no_success() {
+    let mut cluster = Cluster::start(1, &[]);
+    cluster.ottla.create("-p 20 -r 1");
+    cluster.add_broker();
+    cluster.ottla.ok("balance pause");
+    let run = cluster.ottla.spawn("balance run --yes");
+    cluster.wait_for_status("even out the brokers");
+    cluster.ottla.ok("balance stop --yes");
+    let (code, _, error) = run.finish();
+    assert!(code == Some(1) && error.contains("was cancelled"), "{error}");
+}
+
+#[test]
+fn a_replication_factor_waits_for_the_reassignment_of_another_tool() {
+    let cluster = Cluster::start(2, &[SMALL_FETCHES]);
+    cluster.create("t", &[2]);
+    let rate = "broker/3 follower.replication.throttled.rate";
+    cluster
+        .ottla
+        .ok("config set topic/t follower.replication.throttled.replicas=*");
+    cluster.ottla.ok(&format!("config set {rate}=1"));
+    cluster.ottla.ok("balance status");
+    let mut apply = cluster.ottla.spawn("reassign apply - --yes");
+    apply.write(r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": [2, 3]}]}"#);
+    assert_eq!(apply.finish().0, Some(0));
+    let alter = cluster.ottla.spawn("topic alter t -r 2 --yes");
+    cluster.wait_for_status("change the replication factor of t to 2");
+    cluster.ottla.ok(&format!("config unset {rate}"));
+    assert_eq!(alter.finish().0, Some(0));
+}
+
+#[test]
+fn a_move_between_the_directories_of_a_dead_broker_delays_no_command() {
+    let mut cluster = Cluster::start(3, &[]);
+    let topic = create_with(&mut cluster.nodes[1].client(), "t", &[2, 3], 1);
+    wait_until_led(&cluster.nodes[1..].iter().collect::<Vec<_>>(), &topic, 2, &[2, 3]);
+    cluster.create("u", &[2]);
+    cluster.nodes[2].close();
+    cluster.wait_for_status("fenced");
+    let marker = format!(
+        "ottla.balancer.dir.move.{}.0.3",
+        ottla_base::ids::uuid_to_string(topic.id)
+    );
+    cluster
+        .ottla
+        .ok(&format!("config set broker/default {marker}=true"));
+    cluster.ottla.ok("topic alter u -r 2 --yes");
+    cluster.ottla.ok("balance stop --yes");
+    assert!(cluster.ottla.ok("config get broker/default").contains(&marker));
+}
+
+#[test]
+fn the_preview_of_a_decommission_names_a_voter() {
+    let nodes = crate::quorum::start_three_with(&[]);
+    let preview = Commands(nodes[0].address()).ok("broker decommission 3 --dry-run");
+    assert!(
+        preview.contains("Before you stop broker 3: The node is a voter"),
+        "{preview}"
     );
 }
 

@@ -164,16 +164,25 @@ fn a_roll_stops_at_a_failure_and_another_one_continues() {
     assert!(error.contains("run it again with: --nodes 2"), "{error}");
     wait_for_no_maintenance(&commands);
     // The command succeeds, but does not restart the node.
-    commands.fails(
+    let error = commands.fails(
         "cluster roll --exec true --nodes 2 --timeout 5s --yes",
         1,
         "node 2 has not restarted",
     );
-    wait_for_no_maintenance(&commands);
+    assert!(error.contains("the maintenance continues"), "{error}");
     let interrupted = roll(&commands, &dir, "--nodes 2");
     assert_eq!(requested(&dir, 1), [2]);
     interrupted.signal(Signal::SIGINT);
     assert_eq!(interrupted.finish().0, Some(130));
+    // The restart may still happen.
+    commands.fails("broker maintenance begin 3", 1, "already in maintenance: 2");
+    // A roll does not shorten a maintenance.
+    commands.ok("config set broker/default ottla.balancer.maintenance.2=9000000000000");
+    let has_expiry = |text: &str| commands.ok("broker maintenance list -o json").contains(text);
+    wait_until(|| has_expiry("9000000000000"));
+    commands.fails("cluster roll --exec false --nodes 2 --yes", 1, "has failed");
+    wait_until(|| has_expiry("9000000000001"));
+    commands.ok("broker maintenance end 2");
     wait_for_no_maintenance(&commands);
     // A killed roll leaves its marker, so the next one must begin with that node.
     let killed = roll(&commands, &dir, "--nodes 3");

@@ -1,0 +1,60 @@
+//! Distinguishes the completion of a request to even out the brokers from its cancellation. Both only delete its marker.
+
+use std::collections::BTreeSet;
+
+use ottla_balancer::Plan;
+
+use super::{Goal, Preview, Progress, Request, Stage};
+use crate::OperationError;
+
+/// The topic and the index of a partition, with its replicas before a move.
+type Origin = (String, i32, Vec<i32>);
+
+/// Follows a submitted request.
+pub struct Completion {
+    request: Request,
+    previewed: BTreeSet<Origin>,
+    /// The moves that were planned or running when the request was last seen without obstacles.
+    last_seen: BTreeSet<Origin>,
+}
+
+impl Completion {
+    pub fn new(request: Request, preview: &Preview) -> Self {
+        Self {
+            request,
+            previewed: origins(&preview.plan).collect(),
+            last_seen: origins(&preview.plan).collect(),
+        }
+    }
+
+    /// Like [`Request::stage`], but records the remaining moves.
+    pub fn stage(&mut self, progress: &Progress) -> Stage {
+        let (cluster, status) = (&progress.observation.cluster, &progress.status);
+        let is_open = self.request.goals.iter().any(|goal| goal.is_requested(cluster));
+        if is_open && status.plan.blocked.is_empty() {
+            let running = status.running.iter();
+            let running = running.map(|one| (one.topic.clone(), one.partition, one.from.clone()));
+            self.last_seen = origins(&status.plan).chain(running).collect();
+        }
+        self.request.stage(progress)
+    }
+
+    /// Call this after [`Stage::Complete`]. Fails if a move that was planned from the beginning to the end is still needed.
+    /// A new plan alone proves nothing, because the load changes, and a request copies each partition at most once.
+    pub async fn check(&self, end: &Progress) -> Result<(), OperationError> {
+        let is_balancing = |goal: &Goal| matches!(goal, Goal::Balance | Goal::BalanceLeaders | Goal::Fill(_));
+        if !self.request.goals.iter().all(is_balancing) {
+            return Ok(());
+        }
+        let again = self.request.preview(&end.observation.cluster).await?;
+        if origins(&again.plan).any(|one| self.previewed.contains(&one) && self.last_seen.contains(&one)) {
+            let why = "the request was cancelled before its moves were complete. Show the rest with: ottla balance plan";
+            return Err(OperationError::Failed(why.to_owned()));
+        }
+        Ok(())
+    }
+}
+
+fn origins(plan: &Plan) -> impl Iterator<Item = Origin> {
+    (plan.moves.iter()).map(|one| (one.topic.clone(), one.partition, one.from.clone()))
+}
