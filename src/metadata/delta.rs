@@ -19,8 +19,6 @@ pub struct Delta {
     pub deleted_topics: BTreeMap<Uuid, Arc<Topic>>,
     /// Resources whose configs have changed. The keys of the balancer do not count.
     pub configs: BTreeSet<ConfigResource>,
-    /// A setting or marker of the balancer has changed, for any broker or for the default.
-    pub balancer: bool,
     /// Brokers that were registered, changed or unregistered.
     pub brokers: BTreeSet<i32>,
     pub features: bool,
@@ -57,7 +55,6 @@ impl Delta {
                 .map(|(resource, _)| resource.clone())
                 .collect(),
             brokers: image.brokers.keys().copied().collect(),
-            balancer: true,
             features: true,
             acls: true,
             scram: true,

@@ -136,9 +136,7 @@ impl Configs {
         if values.is_empty() {
             self.resources.remove(&resource);
         }
-        if kind == ConfigKind::Broker && balancer::is_key(&record.name) {
-            delta.balancer = true;
-        } else {
+        if kind != ConfigKind::Broker || !balancer::is_key(&record.name) {
             delta.configs.insert(resource);
         }
         Ok(())

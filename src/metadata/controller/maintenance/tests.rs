@@ -362,7 +362,7 @@ fn keys_of_the_balancer_reconfigure_nothing_and_need_the_permission() {
     let mut cluster = Cluster::new();
     let (all, paused) = (ConfigResource::cluster_default(), Marker::Paused.to_string());
     let delta = cluster.store(&all, &paused, "true");
-    assert!(delta.balancer && delta.configs.is_empty());
+    assert!(delta.is_empty());
     cluster.store(&all, "unclean.leader.election.enable", "true");
     let effective = cluster.controller.effective(&cluster.image);
     assert_eq!(ottla_config::describe::cluster_default(&effective).len(), 2);
