@@ -101,7 +101,8 @@ fn result_of(dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
     let volume = nix::sys::statvfs::statvfs(&path)
         .ok()
         .filter(|_| !dir.is_offline());
-    let log_dir = path.to_string_lossy().into_owned();
+    // Like Apache Kafka, omit a trailing slash.
+    let log_dir = path.components().as_path().to_string_lossy().into_owned();
     let Some(volume) = volume else {
         return DescribeLogDirsResult {
             error_code: ErrorCode::KafkaStorageError.code(),
