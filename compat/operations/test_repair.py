@@ -177,14 +177,14 @@ def crash_and_truncate_the_last_leader(ctx, timeout_ms, controllers=1):
 
 
 def test_last_leader_has_lost_its_tail(ctx):
-    """The election waits for the replica that has the records, also across a change of the active controller."""
+    """The election waits for the replica that has the records, also across a change of the active controller and of `min.insync.replicas`."""
     cluster = crash_and_truncate_the_last_leader(ctx, 600_000, controllers=3)
     cluster[2].segments("t")[0].write_bytes(b"")
     cluster[2].start()
     cluster[1].start()
     cluster.wait_for("t", leader=-1, elr=[])
     cluster.active_controller().stop()
-    cluster.wait_for_metadata()
+    cluster.alter("t", min_insync_replicas=1)
     stays(lambda: cluster.state("t").leader == -1, "the election waits for broker 3", 3)
     cluster[3].start()
     cluster.wait_for("t", leader=3, isr=[1, 2, 3])

@@ -4,8 +4,9 @@ use ottla_base::TopicPartition;
 
 use super::*;
 use crate::controller::tests::{config, elr_cluster};
-use crate::controller::{ElectionKind, Heartbeat, Reassignment};
+use crate::controller::{AlterOptions, ElectionKind, Heartbeat, Reassignment};
 use crate::delta::Delta;
+use crate::image::ConfigResource;
 use crate::image::topics::{NO_LEADER, RECOVERING};
 use crate::records::{PartitionRecord, TopicRecord};
 
@@ -211,6 +212,22 @@ fn only_an_unclean_election_ends_the_wait() {
     cluster.report(2, log("11"));
     assert_eq!(cluster.elect(ElectionKind::Preferred), NO_LEADER);
     assert_eq!(cluster.elect(ElectionKind::Unclean), 2);
+}
+
+#[test]
+fn a_change_of_the_minimum_isr_does_not_prevent_the_election() {
+    for resource in [ConfigResource::topic("t"), ConfigResource::cluster_default()] {
+        let mut cluster = Cluster::crashed(&[1, 2], &[]);
+        cluster.report(1, log("1"));
+        let configs = BTreeMap::from([("min.insync.replicas".to_owned(), "2".to_owned())]);
+        let (image, options) = (&cluster.image, AlterOptions::default());
+        let outcome = cluster
+            .controller
+            .alter_configs(image, &[(resource, configs)], &options);
+        assert!(matches!(outcome.records[0], Record::ClearElr(_)));
+        cluster.apply(outcome.records);
+        assert_eq!(cluster.report(2, log("11")), 2);
+    }
 }
 
 #[test]
