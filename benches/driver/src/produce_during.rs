@@ -2,11 +2,11 @@
 
 use std::process::{Command, Stdio};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-use crate::follower_catch_up::beside;
-use crate::pipeline::connect;
+use crate::histogram::Histogram;
+use crate::pipeline::{Pipeline, connect};
 use crate::produce::{self, Shape};
 use crate::target::Target;
 
@@ -17,7 +17,7 @@ pub struct Options {
     /// The traffic, which needs a rate.
     #[command(flatten)]
     shape: Shape,
-    /// A shell command. The measurement ends when it exits.
+    /// A shell command. The measurement ends within a second after it exits.
     #[arg(long)]
     exec: String,
 }
@@ -28,12 +28,23 @@ pub async fn run(options: Options) -> Result<()> {
     let (pipeline, mut frame) = (shape.pipeline()?, shape.frame(&target.topic)?);
     let stream = connect(&target.broker.bootstrap)?;
     let meter = target.broker.meter()?;
-    let (latencies, status, _) = beside(&pipeline, &stream, &mut frame, produce::check, || {
-        Ok(Command::new("sh")
-            .args(["-c", exec])
-            .stdout(Stdio::null())
-            .status()?)
-    })?;
+    let rate = pipeline.rate.context("the traffic needs a rate")?;
+    // Each series lasts a second and has its own schedule. It waits for its last response, which must not count for the next one.
+    let series = Pipeline {
+        requests: rate.ceil() as u64,
+        ..pipeline
+    };
+    let mut command = Command::new("sh")
+        .args(["-c", exec])
+        .stdout(Stdio::null())
+        .spawn()?;
+    let mut latencies = Histogram::default();
+    let status = loop {
+        latencies.add(&series.run(&stream, &mut frame, &series.begin(), produce::check)?);
+        if let Some(status) = command.try_wait()? {
+            break status;
+        }
+    };
     ensure!(status.success(), "{exec}: {status}");
     meter.end("produce-during", shape.work(latencies))
 }
