@@ -188,6 +188,9 @@ class Cluster:
             return True
         for node in self.nodes:
             if node.is_damaged:
+                # The first scrub finds the damage. Its duration grows with the number of segments, so the timeout starts after it.
+                with suppress(CheckFailed):
+                    is_intact(node)
                 eventually(lambda node=node: is_intact(node), f"node {node.node_id} is repaired", self.recovery_timeout_s, interval_s=1)
                 node.is_damaged = False
 
