@@ -64,17 +64,26 @@ def running(cluster):
 def create(cluster, topic, *assignments, kilobytes=200, **configs):
     cluster.create(topic, *assignments, **configs)
     for partition in range(len(assignments)):
-        run(cluster, "produce", topic, "-p", partition, "-X", "batch.size=16384", input=("x" * 999 + "\n") * kilobytes)
+        fill(cluster, topic, partition, kilobytes)
+
+
+def fill(cluster, topic, partition=0, kilobytes=200):
+    run(cluster, "produce", topic, "-p", partition, "-X", "batch.size=16384", input=("x" * 999 + "\n") * kilobytes)
 
 
 def expect_records(cluster, topic, count):
     expect_eq(run(cluster, "consume", topic, "--exit").out.count("\n"), count, f"records of {topic}")
 
 
+def configure(cluster, resource, name, value):
+    """Sets a config, or deletes it for None. Unlike Cluster.alter, this creates no topic, so brokers may be cordoned."""
+    run(cluster, "config", *(["unset", resource, name] if value is None else ["set", resource, f"{name}={value}"]))
+
+
 def hold(cluster, *brokers, bytes_per_s=1):
     """Sets an operator's rate at which these brokers copy. The balancer never changes it. None deletes it."""
     for broker in brokers:
-        cluster.alter(broker, **{FOLLOWER_RATE: bytes_per_s})
+        configure(cluster, f"broker/{broker}", FOLLOWER_RATE, bytes_per_s)
 
 
 def configs(cluster):

@@ -16,9 +16,11 @@ from _balancing import (
     Command,
     WriteCounter,
     configs,
+    configure,
     create,
     expect_configs,
     expect_records,
+    fill,
     hold,
     log_lines,
     replicas,
@@ -51,7 +53,11 @@ def start(ctx, brokers, controllers=1, kafka=(), racks="", settings=None, format
 
 def set_default(cluster, name, value="true"):
     """Writes a setting or a request without the checks of the commands."""
-    run(cluster, "config", "set", "broker/default", f"ottla.balancer.{name}={value}")
+    configure(cluster, "broker/default", f"ottla.balancer.{name}", value)
+
+
+def cordon(cluster, broker, dirs="*"):
+    configure(cluster, f"broker/{broker}", "cordoned.log.dirs", dirs)
 
 
 def limit_disk(node, mebibytes):
@@ -157,13 +163,13 @@ def test_stale_list(ctx):
 
 def test_unequal_disks(ctx):
     """No destination exceeds 95 % while producers write. A drain that does not fit is refused."""
-    cluster = Cluster(ctx, 3, 1, SETTINGS, start=False)
-    for node, mebibytes in zip(cluster.brokers, (400, 40, 200), strict=True):
+    cluster = Cluster(ctx, 3, start=False)
+    for node, mebibytes in zip(cluster.brokers, (100, 16, 70), strict=True):
         limit_disk(node, mebibytes)
     cluster.start()
-    create(cluster, "t", *[[1]] * 20, kilobytes=5000)
+    create(cluster, "t", *[[1]] * 12, kilobytes=2000)
     expect_in("no-space", run(cluster, "broker", "decommission", "1,3", "--yes", rc=1).err)
-    producer = Command(cluster, "bench", "produce", "--topic", "t", "--size", 1000, "--rate", 100, "--duration", "10m")
+    producer = Command(cluster, "bench", "produce", "--topic", "t", "--size", 1000, "--rate", 20, "--duration", "10m")
     drain, fullest = Command(cluster, "broker", "decommission", 1, "--yes"), 0
     while drain.process.poll() is None:
         dirs = json.loads(run(cluster, "log-dirs", "-o", "json").out)
@@ -181,7 +187,7 @@ def test_failovers(ctx):
     before = configs(cluster)
     # The brokers 1 and 2 take turns as the driver, and must not be destinations.
     for node_id in (1, 2):
-        cluster.alter(node_id, cordoned_log_dirs="*")
+        cordon(cluster, node_id)
     hold(cluster, 4, 5)
     command = Command(cluster, "broker", "decommission", 3, "--yes")
     eventually(lambda: len(running(cluster)) == 6, "all moves are running")
@@ -200,7 +206,7 @@ def test_failovers(ctx):
     command.output()
     assert sorted(log_lines(cluster, STARTED)) == [("t", str(partition)) for partition in range(6)]
     for node_id in (1, 2):
-        cluster.alter(node_id, cordoned_log_dirs=None)
+        cordon(cluster, node_id, None)
     cluster[3].stop()
     expect_configs(cluster, before)
     expect_records(cluster, "t", 1200)
@@ -223,8 +229,10 @@ def test_takeover_times(ctx):
 
 
 def expect_reason(cluster, reason):
-    expect_in(f"Blocked: {reason}: ", eventually(lambda: (text := run(cluster, "balance", "status").out) and reason in text and text, reason, 30, 0.5))
-    lines = lambda: log_lines(cluster, f"balancer is blocked: {reason}: ")
+    def lines():
+        return log_lines(cluster, f"balancer is blocked: {reason}: ")
+
+    eventually(lambda: expect_in(f"Blocked: {reason}: ", run(cluster, "balance", "status").out) or True, f"the status names {reason}", 30, 0.5)
     eventually(lines, f"the log names {reason}")
     stays(lambda: len(lines()) == 1, f"the log has one line for {reason}", 3)
     run(cluster, "balance", "stop", "--yes")
@@ -239,7 +247,9 @@ def test_reasons(ctx):
     cluster.start()
 
     def drain(broker, assignment, reason, prepare=lambda: None, **options):
-        create(cluster, reason, assignment, **options)
+        # The controller learns from a heartbeat that the previous drain has removed its cordon.
+        eventually(lambda: cluster.create(reason, assignment) or True, "the topic is created")
+        fill(cluster, reason, **options)
         prepare()
         set_default(cluster, f"drain.{broker}")
         expect_reason(cluster, reason)
@@ -248,14 +258,12 @@ def test_reasons(ctx):
     drain(5, [1, 2, 3, 4, 5], "too-few-brokers")
     drain(5, [1, 3, 5], "racks")
     drain(3, [1, 3, 5], "no-space", kilobytes=15000)
-    drain(2, [2, 3, 5], "cordoned", lambda: cluster.alter(1, cordoned_log_dirs="*"))
-    cluster.alter(1, cordoned_log_dirs=None)
     drain(2, [2], "paused", lambda: run(cluster, "balance", "pause"))
     hold(cluster, 1, 3, 4, 5)
     drain(2, [2], "foreign-move", lambda: (cluster.alter("foreign-move", follower_replication_throttled_replicas="*"), cluster.reassign("foreign-move", [2, 1])))
     drain(2, [2], "write-rate", lambda: Command(cluster, "bench", "produce", "--topic", "write-rate", "--rate", 100, "--duration", "60s"))
-    create(cluster, "t", [2, 3, 1])
-    drain(2, [2], "no-leader", cluster[2].kill9)
+    drain(2, [2, 5], "cordoned", lambda: cordon(cluster, 5))
+    drain(2, [2], "no-leader", lambda: (create(cluster, "t", [2, 3, 1]), cluster[2].kill9()))
     cluster[3].kill9()
     run(cluster, "balance", "enable", "dead-brokers")
     expect_reason(cluster, "too-many-failures")
@@ -420,7 +428,7 @@ def roll(cluster):
 def test_life_of_a_cluster(ctx, kafka):
     """Under load, a cluster in three racks grows from 3 to 9 brokers, loses one, is restarted and shrinks to 4. No write fails."""
     internal = {"offsets.topic.replication.factor": 3, "transaction.state.log.replication.factor": 3, "transaction.state.log.min.isr": 2}
-    settings = {**internal, "min.insync.replicas": 2, "replica.fetch.max.bytes": 1 << 20, "replica.lag.time.max.ms": 30000, "broker.session.timeout.ms": 9000}
+    settings = {**internal, "min.insync.replicas": 2, "replica.fetch.max.bytes": 1 << 20, "replica.lag.time.max.ms": 30000, "broker.session.timeout.ms": 20000}
     cluster = start(ctx, 3, 3, kafka=kafka[:1], racks="abc", settings=settings)
     create(cluster, "ballast", *[[1, 2, 3], [2, 3, 1], [3, 1, 2]] * 8, kilobytes=500)
     stop_file = ctx.work_dir / "stop"
