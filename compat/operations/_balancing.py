@@ -7,6 +7,7 @@ import socket
 import struct
 import subprocess
 import threading
+import time
 
 from _cluster import BROKER_RESOURCE, TOPIC_RESOURCE, succeeded
 
@@ -113,18 +114,21 @@ def wait_until_unregistered(cluster, *brokers, timeout_s=60):
     eventually(lambda: expect(not replicas(cluster).keys() & set(brokers), str(status(cluster))) or True, f"{brokers} are unregistered", timeout_s, 1)
 
 
-class WriteCounter:
-    """Proxies for brokers that kill a command when a broker has executed a given number of its changes."""
+class Proxies:
+    """Proxies for the clients of brokers. They kill `command` when the brokers have executed `remaining` changes."""
 
     def __init__(self):
         self.command, self.remaining, self.servers = None, 0, []
+        # Delay of the first response on each connection.
+        self.connect_delay_s = 0
 
-    def add(self, port):
-        """Returns the port of a new proxy."""
+    def add(self, node):
+        """Makes a node that has not started advertise a new proxy."""
         server = socket.create_server(("127.0.0.1", 0))
         self.servers.append(server)
-        threading.Thread(target=self._accept, args=(server, port), daemon=True).start()
-        return server.getsockname()[1]
+        threading.Thread(target=self._accept, args=(server, node.port), daemon=True).start()
+        advertised = node.properties()["advertised.listeners"]
+        node.overrides["advertised.listeners"] = advertised.replace(node.bootstrap, f"127.0.0.1:{server.getsockname()[1]}")
 
     def stop(self):
         for server in self.servers:
@@ -141,6 +145,7 @@ class WriteCounter:
     def _serve(self, client, port):
         try:
             with client, socket.create_connection(("127.0.0.1", port)) as broker:
+                time.sleep(self.connect_delay_s)
                 while request := _frame(client):
                     broker.sendall(request)
                     response = _frame(broker)

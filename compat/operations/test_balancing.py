@@ -14,7 +14,7 @@ from _balancing import (
     FOLLOWER_RATE,
     SETTINGS,
     Command,
-    WriteCounter,
+    Proxies,
     configs,
     configure,
     create,
@@ -125,25 +125,36 @@ def test_hanging_broker(ctx):
     cluster[4].resume()
 
 
+def test_slow_connections(ctx):
+    """A broker is observed although a connection to it takes longer than an observation waits, as with a slow login."""
+    cluster, proxies = Cluster(ctx, 2, start=False), Proxies()
+    ctx.processes.append(proxies)
+    proxies.add(cluster[1])
+    cluster.start()
+    cluster.create("t", [2])
+    proxies.connect_delay_s = 7
+    # The drain is only complete when the command has the configs of broker 1.
+    run(cluster, "broker", "decommission", 1, "--yes")
+
+
 def test_driver_killed_after_each_write(ctx):
     """A command that is killed after any of its writes can be run again, and leaves only the throttles of the operator."""
-    cluster, counter = Cluster(ctx, 2, 0, SETTINGS, start=False), WriteCounter()
-    ctx.processes.append(counter)
+    cluster, proxies = Cluster(ctx, 2, 0, SETTINGS, start=False), Proxies()
+    ctx.processes.append(proxies)
     for node in cluster.brokers:
-        advertised = node.properties()["advertised.listeners"]
-        node.hand_over("kafka").overrides["advertised.listeners"] = advertised.replace(node.bootstrap, f"127.0.0.1:{counter.add(node.port)}")
+        proxies.add(node.hand_over("kafka"))
     cluster.start()
     create(cluster, "t", [1], leader_replication_throttled_replicas="0:2")
     hold(cluster, 1, bytes_per_s=10_000_000)
     before = configs(cluster)
     alter = ("topic", "alter", "t", "--replication-factor", 2, "--yes")
     for writes in itertools.count(1):
-        counter.remaining = writes
-        counter.command = Command(cluster, *alter)
-        eventually(lambda: counter.command.process.poll() is not None, "the command ends", 60)
-        if counter.command.process.returncode == 0:
+        proxies.remaining = writes
+        proxies.command = Command(cluster, *alter)
+        eventually(lambda: proxies.command.process.poll() is not None, "the command ends", 60)
+        if proxies.command.process.returncode == 0:
             break
-        assert counter.remaining == 0, counter.command.path.read_text()
+        assert proxies.remaining == 0, proxies.command.path.read_text()
         run(cluster, *alter)
         assert (cluster.state("t").isr, configs(cluster)) == ([1, 2], before), f"killed after {writes} writes"
         cluster.move("t", [1])

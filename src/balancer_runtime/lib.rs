@@ -28,7 +28,7 @@ use tracing::{info, warn};
 use triggers::{Triggers, has_work};
 
 const CLIENT_ID: &str = "ottla-balancer";
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Limits of the time between two rounds.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -104,9 +104,9 @@ impl Task<'_> {
                 Triggers::of(&image),
                 lower_brokers(&image, node_id),
             );
-            // A broker that is unfenced during the round may start its own.
+            // A broker that is unfenced meanwhile may start its own round, and one that is fenced may never respond.
             let is_deposed = |image: &Arc<Image>| {
-                image.active_broker(node_id).is_none() || !lower_brokers(image, node_id).is_subset(&lower)
+                image.active_broker(node_id).is_none() || lower_brokers(image, node_id) != lower
             };
             let deposed = images.wait_for(is_deposed).map(|image| image.map(drop));
             let result = tokio::select! {

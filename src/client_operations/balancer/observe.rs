@@ -12,7 +12,7 @@ use ottla_client::{Client, ClientError, Node, Reassignment, join};
 use ottla_config::balancer::{BalancerSettings, Maintenance, Marker, PREFIX};
 use tokio::time::sleep;
 
-use super::probe::{self, POLL_INTERVAL, Probe, RESPONSE_WAIT_MAX};
+use super::probe::{self, POLL_INTERVAL, Probe, RESPONSE_WAIT_MAX, SLOW_RESPONSE_WAIT_MAX};
 use super::progress::describe_request;
 use super::trust::UncheckedWriter;
 use super::{failure, planning};
@@ -83,7 +83,9 @@ impl Observation {
         if let Some(id) = source.pinned_broker() {
             probe::wait_for_metadata(&source, id, offset).await?;
         }
-        probes.read(&source, offset, scope).await?;
+        probes
+            .read(&source.without_retries(RESPONSE_WAIT_MAX), offset, scope)
+            .await?;
 
         let time_ms = now_ms();
         let defaults = match probe::dynamic_configs(&source, None).await {
@@ -191,8 +193,19 @@ impl Observation {
 impl Probes {
     /// Finds out which brokers respond, and which of them are Ottla brokers. Returns a client that is pinned to the best one.
     async fn identify(client: &Client) -> Result<(Client, Self), ClientError> {
+        let patient = client.without_retries(SLOW_RESPONSE_WAIT_MAX);
         let client = client.without_retries(RESPONSE_WAIT_MAX);
-        let cluster = client.refresh().await?;
+        // A pinned client has no other broker to try.
+        let cluster = match client.pinned_broker() {
+            Some(_) => patient.refresh().await?,
+            None => client.refresh().await.inspect_err(|_| {
+                let known = client.cluster();
+                known
+                    .nodes
+                    .keys()
+                    .for_each(|id| probe::keep_connecting(&client, *id));
+            })?,
+        };
         let requests: Vec<_> = (cluster.nodes.keys().map(|id| probe::report(&client, *id))).collect();
         let (mut probes, mut last_error) = (Self::default(), ClientError::NoController);
         for (&id, report) in cluster.nodes.keys().zip(join_all(requests).await) {
@@ -201,6 +214,7 @@ impl Probes {
                 Err(error) if error.is_denied() => return Err(error),
                 Err(error) => {
                     probes.unresponsive.insert(id, error.to_string());
+                    probe::keep_connecting(&client, id);
                     last_error = error;
                 }
             }
@@ -208,7 +222,7 @@ impl Probes {
         // Apache Kafka's brokers hide the values of the settings.
         let best = (probes.by_broker.iter()).min_by_key(|(_, probe)| probe.report.is_none());
         let node = best.and_then(|(id, _)| cluster.nodes.get(id));
-        Ok((client.pinned_to(node.ok_or(last_error)?), probes))
+        Ok((patient.pinned_to(node.ok_or(last_error)?), probes))
     }
 
     async fn read(&mut self, client: &Client, offset: i64, scope: Scope) -> Result<(), ClientError> {

@@ -16,6 +16,8 @@ use super::failure;
 
 /// A broker that takes longer for a request counts as unresponsive.
 pub(super) const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Limit for a login, and for the responses of the broker that supplies the metadata.
+pub(super) const SLOW_RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The responses of one broker.
@@ -43,6 +45,13 @@ pub(super) async fn report(client: &Client, broker: i32) -> Result<Option<Report
         client.api_versions(Some(broker)).await?;
     }
     Ok(report)
+}
+
+/// Connects to a broker in the background, for the next observation. A login that takes longer than [`RESPONSE_WAIT_MAX`] would
+/// otherwise never complete.
+pub(super) fn keep_connecting(client: &Client, broker: i32) {
+    let client = client.without_retries(SLOW_RESPONSE_WAIT_MAX);
+    tokio::spawn(async move { client.api_versions(Some(broker)).await.is_ok() });
 }
 
 /// Returns the offset of the last committed metadata record, or -1 if the cluster has no KRaft quorum.
