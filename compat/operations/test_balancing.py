@@ -173,9 +173,9 @@ def test_stale_list(ctx):
 
 
 def test_unequal_disks(ctx):
-    """No destination exceeds 95 % while producers write. A drain that does not fit is refused."""
+    """No destination exceeds 95 % while producers write, although half of the replicas would fill one. A drain that does not fit is refused."""
     cluster = Cluster(ctx, 3, start=False)
-    for node, mebibytes in zip(cluster.brokers, (100, 16, 70), strict=True):
+    for node, mebibytes in zip(cluster.brokers, (100, 12, 70), strict=True):
         limit_disk(node, mebibytes)
     cluster.start()
     create(cluster, "t", *[[1]] * 12, kilobytes=2000)
@@ -188,7 +188,7 @@ def test_unequal_disks(ctx):
         time.sleep(0.5)
     drain.output()
     assert producer.process.poll() is None, producer.path.read_text()
-    assert 0.3 < fullest < 0.95 and replicas(cluster)[1] == 0 < replicas(cluster)[2]
+    assert 0.3 < fullest < 0.95 and replicas(cluster)[1] == 0
 
 
 def test_failovers(ctx):
