@@ -8,7 +8,7 @@ from _visitor import DESKTOP, expect, route
 
 pytestmark = [pytest.mark.ottla, pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(1800)]
 
-SIDEBAR = [route(name) for name in ("", "topics", "groups", "clients", "lineage", "connect", "schemas", "cluster", "access")]
+SIDEBAR = [route(name) for name in ("", "topics", "groups", "clients", "lineage", "connect", "schemas", "cluster", "balance", "access")]
 DETAILS = [
     route("topics", "orders-avro"),
     route("groups", "billing"),

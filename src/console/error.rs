@@ -5,6 +5,7 @@ use axum::response::{IntoResponse, Response};
 use ottla_base::ErrorCode;
 use ottla_client::{ApiError, ClientError};
 use ottla_client_operations::OperationError;
+use ottla_client_operations::maintenance::MaintenanceError;
 use ottla_client_serdes::RegistryError;
 use serde::{Serialize, Serializer};
 
@@ -143,6 +144,17 @@ impl From<OperationError> for Error {
             OperationError::UnknownTopic { .. } | OperationError::UnknownGroup(_) => Code::NotFound,
             OperationError::GroupHasMembers { .. } => Code::Conflict,
             _ => Code::InvalidRequest,
+        };
+        Self::new(code, sentence(&error.to_string()))
+    }
+}
+
+impl From<MaintenanceError> for Error {
+    fn from(error: MaintenanceError) -> Self {
+        let code = match error {
+            MaintenanceError::Client(error) => return error.into(),
+            MaintenanceError::UnknownNode(_) => Code::NotFound,
+            MaintenanceError::Unavailable(_) | MaintenanceError::Pending(_) => Code::Conflict,
         };
         Self::new(code, sentence(&error.to_string()))
     }

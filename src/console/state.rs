@@ -19,6 +19,7 @@ use crate::scan_threads::ScanThreads;
 const LOGIN_THREADS_MAX: usize = 2;
 const WORK_THREADS_MAX: usize = 2;
 const EXPORTS_MAX: usize = 4;
+const PLANS_MAX: usize = 2;
 
 pub struct State {
     pub node: Arc<Node>,
@@ -35,6 +36,8 @@ pub struct State {
     pub scans: ScanThreads,
     /// An export buffers complete records, and therefore needs more memory than other streams.
     pub exports: Arc<Semaphore>,
+    /// An observation and a plan of the balancer need hundreds of megabytes in a large cluster.
+    pub plans: Arc<Semaphore>,
     /// Separate from `work_permits`, so that unauthenticated clients cannot delay the pages of users.
     pub login_permits: BlockingPermits,
     pub work_permits: BlockingPermits,
@@ -54,6 +57,7 @@ impl State {
             registry,
             scans: ScanThreads::new(),
             exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
+            plans: Arc::new(Semaphore::new(PLANS_MAX)),
             login_permits: BlockingPermits::new(LOGIN_THREADS_MAX),
             work_permits: BlockingPermits::new(WORK_THREADS_MAX),
             settings: settings.clone(),

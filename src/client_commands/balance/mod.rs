@@ -16,7 +16,7 @@ use ottla_client_operations::balancer::{
 use serde_json::json;
 
 use super::connection::Verbs;
-use super::output::{Output, count};
+use super::output::Output;
 use super::{CommandError, Confirm};
 pub use follow::{MoveOptions, follow, rate};
 use view::PlanDocument;
@@ -284,28 +284,13 @@ async fn pause(client: &Client, output: Output, is_paused: bool) -> Result<(), C
 }
 
 async fn stop(client: &Client, output: Output, purge: bool, confirm: Confirm) -> Result<(), CommandError> {
-    let before = observe(client).await?;
-    let moves = before
-        .status
-        .running
-        .iter()
-        .filter(|running| running.is_own)
-        .count();
-    let mut changes: Vec<String> = (before
-        .requests
-        .iter()
-        .map(|request| format!("cancel the request: {request}")))
-    .collect();
-    changes.extend((moves > 0).then(|| format!("cancel {}", count(moves, "running move"))));
-    changes.extend(before.automation.iter().map(|kind| format!("disable {kind}")));
+    let mut changes = observe(client).await?.effects_of_stop();
     changes.extend(purge.then(|| "delete all settings of the balancer, and end any maintenance".to_owned()));
     if (confirm.is_dry_run() || !changes.is_empty()) && !confirm.ask(client, output, &changes, &changes)? {
         return Ok(());
     }
-    // A built-in driver may be in the middle of a round that starts more moves.
     let stage = |progress: &balancer::Progress| {
-        let is_stopped = progress.status.is_idle && progress.is_settled && !progress.is_driver_active();
-        if is_stopped {
+        if progress.is_stopped() {
             Stage::Complete
         } else {
             Stage::Running

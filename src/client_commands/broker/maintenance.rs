@@ -28,8 +28,6 @@ and the balancer does not replace the replicas of a node before its maintenance 
 
 After 'end' or the expiry, the leaders return gradually, as soon as the broker is in all its ISRs.";
 
-const DURATION_MAX_MS: i64 = 30 * 24 * 3_600_000;
-
 #[derive(Subcommand)]
 pub enum Verb {
     /// Begin or extend the maintenance of nodes. If this succeeds, they can be stopped.
@@ -121,7 +119,7 @@ pub async fn check_controller(client: &Client) -> Result<bool, CommandError> {
 
 /// Parses a duration with a unit.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
-    let duration_ms = duration_ms(text).filter(|ms| (1000..=DURATION_MAX_MS).contains(ms));
+    let duration_ms = duration_ms(text).filter(|ms| maintenance::DURATIONS_MS.contains(ms));
     let duration_ms = duration_ms.ok_or("expected a duration such as 30m or 2h, from 1s to 30d")?;
     Ok(Duration::from_millis(duration_ms.unsigned_abs()))
 }

@@ -11,6 +11,7 @@
 
 mod completion;
 mod controls;
+mod drain;
 mod driver;
 mod execute;
 mod given_moves;
@@ -23,6 +24,7 @@ mod trust;
 
 pub use completion::Completion;
 pub use controls::{cancel_drain, purge, set_automation, set_paused};
+pub use drain::Drain;
 pub use driver::{Driver, Role};
 pub use given_moves::{Targets, check_moved, start_throttled, throttle_warnings, throttled_stage};
 pub use observe::Observation;

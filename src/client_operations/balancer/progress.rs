@@ -117,6 +117,22 @@ impl Progress {
         self.observation.activity.is_some()
     }
 
+    /// Describes the changes that [`Role::Stop`](super::Role::Stop) would make, each in the imperative.
+    pub fn effects_of_stop(&self) -> Vec<String> {
+        let requests = self.requests.iter();
+        let requests = requests.map(|request| format!("cancel the request: {request}"));
+        let moves = self.status.running.iter().filter(|one| one.is_own).count();
+        let moves = (moves > 0).then(|| format!("cancel {}", count(moves, "running move")));
+        let automation = self.automation.iter().map(|kind| format!("disable {kind}"));
+        requests.chain(moves).chain(automation).collect()
+    }
+
+    /// Returns whether a driver with [`Role::Stop`](super::Role::Stop) is done.
+    pub fn is_stopped(&self) -> bool {
+        // A built-in driver may be in the middle of a round that starts more moves.
+        self.status.is_idle && self.is_settled && !self.is_driver_active()
+    }
+
     /// Returns the part of the state that a built-in driver has to report, because other observers cannot derive it.
     pub fn activity(&self) -> BalancerActivity {
         let blocked = self.status.plan.blocked.iter();

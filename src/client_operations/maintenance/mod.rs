@@ -8,6 +8,7 @@ pub mod roll;
 mod view;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ottla_base::{ErrorCode, TopicPartition};
@@ -23,6 +24,9 @@ use tokio::time::{Instant, sleep};
 use self::view::View;
 use crate::elections;
 use crate::health::names;
+
+/// The durations that a maintenance can have.
+pub const DURATIONS_MS: RangeInclusive<i64> = 1000..=30 * 24 * 3_600_000;
 
 /// Time between two checks of the cluster.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -102,12 +106,17 @@ pub async fn begin(
     waiting: Waiting<'_>,
 ) -> Result<i64, MaintenanceError> {
     let attempt = || async {
-        let view = View::read(client).await?;
-        view.check_known(nodes)?;
-        view.check(nodes, terms.allows_unavailable)?;
+        check(client, nodes, terms).await?;
         lock(client, nodes, terms, &BTreeMap::new()).await
     };
     waiting.until(CHECK_INTERVAL, attempt).await
+}
+
+/// Succeeds if these nodes exist and can be stopped together now. Changes nothing.
+pub async fn check(client: &Client, nodes: &[i32], terms: Terms) -> Result<(), MaintenanceError> {
+    let view = View::read(client).await?;
+    view.check_known(nodes)?;
+    view.check(nodes, terms.allows_unavailable)
 }
 
 /// Deletes the markers of these nodes. Ottla's controller returns their leaders when they are back in all ISRs.

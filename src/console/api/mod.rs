@@ -4,6 +4,7 @@
 //! Kafka API to `tests/it/console/permissions/`. [`topics`] and [`topic_changes`] are the examples.
 
 mod access;
+mod balance;
 mod clients;
 mod cluster;
 mod connect;
@@ -29,6 +30,7 @@ pub fn routes() -> Vec<Route> {
     let modules = [
         login::routes(),
         cluster::routes(),
+        balance::routes(),
         access::routes(),
         clients::routes(),
         history::routes(),

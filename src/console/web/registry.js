@@ -68,6 +68,13 @@ export const screens = [
   },
   { path: "cluster/brokers/:broker/:tab?", load: () => import("./screens/broker.js") },
   {
+    path: "balance",
+    label: "Balance",
+    icon: "balance",
+    section: "Operations",
+    load: () => import("./screens/balance.js"),
+  },
+  {
     path: "access/:tab?",
     label: "Access",
     icon: "access",

@@ -1,8 +1,12 @@
 //! Tests of the routes for brokers, reassignments and transactions. They change another broker than that of the console.
 
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, InitProducerIdRequest, TopicName, TransactionalId,
+    AddPartitionsToTxnRequest, AlterPartitionReassignmentsRequest, InitProducerIdRequest, TopicName,
+    TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
@@ -76,7 +80,7 @@ fn write_old_batch(leader: &Node, topic: &Topic, producer: (i64, i16)) {
 
 /// Previews and applies a change, and returns the preview.
 #[track_caller]
-fn apply(page: &mut Browser, name: &str, change: &Value) -> Value {
+pub(super) fn apply(page: &mut Browser, name: &str, change: &Value) -> Value {
     let preview = page.change(&format!("{name}/preview"), change).json();
     let body = json!({"change": change, "confirm": preview["confirm"]});
     page.post(&format!("changes/{name}/apply"), &body).json()
@@ -165,7 +169,7 @@ fn check_fenced_broker_is_emptied(page: &mut Browser) {
     let lowered = apply(page, "set-replication-factor", &factor(1));
     assert_eq!(
         json!([lowered["differences"][0]["new"], lowered["confirm"]]),
-        json!(["3", "t"])
+        json!(["1", "t"])
     );
     until("broker 4 is empty", || {
         page.get("cluster").json()["brokers"][2]["replicas"] == 0
@@ -196,7 +200,12 @@ fn a_throttled_move_is_listed_and_cancelled() {
     until("the throttle is set", || is_throttled(&mut page));
 
     let all = json!({"topic": null});
-    apply(&mut page, "set-replication-factor", &factor(2));
+    let partition = ReassignablePartition::default().with_replicas(Some(vec![3.into(), 2.into()]));
+    let moved = ReassignableTopic::default()
+        .with_name(TopicName(StrBytes::from_static_str("t")))
+        .with_partitions(vec![partition]);
+    let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![moved]);
+    assert_eq!(own.client().call(0, &request).error_code, 0);
     let moving = &page.get("cluster/reassignments").json()["moves"][0];
     assert_eq!(json!([moving["adding"], moving["removing"]]), json!([[2], []]));
     assert!(moving["size_bytes"].is_string(), "{moving}");

@@ -2,6 +2,7 @@
 
 mod access;
 mod audit;
+mod balance;
 mod clients;
 mod cluster;
 mod connect;

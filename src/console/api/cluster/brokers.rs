@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::http::Method;
 use ottla_api::authorizer::Operation::{self, Alter, AlterConfigs, Describe, DescribeConfigs};
+use ottla_api::authorizer::Resource;
 use ottla_client_operations::cluster::{self, Feature, QuorumMember};
 use ottla_config::Address;
 use ottla_metadata::Image;
@@ -11,6 +12,7 @@ use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use serde::{Deserialize, Serialize};
 
 use super::{is_fenced, on_cluster};
+use crate::api::balance::{BrokerMarkers, broker_markers};
 use crate::error::{Code, Error};
 use crate::router::{Access, Call, Change, Difference, NoInput, Preview, Route, command};
 
@@ -26,7 +28,7 @@ pub fn routes() -> Vec<Route> {
             Method::GET,
             "cluster",
             "List the brokers with their numbers of replicas and leaders",
-            on_cluster(Describe),
+            on_cluster(Describe).and(Access::filtered_by(DescribeConfigs, Resource::Cluster)),
             list,
         ),
         Route::json(
@@ -67,6 +69,8 @@ struct Broker {
     endpoints: Vec<String>,
     #[serde(flatten)]
     load: Load,
+    /// `None` without DescribeConfigs on the cluster.
+    markers: Option<BrokerMarkers>,
 }
 
 #[derive(Serialize)]
@@ -106,6 +110,9 @@ fn brokers(call: &Call) -> Brokers {
             load.electable += usize::from(rank == 0 && is_in_sync && !is_leader && partition.has_leader());
         }
     }
+    let mut markers = call
+        .allows_on_cluster(DescribeConfigs)
+        .then(|| broker_markers(call));
     let brokers = image.brokers.values().map(|broker| {
         let endpoints = broker.endpoints.iter().map(|endpoint| {
             let (host, port) = (endpoint.host.clone(), endpoint.port);
@@ -121,6 +128,7 @@ fn brokers(call: &Call) -> Brokers {
             },
             endpoints: endpoints.collect(),
             load: loads.remove(&broker.id).unwrap_or_default(),
+            markers: (markers.as_mut()).map(|all| all.remove(&broker.id).unwrap_or_default()),
         }
     });
     let allowed = OPERATIONS

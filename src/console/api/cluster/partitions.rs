@@ -13,6 +13,7 @@ use ottla_client_operations::{balancer, elections, log_dirs};
 use serde::{Deserialize, Serialize};
 
 use super::{on_cluster, topics_with};
+use crate::api::balance::size_text;
 use crate::api::topics::find;
 use crate::error::{Code, Error, sentence};
 use crate::router::{Access, Call, Change, Difference, Gap, NoInput, Preview, Route, command};
@@ -32,7 +33,6 @@ pub fn routes() -> Vec<Route> {
     )];
     routes.extend(Route::change::<ElectLeaders>());
     routes.extend(Route::change::<Spread>());
-    routes.extend(Route::change::<SetReplicationFactor>());
     routes.extend(Route::change::<Cancel>());
     routes
 }
@@ -242,22 +242,11 @@ fn describe_traffic(moves: &[Move], copied_bytes: u64) -> String {
     if replicas == 0 {
         return "Copies no records.".to_owned();
     }
-    let size = match copied_bytes as f64 {
-        ..1e6 => "with less than 1 MB".to_owned(),
-        bytes @ ..1e9 => format!("with about {:.0} MB", bytes / 1e6),
-        bytes => format!("with about {:.1} GB", bytes / 1e9),
-    };
+    let size = size_text(copied_bytes);
     format!(
-        "Copies {} {size} between brokers, without a throttle. To limit the traffic, use the command with --throttle.",
+        "Copies {} with {size} between brokers, without a throttle. To limit the traffic, use the command with --throttle.",
         count(replicas, "replica")
     )
-}
-
-async fn start(call: &Call, change: reassignment::Change) -> Result<(), Error> {
-    if !change.moves.is_empty() {
-        change.start(&call.client().await?).await?;
-    }
-    Ok(())
 }
 
 #[derive(Deserialize)]
@@ -298,65 +287,10 @@ impl Change for Spread {
     }
 
     async fn apply(&self, call: &Call, change: Self::Plan) -> Result<(), Error> {
-        start(call, change).await
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SetReplicationFactor {
-    topic: String,
-    replication_factor: u16,
-}
-
-impl Change for SetReplicationFactor {
-    const NAME: &'static str = "set-replication-factor";
-    const SUMMARY: &'static str = "Change the replication factor of a topic";
-    const FOLLOWS_TRAFFIC: bool = true;
-    type Plan = reassignment::Change;
-
-    fn access() -> Access<Self> {
-        may_change().and(Access::<Self>::requires(Describe, Resource::Topic, |change| {
-            &change.topic
-        }))
-    }
-
-    fn resource(&self) -> String {
-        format!("topic/{}", self.topic)
-    }
-
-    async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
-        let (client, factor) = (call.client().await?, usize::from(self.replication_factor));
-        let names = std::slice::from_ref(&self.topic);
-        let plan = balancer::plan_topics(&client, names, &[], Some(factor)).await?;
-        let options = ["--replication-factor".to_owned(), factor.to_string()];
-        let planning = command("reassign plan", &self.topic, &options);
-        let (mut preview, change) = preview_plan(call, &client, &plan, names, &planning).await?;
-        preview.summary = format!(
-            "Give each partition of {} {}",
-            self.topic,
-            count(factor, "replica")
-        );
-        let removed: usize = change
-            .moves
-            .iter()
-            .map(|one| one.from.len().saturating_sub(factor))
-            .sum();
-        if removed > 0 {
-            preview.confirm = Some(self.topic.clone());
-            let replicas = count(removed, "replica");
-            preview.consequences.push(match factor {
-                1 => format!("Deletes {replicas}. If a disk then fails, its records are lost."),
-                _ => format!(
-                    "Deletes {replicas}. The topic then survives fewer failures of brokers and disks."
-                ),
-            });
+        if !change.moves.is_empty() {
+            change.start(&call.client().await?).await?;
         }
-        Ok((preview, change))
-    }
-
-    async fn apply(&self, call: &Call, change: Self::Plan) -> Result<(), Error> {
-        start(call, change).await
+        Ok(())
     }
 }
 
@@ -392,7 +326,8 @@ impl Change for Cancel {
         let consequences = vec![match moves.len() {
             0 => "No partition is being moved.".to_owned(),
             _ => {
-                "The partitions stay on their previous brokers. The incomplete copies are deleted.".to_owned()
+                "The partitions stay on their previous brokers. The incomplete copies are deleted. The balancer \
+                 starts its own moves again, unless you stop it.".to_owned()
             }
         }];
         let preview = Preview {

@@ -7,9 +7,10 @@ import { href, navigate } from "../lib/route.js";
 import { brokerTabs } from "../registry.js";
 import { ChangeDialog } from "../ui/change.js";
 import { Action } from "../ui/dialog.js";
-import { Empty, Loaded } from "../ui/feedback.js";
+import { Empty, Loaded, Notice } from "../ui/feedback.js";
 import { PageHeader, Stat, Stats, Tabs } from "../ui/page.js";
-import { Badge } from "../ui/value.js";
+import { Badge, Time } from "../ui/value.js";
+import { BeginMaintenance, CancelDecommission, Decommission, EndMaintenance } from "./balance/changes.js";
 import {
   BrokerState,
   Pending,
@@ -26,6 +27,7 @@ import {
  * @property {import("../lib/hooks.js").Resource<any>} reports
  * @property {import("../lib/hooks.js").Resource<any>} health
  * @property {(operation: string) => string | null} denied
+ * @property {string | null} deniedBalancing
  */
 
 function LastScrub({ repairs }) {
@@ -59,20 +61,48 @@ function Figures({ broker, reports, health }) {
 
 /** @param {TabProps} props */
 function Unregister({ broker: { id, replicas }, denied }) {
-  const inUse =
-    replicas > 0 && `Broker ${id} still has ${plural(replicas, "replica")}. Move them to other brokers first.`;
+  const inUse = replicas > 0 && `Broker ${id} still has ${plural(replicas, "replica")}. Decommission it instead.`;
   return html`<${Action} id="unregister" icon="trash" text="Unregister" denied=${denied("alter") ?? inUse}>
     <${ChangeDialog} name="unregister-broker" title="Unregister broker" change=${() => ({ broker: id })}
       done="Unregistered broker ${id}." onApplied=${() => navigate(href(["cluster"]), { replace: true })} />
   <//>`;
 }
 
+/** @param {TabProps} props */
+function Actions({ broker: { id, markers }, deniedBalancing: denied }) {
+  const maintenance = markers?.maintenance_until_ms
+    ? html`<${Action} id="end-maintenance" icon="play" text="End maintenance" denied=${denied}>
+        <${EndMaintenance} broker=${id} /><//>`
+    : html`<${Action} id="maintenance" icon="pause" text="Begin maintenance" denied=${denied}>
+        <${BeginMaintenance} broker=${id} /><//>`;
+  const decommission = markers?.is_draining
+    ? html`<${Action} id="cancel-decommission" icon="close" text="Cancel decommission" denied=${denied}>
+        <${CancelDecommission} broker=${id} /><//>`
+    : html`<${Action} id="decommission" icon="logout" text="Decommission" denied=${denied}>
+        <${Decommission} broker=${id} /><//>`;
+  return html`${maintenance}${decommission}`;
+}
+
+/** @param {TabProps} props */
+function Markers({ broker: { markers, replicas } }) {
+  const progress = html`<a href=${href(["balance"])}>Balance</a> shows the ${replicas ? "progress" : "remaining steps"}.`;
+  return html`
+    ${
+      markers?.maintenance_until_ms &&
+      html`<${Notice} title="In maintenance.">It ends at <${Time} ms=${markers.maintenance_until_ms} />.<//>`
+    }
+    ${
+      markers?.is_draining &&
+      html`<${Notice} title="Being decommissioned.">It has ${plural(replicas, "replica")} left. ${progress}<//>`
+    }`;
+}
+
 /** @param {{broker: string, tab?: string}} props */
 export default function Broker({ broker: id, tab }) {
-  const { cluster, denied } = useCluster();
+  const { cluster, denied, deniedBalancing } = useCluster();
   const [reports, health] = [useReports(id), useHealth()];
   const broker = cluster.data?.brokers.find((broker) => String(broker.id) === id);
-  const props = { broker, reports, health, denied };
+  const props = { broker, reports, health, denied, deniedBalancing };
   const status =
     broker &&
     html`<${BrokerState} broker=${broker} health=${health.data} />
@@ -80,12 +110,13 @@ export default function Broker({ broker: id, tab }) {
       ${broker.rack && html`<${Badge}>rack ${broker.rack}<//>`}`;
   const content = () =>
     broker
-      ? html`<${Figures} ...${props} />
+      ? html`<${Markers} ...${props} /><${Figures} ...${props} />
         <${Tabs} label="Broker" tabs=${brokerTabs} base=${["cluster", "brokers", id]} current=${tab} props=${props} />`
       : html`<${Empty} icon="search" title="Not found"><p>The cluster has no broker ${id}.</p><//>`;
   return html`
     <${PageHeader} title="Broker ${id}" crumbs=${[{ label: "Cluster", href: href(["cluster"]) }]} status=${status}
       description=${broker && html`<code>${broker.endpoints.join(", ")}</code>`}>
+      ${broker && html`<${Actions} ...${props} />`}
       ${broker?.state === "fenced" && html`<${Unregister} ...${props} />`}
     <//>
     <${Loaded} resource=${cluster}>${content}<//>`;

@@ -11,7 +11,7 @@ import { Action } from "../ui/dialog.js";
 import { Loaded } from "../ui/feedback.js";
 import { PageHeader, Stat, Stats, Tabs } from "../ui/page.js";
 import { Badge, Bytes, Count } from "../ui/value.js";
-import { SetReplicationFactor } from "./cluster/changes.js";
+import { SetReplicationFactor } from "./balance/changes.js";
 import { AddPartitions, DeleteTopic, EditSetting, TrimTopic } from "./topic/changes.js";
 import { hasRetention, Health, Retention, retentionText, sizeLimit } from "./topic/summary.js";
 

@@ -24,7 +24,7 @@ pub(super) fn compare(user: &mut User) {
 
 /// Compares a change that is invalid, so that a permitted attempt fails with another error than 403.
 #[track_caller]
-fn compare_invalid(user: &mut User, name: &str, change: &Value, by_kafka: bool) {
+pub(super) fn compare_invalid(user: &mut User, name: &str, change: &Value, by_kafka: bool) {
     for step in ["preview", "apply"] {
         let route = format!("changes/{name}/{step}");
         let response = user.page.post(&route, &json!({"change": change}));
@@ -101,8 +101,6 @@ fn partitions(user: &mut User) {
     let change = json!({"topic": user.topic});
     user.compare_change("elect-leaders", &change, alter);
     user.compare_change("cancel-reassignment", &change, alter);
-    let change = json!({"topic": user.topic, "replication_factor": 3});
-    user.compare_change("set-replication-factor", &change, alter);
     let change = json!({"topic": format!("{}none", user.prefix)});
     compare_invalid(user, "spread-partitions", &change, alter);
 }

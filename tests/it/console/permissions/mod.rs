@@ -4,6 +4,7 @@
 //! Each area of the API has a module with a function `compare`, which runs once for each [`User`].
 
 mod access;
+mod balance;
 mod clients;
 mod cluster;
 mod connect;
@@ -39,13 +40,14 @@ const DESCRIBE_CONFIGS: i8 = 10;
 const ALTER_CONFIGS: i8 = 11;
 
 /// The comparisons, in the order in which they run. The last one deletes the user's topic.
-const AREAS: [fn(&mut User); 7] = [
+const AREAS: [fn(&mut User); 8] = [
     records::compare,
     groups::compare,
     clients::compare,
     cluster::compare,
     access::compare,
     connect::compare,
+    balance::compare,
     topics::compare,
 ];
 

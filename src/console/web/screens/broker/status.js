@@ -4,12 +4,14 @@
 import { bytes, duration, ratio } from "../../lib/format.js";
 import { html } from "../../lib/preact.js";
 import { href } from "../../lib/route.js";
+import { Action } from "../../ui/dialog.js";
 import { Empty, Loaded } from "../../ui/feedback.js";
 import { History } from "../../ui/history.js";
 import { Section } from "../../ui/page.js";
 import { Problems } from "../../ui/problems.js";
 import { Table } from "../../ui/table.js";
 import { Badge, Bar, Bytes, Integer, Status, Time } from "../../ui/value.js";
+import { CancelDecommission, Decommission } from "../balance/changes.js";
 import { CHARTS } from "../cluster/charts.js";
 import { certificateLeftMs, certificateTone, healthFindings, reportFindings } from "../cluster/findings.js";
 import { DiskBar } from "../cluster/summary.js";
@@ -18,7 +20,8 @@ import { DiskBar } from "../cluster/summary.js";
 
 const DISK_CHART = { title: "Free disk space", metrics: { disk_usable_bytes: "Free" }, format: bytes };
 
-function diskState({ state }) {
+function diskState({ state, isDraining }) {
+  if (isDraining && ["online", "cordoned"].includes(state)) return html`<${Badge} tone="info">Decommissioning<//>`;
   if (state === "online") return html`<${Status} tone="good">Online<//>`;
   if (state === "cordoned") return html`<${Badge} title="Accepts no new replicas">Cordoned<//>`;
   return html`<${Badge} tone="bad" title=${state}>Failed<//>`;
@@ -41,6 +44,20 @@ const DISK_COLUMNS = [
         : duration(ms),
   },
 ];
+
+/** @param {{disks: any[]} & import("../broker.js").TabProps} props */
+function Disks({ disks, broker: { id, markers }, deniedBalancing: denied }) {
+  const rows = disks.map((disk) => ({ ...disk, isDraining: markers?.draining_dirs.includes(disk.path) }));
+  const action = ({ path, isDraining }) =>
+    isDraining
+      ? html`<${Action} id="keep:${path}" kind="quiet" icon="close" label="Cancel the decommission of ${path}"
+          denied=${denied}><${CancelDecommission} broker=${id} path=${path} /><//>`
+      : html`<${Action} id="decommission:${path}" kind="quiet" icon="logout" label="Decommission ${path}"
+          denied=${denied}><${Decommission} broker=${id} path=${path} /><//>`;
+  const actions = disks.length > 1 ? [{ label: "Actions", isAction: true, cell: action }] : [];
+  return html`<${Table} caption="Disks" columns=${[...DISK_COLUMNS, ...actions]} rows=${rows}
+    rowKey=${({ path }) => path} />`;
+}
 
 /** @returns {Columns} */
 const topicColumns = (largestBytes) => [
@@ -67,8 +84,8 @@ const CERTIFICATE_COLUMNS = [
   { label: "Expires", cell: (certificate) => html`<${Time} ms=${certificate.expiry_ms} />` },
 ];
 
-const Report = ({ broker, product, disks, largest_topics: topics, certificates }) => html`
-  ${disks && html`<${Table} caption="Disks" columns=${DISK_COLUMNS} rows=${disks} rowKey=${({ path }) => path} />`}
+const Report = ({ broker, product, disks, largest_topics: topics, certificates, tab }) => html`
+  ${disks && html`<${Disks} disks=${disks} ...${tab} />`}
   ${product && html`<${History} broker=${broker} charts=${[...Object.values(CHARTS), DISK_CHART]} />`}
   ${
     topics?.length > 0 &&
@@ -90,12 +107,13 @@ const FENCED = html`<div class="table"><${Empty} icon="cluster" title="This brok
 <//></div>`;
 
 /** @param {import("../broker.js").TabProps} props */
-export default function BrokerStatus({ broker, reports, health }) {
+export default function BrokerStatus(props) {
+  const { broker, reports, health } = props;
   const problems = [
     ...(health.data ? healthFindings(health.data) : []),
     ...(reports.data ? reportFindings(reports.data) : []),
   ].filter(({ nodes }) => nodes.includes(broker.id));
   return html`
     ${problems.length > 0 && html`<${Problems} problems=${problems} />`}
-    <${Loaded} resource=${reports}>${({ reports: [report] }) => (report ? html`<${Report} ...${report} />` : FENCED)}<//>`;
+    <${Loaded} resource=${reports}>${({ reports: [report] }) => (report ? html`<${Report} ...${report} tab=${props} />` : FENCED)}<//>`;
 }

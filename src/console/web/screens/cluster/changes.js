@@ -1,7 +1,6 @@
 // @ts-check
 /** The dialogs that move leaders and replicas. */
 
-import { plural } from "../../lib/format.js";
 import { html } from "../../lib/preact.js";
 import { href, navigate } from "../../lib/route.js";
 import { ChangeDialog } from "../../ui/change.js";
@@ -21,16 +20,6 @@ export const ElectLeaders = () =>
 export const SpreadPartitions = () =>
   html`<${ChangeDialog} name="spread-partitions" title="Spread partitions" submit="Start the moves" change=${ofTopic}
     done="Started the moves." onApplied=${() => navigate(href(["cluster", "reassignments"]))}>
-    <${TopicField} hint="Spreads the replicas evenly over the running brokers and their racks, for example after you
-      have added a broker. The plan ignores the current placement, so most partitions move." />
+    <${TopicField} hint="Reassigns the partitions at once, without a throttle. For large topics, use Rebalance on the
+      page Balance." />
   <//>`;
-
-/** @param {{topic: import("../topic/summary.js").TopicSummary}} props */
-export function SetReplicationFactor({ topic: { name, replication_factor: current } }) {
-  return html`<${ChangeDialog} name="set-replication-factor" title="Change the replication factor" submit="Apply"
-    change=${({ factor }) => ({ topic: name, replication_factor: Number(factor) })}
-    done="Started the reassignment of ${name}.">
-    <${Field} label="Replication factor" name="factor" type="number" required min="1" max="32767"
-      hint="Each partition has ${plural(current, "replica")}. The leaders stay where they are." />
-  <//>`;
-}

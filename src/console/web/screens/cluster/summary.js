@@ -17,12 +17,14 @@ import { diskTone, diskUsage } from "./findings.js";
  * @property {number} leaders
  * @property {number} out_of_sync
  * @property {number} electable Partitions that an election would give to this broker.
+ * @property {{maintenance_until_ms: string | null, is_draining: boolean, draining_dirs: string[]} | null} markers
  */
 
 /**
  * @typedef {object} TabProps
  * @property {import("../../lib/hooks.js").Resource<any>} cluster
  * @property {(operation: string) => string | null} denied Why the user may not perform an operation on the cluster.
+ * @property {string | null} deniedBalancing Why the user may not control the balancer or begin a maintenance.
  */
 
 const PERMISSIONS = { alter: "Alter", alter_configs: "AlterConfigs" };
@@ -36,7 +38,7 @@ export function useCluster() {
     cluster.data?.operations.includes(operation) === false
       ? `You lack the permission ${PERMISSIONS[operation]} on the cluster.`
       : null;
-  return { cluster, denied };
+  return { cluster, denied, deniedBalancing: denied("alter") ?? denied("alter_configs") };
 }
 
 export const useHealth = () => useApi("cluster/health", {}, { everyMs: 10_000 });
@@ -59,6 +61,8 @@ export function BrokerState({ broker, health }) {
   if (health?.problems.some(({ kind, nodes }) => kind === "unresponsive" && nodes.includes(broker.id)))
     return html`<${Badge} tone="bad">No response<//>`;
   if (broker.out_of_sync) return html`<${Badge} tone="warn">${broker.out_of_sync} out of sync<//>`;
+  if (broker.markers?.is_draining) return html`<${Badge} tone="info">Decommissioning<//>`;
+  if (broker.markers?.maintenance_until_ms) return html`<${Badge} tone="info">Maintenance<//>`;
   return html`<${Status} tone="good">Active<//>`;
 }
 

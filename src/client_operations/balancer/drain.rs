@@ -1,0 +1,92 @@
+//! The decommission of a broker or a log directory, and the steps that it leaves to the operator.
+
+use std::fmt;
+
+use ottla_base::ids::uuid_to_string;
+use ottla_client::quorum::Quorum;
+
+use super::{Goal, Observation};
+
+/// A broker, or one of its log directories, that is to lose all its replicas.
+#[derive(Clone, Copy, Debug)]
+pub struct Drain<'a> {
+    pub broker: i32,
+    pub log_dir: Option<&'a str>,
+}
+
+impl<'a> Drain<'a> {
+    /// Removes a trailing slash from the path, because brokers report their directories without one.
+    pub fn new(broker: i32, log_dir: Option<&'a str>) -> Self {
+        let trimmed = |path: &'a str| path.strip_suffix('/').filter(|rest| !rest.is_empty());
+        let log_dir = log_dir.map(|path| trimmed(path).unwrap_or(path));
+        Self { broker, log_dir }
+    }
+
+    pub fn goal(self) -> Goal {
+        match self.log_dir {
+            Some(path) => Goal::DrainDir(self.broker, path.to_owned()),
+            None => Goal::Drain(self.broker),
+        }
+    }
+
+    /// Returns a warning for the preview if the broker is also a controller.
+    pub fn warning(self, quorum: &Quorum) -> Option<String> {
+        let step = voter_step(self.broker, quorum).filter(|_| self.log_dir.is_none())?;
+        Some(format!("Before you stop broker {}: {step}", self.broker))
+    }
+
+    /// Returns the tasks of the operator after the last replica has moved, in their order.
+    pub fn remaining_steps(self, observation: &Observation, quorum: &Quorum) -> Vec<String> {
+        if let Some(path) = self.log_dir {
+            return log_dir_steps(self.broker, path).into();
+        }
+        let registered = observation.cluster.brokers.get(&self.broker);
+        let stop = registered.filter(|broker| !broker.is_fenced).map(|_| {
+            let mut brokers = observation.cluster.brokers.iter();
+            let has_other =
+                brokers.any(|(id, other)| *id != self.broker && other.is_ottla && !other.is_fenced);
+            if has_other && observation.driver().is_some() {
+                "Stop the broker. The cluster then unregisters it.".to_owned()
+            } else {
+                let id = self.broker;
+                format!("Stop the broker. Then unregister it: ottla broker decommission {id}")
+            }
+        });
+        voter_step(self.broker, quorum).into_iter().chain(stop).collect()
+    }
+}
+
+impl fmt::Display for Drain<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.log_dir {
+            Some(path) => write!(f, "log directory {path} of broker {}", self.broker),
+            None => write!(f, "broker {}", self.broker),
+        }
+    }
+}
+
+fn log_dir_steps(broker: i32, path: &str) -> [String; 3] {
+    [
+        format!("Stop broker {broker}."),
+        format!(
+            "Uncordon the directory: kafka-configs --bootstrap-controller HOST:PORT --alter --broker {broker} \
+             --delete-config cordoned.log.dirs"
+        ),
+        format!("Remove {path} from log.dirs, and start the broker."),
+    ]
+}
+
+fn voter_step(node: i32, quorum: &Quorum) -> Option<String> {
+    let voter = quorum.voters.iter().find(|voter| voter.id == node)?;
+    Some(if quorum.voters.len() == 1 {
+        "The node is the only controller. Add another one before you stop it, or keep it with process.roles=controller.".to_owned()
+    } else if voter.directory.is_nil() {
+        "The node is a voter of a static quorum (controller.quorum.voters). Keep it with process.roles=controller.".to_owned()
+    } else {
+        format!(
+            "The node is a voter. Remove it from the quorum: kafka-metadata-quorum --bootstrap-server HOST:PORT \
+             remove-controller --controller-id {node} --controller-directory-id {}",
+            uuid_to_string(voter.directory)
+        )
+    })
+}

@@ -1,0 +1,165 @@
+//! The balancer (decision 30) and the maintenance of brokers (decision 32).
+//!
+//! A plan for some of the topics would differ from the one that the driver executes, and any message of the balancer can name a
+//! topic. These routes therefore do not filter. Like the commands, they refuse users that may not describe all topics.
+
+mod controls;
+mod maintenance;
+mod requests;
+mod status;
+
+use std::collections::BTreeMap;
+
+use axum::http::Method;
+use ottla_api::authorizer::Operation::{self, Alter, AlterConfigs, Describe, DescribeConfigs};
+use ottla_api::authorizer::Resource;
+use ottla_client::Client;
+use ottla_client_operations::balancer::Observation;
+use ottla_config::balancer::{Maintenance, Marker, PREFIX};
+use ottla_metadata::image::ConfigResource;
+use serde::Serialize;
+
+use super::cluster::on_cluster;
+use crate::error::{Code, Error};
+use crate::router::{Access, Call, Route};
+
+/// The permissions on each topic that an observation of the cluster needs.
+const OBSERVE: &[Operation] = &[Describe, DescribeConfigs];
+
+pub fn routes() -> Vec<Route> {
+    let summary = "Describe the load of the brokers, and the work of the balancer";
+    let changes = [
+        Route::change::<requests::Rebalance>(),
+        Route::change::<requests::Decommission>(),
+        Route::change::<requests::CancelDecommission>(),
+        Route::change::<requests::SetReplicationFactor>(),
+        Route::change::<controls::Pause>(),
+        Route::change::<controls::Automate>(),
+        Route::change::<controls::Stop>(),
+        Route::change::<maintenance::Begin>(),
+        Route::change::<maintenance::End>(),
+    ];
+    let status = Route::json(Method::GET, "balance", summary, may_observe(), status::get);
+    changes.into_iter().flatten().chain([status]).collect()
+}
+
+/// The handler must also use [`with_all_topics`].
+fn may_observe<I>() -> Access<I> {
+    on_cluster(Describe)
+        .and(on_cluster(DescribeConfigs))
+        .and(Access::in_process())
+}
+
+/// The permissions for changing a key of the balancer.
+fn may_control<I>() -> Access<I> {
+    on_cluster(Alter).and(on_cluster(AlterConfigs))
+}
+
+/// Runs work that covers the whole cluster. Fails with [`Code::Forbidden`] unless the user has these permissions on all topics.
+///
+/// The work keeps its permit if the browser disconnects, because the planner cannot be cancelled.
+async fn with_all_topics<T, F>(
+    call: &Call,
+    operations: &'static [Operation],
+    work: impl FnOnce(Client) -> F + Send + 'static,
+) -> Result<T, Error>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, Error>> + Send,
+{
+    let check = || call.blocking(move |call| require_all_topics(call, operations));
+    check().await??;
+    let permit = call.state.plans.clone().acquire_owned().await;
+    let client = call.client().await?;
+    let task = tokio::spawn(async move {
+        let _permit = permit;
+        work(client).await
+    });
+    let result = task.await.map_err(|_| Error::internal())?;
+    // The report of another broker can name a topic that has been created meanwhile.
+    check().await??;
+    result
+}
+
+fn require_all_topics(call: &Call, operations: &[Operation]) -> Result<(), Error> {
+    let image = call.ctx.image();
+    for operation in operations {
+        let mut topics = image.topics.iter();
+        if !topics.all(|topic| call.allows(*operation, Resource::Topic, &topic.name)) {
+            let principal: &str = &call.ctx.connection.principal;
+            let why = format!(
+                "{principal} lacks the permission {operation:?} on some topics. This operation covers the whole cluster, so it \
+                 needs the permission on all of them."
+            );
+            return Err(Error::new(Code::Forbidden, why));
+        }
+    }
+    Ok(())
+}
+
+/// Fails with [`Code::Conflict`] if no broker would execute a request. The console does not execute moves itself.
+fn require_driver(observation: &Observation) -> Result<(), Error> {
+    if observation.driver().is_some() {
+        return Ok(());
+    }
+    let why = observation.why_no_driver();
+    let message = format!("No broker runs the balancer, because {why}. Only commands can execute moves.");
+    Err(Error::new(Code::Conflict, message))
+}
+
+/// Returns the cluster-wide keys of the balancer with their values. Only users with DescribeConfigs on the cluster may see them.
+fn own_configs(call: &Call) -> Vec<(String, String)> {
+    let image = call.ctx.image();
+    let configs = image
+        .configs
+        .with_prefix(&ConfigResource::cluster_default(), PREFIX);
+    configs
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
+}
+
+/// The maintenance and the decommissions of a broker.
+#[derive(Default, Serialize)]
+pub struct BrokerMarkers {
+    maintenance_until_ms: Option<i64>,
+    is_draining: bool,
+    draining_dirs: Vec<String>,
+}
+
+/// Returns the markers by node. The caller must check DescribeConfigs on the cluster.
+pub fn broker_markers(call: &Call) -> BTreeMap<i32, BrokerMarkers> {
+    let mut all = BTreeMap::<i32, BrokerMarkers>::new();
+    for (name, value) in own_configs(call) {
+        match Marker::parse(&name) {
+            Some(Marker::Drain(id)) => all.entry(id).or_default().is_draining = true,
+            Some(Marker::DrainDir(id, path)) => all.entry(id).or_default().draining_dirs.push(path),
+            Some(Marker::Maintenance(id)) => {
+                let expiry_ms = Maintenance::parse(&value).map(|maintenance| maintenance.expiry_ms);
+                all.entry(id).or_default().maintenance_until_ms =
+                    expiry_ms.filter(|expiry_ms| *expiry_ms > call.ctx.now_ms());
+            }
+            _ => {}
+        }
+    }
+    all
+}
+
+/// Formats a size in decimal units, like the page.
+pub fn size_text(bytes: u64) -> String {
+    match bytes as f64 {
+        ..1e3 => format!("{bytes} B"),
+        size @ ..1e6 => format!("{:.0} kB", size / 1e3),
+        size @ ..1e9 => format!("{:.0} MB", size / 1e6),
+        size @ ..1e12 => format!("{:.1} GB", size / 1e9),
+        size => format!("{:.2} TB", size / 1e12),
+    }
+}
+
+/// Keeps the first `max` sentences, and replaces the others by their number.
+fn shortened(mut sentences: Vec<String>, max: usize) -> Vec<String> {
+    if sentences.len() > max {
+        let omitted = sentences.split_off(max).len();
+        sentences.push(format!("And {omitted} more."));
+    }
+    sentences
+}

@@ -1,0 +1,221 @@
+//! The status of `ottla balance status`, with lists of a bounded length.
+
+use std::collections::BTreeMap;
+
+use ottla_client::Client;
+use ottla_client_operations::balancer::{
+    BrokerBalance, Drain, Driver, Move, Progress, Role, RunningMove, Status,
+};
+use serde::Serialize;
+
+use super::{OBSERVE, require_driver, shortened, with_all_topics};
+use crate::error::{Code, Error, sentence};
+use crate::router::{Call, Gap, NoInput};
+
+/// Maximum length of each list of moves. The balancer runs at most 500 at once.
+const MOVES_MAX: usize = 500;
+/// Maximum number of requests, and of obstacles.
+const MESSAGES_MAX: usize = 20;
+
+#[derive(Serialize)]
+pub struct Balance {
+    driver: Option<i32>,
+    /// Why the driver fails, or why there is none.
+    driver_error: Option<String>,
+    is_idle: bool,
+    is_paused: bool,
+    automation: Vec<&'static str>,
+    requests: Vec<String>,
+    remaining_moves: usize,
+    remaining_bytes: u64,
+    deviation_percent: f64,
+    tolerance_percent: u64,
+    throttles: BTreeMap<i32, u64>,
+    drained: Vec<Drained>,
+    #[serde(flatten)]
+    work: Work,
+    gaps: Vec<Gap>,
+}
+
+/// A broker or log directory that has no replicas left.
+#[derive(Serialize)]
+struct Drained {
+    broker: i32,
+    log_dir: Option<String>,
+    steps: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Work {
+    brokers: Vec<BrokerBalance>,
+    /// Time for the planned copies at the maximum rates.
+    duration_ms: u64,
+    running: First<RunningMove>,
+    planned: First<Move>,
+    blocked: First<Obstacle>,
+    warnings: Vec<String>,
+}
+
+/// The start of a list, and its length.
+#[derive(Serialize)]
+struct First<T> {
+    items: Vec<T>,
+    total: usize,
+}
+
+#[derive(Serialize)]
+struct Obstacle {
+    /// `None` if only the driver knows the obstacle.
+    cause: Option<String>,
+    reason: String,
+    message: String,
+    partitions: usize,
+    examples: Vec<String>,
+}
+
+pub async fn get(call: Call, _: NoInput) -> Result<Balance, Error> {
+    let (progress, drained) = with_all_topics(&call, OBSERVE, |client| async move {
+        let progress = observe(&client).await?;
+        let drained = drained(&client, &progress).await?;
+        Ok((progress, drained))
+    })
+    .await?;
+    let gaps = progress.unresponsive.iter().map(|(id, why)| {
+        let error = Error::new(Code::Unavailable, sentence(why));
+        call.gap("sizes", Some(*id), None, error)
+    });
+    Ok(Balance {
+        gaps: gaps.collect(),
+        remaining_moves: progress.remaining_moves(),
+        remaining_bytes: progress.remaining_bytes(),
+        deviation_percent: progress.deviation_percent(),
+        tolerance_percent: progress.observation.cluster.settings.tolerance_percent,
+        driver: progress.driver,
+        driver_error: match require_driver(&progress.observation) {
+            Ok(()) => progress.driver_error.as_deref().map(sentence),
+            Err(error) => Some(error.message),
+        },
+        is_idle: progress.status.is_idle,
+        is_paused: progress.is_paused,
+        automation: progress.automation,
+        requests: shortened(progress.requests, MESSAGES_MAX),
+        throttles: progress.throttles,
+        drained,
+        work: Work::new(progress.status, &progress.driver_obstacles),
+    })
+}
+
+pub(super) async fn observe(client: &Client) -> Result<Progress, Error> {
+    let step = || async { Driver::new(Role::Observer).step(client).await };
+    Ok(client.retry(step).await?)
+}
+
+async fn drained(client: &Client, progress: &Progress) -> Result<Vec<Drained>, Error> {
+    let (brokers, dirs) = (&progress.status.drained_brokers, &progress.status.drained_dirs);
+    if brokers.is_empty() && dirs.is_empty() {
+        return Ok(Vec::new());
+    }
+    let quorum = client.describe_quorum().await?;
+    let brokers = brokers.iter().map(|id| Drain::new(*id, None));
+    let dirs = dirs.iter().map(|(id, path)| Drain::new(*id, Some(path)));
+    let drained = brokers.chain(dirs).map(|drain| Drained {
+        broker: drain.broker,
+        log_dir: drain.log_dir.map(str::to_owned),
+        steps: drain.remaining_steps(&progress.observation, &quorum),
+    });
+    Ok(drained.collect())
+}
+
+impl Work {
+    /// Each of `driver_obstacles` has the format `reason: message`.
+    fn new(mut status: Status, driver_obstacles: &[String]) -> Self {
+        status.running.sort_by_key(|running| !running.is_own);
+        let mut plan = status.plan;
+        // The obstacles that need the operator sort first.
+        plan.blocked.sort_by_key(|blocked| blocked.reason);
+        let blocked = plan.blocked.into_iter().map(|blocked| Obstacle {
+            cause: Some(blocked.cause.to_string()),
+            reason: blocked.reason.to_string(),
+            message: blocked.message,
+            partitions: blocked.partitions,
+            examples: blocked.examples,
+        });
+        let of_driver = driver_obstacles.iter().map(|line| {
+            let (reason, message) = line.split_once(": ").unwrap_or(("waiting", line));
+            Obstacle {
+                cause: None,
+                reason: reason.to_owned(),
+                message: message.to_owned(),
+                partitions: 0,
+                examples: Vec::new(),
+            }
+        });
+        Self {
+            brokers: plan.brokers,
+            duration_ms: plan.duration_ms,
+            running: First::of(status.running, MOVES_MAX),
+            planned: First::of(plan.moves, MOVES_MAX),
+            blocked: First::of(blocked.chain(of_driver).collect(), MESSAGES_MAX),
+            warnings: plan.warnings,
+        }
+    }
+}
+
+impl<T> First<T> {
+    fn of(mut items: Vec<T>, max: usize) -> Self {
+        let total = items.len();
+        items.truncate(max);
+        Self { items, total }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_client_operations::balancer::{Blocked, Cause, Reason};
+
+    use super::*;
+
+    #[test]
+    fn the_size_of_the_response_does_not_grow_with_the_plan() {
+        let (mut status, topic) = (Status::default(), "t".repeat(249));
+        status.plan.brokers = vec![BrokerBalance::default(); 200];
+        for partition in 0..50_000 {
+            status.plan.moves.push(Move {
+                topic: topic.clone(),
+                partition,
+                cause: Cause::Load,
+                from: vec![1, 2, 3],
+                to: vec![1, 2, 4],
+                dirs: Vec::new(),
+                copied_bytes: 1 << 40,
+            });
+            status.running.push(RunningMove {
+                topic: topic.clone(),
+                partition,
+                from: vec![1, 2, 3],
+                to: vec![1, 2, 4],
+                is_own: partition == 49_999,
+                total_bytes: 1 << 40,
+                copied_bytes: 1 << 39,
+            });
+            status.plan.blocked.push(Blocked {
+                cause: Cause::Load,
+                reason: if partition == 49_999 {
+                    Reason::NoSpace
+                } else {
+                    Reason::Waiting
+                },
+                message: format!("Broker {partition} does not respond."),
+                partitions: 1,
+                examples: vec![topic.clone()],
+            });
+        }
+        let work = Work::new(status, &["rejected: The move has failed.".to_owned()]);
+        let totals = [work.planned.total, work.running.total, work.blocked.total];
+        assert_eq!(totals, [50_000, 50_000, 50_001]);
+        assert!(work.running.items[0].is_own);
+        assert_eq!(work.blocked.items[0].reason, "no-space");
+        let size_bytes = crate::json::to_vec(&work).unwrap().len();
+        assert!(size_bytes < 500_000, "{size_bytes}");
+    }
+}

@@ -1,0 +1,173 @@
+// @ts-check
+/** The load of each broker before and after the plan, and the running and planned moves. */
+
+import { bytes, integer, percent, ratio } from "../../lib/format.js";
+import { html } from "../../lib/preact.js";
+import { href } from "../../lib/route.js";
+import { Section } from "../../ui/page.js";
+import { Filter, localPage, Table, useList } from "../../ui/table.js";
+import { Badge, Bar, Bytes, Status } from "../../ui/value.js";
+import { brokerHref, brokerLinks } from "../cluster/findings.js";
+
+/** @typedef {import("../../ui/table.js").Column<any>} Column */
+
+const BROKERS_PER_PAGE = 15;
+const MOVES_PER_PAGE = 10;
+const NONE = html`<span class="soft">–</span>`;
+
+const STATES = {
+  active: html`<${Status} tone="good">Active<//>`,
+  fenced: html`<${Badge} tone="bad">Fenced<//>`,
+  maintenance: html`<${Badge} tone="info">Maintenance<//>`,
+  draining: html`<${Badge} tone="info">Decommissioning<//>`,
+  cordoned: html`<${Badge}>Cordoned<//>`,
+};
+
+const CAUSES = {
+  repair: "Offline replica",
+  disk: "Full disk",
+  drain: "Decommission",
+  "replication-factor": "Replication factor",
+  racks: "Racks",
+  load: "Load",
+  leaders: "Leaders",
+};
+
+const perSecond = (value) => `${bytes(value)}/s`;
+const signed = (value) => `${value >= 0.5 ? "+" : value <= -0.5 ? "−" : ""}${integer(Math.round(Math.abs(value)))}%`;
+
+/** Shows a figure of a broker, and its value after the plan if that differs. */
+function change({ before, after }, field, format) {
+  const [old, next] = [format(before[field]), format(after[field])];
+  return old === next ? old : html`<span class="soft">${old} →</span> ${next}`;
+}
+
+/** @returns {Column} */
+const figure = (label, field, format, options) => ({
+  label,
+  sort: field,
+  isNumeric: true,
+  value: ({ before }) => before[field],
+  cell: (broker) => change(broker, field, format),
+  ...options,
+});
+
+/** The line in the middle of the bar is the share of the broker. */
+function deviation(broker, tolerance) {
+  if (broker.state !== "active") return NONE;
+  const value = broker.before.deviation_percent;
+  return html`<${Bar} ratio=${0.5 + value / 200} mark=${0.5} tone=${Math.round(Math.abs(value)) > tolerance ? "warn" : undefined}>
+    <span class="deviation">${change(broker, "deviation_percent", signed)}</span><//>`;
+}
+
+/** @returns {Column[]} */
+function brokerColumns({ brokers, throttles, tolerance_percent: tolerance }) {
+  const rack = {
+    label: "Rack",
+    sort: "rack",
+    isOptional: true,
+    value: (row) => row.rack,
+    cell: (row) => row.rack ?? NONE,
+  };
+  const isThrottled = Object.keys(throttles).length > 0;
+  const throttle = {
+    label: "Throttle",
+    isOptional: true,
+    isNumeric: true,
+    cell: ({ broker }) => (broker in throttles ? perSecond(throttles[broker]) : NONE),
+  };
+  return [
+    {
+      label: "Broker",
+      sort: "broker",
+      value: ({ broker }) => broker,
+      cell: ({ broker }) => html`<a href=${brokerHref(broker)}>Broker ${broker}</a>`,
+    },
+    { label: "State", isBesideName: true, cell: ({ state }) => STATES[state] ?? state },
+    ...(brokers.some((broker) => broker.rack) ? [rack] : []),
+    figure("Replicas", "replicas", integer),
+    figure("Leaders", "leaders", integer),
+    figure("Size", "size_bytes", bytes, { isWide: true }),
+    figure("Writes", "written_bytes_per_s", perSecond, { isOptional: true, isExtra: isThrottled }),
+    ...(isThrottled ? [throttle] : []),
+    figure("Deviation", "deviation_percent", signed, {
+      isWide: true,
+      value: ({ state, before }) => (state === "active" ? Math.abs(before.deviation_percent) : null),
+      cell: (broker) => deviation(broker, tolerance),
+    }),
+  ];
+}
+
+export function Brokers({ balance }) {
+  const { brokers, remaining_moves: moves } = balance;
+  const isLong = brokers.length > BROKERS_PER_PAGE;
+  const first = isLong ? { sort: "deviation_percent", order: /** @type {const} */ ("desc") } : { sort: "broker" };
+  const [list, columns] = [useList({ ...first, limit: BROKERS_PER_PAGE }), brokerColumns(balance)];
+  const meaning = "The deviation is the largest difference between a broker's load and its share.";
+  return html`<${Section} title="Brokers" description=${moves ? `Now, and after the remaining moves. ${meaning}` : meaning}
+    actions=${isLong && html`<${Filter} list=${list} label="Filter brokers" />`}>
+    <${Table} caption="Load of the brokers" columns=${columns} rowKey=${({ broker }) => broker} list=${list}
+      page=${localPage(list, brokers, columns, ({ broker, rack, state }) => `${broker} ${rack ?? ""} ${state}`)} />
+  <//>`;
+}
+
+const without = (ids, others) => ids.filter((id) => !others.includes(id));
+const links = (ids) => (ids.length ? brokerLinks(ids) : NONE);
+
+function destination({ from, to, dirs = [], cause }) {
+  const added = without(to, from);
+  if (added.length) return brokerLinks(added);
+  if (dirs.length) return html`<code>${dirs[0][1]}</code> of ${brokerLinks([dirs[0][0]])}`;
+  if (cause === "leaders") return html`Leader ${brokerLinks([to[0]])}`;
+  return from.length === to.length && !cause ? "Another log directory" : NONE;
+}
+
+/** @type {Column[]} */
+const MOVE_COLUMNS = [
+  {
+    label: "Partition",
+    cell: ({ topic, partition }) => html`<a href=${href(["topics", topic, "partitions"])}>${topic}-${partition}</a>`,
+  },
+  { label: "From", cell: ({ from, to }) => links(without(from, to)) },
+  { label: "To", cell: destination },
+];
+
+function progress({ copied_bytes: copied, total_bytes: total }) {
+  const part = Math.min(1, ratio(copied, total));
+  return html`<${Bar} ratio=${part}>${percent(part)}<//>`;
+}
+
+/** @type {Column[]} */
+const RUNNING_COLUMNS = [
+  ...MOVE_COLUMNS,
+  { label: "Started by", cell: (move) => (move.is_own ? "Balancer" : "Another tool") },
+  { label: "Size", isNumeric: true, cell: (move) => html`<${Bytes} value=${move.total_bytes} />` },
+  { label: "Copied", isNumeric: true, cell: progress },
+];
+
+/** @type {Column[]} */
+const PLANNED_COLUMNS = [
+  ...MOVE_COLUMNS,
+  { label: "Cause", cell: ({ cause }) => CAUSES[cause] ?? cause },
+  { label: "To copy", isNumeric: true, cell: (move) => html`<${Bytes} value=${move.copied_bytes} />` },
+];
+
+function Moves({ title, prefix, columns, moves: { items, total } }) {
+  const list = useList({ prefix, limit: MOVES_PER_PAGE });
+  const description =
+    total > items.length &&
+    html`The first ${integer(items.length)} of ${integer(total)}. <code>ottla balance status -o json</code> lists all.`;
+  // The list shrinks while its last page is open.
+  const lastOffset = Math.floor((items.length - 1) / MOVES_PER_PAGE) * MOVES_PER_PAGE;
+  const shown = { ...list, query: { ...list.query, offset: Math.min(list.query.offset, lastOffset) } };
+  return html`<${Section} title=${title} description=${description}>
+    <${Table} caption=${title} columns=${columns} rowKey=${({ topic, partition }) => `${topic}-${partition}`}
+      list=${shown} page=${localPage(shown, items, columns)} />
+  <//>`;
+}
+
+export const Running = ({ moves }) =>
+  html`<${Moves} title="Running moves" prefix="running_" columns=${RUNNING_COLUMNS} moves=${moves} />`;
+
+export const Planned = ({ moves }) =>
+  html`<${Moves} title="Planned moves" prefix="planned_" columns=${PLANNED_COLUMNS} moves=${moves} />`;
