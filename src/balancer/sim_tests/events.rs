@@ -116,8 +116,9 @@ pub fn heal(simulation: &mut Simulation) {
     replicas.for_each(|replica| replica.is_damaged = false);
     world.withdraw(&Marker::Paused);
     world.unresponsive = None;
+    // An operator's rate that equals the one in a marker would count as the balancer's.
     for (id, key) in simulation.checks.foreign_rates() {
-        set_broker_config(simulation, id, &key, (50 * MIB).to_string());
+        set_broker_config(simulation, id, &key, (50 * MIB + 1).to_string());
     }
 }
 
