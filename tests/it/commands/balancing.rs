@@ -14,6 +14,9 @@ use crate::node::Node;
 /// Each fetch of a follower returns one batch, so that a throttle takes effect.
 const SMALL_FETCHES: (&str, &str) = ("replica.fetch.max.bytes", "1");
 
+/// The records of the tests have old timestamps. Retention would delete them if a test takes more than 30 s.
+const NO_RETENTION: (&str, &str) = ("log.retention.ms", "-1");
+
 /// The controller 1, and brokers with ids from 2. The commands connect to the last of the initial brokers.
 struct Cluster {
     at: String,
@@ -24,7 +27,10 @@ struct Cluster {
 
 impl Cluster {
     fn start(brokers: usize, settings: &[(&'static str, &'static str)]) -> Self {
-        let (at, settings) = (free_address(), [&SETTINGS, settings].concat());
+        let (at, settings) = (
+            free_address(),
+            [&SETTINGS[..], &[NO_RETENTION], settings].concat(),
+        );
         let mut nodes = vec![controller_with(&at, "controller", &settings)];
         nodes.extend((2..2 + brokers).map(|id| join_with(&at, &id.to_string(), &settings)));
         let ottla = Commands(nodes[brokers].address());
