@@ -145,6 +145,9 @@ pub fn wait_until_led(nodes: &[&Node], topic: &Topic, leader: i32, isr: &[i32]) 
     }
 }
 
+/// The records of [`write`] have old timestamps. Retention would delete them if a test takes more than 30 s.
+pub const NO_RETENTION: (&str, &str) = ("log.retention.ms", "-1");
+
 /// Writes a record with acks=all.
 pub fn write(node: &Node, topic: &Topic, value: &str) {
     let request = produce_request(topic, 12, -1, batch(&[value]));

@@ -14,7 +14,7 @@ use ottla_base::TopicIdPartition;
 use ottla_config::balancer::{Marker, MoveMarker};
 
 use crate::cluster::{
-    controller_with, create_with, free_address, join_with, state, until, wait_until_led, write,
+    NO_RETENTION, controller_with, create_with, free_address, join_with, state, until, wait_until_led, write,
 };
 use crate::console::{HERE, metrics};
 use crate::node::Node;
@@ -25,10 +25,10 @@ const BATCH_BYTES: usize = 10_000;
 /// Starts brokers 1 and 2. Each fetch of broker 2 returns one batch.
 fn start() -> (Node, Node) {
     let at = free_address();
-    let source = controller_with(&at, "broker,controller", &[HERE]);
+    let source = controller_with(&at, "broker,controller", &[HERE, NO_RETENTION]);
     (
         source,
-        join_with(&at, "2", &[HERE, ("replica.fetch.max.bytes", "1")]),
+        join_with(&at, "2", &[HERE, NO_RETENTION, ("replica.fetch.max.bytes", "1")]),
     )
 }
 

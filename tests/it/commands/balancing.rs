@@ -7,15 +7,12 @@ use serde_json::{Value, json};
 
 use super::administration::{SETTINGS, stop};
 use super::{Commands, wait_until};
-use crate::cluster::{controller_with, create_with, free_address, join_with, wait_until_led};
+use crate::cluster::{NO_RETENTION, controller_with, create_with, free_address, join_with, wait_until_led};
 use crate::console;
 use crate::node::Node;
 
 /// Each fetch of a follower returns one batch, so that a throttle takes effect.
 const SMALL_FETCHES: (&str, &str) = ("replica.fetch.max.bytes", "1");
-
-/// The records of the tests have old timestamps. Retention would delete them if a test takes more than 30 s.
-const NO_RETENTION: (&str, &str) = ("log.retention.ms", "-1");
 
 /// The controller 1, and brokers with ids from 2. The commands connect to the last of the initial brokers.
 struct Cluster {

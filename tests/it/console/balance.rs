@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 use super::cluster::apply;
 use super::{Browser, HERE};
 use crate::acls::{self, ALLOW, AUTHORIZER, CLUSTER, DENY, DESCRIBE, LITERAL, TOPIC};
-use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led, write};
+use crate::cluster::{
+    NO_RETENTION, controller_with, create_with, free_address, join_with, until, wait_until_led, write,
+};
 use crate::node::Node;
 use crate::records::{Topic, create_topic};
 
@@ -37,6 +39,7 @@ struct Cluster {
 
 impl Cluster {
     fn start(settings: &[(&str, &str)]) -> Self {
+        let settings = &[settings, &[NO_RETENTION]].concat()[..];
         let at = free_address();
         let nodes = vec![
             controller_with(&at, "controller", settings),
