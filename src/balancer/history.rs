@@ -79,6 +79,10 @@ impl History {
         self.attempts.insert(part.id(), attempt);
     }
 
+    pub fn reset_attempts(&mut self) {
+        self.attempts.values_mut().for_each(|attempt| attempt.count = 0);
+    }
+
     pub fn is_rejected(&self, partition: TopicIdPartition) -> bool {
         let attempt = self.attempts.get(&partition);
         attempt.is_some_and(|attempt| attempt.count >= ATTEMPTS_MAX)

@@ -71,6 +71,11 @@ impl Balancer {
         self.run(cluster, now_ms, Mode::Drive)
     }
 
+    /// Reports that an action of the last round has failed. Its moves then do not count as rejected, which would delay them.
+    pub fn round_failed(&mut self) {
+        self.history.reset_attempts();
+    }
+
     /// Returns the status without starting a round, for callers that do not execute actions.
     pub fn status(&mut self, cluster: &Cluster, now_ms: u64) -> Status {
         self.run(cluster, now_ms, Mode::Watch).status

@@ -395,6 +395,23 @@ fn a_move_without_effect_is_reported_and_retried() {
 }
 
 #[test]
+fn failed_rounds_do_not_delay_a_move() {
+    let mut simulation = small_cluster("----");
+    simulation.request(&Marker::Drain(3));
+    let observed = simulation.world.observe();
+    for seconds in 0..5 {
+        assert!(
+            !simulation
+                .balancer
+                .round(&observed, seconds * 1000)
+                .started
+                .is_empty()
+        );
+        simulation.balancer.round_failed();
+    }
+}
+
+#[test]
 fn a_second_request_waits_for_the_cooldown() {
     let mut cluster = Cluster::with_racks("--", TIB);
     cluster.add_assignment(&[&[1][..]; 12], 10 * GIB);

@@ -110,7 +110,8 @@ impl Driver {
             round.actions.retain_mut(without_cleanup);
         }
         self.prepare(&observation.cluster, &round.actions);
-        let rejected = execute(&observation, &round.actions).await?;
+        let rejected = execute(&observation, &round.actions).await;
+        let rejected = rejected.inspect_err(|_| self.balancer.lock().round_failed())?;
         for started in &round.started {
             if !rejected.contains_key(&TopicPartition::new(started.topic.as_str(), started.partition)) {
                 log_start(started);
