@@ -401,7 +401,7 @@ def test_only_kafka(ctx):
 
 
 def test_request_without_alter(ctx):
-    """Apache Kafka stores the request of a user who has only AlterConfigs. It is executed only by a command that has shown it."""
+    """Apache Kafka stores a request from a principal with only AlterConfigs. Only a command that has listed the request executes it."""
     cluster = start(ctx, 2, kafka=(101, 2))
     create(cluster, "t", [1], kilobytes=1)
     run(cluster, "acl", "allow", "alice", "alter-configs", "cluster")

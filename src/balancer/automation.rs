@@ -37,7 +37,7 @@ enum Condition {
 pub(crate) struct Triggers {
     now_ms: u64,
     since_ms: BTreeMap<Condition, u64>,
-    /// By broker and path.
+    /// The log directories that are shedding replicas, by broker id and path.
     shedding: BTreeMap<(i32, String), Shedding>,
 }
 

@@ -308,7 +308,7 @@ fn finished_requests(planner: &Planner<'_>, is_quiet: bool) -> Vec<String> {
     let is_finished =
         |marker: &&Marker| match marker {
             Marker::Rebalance | Marker::RebalanceLeaders | Marker::Fill(_) => {
-                is_quiet && !planner.obstacles.any_from(Cause::Racks)
+                is_quiet && !planner.obstacles.blocks_this_or_lower(Cause::Racks)
             }
             Marker::Limit(_) => is_quiet && planner.obstacles.is_empty(),
             Marker::Drain(id) => model.node(*id).is_none(),

@@ -172,7 +172,7 @@ impl<'a> Planner<'a> {
             self.balance_leaders(scope);
         }
         if self.changes.is_empty()
-            && !self.obstacles.any_from(Cause::Load)
+            && !self.obstacles.blocks_this_or_lower(Cause::Load)
             && !scope.leader_destinations.is_empty()
         {
             self.explain_imbalance(scope);

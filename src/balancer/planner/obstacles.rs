@@ -27,7 +27,7 @@ impl Obstacles {
     }
 
     /// Returns whether an obstacle concerns this cause or one with a lower priority.
-    pub fn any_from(&self, cause: Cause) -> bool {
+    pub fn blocks_this_or_lower(&self, cause: Cause) -> bool {
         self.0.keys().any(|key| key.0 >= cause)
     }
 

@@ -149,9 +149,9 @@ fn a_drain_copies_only_the_replicas_of_its_broker() {
     });
 }
 
-/// `cargo test --release -p ottla-balancer large_cluster -- --ignored --nocapture`
+/// Prints the cost of planning for 200,000 partitions: `cargo test --release -p ottla-balancer large_cluster -- --ignored --nocapture`
 #[test]
-#[ignore = "a benchmark"]
+#[ignore = "measures time and memory; run it alone in a release build"]
 fn cost_of_a_large_cluster() {
     let field = |file: &str, prefix: &str| -> f64 {
         let text = std::fs::read_to_string(file).unwrap();

@@ -58,6 +58,15 @@ fn small_cluster(racks: &str) -> Simulation {
     Simulation::new(cluster)
 }
 
+/// Returns a small cluster with a request to drain the first of two log directories of broker 1.
+fn draining_directory() -> Simulation {
+    let mut simulation = small_cluster("---");
+    let brokers = &mut simulation.world.cluster.brokers;
+    brokers.insert(1, broker(None, &[TIB, TIB]));
+    simulation.request(&Marker::DrainDir(1, "/data/0".to_owned()));
+    simulation
+}
+
 /// Each round plans again, with fewer partitions to choose from.
 #[test]
 fn executed_plans_copy_few_bytes() {
@@ -348,13 +357,7 @@ fn growing_partitions_do_not_fill_a_small_destination() {
 
 #[test]
 fn a_drained_directory_stays_cordoned_until_it_is_removed() {
-    let mut simulation = small_cluster("---");
-    simulation
-        .world
-        .cluster
-        .brokers
-        .insert(1, broker(None, &[TIB, TIB]));
-    simulation.request(&Marker::DrainDir(1, "/data/0".to_owned()));
+    let mut simulation = draining_directory();
     let last = simulation.run_until_quiet(60, false);
     assert_eq!(last.status.drained_dirs, [(1, "/data/0".to_owned())]);
     let node = simulation.world.cluster.brokers.get_mut(&1).unwrap();
@@ -467,13 +470,7 @@ fn the_cordon_of_a_stuck_drain_does_not_block_a_repair() {
 
 #[test]
 fn a_move_out_of_a_cordoned_directory_is_cancelled_when_its_destination_is_full() {
-    let mut simulation = small_cluster("---");
-    simulation
-        .world
-        .cluster
-        .brokers
-        .insert(1, broker(None, &[TIB, TIB]));
-    simulation.request(&Marker::DrainDir(1, "/data/0".to_owned()));
+    let mut simulation = draining_directory();
     simulation.step(1, false);
     // The move remains the balancer's across a restart of its broker.
     simulation.world.set_fenced(1, true);
