@@ -6,6 +6,7 @@ import re
 import shlex
 import threading
 import time
+import urllib.request
 from collections import Counter
 from pathlib import Path
 
@@ -34,6 +35,7 @@ from _nodes import BROKER
 
 import history
 from harness import eventually, expect, expect_in
+from ports import free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.ottla, pytest.mark.timeout(1800)]
 
@@ -330,6 +332,37 @@ def test_rate_below_writes(ctx):
     assert producer.process.poll() is None and cluster.state("t").isr == [1, 2]
 
 
+def test_latency_from_another_cause(ctx):
+    """A slow follower of another topic lowers the rate to its minimum, although the move does not cause the latency. The move still ends."""
+    cluster, (port,) = Cluster(ctx, 3, 1, SETTINGS, start=False), free_ports(1)
+    cluster[1].overrides["ottla.metrics.listeners"] = f"127.0.0.1:{port}"
+    cluster.start()
+    create(cluster, "t", [1], kilobytes=4000)
+    cluster.create("live", [1, 2])
+    cordon(cluster, 2)
+    set_default(cluster, "rate.min", 50_000)
+    set_default(cluster, "rate.max", 2_000_000)
+
+    def rate():
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as response:
+            return float(re.search(r"^ottla_balancer_rate_bytes_per_second\S* (.+)$", response.read().decode(), re.MULTILINE)[1])
+
+    producer = Command(cluster, "bench", "produce", "--topic", "live", "--size", 100, "--rate", 100, "--duration", "20m", "-X", "acks=all")
+    command = Command(cluster, "topic", "alter", "t", "-r", 2, "--yes")
+    eventually(lambda: rate() > 200_000, "the rate has risen", 60)
+    rates, deadline = [], time.monotonic() + 600
+    while command.process.poll() is None and time.monotonic() < deadline:
+        cluster[2].pause()
+        time.sleep(0.2)
+        cluster[2].resume()
+        time.sleep(0.05)
+        rates.append(rate())
+    command.output(1)
+    # A measurement of the baseline also has the minimum rate, but lasts only 6 seconds.
+    assert rates.count(50_000) > 40, rates
+    assert producer.process.poll() is None and cluster.state("t").isr == [1, 3]
+
+
 def test_other_tool(ctx):
     """The moves and throttles of kafka-reassign-partitions stay as they are during a drain, and it lists the moves of both."""
     cluster = start(ctx, 4)
@@ -401,21 +434,37 @@ def test_only_kafka(ctx):
 
 
 def test_request_without_alter(ctx):
-    """Apache Kafka stores a request from a principal with only AlterConfigs. Only a command that has listed the request executes it."""
+    """Apache Kafka stores a request from a principal with only AlterConfigs. Neither new ACLs nor Ottla's controller make a broker execute it."""
     cluster = start(ctx, 2, kafka=(101, 2))
     create(cluster, "t", [1], kilobytes=1)
-    run(cluster, "acl", "allow", "alice", "alter-configs", "cluster")
-    cluster.wait_for_metadata()
-    change = {"Name": "ottla.balancer.drain.1", "ConfigOperation": 0, "Value": "true"}
-    succeeded(cluster[2].call("IncrementalAlterConfigs", "alice", Resources=[{"ResourceType": 4, "ResourceName": "", "Configs": [change]}])["Responses"][0])
-    eventually(lambda: log_lines(cluster, "only commands execute moves, because User:alice"), "the built-in driver refuses the request")
-    assert (replicas(cluster), status(cluster)["driver"]) == ({1: 1, 2: 0}, None)
+
+    def request_as_alice():
+        run(cluster, "acl", "allow", "alice", "alter-configs", "cluster")
+        cluster.wait_for_metadata()
+        change = {"Name": "ottla.balancer.drain.1", "ConfigOperation": 0, "Value": "true"}
+        succeeded(cluster[2].call("IncrementalAlterConfigs", "alice", Resources=[{"ResourceType": 4, "ResourceName": "", "Configs": [change]}])["Responses"][0])
+        run(cluster, "acl", "remove", "alice", "alter-configs", "cluster", "--yes")
+
+    def expect_refusal(why, expected):
+        eventually(lambda: log_lines(cluster, f"only commands execute moves, because {why}"), "the built-in driver refuses the request", 30)
+        stays(lambda: (replicas(cluster), status(cluster)["driver"]) == (expected, None), "nothing moves", 12)
+
+    request_as_alice()
+    expect_refusal("the active controller is Apache Kafka", {1: 1, 2: 0})
     expect_in("also executes these requests: decommission broker 1", run(cluster, "balance", "run", "--dry-run").out)
     run(cluster, "balance", "stop", "--yes")
     expect_in("this command executes the moves", run(cluster, "topic", "alter", "t", "-r", 2, "--yes").err)
-    assert replicas(cluster) == {1: 1, 2: 1}
-    run(cluster, "acl", "allow", "alice", "alter", "cluster")
-    eventually(lambda: status(cluster)["driver"] == 1, "broker 1 is the driver")
+    cluster.move("t", [1])
+
+    request_as_alice()
+    cluster[101].stop()
+    cluster[101].hand_over("ottla").start()
+    expect_refusal("the requests from the time of Apache Kafka's controller", {1: 1, 2: 0})
+    expect_in("decommission broker 1", run(cluster, "balance", "confirm", "--yes").out)
+    eventually(lambda: replicas(cluster) == {1: 0, 2: 1}, "the built-in driver has executed the request", 60, 1)
+    # A failover between Ottla's controllers needs no confirmation.
+    cluster[101].restart()
+    assert status(cluster)["driver"] == 1
 
 
 def roll(cluster):
@@ -443,6 +492,12 @@ def test_life_of_a_cluster(ctx, kafka):
     cluster = start(ctx, 3, 3, kafka=kafka[:1], racks="abc", settings=settings)
     create(cluster, "ballast", *[[1, 2, 3], [2, 3, 1], [3, 1, 2]] * 8, kilobytes=500)
     stop_file = ctx.work_dir / "stop"
+    # The clients of the checker drop responses on purpose, so a Java producer shows whether writes fail. This tool disables retries by default.
+    cluster.create("writes", *[[1, 2, 3], [2, 3, 1], [3, 1, 2]] * 3)
+    (ctx.work_dir / "producer.properties").write_text("retries=2147483647\nenable.idempotence=true\n")
+    options = ("--topic", "writes", "--throughput", 50, "--acks", "-1", "--command-config", ctx.work_dir / "producer.properties")
+    producer = ctx.tool_start("kafka-verifiable-producer", *options, broker=cluster[1])
+    eventually(lambda: "producer_send_success" in producer.out, "the producer has started", 60)
 
     def step(name, *arguments):
         began = time.monotonic()
@@ -451,7 +506,7 @@ def test_life_of_a_cluster(ctx, kafka):
         return result
 
     def operate(*_):
-        eventually(lambda: sum(replicas(cluster).values()) >= 3 * (24 + 9), "the clients have created their topics", 30, 1)
+        eventually(lambda: sum(replicas(cluster).values()) >= 3 * (24 + 9 + 9), "the clients have created their topics", 30, 1)
         for node_id, rack in zip(range(4, 10), "abcabc", strict=True):
             node = cluster.add(BROKER, node_id).hand_over("kafka" if node_id in kafka else "ottla")
             node.overrides["broker.rack"] = rack
@@ -471,6 +526,12 @@ def test_life_of_a_cluster(ctx, kafka):
     result = history.judged(cluster.brokers, Path(ctx.work_dir) / "checker", 3000, 1, operate, 180, 3, options)
     print(result.counts)
     assert result.is_clean, result.text
-    assert result.counts["send ok"] > 1000 and not [name for name in result.counts if re.fullmatch("send (?!ok).*", name)], result.text
+    assert result.counts["send ok"] > 1000 and "send failed" not in result.counts, result.text
+    producer.stop()
+    acknowledged = re.findall(r'"name":"producer_send_success".*?"value":"(\d+)"', producer.out)
+    print(f"{len(acknowledged)} writes of the Java producer")
+    assert len(acknowledged) > 1000 and "producer_send_error" not in producer.out
+    stored = Counter(run(cluster, "consume", "writes", "--exit").out.split())
+    assert max(stored.values()) == 1 and stored.keys() >= set(acknowledged)
     assert sorted(replicas(cluster)) == [1, 2, 3, 4] and not [key for key in configs(cluster) if re.search("balancer|throttled|cordoned", key[1])]
     expect_records(cluster, "ballast", 24 * 500)

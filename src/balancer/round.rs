@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_config::balancer::{Automation, Marker, PREFIX};
+use ottla_config::balancer::{Automation, Marker, PREFIX, needs_confirmation};
 
 use crate::admission::admit;
 use crate::automation::Triggers;
@@ -311,6 +311,7 @@ fn finished_requests(planner: &Planner<'_>, is_quiet: bool) -> Vec<String> {
                 is_quiet && !planner.obstacles.blocks_this_or_lower(Cause::Racks)
             }
             Marker::Limit(_) => is_quiet && planner.obstacles.is_empty(),
+            Marker::Unconfirmed => !model.cluster.defaults.keys().any(|name| needs_confirmation(name)),
             Marker::Drain(id) => model.node(*id).is_none(),
             // The operator has removed the directory from log.dirs, or the whole broker.
             Marker::DrainDir(id, path) => model.cluster.brokers.get(id).is_none_or(|broker| {

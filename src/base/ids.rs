@@ -86,6 +86,16 @@ pub fn id_without_dash(mut generate: impl FnMut() -> Uuid) -> Uuid {
     }
 }
 
+/// Returns a random incarnation id for a controller. It is a version 8 UUID, whereas Apache Kafka's controllers use version 4.
+pub fn ottla_incarnation() -> Uuid {
+    uuid::Builder::from_custom_bytes(Uuid::new_v4().into_bytes()).into_uuid()
+}
+
+/// Returns whether an id comes from [`ottla_incarnation`].
+pub fn is_ottla_incarnation(id: Uuid) -> bool {
+    id.get_version() == Some(uuid::Version::Custom)
+}
+
 /// Formats an id as Kafka does: 22 characters of URL-safe base64.
 pub fn uuid_to_string(id: Uuid) -> String {
     BASE64.encode(id.as_bytes())

@@ -4,7 +4,9 @@ use std::fmt;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use kafka_protocol::messages::{
+    CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeClusterRequest,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{Client, ClientError, check, text};
@@ -285,6 +287,18 @@ macro_rules! filter_message {
 }
 
 impl Client {
+    /// Returns whether the principal has all of these permissions on the cluster. The broker logs no denial for this request.
+    /// The result is false without Describe on the cluster (KIP-430).
+    pub async fn may_on_cluster(&self, operations: &[Operation]) -> Result<bool, ClientError> {
+        let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
+        let response = self.retry(|| self.any(&request)).await?;
+        check(response.error_code, response.error_message.as_ref())?;
+        let allowed = response.cluster_authorized_operations;
+        Ok(operations
+            .iter()
+            .all(|operation| allowed & (1 << *operation as i8) != 0))
+    }
+
     /// Returns the ACLs that match the filter, ordered by resource.
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let request = filter_message!(DescribeAclsRequest, filter);

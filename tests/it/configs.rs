@@ -434,7 +434,6 @@ fn keys_of_the_balancer_are_validated_and_shown() {
             ("", ("ottla.balancer.unknown", DELETE, ""), 0),
             ("", (OWNS, SET, "true"), INVALID_CONFIG),
             ("1", (RATE, SET, "5"), INVALID_CONFIG),
-            ("1", (OWNS, SET, "true"), 0),
             ("", (RATE, SET, "5"), 0),
         ] {
             assert_eq!(
@@ -443,13 +442,11 @@ fn keys_of_the_balancer_are_validated_and_shown() {
                 "{change:?}"
             );
         }
-        for (name, key, expected, source) in [("", RATE, "5", 3), ("1", RATE, "5", 3), ("1", OWNS, "true", 2)]
-        {
-            let shown = value(&mut client, BROKER, name, key);
-            assert_eq!(
-                (shown.value.as_deref(), shown.config_source),
-                (Some(expected), source)
-            );
+        // The balancer would delete this marker at once, because the broker has no cordon.
+        assert_eq!(alter(&mut client, BROKER, "1", &[(OWNS, SET, "true")], true).0, 0);
+        for name in ["", "1"] {
+            let shown = value(&mut client, BROKER, name, RATE);
+            assert_eq!((shown.value.as_deref(), shown.config_source), (Some("5"), 3));
         }
     }
 }

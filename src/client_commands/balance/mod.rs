@@ -77,6 +77,14 @@ Examples:
     Pause,
     /// Continue after 'pause'.
     Resume,
+    /// Show and approve the requests and the automation that Apache Kafka's controller has stored.
+    ///
+    /// That controller does not check that their author has Alter on the cluster. In a cluster with an authorizer, no
+    /// broker executes them without this command. 'stop' deletes them instead.
+    Confirm {
+        #[command(flatten)]
+        confirm: Confirm,
+    },
     /// Cancel all requests and moves of the balancer, remove its throttles, and disable it.
     ///
     /// This includes decommissions. Moves and throttles of other tools stay as they are.
@@ -177,6 +185,7 @@ impl Verbs for Verb {
             Self::Disable { kinds } => automate(client, output, kinds, false).await,
             Self::Pause => pause(client, output, true).await,
             Self::Resume => pause(client, output, false).await,
+            Self::Confirm { confirm } => approve(client, output, confirm).await,
             Self::Stop { purge, confirm } => stop(client, output, purge, confirm).await,
         }
     }
@@ -280,6 +289,21 @@ async fn pause(client: &Client, output: Output, is_paused: bool) -> Result<(), C
         } else {
             println!("Resumed.");
         }
+    })
+}
+
+async fn approve(client: &Client, output: Output, confirm: Confirm) -> Result<(), CommandError> {
+    let progress = observe(client).await?;
+    if !balancer::is_unconfirmed(&progress.observation.cluster) {
+        return output.print(&[""; 0], || println!("Nothing needs a confirmation."));
+    }
+    let changes = progress.effects_of_confirmation();
+    if !confirm.ask(client, output, &changes, &changes)? {
+        return Ok(());
+    }
+    balancer::confirm(client).await?;
+    output.print(&changes, || {
+        println!("Confirmed. Show the progress with: ottla balance status")
     })
 }
 

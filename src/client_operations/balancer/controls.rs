@@ -18,6 +18,11 @@ pub async fn set_paused(client: &Client, is_paused: bool) -> Result<(), ClientEr
     alter_defaults(client, &[change]).await
 }
 
+/// Lets the built-in driver execute the requests that Apache Kafka's controller may have stored.
+pub async fn confirm(client: &Client) -> Result<(), ClientError> {
+    alter_defaults(client, &[delete(Marker::Unconfirmed)]).await
+}
+
 /// Replaces the kinds of work that start without a command.
 pub async fn set_automation(client: &Client, kinds: &BTreeSet<Automation>) -> Result<(), ClientError> {
     let name = format!("{PREFIX}auto");

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 
 use super::execute::{START_WAIT_MAX, execute, is_about_move};
 use super::progress::describe_request;
+use super::trust::Enforcement;
 use super::{Observation, Progress, describe_blocked, failure, planning};
 
 /// Minimum time between two changes of broker configs if the cluster has Apache Kafka's brokers, which log about 900 lines for each.
@@ -130,29 +131,31 @@ impl Driver {
 
     /// Fails if the round might use the principal of this driver for a request of a principal without the permission.
     fn check_authorization(&self, observation: &mut Observation) -> Result<(), ClientError> {
-        let Some(writer) = &observation.unchecked_writer else {
+        if matches!(self.role, Role::Observer | Role::Stop) {
+            return Ok(());
+        }
+        if observation.enforcement == Enforcement::Unknown {
+            let why = "the principal may not change the configs of the balancer";
+            return Err(failure(ErrorCode::ClusterAuthorizationFailed, why));
+        }
+        let Some(why) = observation.distrust() else {
             return Ok(());
         };
         let refuse = |what: &str| {
-            let why = format!("{what}, because {}", writer.describe());
-            Err(failure(ErrorCode::PolicyViolation, &why))
+            Err(failure(
+                ErrorCode::PolicyViolation,
+                &format!("{what}, because {why}"),
+            ))
         };
-        match self.role {
-            Role::Observer | Role::Stop => Ok(()),
-            _ if !writer.is_certain => {
-                let why = "the principal may not change the configs of the balancer";
-                Err(failure(ErrorCode::ClusterAuthorizationFailed, why))
-            }
-            Role::Broker(_) => refuse("only commands execute moves"),
-            Role::Command => {
-                let cluster = Arc::make_mut(&mut observation.cluster);
-                cluster.settings.auto.clear();
-                let mut added = cluster.markers.difference(&self.confirmed);
-                match added.find_map(|marker| describe_request(cluster, marker)) {
-                    Some(request) => refuse(&format!("the new request \"{request}\" needs a confirmation")),
-                    None => Ok(()),
-                }
-            }
+        if self.role != Role::Command {
+            return refuse("only commands execute moves");
+        }
+        let cluster = Arc::make_mut(&mut observation.cluster);
+        cluster.settings.auto.clear();
+        let mut added = cluster.markers.difference(&self.confirmed);
+        match added.find_map(|marker| describe_request(cluster, marker)) {
+            Some(request) => refuse(&format!("the new request \"{request}\" needs a confirmation")),
+            None => Ok(()),
         }
     }
 

@@ -23,7 +23,7 @@ mod topic_plan;
 mod trust;
 
 pub use completion::Completion;
-pub use controls::{cancel_drain, purge, set_automation, set_paused};
+pub use controls::{cancel_drain, confirm, purge, set_automation, set_paused};
 pub use drain::Drain;
 pub use driver::{Driver, Role};
 pub use given_moves::{Targets, check_moved, start_throttled, throttle_warnings, throttled_stage};
@@ -35,6 +35,7 @@ pub use ottla_config::balancer::Automation;
 pub use progress::{Progress, describe_blocked};
 pub use request::{Goal, Preview, Request, Stage, with_new_brokers};
 pub use topic_plan::plan_topics;
+pub use trust::is_unconfirmed;
 
 use ottla_base::ErrorCode;
 use ottla_client::{ApiError, ClientError};

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::probe::{self, POLL_INTERVAL, Probe, RESPONSE_WAIT_MAX, SLOW_RESPONSE_WAIT_MAX};
 use super::progress::describe_request;
-use super::trust::UncheckedWriter;
+use super::trust::Enforcement;
 use super::{failure, planning};
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -40,7 +40,7 @@ pub struct Observation {
     /// Pinned to the broker that has supplied the metadata.
     pub(super) source: Client,
     pub(super) time_ms: i64,
-    pub(super) unchecked_writer: Option<UncheckedWriter>,
+    pub(super) enforcement: Enforcement,
 }
 
 /// The topics that an observation covers.
@@ -78,6 +78,10 @@ impl Observation {
 
     async fn read_in(client: &Client, scope: Scope) -> Result<Self, ClientError> {
         let (source, mut probes) = Probes::identify(client).await?;
+        let enforcement = match scope {
+            Scope::All => Enforcement::read(&source).await?,
+            Scope::Permitted => Enforcement::Unknown,
+        };
         let earlier = source.reassignments().await?;
         let offset = probe::committed_offset(&source).await?;
         if let Some(id) = source.pinned_broker() {
@@ -95,10 +99,10 @@ impl Observation {
         let nodes = source.describe_nodes(true).await?;
         let mut topics = topics(&source, earlier).await?;
         add_configs(&source, &mut topics, scope).await?;
-        let mut unchecked_writer = None;
+
         if scope == Scope::All {
             check_visible(&source, &probes.unknown_topics(&topics)).await?;
-            unchecked_writer = UncheckedWriter::find(&source).await?;
+            enforcement.verify(&source).await?;
         }
         let features = source.features(None).await?.finalized;
         let settings = defaults
@@ -133,12 +137,12 @@ impl Observation {
             unidentified,
             source,
             time_ms,
-            unchecked_writer,
+            enforcement,
         })
     }
 
     /// Returns the broker that runs the built-in driver whenever there is work: the unfenced Ottla broker with the lowest id.
-    /// There is none while a principal can store requests without the permission.
+    /// There is none while the requests may lack authorization.
     pub fn driver(&self) -> Option<i32> {
         self.first_ottla_broker().filter(|_| self.distrust().is_none())
     }
@@ -146,7 +150,7 @@ impl Observation {
     /// Returns the reason why [`Self::driver`] is `None`, as a clause.
     pub fn why_no_driver(&self) -> String {
         let distrust = self.first_ottla_broker().and(self.distrust());
-        distrust.unwrap_or_else(|| "no Ottla broker is running".to_owned())
+        distrust.unwrap_or("no Ottla broker is running").to_owned()
     }
 
     /// Names the open requests if they may lack authorization. A command shows this before it executes them with its principal.
@@ -161,9 +165,8 @@ impl Observation {
         })
     }
 
-    fn distrust(&self) -> Option<String> {
-        let writer = self.unchecked_writer.as_ref().filter(|writer| writer.is_certain);
-        writer.map(UncheckedWriter::describe)
+    pub(super) fn distrust(&self) -> Option<&'static str> {
+        self.enforcement.distrust(&self.cluster)
     }
 
     pub(super) fn first_ottla_broker(&self) -> Option<i32> {

@@ -127,6 +127,19 @@ impl Progress {
         requests.chain(moves).chain(automation).collect()
     }
 
+    /// Describes the work that [`confirm`](super::confirm) would approve, each in the imperative.
+    pub fn effects_of_confirmation(&self) -> Vec<String> {
+        let moves = self.status.running.iter().filter(|one| one.is_own).count();
+        let moves = (moves > 0).then(|| format!("supervise {}", count(moves, "running move")));
+        let automation = self.automation.iter().map(|kind| format!("enable {kind}"));
+        self.requests
+            .iter()
+            .cloned()
+            .chain(moves)
+            .chain(automation)
+            .collect()
+    }
+
     /// Returns whether a driver with [`Role::Stop`](super::Role::Stop) is done.
     pub fn is_stopped(&self) -> bool {
         // A built-in driver may be in the middle of a round that starts more moves.

@@ -1,108 +1,89 @@
 //! Decides whether the stored requests come from principals that may make them (decision 30).
 //!
-//! A request needs Alter on the cluster, but Apache Kafka's controller stores any broker config for AlterConfigs.
+//! A request needs Alter on the cluster, but Apache Kafka's controller stores any broker config for AlterConfigs. The current ACLs
+//! prove nothing about the author of a request, because they may have changed since.
 
+use ottla_balancer::Cluster;
 use ottla_base::ErrorCode;
-use ottla_client::acls::{AclEntry, AclFilter, CLUSTER, Operation, PatternType, Permission, ResourceType};
+use ottla_client::acls::{AclFilter, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use ottla_client::{Client, ClientError};
+use ottla_config::balancer::{Marker, needs_confirmation};
 
 use crate::maintenance::is_enforced;
 
-const ALL_USERS: &str = "User:*";
-
-/// A principal that can store requests without Alter on the cluster.
-pub(super) struct UncheckedWriter {
-    principal: String,
-    /// False if the client lacks the permission to find out whether the controller checks requests.
-    pub is_certain: bool,
+/// Whether the active controller checks the permission for new requests.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Enforcement {
+    /// The cluster has no authorizer.
+    NotNeeded,
+    /// Ottla's controller is active in this leader epoch.
+    Enforced { epoch: i32 },
+    /// Apache Kafka's controller is active.
+    Missing,
+    /// The principal lacks the permissions to find out, which are also those of a driver.
+    Unknown,
 }
 
-impl UncheckedWriter {
-    pub async fn find(client: &Client) -> Result<Option<Self>, ClientError> {
-        let filter = AclFilter {
-            resource_type: ResourceType::Cluster,
-            name: Some(CLUSTER.to_owned()),
-            pattern_type: PatternType::Match,
-            principal: None,
-            host: None,
-            operation: Operation::Any,
-            permission: Permission::Any,
-        };
-        let acls = match client.describe_acls(&filter).await {
-            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Ok(None),
-            acls => acls?,
-        };
-        let entries: Vec<AclEntry> = acls.into_iter().map(|acl| acl.entry).collect();
-        let Some(principal) = without_alter(&entries).map(str::to_owned) else {
-            return Ok(None);
-        };
-        let is_certain = match is_enforced(client).await {
-            Ok(true) => return Ok(None),
-            Ok(false) => true,
-            Err(error) if error.is_denied() => false,
-            Err(error) => return Err(error),
-        };
-        Ok(Some(Self {
-            principal,
-            is_certain,
-        }))
+impl Enforcement {
+    /// Call this before the requests are read, and [`Self::verify`] afterwards.
+    pub async fn read(client: &Client) -> Result<Self, ClientError> {
+        if !has_authorizer(client).await? {
+            return Ok(Self::NotNeeded);
+        }
+        // The brokers would log a denial for each observation.
+        if !client
+            .may_on_cluster(&[Operation::Alter, Operation::AlterConfigs])
+            .await?
+        {
+            return Ok(Self::Unknown);
+        }
+        let epoch = client.describe_quorum().await?.leader_epoch;
+        Ok(match is_enforced(client).await? {
+            true => Self::Enforced { epoch },
+            false => Self::Missing,
+        })
     }
 
-    /// Returns a clause without a final period.
-    pub fn describe(&self) -> String {
-        let principal = &self.principal;
-        format!(
-            "{principal} has AlterConfigs but not Alter on the cluster, and Apache Kafka's controller would store its requests"
-        )
+    /// Fails with a retriable error if another controller may have stored requests since [`Self::read`].
+    pub async fn verify(self, client: &Client) -> Result<(), ClientError> {
+        match self {
+            Self::Enforced { epoch } if client.describe_quorum().await?.leader_epoch != epoch => {
+                Err(ClientError::NoController)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns why the requests may lack authorization, as a clause without a final period.
+    pub fn distrust(self, cluster: &Cluster) -> Option<&'static str> {
+        if self == Self::Missing {
+            return Some(
+                "the active controller is Apache Kafka, which stores requests without checking for Alter on the cluster",
+            );
+        }
+        is_unconfirmed(cluster)
+            .then_some("the requests from the time of Apache Kafka's controller need `ottla balance confirm`")
     }
 }
 
-/// Returns a principal for which the ACLs of the cluster may allow AlterConfigs but not Alter.
-fn without_alter(entries: &[AclEntry]) -> Option<&str> {
-    let select = |permission, operations: [Operation; 2]| {
-        (entries.iter())
-            .filter(move |entry| entry.permission == permission && operations.contains(&entry.operation))
+/// Returns whether Ottla's controller has found requests or automation that Apache Kafka's controller may have stored.
+pub fn is_unconfirmed(cluster: &Cluster) -> bool {
+    cluster.markers.contains(&Marker::Unconfirmed)
+        && cluster.defaults.keys().any(|name| needs_confirmation(name))
+}
+
+async fn has_authorizer(client: &Client) -> Result<bool, ClientError> {
+    let filter = AclFilter {
+        resource_type: ResourceType::Cluster,
+        name: Some(CLUSTER.to_owned()),
+        pattern_type: PatternType::Literal,
+        principal: None,
+        host: None,
+        operation: Operation::AlterConfigs,
+        permission: Permission::Any,
     };
-    let has_principal =
-        |wide: &AclEntry, of: &AclEntry| [ALL_USERS, &of.principal].contains(&&*wide.principal);
-    let has_host = |wide: &AclEntry, of: &AclEntry| ["*", &of.host].contains(&&*wide.host);
-    select(Permission::Allow, [Operation::AlterConfigs, Operation::All]).find_map(|writer| {
-        let mut allowed = select(Permission::Allow, [Operation::Alter, Operation::All]);
-        if !allowed.any(|entry| has_principal(entry, writer) && has_host(entry, writer)) {
-            return Some(writer.principal.as_str());
-        }
-        // A denial of all operations includes AlterConfigs.
-        let mut denied = select(Permission::Deny, [Operation::Alter; 2]);
-        let denial = denied.find(|entry| has_principal(entry, writer) || has_principal(writer, entry))?;
-        Some(denial.principal.as_str())
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_principal_with_alter_configs_needs_alter() {
-        for (acls, expected) in [
-            ("allow a * Alter", None),
-            ("allow a * AlterConfigs, allow b * Alter", Some("User:a")),
-            ("allow a h AlterConfigs, allow * * Alter", None),
-            ("allow a * AlterConfigs, allow a h Alter", Some("User:a")),
-            ("allow * * AlterConfigs, allow a * All", Some("User:*")),
-            ("allow * * All, deny a * Alter", Some("User:a")),
-            ("allow a * All, deny b * Alter, deny a h All", None),
-        ] {
-            let entries = acls.split(", ").map(|acl| {
-                let words: Vec<&str> = acl.split(' ').collect();
-                AclEntry {
-                    permission: Permission::parse(words[0]).unwrap(),
-                    principal: format!("User:{}", words[1]),
-                    host: words[2].to_owned(),
-                    operation: Operation::parse(words[3]).unwrap(),
-                }
-            });
-            assert_eq!(without_alter(&entries.collect::<Vec<_>>()), expected, "{acls}");
-        }
+    match client.describe_acls(&filter).await {
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(false),
+        acls => acls.map(|_| true),
     }
 }

@@ -14,6 +14,8 @@ use super::PREFIX;
 pub enum Marker {
     /// `paused`: no move starts.
     Paused,
+    /// `unconfirmed`: Apache Kafka's controller may have stored requests without authorization, so no broker executes any.
+    Unconfirmed,
     /// `rebalance`: even out replicas and leaders.
     Rebalance,
     /// `rebalance.leaders`: even out the leaders.
@@ -63,6 +65,7 @@ impl Marker {
         let words: Vec<&str> = name.strip_prefix(PREFIX)?.split('.').collect();
         let marker = match words[..] {
             ["paused"] => Self::Paused,
+            ["unconfirmed"] => Self::Unconfirmed,
             ["rebalance"] => Self::Rebalance,
             ["rebalance", "leaders"] => Self::RebalanceLeaders,
             ["fill", broker] => Self::Fill(id(broker)?),
@@ -100,6 +103,7 @@ impl fmt::Display for Marker {
         f.write_str(PREFIX)?;
         match self {
             Self::Paused => write!(f, "paused"),
+            Self::Unconfirmed => write!(f, "unconfirmed"),
             Self::Rebalance => write!(f, "rebalance"),
             Self::RebalanceLeaders => write!(f, "rebalance.leaders"),
             Self::Fill(broker) => write!(f, "fill.{broker}"),
@@ -160,6 +164,7 @@ mod tests {
     fn names_are_parsed_and_printed() {
         let names = [
             "paused",
+            "unconfirmed",
             "rebalance",
             "rebalance.leaders",
             "fill.7",

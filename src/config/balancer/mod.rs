@@ -18,3 +18,12 @@ pub const PREFIX: &str = "ottla.balancer.";
 pub fn is_key(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
+
+/// Returns whether the cluster-wide default with this name makes the balancer start or cancel moves. See [`Marker::Unconfirmed`].
+pub fn needs_confirmation(name: &str) -> bool {
+    match Marker::parse(name) {
+        Some(Marker::Paused | Marker::Unconfirmed | Marker::Maintenance(_)) => false,
+        Some(_) => true,
+        None => name.strip_prefix(PREFIX) == Some("auto"),
+    }
+}

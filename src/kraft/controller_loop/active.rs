@@ -145,6 +145,22 @@ impl Active {
         Ok(())
     }
 
+    pub(super) fn hold_unchecked_requests(
+        &mut self,
+        predecessors: &[i32],
+        now_ms: i64,
+    ) -> Result<(), OpenError> {
+        let outcome = self
+            .controller
+            .hold_unchecked_requests(self.replay.image(), predecessors);
+        if outcome.response {
+            tracing::warn!(
+                "the balancer waits for `ottla balance confirm`, because Apache Kafka's controller may have stored its requests"
+            );
+        }
+        Ok(self.append(&outcome.records, now_ms)?)
+    }
+
     pub(super) fn register_controller(
         &mut self,
         registration: RegisterControllerRecord,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ottla_base::Uuid;
-use ottla_base::ids::uuid_to_string;
+use ottla_base::ids::{ottla_incarnation, uuid_to_string};
 use ottla_config::{Address, BrokerConfig, Key, SettingError, Settings as _, keys};
 use ottla_metadata::Image;
 use ottla_metadata::features::{KRAFT_VERSION, SUPPORTED};
@@ -30,6 +30,7 @@ pub(super) fn become_active(
     options: &Options,
     metadata: &CommittedMetadata,
     start: &EpochStart,
+    previous_leader: Option<i32>,
     registration: RegisterControllerRecord,
     confirmations: Confirmations,
 ) -> Result<(Active, i64), OpenError> {
@@ -63,6 +64,14 @@ pub(super) fn become_active(
         })
     };
     active.bootstrap(missing, now_ms)?;
+    // The previous leader may have removed itself from the voters.
+    let predecessors: Vec<i32> = start
+        .voters
+        .iter()
+        .map(|key| key.id)
+        .chain(previous_leader)
+        .collect();
+    active.hold_unchecked_requests(&predecessors, now_ms)?;
     active.register_controller(registration, now_ms)?;
     active.activate();
     active.propose(Vec::new(), Vec::new());
@@ -255,7 +264,7 @@ fn kraft_versions() -> (i16, i16) {
 pub(super) fn registration(options: &Options) -> RegisterControllerRecord {
     RegisterControllerRecord {
         controller_id: options.config.node_id,
-        incarnation_id: Uuid::new_v4(),
+        incarnation_id: ottla_incarnation(),
         zk_migration_ready: false,
         end_points: options.endpoints.clone(),
         features: supported_features(),

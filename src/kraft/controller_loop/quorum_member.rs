@@ -52,6 +52,8 @@ pub(super) struct QuorumMember {
     pub(super) change: Option<Change>,
     /// Whether the log directory still records a loss of records.
     is_repairing: bool,
+    /// The last other node that this one has known as the leader, until this node has led.
+    previous_leader: Option<i32>,
     /// Start time of the monotonic clock that the consensus module uses.
     since: Instant,
     pub(super) calls_under_way: usize,
@@ -110,6 +112,7 @@ impl QuorumMember {
             registration: election::registration(&options),
             change: None,
             is_repairing: lost_end.is_some(),
+            previous_leader: None,
             quorum,
             active: None,
             events,
@@ -318,8 +321,14 @@ impl QuorumMember {
         info!(epoch = start.epoch, "became quorum leader");
         self.following.restart();
         let (confirmations, registration) = (self.confirmations(start.epoch), self.registration.clone());
-        let taken =
-            election::become_active(&self.options, &self.metadata, &start, registration, confirmations);
+        let taken = election::become_active(
+            &self.options,
+            &self.metadata,
+            &start,
+            self.previous_leader.take(),
+            registration,
+            confirmations,
+        );
         let (active, first) = taken?;
         self.active = Some(active);
         self.extend_leadership();
@@ -428,6 +437,8 @@ impl QuorumMember {
             address,
             ..
         } = self.quorum.partition_response(ErrorCode::None);
+        let other_leader = leader_id.filter(|id| *id != self.options.config.node_id);
+        self.previous_leader = other_leader.or(self.previous_leader);
         // The broker of this node may also connect over the network, so the address is needed even if this node is the
         // leader.
         let address = leader_id.and_then(|id| self.quorum.address_of(id)).or(address);

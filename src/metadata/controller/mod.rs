@@ -29,6 +29,7 @@ mod stop_check;
 mod suspected_brokers;
 mod tokens;
 mod topics;
+mod unconfirmed;
 
 #[cfg(test)]
 mod sim_tests;

@@ -1,0 +1,87 @@
+//! Requests to the balancer that Apache Kafka's controller may have stored (decision 30).
+//!
+//! That controller accepts them from principals without Alter on the cluster, and a config does not name its author. A controller
+//! that succeeds it therefore holds them until an operator confirms them.
+
+use ottla_base::ids::is_ottla_incarnation;
+use ottla_config::balancer::{Marker, PREFIX, needs_confirmation};
+use ottla_config::{Settings as _, keys};
+
+use super::configs::config_record;
+use super::{Controller, Outcome, maintenance};
+use crate::image::{ConfigResource, Image};
+
+impl Controller {
+    /// Sets [`Marker::Unconfirmed`] and ends any maintenance, unless all `predecessors` are registered as Ottla's controllers.
+    /// The response is whether the marker is new. Call it when the controller becomes active, before it registers itself.
+    ///
+    /// `predecessors` are the ids of all nodes that can have been the previous active controller.
+    pub fn hold_unchecked_requests(&self, image: &Image, predecessors: &[i32]) -> Outcome<bool> {
+        let is_ottla =
+            |id| (image.controllers.get(id)).is_some_and(|one| is_ottla_incarnation(one.incarnation_id));
+        if self.config.get(keys::AUTHORIZER_CLASS_NAME).is_empty() || predecessors.iter().all(is_ottla) {
+            return Outcome::nothing(false);
+        }
+        let defaults = ConfigResource::cluster_default();
+        let end = |id| config_record(&defaults, Marker::Maintenance(id).to_string(), None);
+        let mut records: Vec<_> = maintenance::nodes(image).map(end).collect();
+        let mut configs = image.configs.with_prefix(&defaults, PREFIX);
+        let is_new = configs.any(|(name, _)| needs_confirmation(name))
+            && !image.configs.has_marker(&Marker::Unconfirmed);
+        if is_new {
+            let value = Some(Marker::VALUE.to_owned());
+            records.push(config_record(&defaults, Marker::Unconfirmed.to_string(), value));
+        }
+        Outcome {
+            records,
+            response: is_new,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_base::Uuid;
+    use ottla_base::ids::ottla_incarnation;
+
+    use super::*;
+    use crate::controller::tests::{TestController, config_with};
+    use crate::records::RegisterControllerRecord;
+
+    /// Returns the keys after the activation. Controller 8 is Apache Kafka, and 9 is Ottla.
+    fn keys_after(authorizer: &str, predecessors: &[i32], names: &[&str]) -> Vec<String> {
+        let (mut harness, defaults) = (TestController::started(), ConfigResource::cluster_default());
+        harness.controller = Controller::new(config_with(&[("authorizer.class.name", authorizer)]), 42);
+        for (controller_id, incarnation_id) in [(8, Uuid::new_v4()), (9, ottla_incarnation())] {
+            let registration = RegisterControllerRecord {
+                controller_id,
+                incarnation_id,
+                ..Default::default()
+            };
+            harness.write(vec![registration.into()]);
+        }
+        let set = |name| config_record(&defaults, format!("{PREFIX}{name}"), Some("1".to_owned()));
+        harness.write(names.iter().map(set).collect());
+        let outcome = harness
+            .controller
+            .hold_unchecked_requests(&harness.image(), predecessors);
+        harness.done(outcome);
+        let image = harness.image();
+        let configs = image.configs.with_prefix(&defaults, PREFIX);
+        configs.map(|(name, _)| name[PREFIX.len()..].to_owned()).collect()
+    }
+
+    #[test]
+    fn requests_are_held_after_apache_kafka_in_a_cluster_with_an_authorizer() {
+        const CLASS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        let stored = ["drain.1", "maintenance.1"];
+        assert_eq!(keys_after(CLASS, &[8, 9], &stored), ["drain.1", "unconfirmed"]);
+        assert_eq!(keys_after(CLASS, &[7, 9], &["auto"]), ["auto", "unconfirmed"]);
+        assert_eq!(
+            keys_after(CLASS, &[8, 9], &["paused", "rate.max"]),
+            ["paused", "rate.max"]
+        );
+        assert_eq!(keys_after(CLASS, &[9], &stored), stored);
+        assert_eq!(keys_after("", &[8, 9], &stored), stored);
+    }
+}
