@@ -35,6 +35,6 @@ mod throttles;
 
 pub use action::{Action, ConfigChange, ConfigOperation, DirChange, Reassignment};
 pub use cluster::{Broker, Cluster, Log, LogDir, Partition, Replica, Topic, Traffic};
-pub use round::{Balancer, Round, plan};
+pub use round::{Balancer, Round, cancel_moves_off, plan};
 pub use status::{Blocked, BrokerBalance, BrokerState, Cause, Load, Move, Plan, Reason, RunningMove, Status};
 pub use throttles::rate_warnings;

@@ -65,6 +65,22 @@ pub fn plan(cluster: &Cluster) -> Plan {
     planner.into_plan(moves)
 }
 
+/// Returns the action that cancels the balancer's reassignments off these brokers, except those whose cancellation is unsafe.
+pub fn cancel_moves_off(cluster: &Cluster, brokers: &[i32]) -> Action {
+    let ownership = Ownership::of(cluster);
+    let mut planner = Planner::new(Model::new(cluster, |_| Traffic::default()), &ownership);
+    let mut running = Running::of(&planner.model, &ownership);
+    running.own.retain(|part| {
+        let mut replicas = planner.model.parts[*part].current.replicas.iter();
+        replicas.any(|replica| replica.is_removing && brokers.contains(&replica.broker))
+    });
+    Action::Reassign(
+        running
+            .cancel(&mut planner, &ownership, &Triggers::default(), true)
+            .reassignments,
+    )
+}
+
 impl Balancer {
     /// Returns the next actions. `cluster` must reflect the actions of the previous round. `now_ms` is a monotonic time.
     pub fn round(&mut self, cluster: &Cluster, now_ms: u64) -> Round {

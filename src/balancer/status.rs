@@ -143,6 +143,9 @@ pub struct Load {
     pub client_bytes_per_s: u64,
     /// Largest deviation of these figures from the broker's share, with its sign. Negligible differences count as 0.
     pub deviation_percent: f64,
+    /// The figure that has this deviation, such as `leaders`.
+    #[serde(skip)]
+    pub deviation_of: Option<&'static str>,
 }
 
 impl Plan {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ottla_client::{Client, ClientError, join};
+use ottla_client_operations::balancer::{self, Marker};
 use ottla_client_operations::cluster;
 use ottla_client_operations::groups::duration_text;
 use ottla_client_operations::health::{Health, State};
@@ -88,6 +89,9 @@ struct Broker {
     port: u16,
     rack: Option<String>,
     fenced: bool,
+    /// `maintenance` or `draining`. These are missing without DescribeConfigs on the cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    marks: Vec<&'static str>,
 }
 
 impl Verbs for Verb {
@@ -231,7 +235,17 @@ async fn info(client: &Client, output: Output) -> Result<(), CommandError> {
 
 async fn brokers(client: &Client, output: Output) -> Result<(), CommandError> {
     let nodes = client.describe_nodes(true).await?;
+    let markers = balancer::read_markers(client).await?;
+    let marks = |id| {
+        let all = [
+            (Marker::Maintenance(id), "maintenance"),
+            (Marker::Drain(id), "draining"),
+        ];
+        all.into_iter()
+            .filter_map(|(marker, name)| markers.contains(&marker).then_some(name))
+    };
     let brokers = nodes.into_iter().map(|(node, fenced)| Broker {
+        marks: marks(node.id).collect(),
         id: node.id,
         host: node.address.host,
         port: node.address.port,
@@ -244,7 +258,10 @@ async fn brokers(client: &Client, output: Output) -> Result<(), CommandError> {
             .column("ID", |broker| broker.id)
             .column("ADDRESS", |broker| format!("{}:{}", broker.host, broker.port))
             .column("RACK", |broker| broker.rack.as_deref().unwrap_or_default())
-            .column("STATE", |broker| if broker.fenced { "fenced" } else { "active" })
+            .column("STATE", |broker| {
+                let state = if broker.fenced { "fenced" } else { "active" };
+                join([state].iter().chain(&broker.marks), ", ")
+            })
     })
 }
 

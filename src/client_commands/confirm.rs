@@ -54,7 +54,7 @@ impl Confirm {
             return Err(CommandError::Usage(why.to_owned()));
         }
         let brokers = join(&client.settings().bootstrap, ",");
-        prompt(&format!("Continue in the cluster {brokers}?"))?;
+        prompt(&format!("Apply this to the cluster at {brokers}?"))?;
         Ok(true)
     }
 }

@@ -185,7 +185,8 @@ impl Runner<'_> {
         if !self.children.iter_mut().all(|(_, child)| has_failed(child)) {
             let ids = join(self.children.iter().map(|(id, _)| id), ",");
             eprintln!(
-                "warning: the restart may still happen, so the maintenance continues. To end it: ottla broker maintenance end {ids}"
+                "warning: the restart may be incomplete, so the maintenance continues. Check that the node is running, and then end \
+                 it with: ottla broker maintenance end {ids}"
             );
         } else if let Err(error) = self.roll.abandon(self.client).await {
             eprintln!("warning: failed to end the maintenance, which will expire: {error}");

@@ -20,7 +20,7 @@ use ottla_base::TopicIdPartition;
 use ottla_config::balancer::Marker;
 use ottla_pattern::{JavaPattern, Limits};
 
-use self::model::{CLIENT, LEADERS, Model, Nodes, REPLICAS, SIZE, Vector, WRITTEN};
+use self::model::{CLIENT, GOAL_NAMES, LEADERS, Model, Nodes, REPLICAS, SIZE, Vector, WRITTEN};
 use self::obstacles::Obstacles;
 use self::shares::Shares;
 use crate::ownership::Ownership;
@@ -375,13 +375,17 @@ impl<'a> Planner<'a> {
 
     fn broker_balance(&self, index: usize) -> BrokerBalance {
         let node = &self.model.nodes[index];
-        let load = |vector: &Vector| Load {
-            replicas: vector[REPLICAS].round() as u64,
-            leaders: vector[LEADERS].round() as u64,
-            size_bytes: vector[SIZE].round() as u64,
-            written_bytes_per_s: vector[WRITTEN].round() as u64,
-            client_bytes_per_s: vector[CLIENT].round() as u64,
-            deviation_percent: self.shares.deviation_percent(index, vector),
+        let load = |vector: &Vector| {
+            let deviation = self.shares.largest_deviation(index, vector);
+            Load {
+                replicas: vector[REPLICAS].round() as u64,
+                leaders: vector[LEADERS].round() as u64,
+                size_bytes: vector[SIZE].round() as u64,
+                written_bytes_per_s: vector[WRITTEN].round() as u64,
+                client_bytes_per_s: vector[CLIENT].round() as u64,
+                deviation_percent: deviation.map_or(0.0, |(_, percent)| percent),
+                deviation_of: deviation.map(|(goal, _)| GOAL_NAMES[goal]),
+            }
         };
         let capacity_bytes = node.dirs.iter().map(|dir| dir.total_bytes).sum();
         BrokerBalance {

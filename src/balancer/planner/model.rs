@@ -17,6 +17,7 @@ pub(crate) const WRITTEN: usize = 1;
 pub(crate) const REPLICAS: usize = 2;
 pub(crate) const CLIENT: usize = 3;
 pub(crate) const LEADERS: usize = 4;
+pub(crate) const GOAL_NAMES: [&str; LEADERS + 1] = ["size", "writes", "replicas", "clients", "leaders"];
 /// The goals to which each replica of a partition contributes.
 pub(crate) const REPLICA_GOALS: Range<usize> = SIZE..CLIENT;
 /// The goals to which only the leader contributes.

@@ -81,14 +81,14 @@ impl Shares {
         (load - self.shares[node][goal]) / self.bands[node][goal]
     }
 
-    /// Returns the largest deviation in percent of the share, with its sign.
-    pub fn deviation_percent(&self, node: usize, load: &Vector) -> f64 {
+    /// Returns the goal with the largest deviation, and that deviation in percent of the share, with its sign.
+    pub fn largest_deviation(&self, node: usize, load: &Vector) -> Option<(usize, f64)> {
         let share = &self.shares[node];
         let is_notable =
             |goal: &usize| share[*goal] > 0.0 && (load[*goal] - share[*goal]).abs() > NEGLIGIBLE[*goal];
         let percents = (SIZE..LEADER_GOALS.end).filter(is_notable);
-        let percents = percents.map(|goal| 100.0 * (load[goal] / share[goal] - 1.0));
-        percents.max_by(|a, b| a.abs().total_cmp(&b.abs())).unwrap_or(0.0)
+        let percents = percents.map(|goal| (goal, 100.0 * (load[goal] / share[goal] - 1.0)));
+        percents.max_by(|a, b| a.1.abs().total_cmp(&b.1.abs()))
     }
 
     /// Returns the number of bytes that any plan has to copy to bring all sizes into their bands.

@@ -29,7 +29,8 @@ const OUTAGE_MAX: Duration = Duration::from_secs(300);
 #[derive(Args, Clone, Copy)]
 pub struct MoveOptions {
     /// Maximum rate of the copies for each broker, such as 100MB. Ottla's brokers copy more slowly if the latency of
-    /// clients rises. Default: 200MiB, and 50MiB for Apache Kafka's brokers.
+    /// clients rises. The rate is an average: a copy starts with one fetch of up to 1 MiB. Default: 200MiB, and 50MiB for
+    /// Apache Kafka's brokers.
     #[arg(long, alias = "throttle", value_name = "BYTES_PER_SECOND", value_parser = rate)]
     rate: Option<u64>,
     /// Return when the cluster has stored the request. Requires an Ottla broker.
@@ -41,7 +42,7 @@ pub struct MoveOptions {
 }
 
 pub fn rate(text: &str) -> Result<u64, String> {
-    match units::bytes(text)? {
+    match units::bytes(text.strip_suffix("/s").unwrap_or(text))? {
         0 => Err("the rate must not be 0".to_owned()),
         rate => Ok(rate.unsigned_abs()),
     }

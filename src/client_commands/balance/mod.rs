@@ -41,7 +41,10 @@ pub enum Verb {
 Examples:
   ottla balance plan --add-brokers 1:a,1:b,1:c   with three more brokers in the racks a, b and c
   ottla balance plan --without 4                 would the other brokers have room?
-  ottla balance plan -o json                     all moves; kafka-reassign-partitions accepts this file")]
+  ottla balance plan -o json                     all moves; kafka-reassign-partitions accepts this file
+
+'ottla balance status --help' explains the columns. The planned leaders are the preferred ones. After a drain, they may
+wait for auto.leader.rebalance.enable or 'ottla balance run --leaders-only'.")]
     Plan(PlanOptions),
     /// Even out disk usage, traffic, replicas and leaders, with as few copies as possible.
     ///
@@ -56,12 +59,17 @@ Examples:
         confirm: Confirm,
     },
     /// Show the load of each broker, the moves, and why work is blocked.
+    #[command(after_help = view::COLUMNS)]
     Status {
         /// Show a progress bar until the balancer is idle.
         #[arg(short, long, visible_alias = "wait")]
         watch: bool,
     },
     /// Let the balancer start moves without a command. Requires an Ottla broker.
+    #[command(after_help = "\
+The limits are settings, for example:
+  ottla config set broker/default ottla.balancer.repair.delay.ms=10m
+  ottla config set broker/default ottla.balancer.disk.max.percent=80")]
     Enable {
         /// Kinds of work to add. Default: all except load.
         #[arg(value_name = "KIND", value_delimiter = ',', value_parser = automation())]
@@ -81,7 +89,8 @@ Examples:
     ///
     /// That controller does not check that their author has Alter on the cluster. In a cluster with an authorizer, no
     /// broker executes them without this command. 'stop' deletes them instead.
-    Confirm {
+    #[command(name = "confirm")]
+    Approve {
         #[command(flatten)]
         confirm: Confirm,
     },
@@ -185,7 +194,7 @@ impl Verbs for Verb {
             Self::Disable { kinds } => automate(client, output, kinds, false).await,
             Self::Pause => pause(client, output, true).await,
             Self::Resume => pause(client, output, false).await,
-            Self::Confirm { confirm } => approve(client, output, confirm).await,
+            Self::Approve { confirm } => approve(client, output, confirm).await,
             Self::Stop { purge, confirm } => stop(client, output, purge, confirm).await,
         }
     }

@@ -1,5 +1,6 @@
 //! Plans and the status of the balancer as text.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use ottla_client::join;
@@ -13,6 +14,13 @@ use crate::output::{Table, count, ids, or_dash};
 
 /// Number of running moves that the status lists.
 const MOVES_MAX: usize = 20;
+
+pub const COLUMNS: &str = "\
+Columns:
+  OF CAPACITY   the size of the replicas, relative to the file systems of the log directories
+  WRITES/S      the bytes that its replicas receive, averaged over several minutes
+  DEVIATION     the figure that is farthest from the broker's share, unless the difference is negligible
+  THROTTLE/S    the maximum rate of the copies, plus the writes of clients to the moving partitions";
 
 pub fn no_driver(observation: &Observation) -> String {
     format!(
@@ -58,15 +66,30 @@ pub fn plan(plan: &Plan, observation: &Observation) -> Vec<String> {
         .filter(|one| !one.dirs.is_empty() || one.to.iter().any(|id| !one.from.contains(id)));
     let moves = count(plan.moves.len(), "partition");
     lines.push(match copies.count() {
-        0 if plan.moves.is_empty() => "Nothing to move.".to_owned(),
+        0 if plan.moves.is_empty() && plan.blocked.is_empty() => "Nothing to move.".to_owned(),
+        0 if plan.moves.is_empty() => "No move is possible.".to_owned(),
         0 => format!("Changes {moves} without a copy."),
         copies => format!(
-            "Changes {moves}, {copies} of them with a copy: {} (lower bound: {}), about {} at the maximum rate.",
+            "Changes {moves}, {copies} of them with a copy: {}, about {} at the maximum rate.",
             bytes(plan.copied_bytes),
-            bytes(plan.lower_bound_bytes),
             duration(Duration::from_millis(plan.duration_ms.max(1000)))
         ),
     });
+    // The bound covers only the sizes, so it is 0 for a plan that evens out other figures.
+    if plan.lower_bound_bytes > 0 {
+        lines.push(format!(
+            "Any plan has to copy at least {}.",
+            bytes(plan.lower_bound_bytes)
+        ));
+    }
+    let deleted = plan
+        .moves
+        .iter()
+        .map(|one| one.from.len().saturating_sub(one.to.len()))
+        .sum();
+    if deleted > 0 {
+        lines.push(format!("Deletes {}.", count(deleted, "replica")));
+    }
     lines.extend(
         plan.blocked
             .iter()
@@ -110,12 +133,15 @@ fn brokers(brokers: &[BrokerBalance], with_plan: bool) -> Table<'_, BrokerBalanc
         .column("REPLICAS", change(|_, load| load.replicas.to_string()))
         .column("LEADERS", change(|_, load| load.leaders.to_string()))
         .column("SIZE", change(|_, load| bytes(load.size_bytes)))
-        .column("OF DISKS", change(disk))
+        .column("OF CAPACITY", change(disk))
         .column("WRITES/S", change(|_, load| bytes(load.written_bytes_per_s)))
-        .column(
-            "DEVIATION",
-            change(|_, load| format!("{:+} %", load.deviation_percent.round() as i64)),
-        )
+        .column("DEVIATION", change(|_, load| deviation(load)))
+}
+
+fn deviation(load: &Load) -> String {
+    let percent = format!("{:+} %", load.deviation_percent.round() as i64);
+    load.deviation_of
+        .map_or("0 %".to_owned(), |figure| format!("{percent} {figure}"))
 }
 
 pub fn status(progress: &Progress) -> Vec<String> {
@@ -155,7 +181,10 @@ pub fn status(progress: &Progress) -> Vec<String> {
             .lines(),
     );
     if !status.running.is_empty() {
-        let moves = Table::new(&status.running[..status.running.len().min(MOVES_MAX)])
+        let mut largest: Vec<_> = status.running.iter().collect();
+        largest.sort_by_key(|one| Reverse(one.total_bytes));
+        largest.truncate(MOVES_MAX);
+        let moves = Table::new(&largest)
             .column("PARTITION", |one| format!("{}-{}", one.topic, one.partition))
             .column("FROM", |one| ids(&one.from))
             .column("TO", |one| ids(&one.to))

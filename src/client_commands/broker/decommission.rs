@@ -38,7 +38,7 @@ pub struct Decommission {
     /// Put replicas of a partition into the same rack if no other rack has room.
     #[arg(long)]
     relax_racks: bool,
-    /// End the decommission, and allow new replicas again. Replicas that have moved do not return.
+    /// End the decommission, cancel its moves to other brokers, and allow new replicas again. Replicas that have moved do not return.
     #[arg(long, conflicts_with_all = ["relax_racks", "rate", "no_wait"])]
     cancel: bool,
     #[command(flatten)]

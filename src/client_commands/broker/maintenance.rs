@@ -157,10 +157,9 @@ async fn end(
     wait: Option<Duration>,
 ) -> Result<(), CommandError> {
     let listed = maintenance::list(client).await?;
-    for id in nodes
-        .iter()
-        .filter(|id| listed.iter().all(|node| node.id != **id))
-    {
+    let is_listed = |id: &i32| listed.iter().any(|node| node.id == *id);
+    let (ended, others): (Vec<i32>, Vec<i32>) = nodes.iter().copied().partition(is_listed);
+    for id in others {
         eprintln!("warning: node {id} is not in maintenance");
     }
     match wait {
@@ -168,7 +167,9 @@ async fn end(
         None => maintenance::end(client, nodes).await?,
     }
     output.print(&json!({ "nodes": nodes }), || {
-        println!("ended the maintenance of {}", nodes_text(nodes))
+        if !ended.is_empty() {
+            println!("ended the maintenance of {}", nodes_text(&ended));
+        }
     })
 }
 

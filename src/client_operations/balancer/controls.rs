@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use ottla_client::{Client, ClientError, join};
 use ottla_config::balancer::{Automation, Marker, PREFIX};
 
-use super::execute::{alter_defaults, delete, set};
-use super::{Cluster, Goal, Observation};
+use super::execute::{alter_defaults, delete, execute, set};
+use super::{Cluster, Goal, Observation, planning};
 
 /// While the balancer is paused, no move starts. Running moves continue.
 pub async fn set_paused(client: &Client, is_paused: bool) -> Result<(), ClientError> {
@@ -34,7 +34,8 @@ pub async fn set_automation(client: &Client, kinds: &BTreeSet<Automation>) -> Re
     alter_defaults(client, &[change]).await
 }
 
-/// Deletes the markers of drains. A driver then removes the cordons. Replicas that have already moved do not return.
+/// Deletes the markers of drains, and cancels the moves off their brokers as far as that is safe. A driver then removes the
+/// cordons. Replicas that have already moved do not return.
 pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) -> Result<(), ClientError> {
     let mut markers = BTreeSet::new();
     for goal in goals {
@@ -43,7 +44,16 @@ pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) ->
             markers.insert(Marker::RelaxRacks(*id));
         }
     }
-    alter_defaults(client, &markers.iter().map(delete).collect::<Vec<_>>()).await
+    alter_defaults(client, &markers.iter().map(delete).collect::<Vec<_>>()).await?;
+    let brokers = goals.iter().filter_map(|goal| match goal {
+        Goal::Drain(id) => Some(*id),
+        _ => None,
+    });
+    let brokers: Vec<i32> = brokers.collect();
+    let observation = Observation::read(client).await?;
+    let cluster = observation.cluster.clone();
+    let action = planning(move || ottla_balancer::cancel_moves_off(&cluster, &brokers)).await?;
+    execute(&observation, &[action]).await.map(drop)
 }
 
 /// Deletes all cluster-wide settings and markers of the balancer. The balancer must have been stopped,

@@ -38,7 +38,7 @@ impl<'a> Drain<'a> {
     /// Returns the tasks of the operator after the last replica has moved, in their order.
     pub fn remaining_steps(self, observation: &Observation, quorum: &Quorum) -> Vec<String> {
         if let Some(path) = self.log_dir {
-            return log_dir_steps(self.broker, path).into();
+            return log_dir_steps(self.broker, path, quorum).into();
         }
         let registered = observation.cluster.brokers.get(&self.broker);
         let stop = registered.filter(|broker| !broker.is_fenced).map(|_| {
@@ -65,12 +65,16 @@ impl fmt::Display for Drain<'_> {
     }
 }
 
-fn log_dir_steps(broker: i32, path: &str) -> [String; 3] {
+fn log_dir_steps(broker: i32, path: &str, quorum: &Quorum) -> [String; 3] {
+    // The broker may be a controller itself, which is stopped by then.
+    let others = quorum.endpoints.iter().filter(|(id, _)| **id != broker);
+    let controller = others.flat_map(|(_, endpoints)| endpoints).next();
+    let address = controller.map_or("HOST:PORT".to_owned(), |endpoint| endpoint.address.to_string());
     [
         format!("Stop broker {broker}."),
         format!(
-            "Uncordon the directory: kafka-configs --bootstrap-controller HOST:PORT --alter --broker {broker} \
-             --delete-config cordoned.log.dirs"
+            "Uncordon the directory with Kafka's tool, which 'ottla install-tools' provides: kafka-configs \
+             --bootstrap-controller {address} --alter --broker {broker} --delete-config cordoned.log.dirs"
         ),
         format!("Remove {path} from log.dirs, and start the broker."),
     ]

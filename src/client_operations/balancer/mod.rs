@@ -27,11 +27,11 @@ pub use controls::{cancel_drain, confirm, purge, set_automation, set_paused};
 pub use drain::Drain;
 pub use driver::{Driver, Role};
 pub use given_moves::{Targets, check_moved, start_throttled, throttle_warnings, throttled_stage};
-pub use observe::Observation;
+pub use observe::{Observation, read_markers};
 pub use ottla_balancer::{
     Blocked, BrokerBalance, BrokerState, Cause, Cluster, Load, Move, Plan, Reason, RunningMove, Status,
 };
-pub use ottla_config::balancer::Automation;
+pub use ottla_config::balancer::{Automation, Marker};
 pub use progress::{Progress, describe_blocked};
 pub use request::{Goal, Preview, Request, Stage, with_new_brokers};
 pub use topic_plan::plan_topics;

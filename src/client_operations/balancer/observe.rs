@@ -341,6 +341,14 @@ fn unsigned(bytes: i64) -> u64 {
     u64::try_from(bytes).unwrap_or(0)
 }
 
+/// Returns the cluster-wide markers, or none if the principal may not read them.
+pub async fn read_markers(client: &Client) -> Result<BTreeSet<Marker>, ClientError> {
+    match probe::dynamic_configs(client, None).await {
+        Err(error) if error.is_denied() => Ok(BTreeSet::new()),
+        defaults => Ok(markers(&defaults?, now_ms())),
+    }
+}
+
 /// Returns the markers without maintenance that has expired. A hidden expiry time never passes.
 fn markers(defaults: &BTreeMap<String, String>, now_ms: i64) -> BTreeSet<Marker> {
     let markers = defaults.iter().filter_map(|(name, value)| {

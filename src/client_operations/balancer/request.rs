@@ -84,6 +84,11 @@ impl Request {
         added.extend(self.rate_bytes_per_s.map(Marker::Limit));
         let is_replaced = |old: &&Marker| added.iter().any(|new| replaces(new, old));
         let replaced: Vec<Marker> = cluster.markers.iter().filter(is_replaced).cloned().collect();
+        let warnings: Vec<String> = self
+            .goals
+            .iter()
+            .filter_map(|goal| goal.warning(cluster))
+            .collect();
         let required = self.goals.iter().filter_map(Goal::cause).max();
         // The plan counts a running reassignment as complete.
         let has_own_work = |goal: &Goal| match goal {
@@ -99,6 +104,7 @@ impl Request {
             cluster.markers.retain(|marker| !replaced.contains(marker));
             cluster.markers.extend(added.iter().cloned());
             let mut plan = ottla_balancer::plan(&cluster);
+            plan.warnings.extend(warnings);
             if let Some(rate) = rate {
                 cluster.markers.extend(replaced.iter().cloned());
                 let moves = plan.moves.iter().map(|one| (&one.from[..], &one.to[..]));
@@ -256,6 +262,15 @@ impl Goal {
             Self::Drain(_) | Self::DrainDir(..) => Some(Cause::Drain),
             Self::ReplicationFactor { .. } => Some(Cause::ReplicationFactor),
         }
+    }
+
+    fn warning(&self, cluster: &Cluster) -> Option<String> {
+        let Self::ReplicationFactor { topic, factor } = self else {
+            return None;
+        };
+        (find_topic(cluster, topic).ok()?.min_isr == *factor).then(|| {
+            format!("With min.insync.replicas={factor}, each restart of one of its brokers interrupts the writes to {topic} with acks=all.")
+        })
     }
 
     fn check(&self, cluster: &Cluster) -> Result<(), OperationError> {

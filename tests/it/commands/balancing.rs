@@ -212,6 +212,24 @@ fn moves_are_paused_resumed_and_stopped() {
 }
 
 #[test]
+fn a_cancelled_decommission_cancels_its_moves() {
+    let cluster = Cluster::start(2, &[SMALL_FETCHES]);
+    cluster.create("t", &[2]);
+    cluster
+        .ottla
+        .ok("config set broker/3 follower.replication.throttled.rate=1");
+    let before = cluster.configs(&["t"]);
+    cluster.ottla.ok("broker decommission 2 --yes --no-wait");
+    cluster.wait_for_status("STARTED BY");
+    assert!(cluster.ottla.ok("cluster brokers").contains("active, draining"));
+    cluster.ottla.ok("broker decommission 2 --cancel --yes");
+    assert_eq!(
+        (cluster.load("replicas"), cluster.configs(&["t"])),
+        (vec![1, 0], before)
+    );
+}
+
+#[test]
 fn the_replication_factor_is_changed_and_a_dead_broker_is_removed() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.create("t", &[2]);
@@ -226,7 +244,8 @@ fn the_replication_factor_is_changed_and_a_dead_broker_is_removed() {
         cluster.json("broker decommission 2 --yes")[0]["state"],
         "unregistered"
     );
-    cluster.ottla.ok("topic alter t --replication-factor 2 --yes");
+    let preview = cluster.ottla.ok("topic alter t --replication-factor 2 --yes");
+    assert!(preview.contains("Deletes 1 replica."), "{preview}");
     assert_eq!(cluster.load("replicas").iter().sum::<u64>(), 2);
     assert_eq!(cluster.ottla.ok("consume t --last 1").len(), 10_001);
     assert_eq!(cluster.configs(&["t"]), [].into());
