@@ -9,7 +9,7 @@
 //! This module does no I/O. Fetches, responses, metadata and the time are passed in.
 
 use ottla_base::ids::DIRECTORY_LOST;
-use ottla_base::{ErrorCode, TopicIdPartition};
+use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_metadata::controller::{AlterPartition, AlterPartitionResult, IsrMember};
 use ottla_metadata::image;
 use ottla_metadata::image::topics::RECOVERED;
@@ -59,6 +59,8 @@ pub struct Isr {
 #[derive(Clone, Copy, Debug)]
 struct Follower {
     id: i32,
+    /// Log directory of the replica, according to the metadata.
+    directory: Option<Uuid>,
     log_end: i64,
     log_start: i64,
     broker_epoch: Option<i64>,
@@ -89,6 +91,7 @@ impl Follower {
     fn new(id: i32) -> Self {
         Self {
             id,
+            directory: None,
             log_end: UNKNOWN_OFFSET,
             log_start: UNKNOWN_OFFSET,
             broker_epoch: None,
@@ -118,12 +121,14 @@ impl Follower {
     }
 
     /// Whether the broker is active and the process that fetched is the registered one. A different process may have
-    /// lost records.
+    /// lost records. A fetch can also be older than the failure of the follower's log directory, and if the partition is idle,
+    /// nothing would remove that replica from the ISR again.
     fn may_join(&self, moment: &ClusterSnapshot) -> bool {
         let broker = moment.image.active_broker(self.id);
         broker.is_some_and(|broker| {
-            self.broker_epoch
-                .is_some_and(|epoch| epoch == UNKNOWN_BROKER_EPOCH || epoch == broker.epoch)
+            let is_registered = |epoch| epoch == UNKNOWN_BROKER_EPOCH || epoch == broker.epoch;
+            self.broker_epoch.is_some_and(is_registered)
+                && self.directory.is_none_or(|dir| broker.has_online_directory(dir))
         })
     }
 }
@@ -147,7 +152,7 @@ impl Isr {
             members: state.isr.clone(),
             proposed: None,
         };
-        isr.assign(&state.replicas);
+        isr.assign(state);
         for follower in &mut isr.followers {
             // In-sync followers count as caught up at the start of the epoch, so that they are not removed from the ISR
             // before they can fetch. Other followers do not hold back the high watermark.
@@ -175,7 +180,7 @@ impl Isr {
         }
         self.partition_epoch = state.partition_epoch;
         let before = std::mem::replace(&mut self.members, state.isr.clone());
-        self.assign(&state.replicas);
+
         // A follower that the controller has removed, or that cannot write, is not about to join the ISR, so the high watermark
         // must not wait for it. Its broker may be unfenced (decision 13).
         for follower in self
@@ -187,14 +192,19 @@ impl Isr {
                 *follower = Follower::new(follower.id);
             }
         }
+        self.assign(state);
     }
 
-    fn assign(&mut self, replicas: &[i32]) {
+    fn assign(&mut self, state: &image::Partition) {
+        let replicas = &state.replicas;
         self.followers.retain(|follower| replicas.contains(&follower.id));
         for id in replicas {
             if *id != self.own_id && self.follower(*id).is_none() {
                 self.followers.push(Follower::new(*id));
             }
+        }
+        for follower in &mut self.followers {
+            follower.directory = state.directory_of(follower.id);
         }
     }
 

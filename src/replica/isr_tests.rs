@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_base::{ErrorCode, TopicIdPartition};
+use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_metadata::controller::AlterPartition;
 use ottla_metadata::records::RegisterBrokerRecord;
 use ottla_metadata::{Delta, Image, Record, image};
@@ -14,6 +14,7 @@ use super::test_node::TOPIC_ID;
 
 const LAG_MAX_MS: i64 = 30_000;
 const START_MS: i64 = 1_000_000;
+const ONLINE_DIR: Uuid = Uuid::from_u128(5000);
 
 /// Brokers 1 to 4 are active and have the broker epochs 10, 20, 30 and 40.
 fn at(after_ms: i64) -> ClusterSnapshot {
@@ -23,6 +24,7 @@ fn at(after_ms: i64) -> ClusterSnapshot {
             broker_id: id,
             broker_epoch: i64::from(id) * 10,
             fenced: false,
+            log_dirs: vec![ONLINE_DIR],
             ..RegisterBrokerRecord::default()
         };
         let record = Record::RegisterBroker(registration);
@@ -266,4 +268,18 @@ fn the_high_watermark_does_not_wait_for_a_removed_follower_whose_broker_is_unfen
         settled: 110,
     };
     assert_eq!(isr.high_watermark(own, 2, &at(20)), Some(110));
+}
+
+#[test]
+fn a_replica_in_an_offline_log_directory_does_not_join() {
+    let mut isr = leader(&[1, 2], &[1, 2]);
+    for (partition_epoch, directory, joins) in [(8, Uuid::from_u128(5001), false), (9, ONLINE_DIR, true)] {
+        isr.update(&image::Partition {
+            directories: vec![ONLINE_DIR, directory],
+            ..state(&[1, 2], &[1], partition_epoch)
+        });
+        isr.fetched(&fetch(2, 100), 100, &at(0)).unwrap();
+        assert_eq!(isr.awaits_replica(2, 100, &at(0)), joins);
+        assert_eq!(isr.propose_joining(2, 100, &at(0)), joins);
+    }
 }

@@ -18,6 +18,7 @@ use ottla_peers::PeerError;
 use ottla_peers::failure_log::FailureLog;
 use ottla_peers::fetch::{Fetch, Fetched, FetchedPartition, From};
 use ottla_peers::list_offsets::OffsetSpec;
+use ottla_storage::dirs::LogDirs;
 use ottla_supervisor::critical;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -49,6 +50,7 @@ pub(super) type Registration = (i64, Endpoint);
 pub(super) struct Fetcher {
     pub(super) leader_id: i32,
     pub(super) cluster: Arc<Cluster>,
+    dirs: Arc<LogDirs>,
     pub(super) connect: Connect,
     pub(super) settings: FetchSettings,
     pub(super) reconciliation: Reconciliation,
@@ -69,12 +71,14 @@ impl Fetcher {
     pub fn new(
         leader_id: i32,
         cluster: Arc<Cluster>,
+        dirs: Arc<LogDirs>,
         connect: Connect,
         settings: FetchSettings,
     ) -> Arc<Self> {
         Arc::new(Self {
             leader_id,
             cluster,
+            dirs,
             connect,
             settings,
             reconciliation: Reconciliation::default(),
@@ -184,6 +188,7 @@ impl Fetcher {
         let mut schedule = self.schedule.lock();
         // The next request contains all partitions that were added before.
         let _ = self.added.notified().now_or_never();
+        schedule.set_offline_dirs(self.dirs.dirs().iter().filter(|dir| dir.is_offline()).count());
         schedule.next(self.leader_id, Instant::now(), throttled_until)
     }
 

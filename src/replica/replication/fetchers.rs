@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use ottla_base::TopicIdPartition;
+use ottla_storage::dirs::LogDirs;
 use ottla_supervisor::critical;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -20,6 +21,7 @@ use crate::cluster_view::Cluster;
 
 pub(crate) struct Fetchers {
     cluster: Arc<Cluster>,
+    dirs: Arc<LogDirs>,
     connect: Connect,
     settings: FetchSettings,
     runtime: Handle,
@@ -42,9 +44,15 @@ struct Running {
 }
 
 impl Fetchers {
-    pub(super) fn new(cluster: Arc<Cluster>, connect: Connect, settings: FetchSettings) -> Arc<Self> {
+    pub(super) fn new(
+        cluster: Arc<Cluster>,
+        dirs: Arc<LogDirs>,
+        connect: Connect,
+        settings: FetchSettings,
+    ) -> Arc<Self> {
         Arc::new(Self {
             cluster,
+            dirs,
             connect,
             count: AtomicI32::new(settings.fetchers),
             settings,
@@ -121,6 +129,7 @@ impl Fetchers {
         let fetcher = Fetcher::new(
             key.leader,
             self.cluster.clone(),
+            self.dirs.clone(),
             self.connect.clone(),
             self.settings.clone(),
         );

@@ -151,7 +151,12 @@ impl Replication {
     pub fn start(manager: &Arc<ReplicaManager>, links: PeerClients) -> Self {
         let settings = FetchSettings::of(&manager.config());
         let repairs = Repairs::run(manager.clone(), links.connect.clone(), settings.listener.clone());
-        let fetchers = Fetchers::new(manager.cluster.clone(), links.connect, settings);
+        let fetchers = Fetchers::new(
+            manager.cluster.clone(),
+            manager.dirs.clone(),
+            links.connect,
+            settings,
+        );
         let fetchers = manager.fetchers.get_or_init(|| fetchers).clone();
         let tasks = vec![
             tokio::spawn(critical(

@@ -31,6 +31,7 @@ pub(super) struct FetchSchedule {
     /// Partitions that the next request removes from the session.
     removed: BTreeSet<TopicIdPartition>,
     next_check: Option<Instant>,
+    offline_dirs: usize,
 }
 
 struct PartitionState {
@@ -110,6 +111,14 @@ impl FetchSchedule {
         self.partitions.insert(id, state);
         self.pending.insert(id);
         !is_processing
+    }
+
+    /// If this number has changed, the next request removes the replicas of the failed log directory. Otherwise the leader would
+    /// take their fetches as a reason to add them to the ISR again.
+    pub fn set_offline_dirs(&mut self, count: usize) {
+        if std::mem::replace(&mut self.offline_dirs, count) != count {
+            self.next_check = None;
+        }
     }
 
     /// Returns the next step. Drops partitions that no longer follow `leader`. Throttled partitions wait until
