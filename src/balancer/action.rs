@@ -76,7 +76,7 @@ impl ConfigChange {
 }
 
 impl Action {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         match self {
             Self::AlterDefaults(changes) | Self::AlterBroker(_, changes) => changes.is_empty(),
             Self::AlterTopics(topics) => topics.is_empty(),

@@ -93,7 +93,8 @@ impl<'a> Ownership<'a> {
             reassigning.extend(part.current.is_reassigning().then_some(part.id()));
             for replica in &part.current.replicas {
                 // The move resumes when its broker returns.
-                let is_unknown = replica.log.is_none();
+                let is_unknown = replica.log.is_none()
+                    && model.node(replica.broker).is_none_or(|node| node.dirs.is_empty());
                 dir_moves.extend(
                     (replica.future_log.is_some() || is_unknown).then_some((part.id(), replica.broker)),
                 );

@@ -180,6 +180,7 @@ impl Balancer {
         let cluster = planner.model.cluster;
         let mut scope = Scope::requested(cluster);
         let has_request = scope.has_optional_work();
+        report_maintenance_of_drained(planner);
         let foreign = running.has_foreign_reassignments.then(obstacles::foreign_move);
         let mut requests = Vec::new();
         if let Some(obstacle) = self.triggers.reason_to_wait(&planner.model).or(foreign) {
@@ -353,15 +354,36 @@ fn finished_requests(planner: &Planner<'_>, is_quiet: bool) -> Vec<String> {
 /// Returns the names of all configs that make the balancer start moves, or that modify these requests.
 fn all_requests(cluster: &Cluster) -> Vec<String> {
     let is_request = |marker: &&Marker| {
-        !matches!(
-            marker,
-            Marker::Move(_) | Marker::DirMove(..) | Marker::Maintenance(_)
-        )
+        match marker {
+            Marker::Move(_) | Marker::DirMove(..) | Marker::Maintenance(_) => false,
+            // The other keys may be deleted in later requests, or not at all.
+            Marker::Unconfirmed => !cluster.defaults.keys().any(|name| needs_confirmation(name)),
+            _ => true,
+        }
     };
     let auto = format!("{PREFIX}auto");
     let is_enabled = !cluster.settings.auto.is_empty() || cluster.defaults.contains_key(&auto);
     let markers = cluster.markers.iter().filter(is_request).map(Marker::to_string);
     markers.chain(is_enabled.then_some(auto)).collect()
+}
+
+/// Reports the drained brokers that have stopped, but stay registered because they may be restarting.
+fn report_maintenance_of_drained(planner: &mut Planner<'_>) {
+    let Planner { model, obstacles, .. } = planner;
+    let is_kept = |id: &i32| {
+        model.cluster.markers.contains(&Marker::Maintenance(*id))
+            && model
+                .cluster
+                .brokers
+                .get(id)
+                .is_some_and(|broker| broker.is_fenced)
+    };
+    for id in drained_brokers(model).filter(is_kept) {
+        let message = format!(
+            "Broker {id} is drained, and will be unregistered after `ottla broker maintenance end {id}`."
+        );
+        obstacles.add(Cause::Drain, (Reason::Waiting, message), None);
+    }
 }
 
 fn drained_brokers<'a>(model: &'a Model<'_>) -> impl Iterator<Item = i32> + 'a {

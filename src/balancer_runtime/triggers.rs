@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::balancer::{BalancerSettings, Marker, PREFIX};
+use ottla_config::balancer::{BalancerSettings, Marker, PREFIX, needs_confirmation};
 use ottla_metadata::Image;
 use ottla_metadata::image::{Broker, ConfigKind, ConfigResource, Partition};
 
@@ -18,6 +18,8 @@ pub fn has_work(image: &Image) -> bool {
                 id.is_ok_and(|id| image.active_broker(id).is_some())
             }
             (_, Ok(_)) | (Some(Marker::Paused | Marker::Maintenance(_)), _) => false,
+            // The driver deletes the marker when it holds nothing.
+            (Some(Marker::Unconfirmed), _) => !configs.keys().any(|name| needs_confirmation(name)),
             // The marker stays until the broker returns or loses the replica.
             (Some(Marker::DirMove(moved, id)), _) => {
                 let topic = image.topics.by_id(moved.topic_id);

@@ -200,6 +200,7 @@ impl<'a> Planner<'a> {
         if copied_bytes > 0 || self.ownership.has_moves() {
             self.warnings.extend(throttles::warning(self.model.cluster));
         }
+        self.warnings.extend(self.min_isr_warning(&moves));
         Plan {
             brokers: (0..self.model.nodes.len())
                 .map(|node| self.broker_balance(node))
@@ -212,6 +213,18 @@ impl<'a> Planner<'a> {
             blocked: self.obstacles.into_list(),
             warnings: self.warnings,
         }
+    }
+
+    /// Brokers limit `min.insync.replicas` to the number of replicas, which includes those that a move is adding.
+    fn min_isr_warning(&self, moves: &[(usize, Move)]) -> Option<String> {
+        let (_, change) = moves.iter().find(|(part, change)| {
+            change.added().next().is_some() && change.from.len() < self.model.parts[*part].topic.min_isr
+        })?;
+        Some(format!(
+            "Partitions with fewer replicas than min.insync.replicas, such as {}-{}, reject writes with acks=all while they are \
+             copied. To avoid that, lower min.insync.replicas first.",
+            change.topic, change.partition
+        ))
     }
 
     /// Records a change of a partition. `copies` are the new replicas, and replicas that change their log directory.

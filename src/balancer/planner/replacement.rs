@@ -387,6 +387,16 @@ impl Planner<'_> {
             let message = "Too few of the remaining replicas are in sync.";
             return Err((Reason::Waiting, message.to_owned()));
         }
+        // A broker in maintenance may stop at any time.
+        let is_available = |id: &&i32| {
+            let is_in_sync = part.replica(**id).is_none_or(|replica| replica.is_in_sync);
+            is_in_sync && !self.model.cluster.markers.contains(&Marker::Maintenance(**id))
+        };
+        let available = |ids: &[i32]| ids.iter().filter(is_available).count().min(part.topic.min_isr);
+        if available(&target) < available(&part.current.brokers()) {
+            let message = "Too many of the remaining replicas are on brokers in maintenance.";
+            return Err((Reason::Waiting, message.to_owned()));
+        }
         // A replica that is removed may have the only intact copy of a damaged range.
         let replicas = &part.current.replicas;
         let removes_copy = replicas

@@ -85,10 +85,10 @@ The limits are settings, for example:
     Pause,
     /// Continue after 'pause'.
     Resume,
-    /// Show and approve the requests and the automation that Apache Kafka's controller has stored.
+    /// Show and approve the requests and settings that Apache Kafka's controller has stored.
     ///
     /// That controller does not check that their author has Alter on the cluster. In a cluster with an authorizer, no
-    /// broker executes them without this command. 'stop' deletes them instead.
+    /// broker executes them without this command. 'stop --purge' deletes them instead.
     #[command(name = "confirm")]
     Approve {
         #[command(flatten)]
@@ -309,6 +309,12 @@ async fn approve(client: &Client, output: Output, confirm: Confirm) -> Result<()
     let changes = progress.effects_of_confirmation();
     if !confirm.ask(client, output, &changes, &changes)? {
         return Ok(());
+    }
+    // Apache Kafka's controller may have been active again during the prompt.
+    if observe(client).await?.effects_of_confirmation() != changes {
+        return Err(CommandError::Failed(
+            "the requests have changed, so nothing was confirmed. Run the command again".to_owned(),
+        ));
     }
     balancer::confirm(client).await?;
     output.print(&changes, || {

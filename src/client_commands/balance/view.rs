@@ -88,7 +88,10 @@ pub fn plan(plan: &Plan, observation: &Observation) -> Vec<String> {
         .map(|one| one.from.len().saturating_sub(one.to.len()))
         .sum();
     if deleted > 0 {
-        lines.push(format!("Deletes {}.", count(deleted, "replica")));
+        lines.push(format!(
+            "Deletes {}. To verify the remaining ones first, use: ottla scrub",
+            count(deleted, "replica")
+        ));
     }
     lines.extend(
         plan.blocked

@@ -120,7 +120,12 @@ impl Decommission {
                 );
                 return Err(CommandError::Failed(why));
             }
-            changes.push(format!("cancel the decommission of {drain}"));
+            let moves = if drain.log_dir.is_none() {
+                ", and all moves of the balancer off it"
+            } else {
+                ""
+            };
+            changes.push(format!("cancel the decommission of {drain}{moves}"));
         }
         let warning = observation
             .request_warning()

@@ -1,12 +1,18 @@
 //! Changes of the balancer's state that need no plan.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ottla_client::{Client, ClientError, join};
 use ottla_config::balancer::{Automation, Marker, PREFIX};
+use tokio::time::{Instant, sleep};
 
 use super::execute::{alter_defaults, delete, execute, set};
 use super::{Cluster, Goal, Observation, planning};
+
+/// Moves that have not been cancelled after this time continue.
+const CANCELLATION_WAIT_MAX: Duration = Duration::from_secs(20);
+const CANCELLATION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// While the balancer is paused, no move starts. Running moves continue.
 pub async fn set_paused(client: &Client, is_paused: bool) -> Result<(), ClientError> {
@@ -50,10 +56,21 @@ pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) ->
         _ => None,
     });
     let brokers: Vec<i32> = brokers.collect();
-    let observation = Observation::read(client).await?;
-    let cluster = observation.cluster.clone();
-    let action = planning(move || ottla_balancer::cancel_moves_off(&cluster, &brokers)).await?;
-    execute(&observation, &[action]).await.map(drop)
+    // A round that has still seen a marker may start more moves. The driver removes the cordons in a later one.
+    let deadline = Instant::now() + CANCELLATION_WAIT_MAX;
+    while !brokers.is_empty() && Instant::now() < deadline {
+        let observation = Observation::read(client).await?;
+        let (cluster, brokers) = (observation.cluster.clone(), brokers.clone());
+        let action = planning(move || ottla_balancer::cancel_moves_off(&cluster, &brokers)).await?;
+        let has_cordon = goals.iter().any(|goal| goal.has_cordon(&observation.cluster));
+        if !action.is_empty() {
+            execute(&observation, &[action]).await?;
+        } else if !has_cordon || observation.driver().is_none() {
+            break;
+        }
+        sleep(CANCELLATION_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// Deletes all cluster-wide settings and markers of the balancer. The balancer must have been stopped,

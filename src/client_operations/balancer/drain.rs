@@ -31,16 +31,27 @@ impl<'a> Drain<'a> {
 
     /// Returns a warning for the preview if the broker is also a controller.
     pub fn warning(self, quorum: &Quorum) -> Option<String> {
-        let step = voter_step(self.broker, quorum).filter(|_| self.log_dir.is_none())?;
+        if let Some(path) = self.log_dir {
+            return metadata_step(self.broker, path, quorum);
+        }
+        let step = voter_step(self.broker, quorum)?;
         Some(format!("Before you stop broker {}: {step}", self.broker))
     }
 
     /// Returns the tasks of the operator after the last replica has moved, in their order.
     pub fn remaining_steps(self, observation: &Observation, quorum: &Quorum) -> Vec<String> {
-        if let Some(path) = self.log_dir {
-            return log_dir_steps(self.broker, path, quorum).into();
-        }
         let registered = observation.cluster.brokers.get(&self.broker);
+        if let Some(path) = self.log_dir {
+            // Apache Kafka does not start with a cordon for a directory that is not in log.dirs.
+            let is_ottla = registered.is_some_and(|broker| broker.is_ottla);
+            let steps = [
+                Some(format!("Stop broker {}.", self.broker)),
+                (!is_ottla).then(|| uncordon_step(self.broker, quorum)),
+                metadata_step(self.broker, path, quorum),
+                Some(format!("Remove {path} from log.dirs, and start the broker.")),
+            ];
+            return steps.into_iter().flatten().collect();
+        }
         let stop = registered.filter(|broker| !broker.is_fenced).map(|_| {
             let mut brokers = observation.cluster.brokers.iter();
             let has_other =
@@ -65,19 +76,25 @@ impl fmt::Display for Drain<'_> {
     }
 }
 
-fn log_dir_steps(broker: i32, path: &str, quorum: &Quorum) -> [String; 3] {
+fn uncordon_step(broker: i32, quorum: &Quorum) -> String {
     // The broker may be a controller itself, which is stopped by then.
     let others = quorum.endpoints.iter().filter(|(id, _)| **id != broker);
     let controller = others.flat_map(|(_, endpoints)| endpoints).next();
     let address = controller.map_or("HOST:PORT".to_owned(), |endpoint| endpoint.address.to_string());
-    [
-        format!("Stop broker {broker}."),
+    format!(
+        "Uncordon the directory: kafka-configs --bootstrap-controller {address} --alter --broker {broker} \
+         --delete-config cordoned.log.dirs"
+    )
+}
+
+/// The Admin API neither lists nor moves the metadata log. A broker can fetch it again, but a voter must keep it.
+fn metadata_step(node: i32, path: &str, quorum: &Quorum) -> Option<String> {
+    quorum.voters.iter().any(|voter| voter.id == node).then(|| {
         format!(
-            "Uncordon the directory with Kafka's tool, which 'ottla install-tools' provides: kafka-configs \
-             --bootstrap-controller {address} --alter --broker {broker} --delete-config cordoned.log.dirs"
-        ),
-        format!("Remove {path} from log.dirs, and start the broker."),
-    ]
+            "Node {node} is a controller. If {path} contains __cluster_metadata-0, copy that and meta.properties to a new \
+             directory while the node is stopped, and set metadata.log.dir to it."
+        )
+    })
 }
 
 fn voter_step(node: i32, quorum: &Quorum) -> Option<String> {

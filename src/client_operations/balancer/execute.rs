@@ -28,7 +28,7 @@ pub(super) const START_WAIT_MAX: Duration =
 /// The controller writes at most 10,000 records for a request.
 const CHANGES_PER_REQUEST_MAX: usize = 2000;
 /// Only a principal that may describe all topics learns that this one does not exist.
-const UNUSED_TOPIC: &str = "permission-check-of-the-balancer";
+pub(super) const UNUSED_TOPIC: &str = "permission-check-of-the-balancer";
 
 /// Executes actions in order, without retries. Returns the partitions whose change was rejected, with the errors.
 pub(super) async fn execute(

@@ -12,6 +12,7 @@ use ottla_client::{Client, ClientError, Node, Reassignment, join};
 use ottla_config::balancer::{BalancerSettings, Maintenance, Marker, PREFIX};
 use tokio::time::sleep;
 
+use super::execute::UNUSED_TOPIC;
 use super::probe::{self, POLL_INTERVAL, Probe, RESPONSE_WAIT_MAX, SLOW_RESPONSE_WAIT_MAX};
 use super::progress::describe_request;
 use super::trust::Enforcement;
@@ -307,7 +308,8 @@ impl Probes {
                             size_bytes: unsigned(found.partition_size),
                         });
                         if found.is_future_key {
-                            replica.future_log = log;
+                            // A move ends with the failure of its source, although the broker may keep the copy.
+                            replica.future_log = log.filter(|_| !replica.is_offline);
                         } else {
                             replica.log = log;
                         }
@@ -444,16 +446,29 @@ async fn add_configs(source: &Client, topics: &mut Vec<Topic>, scope: Scope) -> 
     Ok(())
 }
 
-/// Fails if the principal may not describe one of these topics. They need not exist.
+/// Fails if the principal may not describe one of these topics, which an earlier listing has lacked. If one exists, it may have
+/// been hidden until now, and the error is retriable.
 pub(super) async fn check_visible(client: &Client, names: &[&str]) -> Result<(), ClientError> {
     if names.is_empty() {
         return Ok(());
     }
     let denied = ErrorCode::TopicAuthorizationFailed;
-    let mut results = client.topics(names).await?.into_iter();
-    if results.any(|(_, topic)| topic.is_err_and(|error| error.code == denied)) {
+    let results = client.topics(names).await?;
+    if results
+        .iter()
+        .any(|(_, topic)| topic.as_ref().is_err_and(|error| error.code == denied))
+    {
         let why = "the principal may not describe all topics, so the balancer would overlook replicas";
         return Err(failure(denied, why));
+    }
+    if results
+        .iter()
+        .any(|(name, topic)| topic.is_ok() && name != UNUSED_TOPIC)
+    {
+        return Err(failure(
+            ErrorCode::RequestTimedOut,
+            "the topics or their ACLs have changed during the observation",
+        ));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_activity::BalancerActivity;
 use ottla_balancer::{Blocked, BrokerState, Cluster, Reason, Status};
 use ottla_client::{count, join};
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::{Marker, is_key};
 use serde::Serialize;
 
 use super::Observation;
@@ -131,12 +131,19 @@ impl Progress {
     pub fn effects_of_confirmation(&self) -> Vec<String> {
         let moves = self.status.running.iter().filter(|one| one.is_own).count();
         let moves = (moves > 0).then(|| format!("supervise {}", count(moves, "running move")));
-        let automation = self.automation.iter().map(|kind| format!("enable {kind}"));
+        let is_setting = |name: &str| matches!(Marker::parse(name), None | Some(Marker::Limit(_)));
+        let settings = self
+            .observation
+            .cluster
+            .defaults
+            .iter()
+            .filter(|(name, _)| is_key(name) && is_setting(name));
+        let settings = settings.map(|(name, value)| format!("apply {name}={value}"));
         self.requests
             .iter()
             .cloned()
             .chain(moves)
-            .chain(automation)
+            .chain(settings)
             .collect()
     }
 

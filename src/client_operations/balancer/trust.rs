@@ -38,9 +38,10 @@ impl Enforcement {
             return Ok(Self::Unknown);
         }
         let epoch = client.describe_quorum().await?.leader_epoch;
-        Ok(match is_enforced(client).await? {
-            true => Self::Enforced { epoch },
-            false => Self::Missing,
+        Ok(if is_enforced(client).await? {
+            Self::Enforced { epoch }
+        } else {
+            Self::Missing
         })
     }
 

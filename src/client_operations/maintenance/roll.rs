@@ -6,6 +6,7 @@
 //!
 //! The only state in the cluster is the maintenance marker of the current step. A new roll begins with the nodes that have one.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -214,13 +215,16 @@ fn all_nodes(view: &View, brokers: Vec<(Node, bool)>) -> Vec<RollNode> {
     brokers.chain(controllers).collect()
 }
 
-/// Nodes that are in maintenance or down come first, because the others cannot be stopped without them. The active controller is
-/// last, so that the quorum elects a leader only once.
+/// Nodes that are in maintenance, are down or have a failed log directory come first, because the others cannot be stopped without
+/// them. The active controller is last, so that the quorum elects a leader only once.
 fn sort(nodes: &mut [RollNode], view: &View, by_rack: bool) {
+    let partitions = view.state.topics.iter().flat_map(|topic| &topic.partitions);
+    let offline: BTreeSet<&i32> = partitions.flat_map(|partition| &partition.offline).collect();
     nodes.sort_by_cached_key(|node| {
         let id = &node.id;
-        let is_down =
-            view.state.fenced.contains(id) || !node.is_broker && !view.voters.caught_up.contains(id);
+        let is_down = view.state.fenced.contains(id)
+            || offline.contains(id)
+            || !node.is_broker && !view.voters.caught_up.contains(id);
         let is_present = !is_down && !view.in_maintenance.contains(id);
         let rack = node.rack.clone().filter(|_| by_rack);
         (

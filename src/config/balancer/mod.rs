@@ -19,11 +19,12 @@ pub fn is_key(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
-/// Returns whether the cluster-wide default with this name makes the balancer start or cancel moves. See [`Marker::Unconfirmed`].
+/// Returns whether the cluster-wide default with this name influences which moves start or are cancelled. See [`Marker::Unconfirmed`].
 pub fn needs_confirmation(name: &str) -> bool {
-    match Marker::parse(name) {
-        Some(Marker::Paused | Marker::Unconfirmed | Marker::Maintenance(_)) => false,
-        Some(_) => true,
-        None => name.strip_prefix(PREFIX) == Some("auto"),
-    }
+    let marker = Marker::parse(name);
+    is_key(name)
+        && !matches!(
+            marker,
+            Some(Marker::Paused | Marker::Unconfirmed | Marker::Maintenance(_))
+        )
 }

@@ -153,9 +153,10 @@ impl Active {
         let outcome = self
             .controller
             .hold_unchecked_requests(self.replay.image(), predecessors);
-        if outcome.response {
+        if !outcome.records.is_empty() {
             tracing::warn!(
-                "the balancer waits for `ottla balance confirm`, because Apache Kafka's controller may have stored its requests"
+                "the previous controller may have been Apache Kafka; ended any maintenance, and requests to the balancer need \
+                 `ottla balance confirm`"
             );
         }
         Ok(self.append(&outcome.records, now_ms)?)

@@ -30,7 +30,7 @@ pub(super) fn become_active(
     options: &Options,
     metadata: &CommittedMetadata,
     start: &EpochStart,
-    previous_leader: Option<i32>,
+    recent_leaders: impl Iterator<Item = i32>,
     registration: RegisterControllerRecord,
     confirmations: Confirmations,
 ) -> Result<(Active, i64), OpenError> {
@@ -69,7 +69,7 @@ pub(super) fn become_active(
         .voters
         .iter()
         .map(|key| key.id)
-        .chain(previous_leader)
+        .chain(recent_leaders)
         .collect();
     active.hold_unchecked_requests(&predecessors, now_ms)?;
     active.register_controller(registration, now_ms)?;

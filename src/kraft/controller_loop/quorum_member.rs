@@ -4,7 +4,7 @@
 //! The thread only blocks on the disk. Requests to other nodes run elsewhere, and their results come back as an
 //! [`Event`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -52,8 +52,8 @@ pub(super) struct QuorumMember {
     pub(super) change: Option<Change>,
     /// Whether the log directory still records a loss of records.
     is_repairing: bool,
-    /// The last other node that this one has known as the leader, until this node has led.
-    previous_leader: Option<i32>,
+    /// The known leaders by epoch, from that of the last committed record.
+    recent_leaders: BTreeMap<i32, i32>,
     /// Start time of the monotonic clock that the consensus module uses.
     since: Instant,
     pub(super) calls_under_way: usize,
@@ -112,7 +112,7 @@ impl QuorumMember {
             registration: election::registration(&options),
             change: None,
             is_repairing: lost_end.is_some(),
-            previous_leader: None,
+            recent_leaders: BTreeMap::new(),
             quorum,
             active: None,
             events,
@@ -325,7 +325,7 @@ impl QuorumMember {
             &self.options,
             &self.metadata,
             &start,
-            self.previous_leader.take(),
+            self.recent_leaders.values().copied(),
             registration,
             confirmations,
         );
@@ -437,8 +437,9 @@ impl QuorumMember {
             address,
             ..
         } = self.quorum.partition_response(ErrorCode::None);
-        let other_leader = leader_id.filter(|id| *id != self.options.config.node_id);
-        self.previous_leader = other_leader.or(self.previous_leader);
+        self.recent_leaders.extend(leader_id.map(|id| (epoch, id)));
+        let committed_epoch = self.metadata.loaded.replay.image().epoch;
+        self.recent_leaders.retain(|epoch, _| *epoch >= committed_epoch);
         // The broker of this node may also connect over the network, so the address is needed even if this node is the
         // leader.
         let address = leader_id.and_then(|id| self.quorum.address_of(id)).or(address);

@@ -12,15 +12,19 @@ use super::{Controller, Outcome, maintenance};
 use crate::image::{ConfigResource, Image};
 
 impl Controller {
-    /// Sets [`Marker::Unconfirmed`] and ends any maintenance, unless all `predecessors` are registered as Ottla's controllers.
-    /// The response is whether the marker is new. Call it when the controller becomes active, before it registers itself.
+    /// Sets [`Marker::Unconfirmed`] and ends any maintenance, if one of the `predecessors` may be Apache Kafka.
+    /// Call it when the controller becomes active, before it registers itself.
     ///
     /// `predecessors` are the ids of all nodes that can have been the previous active controller.
-    pub fn hold_unchecked_requests(&self, image: &Image, predecessors: &[i32]) -> Outcome<bool> {
-        let is_ottla =
-            |id| (image.controllers.get(id)).is_some_and(|one| is_ottla_incarnation(one.incarnation_id));
+    pub fn hold_unchecked_requests(&self, image: &Image, predecessors: &[i32]) -> Outcome<()> {
+        // A controller registers as soon as it is active, if the metadata version permits that.
+        let has_registrations = image.features.metadata_version().has_controller_registration();
+        let is_ottla = |id| {
+            (image.controllers.get(id))
+                .map_or(has_registrations, |one| is_ottla_incarnation(one.incarnation_id))
+        };
         if self.config.get(keys::AUTHORIZER_CLASS_NAME).is_empty() || predecessors.iter().all(is_ottla) {
-            return Outcome::nothing(false);
+            return Outcome::nothing(());
         }
         let defaults = ConfigResource::cluster_default();
         let end = |id| config_record(&defaults, Marker::Maintenance(id).to_string(), None);
@@ -34,7 +38,7 @@ impl Controller {
         }
         Outcome {
             records,
-            response: is_new,
+            response: (),
         }
     }
 }
@@ -48,7 +52,7 @@ mod tests {
     use crate::controller::tests::{TestController, config_with};
     use crate::records::RegisterControllerRecord;
 
-    /// Returns the keys after the activation. Controller 8 is Apache Kafka, and 9 is Ottla.
+    /// Returns the keys after the activation. Controller 7 has never started, 8 is Apache Kafka, and 9 is Ottla.
     fn keys_after(authorizer: &str, predecessors: &[i32], names: &[&str]) -> Vec<String> {
         let (mut harness, defaults) = (TestController::started(), ConfigResource::cluster_default());
         harness.controller = Controller::new(config_with(&[("authorizer.class.name", authorizer)]), 42);
@@ -76,12 +80,13 @@ mod tests {
         const CLASS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let stored = ["drain.1", "maintenance.1"];
         assert_eq!(keys_after(CLASS, &[8, 9], &stored), ["drain.1", "unconfirmed"]);
-        assert_eq!(keys_after(CLASS, &[7, 9], &["auto"]), ["auto", "unconfirmed"]);
+        assert_eq!(keys_after(CLASS, &[8], &["auto"]), ["auto", "unconfirmed"]);
+        assert_eq!(keys_after(CLASS, &[8, 9], &["paused"]), ["paused"]);
         assert_eq!(
-            keys_after(CLASS, &[8, 9], &["paused", "rate.max"]),
-            ["paused", "rate.max"]
+            keys_after(CLASS, &[8], &["cooldown.ms"]),
+            ["cooldown.ms", "unconfirmed"]
         );
-        assert_eq!(keys_after(CLASS, &[9], &stored), stored);
+        assert_eq!(keys_after(CLASS, &[7, 9], &stored), stored);
         assert_eq!(keys_after("", &[8, 9], &stored), stored);
     }
 }

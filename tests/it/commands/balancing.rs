@@ -171,6 +171,10 @@ fn impossible_requests_change_nothing() {
 fn moves_are_paused_resumed_and_stopped() {
     let cluster = Cluster::start(2, &[SMALL_FETCHES]);
     cluster.create("t", &[2]);
+    // The balancer would add the write rate to its own throttle.
+    cluster
+        .ottla
+        .ok("config set broker/3 follower.replication.throttled.rate=1");
     cluster.ottla.ok("balance pause");
     cluster.ottla.ok("balance enable racks,disks");
     cluster.ottla.ok("broker decommission 2 --rate 1 --yes --no-wait");
@@ -184,10 +188,6 @@ fn moves_are_paused_resumed_and_stopped() {
     );
     assert_eq!(console::metrics(&cluster.nodes[2])["ottla_balancer_active"], 0.0);
 
-    // The balancer would add the write rate to its own throttle.
-    cluster
-        .ottla
-        .ok("config set broker/3 follower.replication.throttled.rate=1");
     cluster.ottla.ok("balance resume");
     wait_until(|| metric(r#"ottla_balancer_moves{state="running"}"#) == Some(1.0));
     cluster

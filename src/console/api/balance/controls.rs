@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use ottla_api::authorizer::Operation::{self, AlterConfigs, Describe, DescribeConfigs};
 use ottla_client::{Client, join};
-use ottla_client_operations::balancer::{self, Automation, Driver, Role};
+use ottla_client_operations::balancer::{self, Automation, Driver, Observation, Role};
 use ottla_config::balancer::{BalancerSettings, Marker};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::status::observe;
-use super::{may_control, may_observe, own_configs, shortened, with_all_topics};
-use crate::api::cluster::on_cluster;
+use super::{OBSERVE, may_control, may_observe, own_configs, require_driver, shortened, with_all_topics};
+
 use crate::error::{Code, Error, sentence};
 use crate::router::{Access, Call, Change, Difference, Preview};
 
@@ -89,7 +89,7 @@ impl Change for Automate {
     type Plan = BTreeSet<Automation>;
 
     fn access() -> Access<Self> {
-        may_control().and(on_cluster(DescribeConfigs))
+        may_control().and(may_observe())
     }
 
     fn resource(&self) -> String {
@@ -109,6 +109,10 @@ impl Change for Automate {
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
         let old = BalancerSettings::from_configs(configs).auto;
+        if !new.is_subset(&old) {
+            let check = |client| async move { require_driver(&Observation::read(&client).await?) };
+            with_all_topics(call, OBSERVE, check).await?;
+        }
         let state =
             |kinds: &Self::Plan, kind| Some(if kinds.contains(kind) { "on" } else { "off" }.to_owned());
         let differences = old.symmetric_difference(&new).map(|kind| Difference {

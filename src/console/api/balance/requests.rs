@@ -304,10 +304,18 @@ impl Change for CancelDecommission {
         }
         let consequence =
             "It accepts new replicas again. Replicas that have moved do not return until the next rebalance.";
+        let moves = drain
+            .log_dir
+            .is_none()
+            .then_some("The balancer's moves off the broker are cancelled, and their copies deleted.");
         let preview = Preview {
             summary: format!("Cancel the decommission of {drain}"),
             differences: vec![drain_difference(drain, "decommissioning", "in use")],
-            consequences: vec![consequence.to_owned()],
+            consequences: moves
+                .into_iter()
+                .chain([consequence])
+                .map(str::to_owned)
+                .collect(),
             command: drain_command(drain, ["--cancel".to_owned()]),
             confirm: None,
         };
@@ -316,7 +324,8 @@ impl Change for CancelDecommission {
 
     async fn apply(&self, call: &Call, cluster: Self::Plan) -> Result<(), Error> {
         let goals = [Drain::new(self.broker, self.log_dir.as_deref()).goal()];
-        Ok(balancer::cancel_drain(&call.client().await?, &cluster, &goals).await?)
+        let cancel = |client| async move { Ok(balancer::cancel_drain(&client, &cluster, &goals).await?) };
+        with_all_topics(call, OBSERVE, cancel).await
     }
 }
 

@@ -104,7 +104,8 @@ fn controls(user: &mut User) {
     user.compare_change("pause-balancer", &json!({"is_paused": false}), write);
     user.compare_change("end-maintenance", &json!({"broker": 3}), write);
     // The preview shows the previous value.
-    user.compare_change("automate-balancer", &json!({"kinds": []}), write && read);
+    let automate = write && read && user.may_describe_cluster();
+    user.compare_change("automate-balancer", &json!({"kinds": []}), automate);
     if user.may_describe_cluster() {
         let markers = user.page.get("cluster").json()["brokers"][0]["markers"].clone();
         user.compare("cluster", !markers.is_null(), read);
