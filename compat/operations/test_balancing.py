@@ -39,6 +39,8 @@ from ports import free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.ottla, pytest.mark.timeout(1800)]
 
+# With an authorizer, brokers execute no moves under Apache Kafka's controller.
+NO_AUTHORIZER = {"authorizer.class.name": None}
 STARTED = r"balancer started a move.*topic=\"?([\w-]+)\"? partition=(\d+)"
 
 
@@ -193,9 +195,10 @@ def test_unequal_disks(ctx):
     assert 0.3 < fullest < 0.95 and replicas(cluster)[1] == 0
 
 
-def test_failovers(ctx):
+@pytest.mark.parametrize("settings", [NO_AUTHORIZER, {}], ids=["built-in", "authorizer"])
+def test_failovers(ctx, settings):
     """A drain survives 10 failovers of the driver and of the controller, also to Apache Kafka's. No move starts twice."""
-    cluster = start(ctx, 5, 3, kafka=[103])
+    cluster = start(ctx, 5, 3, kafka=[103], settings=settings)
     create(cluster, "t", *[[3]] * 6)
     before = configs(cluster)
     # The brokers 1 and 2 take turns as the driver, and must not be destinations.
@@ -217,10 +220,15 @@ def test_failovers(ctx):
         assert failovers < 40, "Apache Kafka's controller was never elected"
     hold(cluster, 4, 5, bytes_per_s=None)
     command.output()
-    assert sorted(log_lines(cluster, STARTED)) == [("t", str(partition)) for partition in range(6)]
+    started = sorted(log_lines(cluster, STARTED))
+    # With an authorizer, the command may have started the moves.
+    assert started == [("t", str(partition)) for partition in range(6)] or not (settings or started)
     for node_id in (1, 2):
         cordon(cluster, node_id, None)
     cluster[3].stop()
+    if not settings:
+        expect_in("is unregistered", run(cluster, "broker", "decommission", 3, "--yes").out)
+        configure(cluster, "broker/default", "ottla.balancer.unconfirmed", None)
     expect_configs(cluster, before)
     expect_records(cluster, "t", 1200)
 
@@ -405,7 +413,7 @@ def test_way_back(ctx):
 
 def test_only_kafka(ctx):
     """The commands balance a cluster of Apache Kafka and empty a log directory. They hand over when an Ottla broker joins."""
-    cluster = Cluster(ctx, 2, 0, SETTINGS, log_dirs=2, start=False)
+    cluster = Cluster(ctx, 2, 0, {**SETTINGS, **NO_AUTHORIZER}, log_dirs=2, start=False)
     for node in cluster.brokers:
         node.hand_over("kafka")
     cluster.start()

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use ottla_client::join;
 use ottla_client::partitions::reassignment_plan::Assignment;
-use ottla_client_operations::balancer::{BrokerBalance, Load, Observation, Plan, Progress, describe_blocked};
+use ottla_client_operations::balancer::{
+    BrokerBalance, Load, Observation, Plan, Progress, RunningMove, describe_blocked,
+};
 use serde::Serialize;
 
 use super::duration;
@@ -184,23 +186,8 @@ pub fn status(progress: &Progress) -> Vec<String> {
             .lines(),
     );
     if !status.running.is_empty() {
-        let mut largest: Vec<_> = status.running.iter().collect();
-        largest.sort_by_key(|one| Reverse(one.total_bytes));
-        largest.truncate(MOVES_MAX);
-        let moves = Table::new(&largest)
-            .column("PARTITION", |one| format!("{}-{}", one.topic, one.partition))
-            .column("FROM", |one| ids(&one.from))
-            .column("TO", |one| ids(&one.to))
-            .column("COPIED", |one| bytes(one.copied_bytes))
-            .column("SIZE", |one| bytes(one.total_bytes))
-            .column(
-                "STARTED BY",
-                |one| if one.is_own { "balancer" } else { "another tool" },
-            );
         lines.push(String::new());
-        lines.extend(moves.lines());
-        let omitted = status.running.len().saturating_sub(MOVES_MAX);
-        lines.extend((omitted > 0).then(|| format!("and {omitted} more")));
+        lines.extend(largest_moves(&status.running));
     }
     let mut notes: Vec<String> = progress
         .obstacles()
@@ -218,5 +205,26 @@ pub fn status(progress: &Progress) -> Vec<String> {
     notes.extend(warnings(plan, &progress.observation));
     lines.extend((!notes.is_empty()).then(String::new));
     lines.extend(notes);
+    lines
+}
+
+fn largest_moves(running: &[RunningMove]) -> Vec<String> {
+    let mut largest: Vec<_> = running.iter().collect();
+    largest.sort_by_key(|one| Reverse(one.total_bytes));
+    largest.truncate(MOVES_MAX);
+    let moves = Table::new(&largest)
+        .column("PARTITION", |one| format!("{}-{}", one.topic, one.partition))
+        .column("FROM", |one| ids(&one.from))
+        .column("TO", |one| ids(&one.to))
+        .column("COPIED", |one| bytes(one.copied_bytes))
+        .column("SIZE", |one| bytes(one.total_bytes))
+        .column(
+            "STARTED BY",
+            |one| if one.is_own { "balancer" } else { "another tool" },
+        );
+
+    let mut lines = moves.lines();
+    let omitted = running.len().saturating_sub(MOVES_MAX);
+    lines.extend((omitted > 0).then(|| format!("and {omitted} more")));
     lines
 }

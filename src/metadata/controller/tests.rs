@@ -47,17 +47,9 @@ pub(crate) fn image_of(brokers: &[(i32, bool)], features: &[(&str, i16)]) -> Ima
 
 /// Config of a controller without a broker; brokers 1 to 4 run in other processes.
 pub(super) fn config() -> Arc<BrokerConfig> {
-    config_with(&[])
-}
-
-pub(super) fn config_with(settings: &[(&str, &str)]) -> Arc<BrokerConfig> {
-    let settings = settings.iter().chain(&[("node.id", "9")]);
-    let overrides: Vec<_> = settings
-        .map(|(key, value)| ((*key).into(), (*value).into()))
-        .collect();
     let source = Source {
         file: None,
-        overrides: &overrides,
+        overrides: &[("node.id".into(), "9".into())],
         environment: &|_| None,
     };
     Arc::new(BrokerConfig::load(&source).unwrap())

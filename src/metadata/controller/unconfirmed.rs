@@ -47,15 +47,21 @@ impl Controller {
 mod tests {
     use ottla_base::Uuid;
     use ottla_base::ids::ottla_incarnation;
+    use ottla_config::{BrokerConfig, Source};
 
     use super::*;
-    use crate::controller::tests::{TestController, config_with};
+    use crate::controller::tests::TestController;
     use crate::records::RegisterControllerRecord;
 
     /// Returns the keys after the activation. Controller 7 has never started, 8 is Apache Kafka, and 9 is Ottla.
     fn keys_after(authorizer: &str, predecessors: &[i32], names: &[&str]) -> Vec<String> {
         let (mut harness, defaults) = (TestController::started(), ConfigResource::cluster_default());
-        harness.controller = Controller::new(config_with(&[("authorizer.class.name", authorizer)]), 42);
+        let source = Source {
+            file: None,
+            overrides: &[("authorizer.class.name".into(), authorizer.into())],
+            environment: &|_| None,
+        };
+        harness.controller = Controller::new(BrokerConfig::load(&source).unwrap().into(), 42);
         for (controller_id, incarnation_id) in [(8, Uuid::new_v4()), (9, ottla_incarnation())] {
             let registration = RegisterControllerRecord {
                 controller_id,
