@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::Segment;
 use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, BatchIterError};
-use crate::error::Result;
+use crate::error::{Result, StorageError};
 use crate::index_file::Entry;
 use crate::offset_index::OffsetPosition;
 use crate::reads::Blocking;
@@ -213,11 +213,18 @@ impl Segment {
     }
 
     /// Returns whether an index refers to an offset from `first` up to `end`. If the last batch ends before such an
-    /// offset, the file has lost batches. The missing offsets alone prove nothing, because compaction removes offsets.
+    /// offset, the file has lost batches. The missing offsets alone prove nothing, because compaction removes offsets. Neither does
+    /// an index that is damaged itself.
     pub(crate) fn indexes_refer_to(&self, first: i64, end: i64) -> Result<bool> {
-        let (by_offset, by_time) = (self.offset_index.last()?, self.time_index.last()?);
+        let unless_damaged = |found| match found {
+            Err(StorageError::Corrupt { .. }) => Ok(false),
+            found => found,
+        };
         let missing = first..end;
-        Ok((by_offset.position > 0 && missing.contains(&by_offset.offset))
-            || (by_time.timestamp > 0 && missing.contains(&by_time.offset)))
+        let by_offset =
+            (self.offset_index.last()).map(|last| last.position > 0 && missing.contains(&last.offset));
+        let by_time =
+            (self.time_index.last()).map(|last| last.timestamp > 0 && missing.contains(&last.offset));
+        Ok(unless_damaged(by_offset)? || unless_damaged(by_time)?)
     }
 }

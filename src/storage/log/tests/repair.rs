@@ -202,6 +202,19 @@ fn a_segment_with_truncated_indexes_can_be_rewritten() {
 }
 
 #[test]
+fn a_truncated_index_does_not_hide_a_damaged_batch() {
+    for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
+        let (bench, bases) = written();
+        bench.log.release();
+        std::fs::write(bench.file(&kind.file_name(bases[0])), [0]).unwrap();
+        mutate(&bench, bases[0], |bytes| bytes[70] ^= 1);
+        bench.log.rescan(bases[0]).unwrap();
+        assert_eq!(damaged_offsets(&bench.log).len(), 1);
+        assert_eq!(drop_damage(&bench.log, 0..bases[1]).unwrap(), 1);
+    }
+}
+
+#[test]
 fn a_rewrite_records_the_damage_that_it_finds_in_earlier_segments() {
     let (mut bench, bases) = written();
     restart_with_damage(&mut bench, bases[1], "log", |bytes| bytes[70] ^= 1);
