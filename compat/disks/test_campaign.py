@@ -33,6 +33,8 @@ CORRUPTIONS_PER_ROUND, ROUNDS_PER_CLUSTER = 50, 8
 BROKERS, REPLICAS = (1, 2, 3, 4), 3
 RECOVERY_TIMEOUT_S = 20
 DEBUGGING_REPLICA_ID = -2
+# The documented cases in which a node exits, and needs nothing but another start.
+RESTART_REQUESTS = ("Start again when another replica is the leader", "Start the node again to repair the log")
 SETTINGS = {
     "min.insync.replicas": 2, "offsets.topic.replication.factor": REPLICAS, "transaction.state.log.replication.factor": REPLICAS,
     "transaction.state.log.min.isr": 2, "offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2,
@@ -86,7 +88,7 @@ class DamagedCluster:
         def is_met():
             self.load.check()
             for node in self.nodes:
-                if not node.running() and "Start again when another replica is the leader" in node.log_text():
+                if not node.running() and any(text in node.log_text() for text in RESTART_REQUESTS):
                     self.counts["starts that were repeated, as by a service manager"] += 1
                     node.launch()
                 assert node.running(), f"node {node.node_id} has exited: {node.log_text().splitlines()[-1:]}"

@@ -437,6 +437,20 @@ fn damage_that_a_start_repairs_is_a_warning() {
         let (passed, report) = folder.run(&["check", FILE]);
         assert!(passed && report.contains("the next start repairs it"), "{report}");
     }
+    // Two digits of the ids have changed, at different times.
+    let text = String::from_utf8(original.clone()).unwrap();
+    let mut damaged = original.clone();
+    for key in ["cluster.id=", "directory.id="] {
+        let digit = &mut damaged[text.find(key).unwrap() + key.len() + 3];
+        *digit = if *digit == b'a' { b'b' } else { b'a' };
+    }
+    folder.write("a/meta.properties", damaged);
+    assert!(
+        folder
+            .run(&["check", FILE])
+            .1
+            .contains("the next start repairs it")
+    );
     // The operator has assigned another id.
     folder.write("a/meta.properties", &original);
     folder.replace("a/meta.properties", "cluster.id=", "cluster.id=another-");

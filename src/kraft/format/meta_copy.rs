@@ -19,6 +19,8 @@ use crate::metadata_log::repair::command;
 const FILE_NAME: &str = "meta.properties";
 /// Name of the copy. It contains the file twice, and is therefore a valid `meta.properties` itself.
 pub const COPY_NAME: &str = "meta.properties.copy";
+/// A new id differs in far more bytes.
+const DAMAGED_BYTES_MAX: usize = 4;
 
 /// Updates the copy in a directory that the node has accepted. A failure is not fatal, and the next start repeats the write.
 pub fn save(dir: &Path) {
@@ -34,7 +36,7 @@ pub fn save(dir: &Path) {
 
 /// Returns the damaged files that the next start restores, with their original contents.
 ///
-/// A file is damaged if it is invalid, or has the size of its copy and differs in a single byte or in the lengths of its lines. Other
+/// A file is damaged if it is invalid, or has the size of its copy and differs in a few bytes or in the lengths of its lines. Other
 /// differences, and a new node id that matches the configuration, are changes of the operator.
 pub fn restorable(config: &BrokerConfig) -> Vec<(PathBuf, Vec<u8>)> {
     let own = ["node", "broker"].map(|key| format!("{key}.id={}", config.node_id));
@@ -42,7 +44,8 @@ pub fn restorable(config: &BrokerConfig) -> Vec<(PathBuf, Vec<u8>)> {
         let copy = doubled_file::read(&dir.join(COPY_NAME))?;
         let bytes = fs::read(dir.join(FILE_NAME)).ok()?;
         let differences = bytes.iter().zip(&copy).filter(|(a, b)| a != b).count();
-        let is_overwritten = differences == 1 || line_lengths(&bytes) != line_lengths(&copy);
+        let is_overwritten =
+            (1..=DAMAGED_BYTES_MAX).contains(&differences) || line_lengths(&bytes) != line_lengths(&copy);
         let is_damaged = (bytes.len() == copy.len() && is_overwritten) || invalid(dir).is_some();
         let is_own = (String::from_utf8_lossy(&copy).lines()).any(|line| own.iter().any(|own| own == line));
         (is_damaged && is_own).then(|| (dir.join(FILE_NAME), copy))
