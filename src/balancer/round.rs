@@ -270,7 +270,11 @@ fn actions(
             || cluster.markers.contains(&Marker::Maintenance(*id));
         !is_kept && cluster.brokers.get(id).is_some_and(|broker| broker.is_fenced)
     };
-    actions.extend(drained_brokers(model).filter(has_stopped).map(Action::Unregister));
+    for id in drained_brokers(model).filter(has_stopped) {
+        // A new broker with this id may register before the next round.
+        let finished = vec![ConfigChange::delete(Marker::Drain(id))];
+        actions.extend([Action::Unregister(id), Action::AlterDefaults(finished)]);
+    }
     for (id, broker) in &cluster.brokers {
         let changes = cordons::changes(cluster, *id, broker, planner.uncordoned.contains(id));
         actions.push(Action::AlterBroker(*id, changes));
