@@ -63,6 +63,10 @@ impl SimulatedCluster {
             return false;
         };
         let log = partition.log();
+        // An empty log without a leader epoch cannot prove that the offsets before its start were committed and deleted.
+        if log.log_start_offset() > 0 && log.latest_epoch().is_none() {
+            return false;
+        }
         let batches = batches(&log, log.log_start_offset(), ReadBound::LogEnd);
         let mut committed = self.committed.range(log.log_start_offset()..);
         committed.all(|(last_offset, crc)| {
