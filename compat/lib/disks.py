@@ -52,7 +52,7 @@ class Disk:
                 _run("mount", "-t", "tmpfs", "-o", f"size={size_mib + 1}m", "tmpfs", self._image_dir)
             with open(self._image, "wb") as image:
                 image.truncate(size_mib * MIB)
-            _run("mkfs.ext4", "-q", "-F", "-b", PAGE, "-m", 0, "-E", "nodiscard,lazy_journal_init=1", self._image)
+            _run("mkfs.ext4", "-q", "-F", "-b", PAGE, "-T", "small", "-m", 0, "-E", "nodiscard,lazy_journal_init=1", self._image)
             self._mount()
             # A broker refuses to start with an unknown directory in its log directory.
             (self.path / "lost+found").rmdir()

@@ -47,7 +47,8 @@ class Node(Broker):
         self.is_broker = not (self.is_controller and self.is_realistic)
         self.host = Host(node_id)
         self.name = f"node-{node_id}.{inter_node.DOMAIN}" if self.is_realistic else self.host.address
-        self.disk = Disk(self.work_dir / "disk", can_fail=True)
+        # Each segment occupies at least three blocks and inodes, and nothing deletes the topics or their discarded replicas.
+        self.disk = Disk(self.work_dir / "disk", 256 + cluster.plan.seconds // 10, can_fail=True)
         self.log_dirs = [self.disk.path / "data"]
         self.format_options = [] if self.is_broker else [*inter_node.FORMAT_OPTIONS]
         self.env = {
