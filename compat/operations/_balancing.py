@@ -3,13 +3,14 @@
 import json
 import os
 import re
+import shlex
 import socket
 import struct
 import subprocess
 import threading
 import time
 
-from _cluster import BROKER_RESOURCE, TOPIC_RESOURCE, succeeded
+from _cluster import BROKER_RESOURCE, TOPIC_RESOURCE, Cluster, succeeded
 
 from beside import PATIENCE, Beside
 from harness import eventually, expect, expect_eq
@@ -37,6 +38,33 @@ class Command(Beside):
         eventually(lambda: self.process.poll() is not None, f"the command ends; see {self.path}", timeout_s)
         assert self.process.returncode == 0, self.path.read_text()
         return self.path.read_text()
+
+
+def start(ctx, brokers, controllers=1, kafka=(), racks="", settings=None, format_options=(), **options):
+    """Starts a cluster. `kafka` has the ids of Apache Kafka's nodes, and `racks` one letter for each broker."""
+    cluster = Cluster(ctx, brokers, controllers, {**SETTINGS, **(settings or {})}, start=False, **options)
+    for node_id in kafka:
+        cluster[node_id].hand_over("kafka")
+    for node, rack in zip(cluster.brokers, racks, strict=False):
+        node.overrides["broker.rack"] = rack
+    cluster.start(*format_options)
+    return cluster
+
+
+def roll(cluster, *options, rc=0):
+    """Runs `ottla cluster roll`, and returns the ids of the restarted nodes. Its command creates a file for the node, and waits for the restart."""
+    requests = cluster.ctx.work_dir / cluster.ctx.unique("roll")
+    requests.mkdir()
+    script = f'f={shlex.quote(str(requests))}/{{id}}; touch "$f"; while [ -e "$f" ]; do sleep 0.1; done'
+    command, restarted = Command(cluster, "cluster", "roll", "--yes", *options, "--exec", script), []
+    while command.process.poll() is None:
+        for request in requests.iterdir():
+            restarted.append(int(request.name))
+            cluster[restarted[-1]].restart()
+            request.unlink()
+        time.sleep(0.1)
+    assert command.process.returncode == rc, command.path.read_text()
+    return restarted
 
 
 def command_line(cluster, *arguments):

@@ -3,7 +3,6 @@
 import itertools
 import json
 import re
-import shlex
 import threading
 import time
 import urllib.request
@@ -25,8 +24,10 @@ from _balancing import (
     hold,
     log_lines,
     replicas,
+    roll,
     run,
     running,
+    start,
     status,
     wait_until_unregistered,
 )
@@ -42,17 +43,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.ottla, pytest.mark.timeout(1800)]
 # With an authorizer, brokers execute no moves under Apache Kafka's controller.
 NO_AUTHORIZER = {"authorizer.class.name": None}
 STARTED = r"balancer started a move.*topic=\"?([\w-]+)\"? partition=(\d+)"
-
-
-def start(ctx, brokers, controllers=1, kafka=(), racks="", settings=None, format_options=()):
-    """Starts a cluster. `kafka` has the ids of Apache Kafka's nodes, and `racks` one letter for each broker."""
-    cluster = Cluster(ctx, brokers, controllers, {**SETTINGS, **(settings or {})}, start=False)
-    for node_id in kafka:
-        cluster[node_id].hand_over("kafka")
-    for node, rack in zip(cluster.brokers, racks, strict=False):
-        node.overrides["broker.rack"] = rack
-    cluster.start(*format_options)
-    return cluster
 
 
 def set_default(cluster, name, value="true"):
@@ -473,22 +463,6 @@ def test_request_without_alter(ctx):
     # A failover between Ottla's controllers needs no confirmation.
     cluster[101].restart()
     assert status(cluster)["driver"] == 1
-
-
-def roll(cluster):
-    """Runs `ottla cluster roll`. Its command passes the id of each node through a file, and waits for the restart."""
-    request = cluster.ctx.work_dir / "restart"
-    quoted = shlex.quote(str(request))
-    command = Command(cluster, "cluster", "roll", "--yes", "--exec", f"echo {{id}} > {quoted}.new; mv {quoted}.new {quoted}; while [ -e {quoted} ]; do sleep 0.1; done")
-    restarted = []
-    while command.process.poll() is None:
-        if request.exists():
-            restarted.append(int(request.read_text()))
-            cluster[restarted[-1]].restart()
-            request.unlink()
-        time.sleep(0.1)
-    command.output()
-    return restarted
 
 
 @pytest.mark.timeout(3600)

@@ -6,7 +6,6 @@ import time
 import _records
 import pytest
 from _balancing import (
-    SETTINGS,
     Command,
     configs,
     configure,
@@ -16,39 +15,21 @@ from _balancing import (
     fill,
     hold,
     replicas,
+    roll,
     run,
     running,
+    start,
     wait_until_unregistered,
 )
-from _cluster import Cluster, stays
+from _cluster import stays
 from _nodes import BROKER, CONTROLLER
 
 from harness import eventually, expect_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.ottla, pytest.mark.timeout(900)]
 
+NODES = ("--nodes", "1,2,3", "--timeout", "90s")
 CHECKPOINTS = {"replica.high.watermark.checkpoint.interval.ms": 500}
-
-
-def start(ctx, brokers, controllers=1, racks="", settings=None, **options):
-    cluster = Cluster(ctx, brokers, controllers, {**SETTINGS, **(settings or {})}, start=False, **options)
-    for node, rack in zip(cluster.brokers, racks, strict=False):
-        node.overrides["broker.rack"] = rack
-    cluster.start()
-    return cluster
-
-
-def roll(cluster, *options, rc=0):
-    requests = cluster.ctx.work_dir / cluster.ctx.unique("roll")
-    requests.mkdir()
-    script = f"f={requests}/{{id}}; touch $f; while [ -e $f ]; do sleep 0.1; done"
-    command = Command(cluster, "cluster", "roll", "--yes", "--timeout", "90s", *options, "--exec", script)
-    while command.process.poll() is None:
-        for request in requests.iterdir():
-            cluster[int(request.name)].restart()
-            request.unlink()
-        time.sleep(0.1)
-    assert command.process.returncode == rc, command.path.read_text()
 
 
 def fail(log_dir):
@@ -92,31 +73,35 @@ def test_roll_with_failed_dir(ctx):
     cluster = start(ctx, 3, settings=CHECKPOINTS, log_dirs=2)
     create(cluster, "t", *[[1, 2, 3]] * 4, kilobytes=1, min_insync_replicas=2)
     mend(fail_second_dir(cluster, 3, "t", 4))
-    roll(cluster, "--nodes", "1,2,3")
+    roll(cluster, *NODES)
 
 
 @pytest.mark.parametrize("leader", ["ottla", "kafka"])
 def test_offline_replica_in_isr(ctx, leader):
     """strimzi#12725: the idle replicas of a failed log directory stay out of the ISR, and do not count when another broker is stopped."""
-    cluster = Cluster(ctx, 2, 1, CHECKPOINTS, log_dirs=2, start=False)
-    cluster[1].hand_over(leader)
-    cluster.start()
+    cluster = start(ctx, 3, kafka=[1] if leader == "kafka" else [], settings=CHECKPOINTS, log_dirs=2)
     create(cluster, "t", *[[1, 2]] * 8, kilobytes=1)
     log_dir = cluster[2].log_dirs[1]
     lost = [partition for partition in range(8) if (log_dir / f"t-{partition}").is_dir()]
     fail_second_dir(cluster, 2, "t", 8)
     stays(lambda: all(cluster.state("t", partition).isr == [1] for partition in lost), "the offline replicas are not in sync", 8)
-    run(cluster, "broker", "maintenance", "begin", 1, rc=1)
+    expect_in("fewer in-sync replicas", run(cluster, "broker", "maintenance", "begin", 1, rc=1).err)
+    # The replicas return on a new disk (decision 33).
+    cluster[2].stop()
+    log_dir.unlink()
+    cluster[2].format().start()
+    for partition in lost:
+        cluster.wait_for("t", partition, isr=[1, 2], offline=[])
 
 
 def test_factor_below_min_isr(ctx):
     """strimzi#2964: a topic with one replica and min.insync.replicas=2."""
     cluster = start(ctx, 3, settings={"min.insync.replicas": 2})
     create(cluster, "t", [1], [2], kilobytes=1)
-    roll(cluster, "--nodes", "1,2,3", rc=1)
-    roll(cluster, "--nodes", "1,2,3", "--allow-unavailable")
+    roll(cluster, *NODES, rc=1)
+    roll(cluster, *NODES, "--allow-unavailable")
     expect_in("reject writes with acks=all while they are copied", run(cluster, "topic", "alter", "t", "-r", 3, "--yes").out)
-    roll(cluster, "--nodes", "1,2,3")
+    roll(cluster, *NODES)
 
 
 def test_lower_factor_in_maintenance(ctx):
@@ -222,7 +207,7 @@ def test_broker_role_removed(ctx):
     cluster[3].role = CONTROLLER
     cluster[3].start()
     wait_until_unregistered(cluster, 3)
-    roll(cluster)
+    roll(cluster, "--timeout", "90s")
 
 
 def test_one_broker_in_a_rack(ctx):

@@ -360,7 +360,7 @@ fn all_requests(cluster: &Cluster) -> Vec<String> {
     let is_request = |marker: &&Marker| {
         match marker {
             Marker::Move(_) | Marker::DirMove(..) | Marker::Maintenance(_) => false,
-            // The other keys may be deleted in later requests, or not at all.
+            // Deleting this marker before the other keys would let the built-in driver execute them.
             Marker::Unconfirmed => !cluster.defaults.keys().any(|name| needs_confirmation(name)),
             _ => true,
         }

@@ -18,7 +18,7 @@ pub fn has_work(image: &Image) -> bool {
                 id.is_ok_and(|id| image.active_broker(id).is_some())
             }
             (_, Ok(_)) | (Some(Marker::Paused | Marker::Maintenance(_)), _) => false,
-            // The driver deletes the marker when it holds nothing.
+            // The driver deletes this marker once no key needs a confirmation.
             (Some(Marker::Unconfirmed), _) => !configs.keys().any(|name| needs_confirmation(name)),
             // The marker stays until the broker returns or loses the replica.
             (Some(Marker::DirMove(moved, id)), _) => {

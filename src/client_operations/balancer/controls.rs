@@ -56,7 +56,7 @@ pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) ->
         _ => None,
     });
     let brokers: Vec<i32> = brokers.collect();
-    // A round that has still seen a marker may start more moves. The driver removes the cordons in a later one.
+    // A round that began before the deletion may start more moves. It has ended once the cordons are removed.
     let deadline = Instant::now() + CANCELLATION_WAIT_MAX;
     while !brokers.is_empty() && Instant::now() < deadline {
         let observation = Observation::read(client).await?;

@@ -20,7 +20,7 @@ pub(super) enum Enforcement {
     Enforced { epoch: i32 },
     /// Apache Kafka's controller is active.
     Missing,
-    /// The principal lacks the permissions to find out, which are also those of a driver.
+    /// The principal lacks Alter or AlterConfigs on the cluster, so it can neither test the controller nor execute moves.
     Unknown,
 }
 
@@ -30,7 +30,7 @@ impl Enforcement {
         if !has_authorizer(client).await? {
             return Ok(Self::NotNeeded);
         }
-        // The brokers would log a denial for each observation.
+        // Without these permissions, each call of `is_enforced` would add a denial to the authorizer log.
         if !client
             .may_on_cluster(&[Operation::Alter, Operation::AlterConfigs])
             .await?

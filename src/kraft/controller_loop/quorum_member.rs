@@ -52,7 +52,7 @@ pub(super) struct QuorumMember {
     pub(super) change: Option<Change>,
     /// Whether the log directory still records a loss of records.
     is_repairing: bool,
-    /// The known leaders by epoch, from that of the last committed record.
+    /// Leader ids by epoch, starting with the epoch of the last committed record.
     recent_leaders: BTreeMap<i32, i32>,
     /// Start time of the monotonic clock that the consensus module uses.
     since: Instant,

@@ -19,7 +19,7 @@ use crate::metadata_log::repair::command;
 const FILE_NAME: &str = "meta.properties";
 /// Name of the copy. It contains the file twice, and is therefore a valid `meta.properties` itself.
 pub const COPY_NAME: &str = "meta.properties.copy";
-/// A new id differs in far more bytes.
+/// Maximum number of changed bytes that count as damage. An id that an operator has replaced differs in far more.
 const DAMAGED_BYTES_MAX: usize = 4;
 
 /// Updates the copy in a directory that the node has accepted. A failure is not fatal, and the next start repeats the write.

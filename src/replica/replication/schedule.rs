@@ -113,8 +113,8 @@ impl FetchSchedule {
         !is_processing
     }
 
-    /// If this number has changed, the next request removes the replicas of the failed log directory. Otherwise the leader would
-    /// take their fetches as a reason to add them to the ISR again.
+    /// Sets the number of offline log directories. After a change, the next request removes their replicas from the fetch session,
+    /// so that the leader does not add them to the ISR again.
     pub fn set_offline_dirs(&mut self, count: usize) {
         if std::mem::replace(&mut self.offline_dirs, count) != count {
             self.next_check = None;
