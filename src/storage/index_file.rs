@@ -9,9 +9,9 @@
 //! After a crash, recovery rebuilds the index of that segment. (Writing through the memory map would not need a buffer,
 //! but the kernel kills the process if the disk is full.)
 //!
-//! A mapped file must never shrink, because reading a page beyond its end kills the process. Truncation therefore
-//! writes the remaining entries to a new file, renames it over the old one, and starts a new [`Generation`]; readers
-//! continue with the old one.
+//! Accessing a mapped page that is unreadable or beyond the end of the file kills the process with SIGBUS. Lookups
+//! therefore use the map only for pages in memory, and read the others from the file. Truncation writes the remaining
+//! entries to a new file, renames it over the old one, and starts a new [`Generation`]; readers continue with the old one.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -341,13 +341,14 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
             self.count_of(&generation);
             let (written, gathered) = generation.parts();
             let source = match written {
-                0 => Some(Source::Empty),
+                0 => Some(Source::File),
                 _ => self.source(&generation, written * N, blocking)?,
             };
             if let Some(source) = source {
                 return Ok(Reader {
                     count: written + gathered.len(),
                     written,
+                    generation,
                     source,
                     gathered,
                     blocking,
@@ -386,7 +387,7 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
                 Source::Map(map)
             }
             // The memory map can fail, because the kernel limits their number. Read the file instead.
-            Err(_) => Source::File(Arc::clone(file)),
+            Err(_) => Source::File,
         }))
     }
 }
@@ -440,6 +441,7 @@ struct Reader<const N: usize> {
     count: usize,
     /// Number of entries in the file.
     written: usize,
+    generation: Arc<Generation<N>>,
     source: Source,
     gathered: Vec<[u8; N]>,
     blocking: Blocking,
@@ -447,9 +449,8 @@ struct Reader<const N: usize> {
 }
 
 enum Source {
-    Empty,
     Map(Arc<Mmap>),
-    File(Arc<File>),
+    File,
 }
 
 impl<const N: usize> Reader<N> {
@@ -458,23 +459,18 @@ impl<const N: usize> Reader<N> {
             return Ok(self.gathered.get(index).copied());
         }
         let at = index * N;
-        match &self.source {
-            Source::Empty => Ok(None),
-            Source::Map(map) => {
-                let written = map.get(..self.written * N).unwrap_or_default();
-                let is_resident = |byte| self.resident.contains(written, byte);
-                if self.blocking == Blocking::Forbidden && ![at, at + N - 1].into_iter().all(is_resident) {
-                    return Err(StorageError::WouldBlock);
-                }
-                Ok(written.get(at..).and_then(|rest| rest.first_chunk()).copied())
-            }
-            Source::File(file) => {
-                let mut entry = [0; N];
-                reads::read_exact_at(file, &mut entry, at as u64, self.blocking)
-                    .map_err(|e| StorageError::read(&entries.path())(e))?;
-                Ok(Some(entry))
+        if let Source::Map(map) = &self.source {
+            let written = map.get(..self.written * N).unwrap_or_default();
+            let is_resident = |byte| self.resident.contains(written, byte);
+            if [at, at + N - 1].into_iter().all(is_resident) {
+                return Ok(written.get(at..).and_then(|rest| rest.first_chunk()).copied());
             }
         }
+        let mut entry = [0; N];
+        let file = entries.file(&self.generation, false)?;
+        reads::read_exact_at(file, &mut entry, at as u64, self.blocking)
+            .map_err(|e| StorageError::read(&entries.path())(e))?;
+        Ok(Some(entry))
     }
 }
 
@@ -483,8 +479,8 @@ impl<const N: usize> Reader<N> {
 #[allow(unsafe_code)]
 fn map(file: &File, bytes: usize) -> std::io::Result<Mmap> {
     let len = bytes.next_power_of_two().max(MAP_BYTES_MIN);
-    // SAFETY: the map is shared and read-only. Entries are written once, before readers can access them, and the file
-    // never shrinks (see the module documentation).
+    // SAFETY: the map is shared and read-only. Entries are written once, before readers can access them, and this
+    // process never shrinks the file (see the module documentation).
     unsafe { MmapOptions::new().len(len).map(file) }
 }
 

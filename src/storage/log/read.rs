@@ -425,9 +425,8 @@ fn upper_offset(
 ) -> Result<i64, StorageError> {
     let end = found.first.position + len;
     let index = found.segment.offset_index();
-    if let Some(entry) = index
-        .split_at(blocking, |entry| u64::from(entry.position) < end)?
-        .after
+    let split = index.split_at(blocking, |entry| u64::from(entry.position) < end);
+    if let Some(entry) = found.segment.unless_truncated(split, blocking)?.after
         && found.segment.is_valid_entry(entry, blocking)?
     {
         return Ok(entry.offset);

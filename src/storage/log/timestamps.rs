@@ -104,7 +104,8 @@ impl Log {
         // `timestamp` may refer to the batch to return.
         let split = segment
             .time_index()
-            .split_at(blocking, |entry| entry.timestamp < timestamp)?;
+            .split_at(blocking, |entry| entry.timestamp < timestamp);
+        let split = segment.unless_truncated(split, blocking)?;
         let floor = split.before.map_or(segment.base_offset(), |entry| entry.offset);
         // A batch that increases the maximum timestamp gets an entry in both indexes. All batches that end before the
         // next entry are therefore not newer than `floor`, and need not be read even if thousands have the same

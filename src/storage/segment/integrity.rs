@@ -13,7 +13,7 @@ use super::Segment;
 use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, BatchIterError};
 use crate::error::{Result, StorageError};
-use crate::index_file::Entry;
+use crate::index_file::{Entry, Split};
 use crate::offset_index::OffsetPosition;
 use crate::reads::Blocking;
 use crate::time_index::TimestampOffset;
@@ -161,6 +161,25 @@ impl Segment {
             tracing::warn!(segment = %self.log.path().display(), "index does not match the segment; rebuilding it");
             self.dir.disk.report_damage();
         }
+    }
+
+    /// Passes on the result of an index lookup. If the index is truncated, requests a new one and returns no entries, so
+    /// that the caller iterates from the start of the segment.
+    pub(crate) fn unless_truncated<E>(
+        &self,
+        found: Result<Split<E>>,
+        blocking: Blocking,
+    ) -> Result<Split<E>> {
+        let Err(StorageError::Corrupt { .. }) = found else {
+            return found;
+        };
+        self.report_damaged_index();
+        blocking.check()?;
+        Ok(Split {
+            count: 0,
+            before: None,
+            after: None,
+        })
     }
 
     /// Prevents the use of the transaction index, and requests a new one.

@@ -102,7 +102,8 @@ impl Segment {
         gaps: &[DamagedRange],
         blocking: Blocking,
     ) -> Result<BatchIter<'a>> {
-        let Split { before, after, .. } = self.offset_index.around(offset, blocking)?;
+        let found = self.offset_index.around(offset, blocking);
+        let Split { before, after, .. } = self.unless_truncated(found, blocking)?;
         let walk_from = |position: u32| {
             let walk = self.walk_headers(file, u64::from(position), end, gaps);
             walk.with_blocking(blocking)

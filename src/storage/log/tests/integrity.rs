@@ -111,6 +111,22 @@ fn damaged_offset_index_entries_hide_no_records() {
 }
 
 #[test]
+fn indexes_that_are_truncated_while_they_are_mapped_are_rebuilt() {
+    for suffix in ["index", "timeindex"] {
+        let (bench, bases) = written();
+        let look_up = || {
+            let records = read_from(&bench.log, bases[2] - 1, 100, ReadBound::LastStable);
+            let by_time = (0..30).map(|ms| bench.log.offset_for_timestamp(ms, Blocking::Allowed).unwrap());
+            (records, by_time.collect::<Vec<_>>())
+        };
+        let intact = look_up();
+        std::fs::write(bench.file(&format!("{:020}.{suffix}", bases[1])), []).unwrap();
+        assert_eq!(look_up(), intact);
+        assert_eq!(bench.log.segments_to_repair().len(), 1, "{suffix}");
+    }
+}
+
+#[test]
 fn a_damaged_time_index_does_not_expire_its_segment() {
     let changes: [fn(&mut Vec<u8>); 2] = [|index| index.fill(0), |index| index.truncate(12)];
     for change in changes {
