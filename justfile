@@ -89,6 +89,7 @@ bench-smoke:
     benches/replication --smoke
     benches/repair --smoke
     benches/balancing --smoke
+    benches/tiered --smoke
     benches/failover --rounds 1 --broker ottla --client java --scenario controller --scenario transactions
 
 # Build the Debian package and the tarball in target/packages.

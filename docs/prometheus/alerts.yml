@@ -63,6 +63,11 @@ groups:
         expr: ottla_scrub_pass_age_seconds{job="kafka"} > 14 * 86400
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.logDirectory }} on {{ $labels.instance }} has not been scrubbed for 14 days."}
+      - alert: RemoteCopyStalled
+        expr: kafka_server_brokertopicmetrics_remotecopylagbytes{job="kafka"} > 0 and increase(kafka_server_brokertopicmetrics_remotecopybytes_total{job="kafka"}[10m]) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} copies no segments of {{ $labels.topic }} to remote storage."}
       - alert: DiskSpaceLow
         expr: ottla_log_directory_usable_bytes{job="kafka"} / ottla_log_directory_total_bytes{job="kafka"} < 0.1
         for: 5m

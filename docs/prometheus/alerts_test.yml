@@ -146,6 +146,8 @@ tests:
       - {series: 'kafka_network_requestmetrics_errors_total{job="kafka", instance="a", error="KAFKA_STORAGE_ERROR"}', values: 0+60x30}
       - {series: 'kafka_server_socket_server_metrics_failed_authentication_total{job="kafka", instance="a", listener="SSL"}', values: 0+60x30}
       - {series: 'ottla_throttled_requests_total{job="kafka", instance="a"}', values: 0+60x30}
+      - {series: 'kafka_server_brokertopicmetrics_remotecopylagbytes{job="kafka", instance="a", topic="t"}', values: 5x30}
+      - {series: 'kafka_server_brokertopicmetrics_remotecopybytes_total{job="kafka", instance="a", topic="t"}', values: 9x30}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -159,6 +161,7 @@ tests:
           - {labels: '{alertname="RecordsLost"}', value: 1}
           - {labels: '{alertname="SegmentsRepaired"}', value: 1}
           - {labels: '{alertname="ScrubOverdue"}', value: 1}
+          - {labels: '{alertname="RemoteCopyStalled"}', value: 1}
           - {labels: '{alertname="DiskSpaceLow"}', value: 1}
           - {labels: '{alertname="FileDescriptorsLow"}', value: 1}
           - {labels: '{alertname="CertificateExpires"}', value: 1}

@@ -9,7 +9,7 @@ use std::ops::Range;
 use ottla_base::ErrorCode;
 use ottla_replica::scrub::RequestedScrub;
 use ottla_wire::repair::{
-    self, Action, DAMAGED_RANGES_MAX, Damage, DamageState, Finding, Offsets, Scrub, Status,
+    self, Action, DAMAGED_RANGES_MAX, Damage, DamageState, Finding, Offsets, RemoteTopic, Scrub, Status,
 };
 
 use crate::authorizer::{Operation, Resource};
@@ -100,6 +100,7 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
     let (progress, interval_ms) = (scrubber.progress(), scrubber.settings().interval_ms);
     let pass_age_ms = progress.iter().map(|dir| dir.age_ms).max();
     Status {
+        remote_topics: remote_topics(ctx, is_visible),
         damage,
         omitted_damage,
         repaired_segments: ctx.node.replicas.repair_counts().segments(),
@@ -111,6 +112,28 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
             .requested()
             .map(|requested| scrub(&requested, is_visible)),
     }
+}
+
+fn remote_topics(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<RemoteTopic> {
+    let led = ctx
+        .node
+        .replicas
+        .all()
+        .into_iter()
+        .filter(|partition| partition.is_leader());
+    let parts = led.filter_map(|partition| {
+        let (stats, name) = (partition.remote_stats()?, partition.name());
+        is_visible(&name.topic).then(|| RemoteTopic {
+            topic: name.topic.to_string(),
+            partitions: 1,
+            local_bytes: partition.log().size_bytes(),
+            remote_bytes: stats.size_bytes,
+            remote_segments: stats.segments,
+            copy_lag_bytes: stats.copy_lag_bytes,
+            error: stats.error.map(|error| format!("{name}: {error}")),
+        })
+    });
+    RemoteTopic::totals(parts)
 }
 
 fn scrub(requested: &RequestedScrub, is_visible: impl Fn(&str) -> bool) -> Scrub {

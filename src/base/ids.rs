@@ -26,6 +26,8 @@ pub const DIRECTORY_LOST: Uuid = Uuid::from_u128(2);
 pub const CONSUMER_OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
+/// The topic with the metadata of remote segments (KIP-405). Kafka does not report it as internal.
+pub const REMOTE_LOG_METADATA_TOPIC: &str = "__remote_log_metadata";
 
 /// Returns whether the topic is internal. Clients can read internal topics, but only coordinators write to them.
 pub fn is_internal_topic(name: &str) -> bool {

@@ -9,6 +9,7 @@ mod clock;
 mod error;
 mod file_slice;
 pub mod ids;
+pub mod key_hash;
 pub mod limits;
 pub mod log_limit;
 pub mod page_cache;

@@ -22,12 +22,14 @@ mod endpoints;
 mod environment;
 mod inter_node_access;
 mod ip_quotas;
+mod listening;
 mod machine;
 mod metadata;
 mod net_limits;
 mod peer_settings;
 mod preflight;
 mod test_controls;
+mod tiering;
 
 use std::io;
 use std::net::SocketAddr;
@@ -40,7 +42,7 @@ use ottla_api::data::alter_replica_log_dirs::resume_moves;
 use ottla_api::dispatch::Dispatch;
 use ottla_api::sasl::Logins;
 use ottla_base::ids::is_internal_topic;
-use ottla_base::{Clock, Uuid, process};
+use ottla_base::{Clock, Uuid};
 use ottla_config::{BrokerConfig, EffectiveConfig, Key, Listener, SettingError, Settings, keys};
 use ottla_console::Console;
 use ottla_credentials::TlsListeners;
@@ -51,12 +53,13 @@ use ottla_kraft::metadata_publisher::{Publisher, Subscriber};
 use ottla_kraft::observer::ObserverError;
 use ottla_metadata::image::{ConfigKind, ConfigResource, Endpoint};
 use ottla_metadata::{Delta, Image, Problem};
-use ottla_net::{ConnectionCounts, ListenError, Server};
+use ottla_net::{ConnectionCounts, Server};
 use ottla_replica::ReplicaManager;
 use ottla_replica::log_config::effective;
 use ottla_storage::dirs::ClusterIdentity;
 use ottla_storage::{LogDirs, StorageError};
 use ottla_supervisor::critical;
+use ottla_tier::TierTasks;
 use ottla_wire::service::Service;
 use thiserror::Error;
 use tokio::sync::oneshot;
@@ -68,6 +71,8 @@ use self::broker_role::{BrokerRole, Joining};
 use self::dynamic_tls::{DynamicTls, open_to_brokers};
 pub use self::environment::{Environment, ServiceWrapper};
 use self::ip_quotas::IpQuotas;
+pub use self::listening::Listening;
+use self::listening::not_listening;
 use self::peer_settings::{PeerSettingsResult, to_controllers};
 pub use self::preflight::Preflight;
 use crate::assignments_manager::AssignmentsManager;
@@ -93,13 +98,6 @@ pub enum BrokerError {
     Thread(#[from] io::Error),
 }
 
-/// Bound sockets of a node that does not accept requests yet. They are bound first, so that a port in use prevents the
-/// start before anything is written to disk.
-pub struct Listening {
-    server: Server,
-    bound: Vec<(String, SocketAddr)>,
-}
-
 /// A running node.
 pub struct Broker {
     node: Arc<Node>,
@@ -116,6 +114,8 @@ pub struct Broker {
     joining: Option<Joining>,
     /// `None` on a controller-only node, and while the broker is joining.
     broker_role: Option<BrokerRole>,
+    /// `None` without tiered storage.
+    tier: Option<Arc<TierTasks>>,
     /// The web console. It starts last, because no other component depends on it.
     console: Option<Console>,
 }
@@ -172,11 +172,8 @@ impl Broker {
         let opened = open_metadata(&config, &bound, &log_dirs, &clock).await?;
         let (source, controller, endpoints) = (opened.source, opened.controller, opened.broker_endpoints);
         let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;
-        let replicas = ReplicaManager::new(
-            EffectiveConfig::of_file(config.clone()),
-            log_dirs.data.clone(),
-            clock.clone(),
-        );
+        let of_file = EffectiveConfig::of_file(config.clone());
+        let replicas = ReplicaManager::new(of_file, log_dirs.data.clone(), clock.clone());
         let node = assemble(
             &config,
             &clock,
@@ -191,6 +188,7 @@ impl Broker {
         let serve_controllers = || serve(&mut server, &node, &service, |l| l.is_controller);
         let source = source.join(runtime.clone(), serve_controllers).await?;
         let (loading, image) = (node.clone(), source.image());
+        let tier = tiering::start(&node, &image, &brokers).await?;
         let previous_epoch = blocking(move || dir_identity::load_partitions(&loading, &image)).await?;
         let replication = replicate(&node, &config, &controller, &brokers);
         let (known, is_known) = oneshot::channel();
@@ -200,6 +198,7 @@ impl Broker {
         });
         let tls = [opened.controller_tls, DynamicTls::to_brokers(&config, &brokers)];
         let publisher = publisher(&node, membership, server.admission(), tls, known);
+        let publisher = publisher.then(tiering::subscriber(&tier, membership));
         let metadata_thread = source.start(publisher, runtime).await?;
         let joining = match membership {
             Some(own) => Some(Joining {
@@ -223,6 +222,7 @@ impl Broker {
             metadata_thread,
             joining,
             broker_role: None,
+            tier,
             console: None,
         })
     }
@@ -289,6 +289,7 @@ impl Broker {
     /// Stops the node cleanly: drains the client connections, flushes all logs and writes the clean-shutdown markers.
     pub async fn close(mut self) {
         self.key_watch.abort();
+        self.tier.iter().for_each(|tier| tier.stop());
         self.node.controller.stop_waiting_for_resources();
         if let Some(role) = &mut self.broker_role {
             role.leave(&self.node).await;
@@ -388,38 +389,6 @@ fn identity(dirs: &LogDirs, config: &BrokerConfig) -> Result<ClusterIdentity, Br
     Ok(identity)
 }
 
-impl Listening {
-    /// Binds the addresses of all listeners.
-    pub async fn bind(config: &Arc<BrokerConfig>) -> Result<Self, BrokerError> {
-        let mut server = Server::new(net_limits::of(config));
-        let mut bound = Vec::new();
-        for listener in &config.listeners.all {
-            let addresses = server.bind(Arc::new(listener.clone())).await;
-            let addresses = addresses.map_err(|error| not_listening(config, &error))?;
-            let named = |address| (listener.name.clone(), address);
-            bound.extend(addresses.into_iter().map(named));
-        }
-        Ok(Self { server, bound })
-    }
-}
-
-/// Returns advice for the operator if an address cannot be bound.
-fn bind_advice(error: &io::Error, port: u16) -> String {
-    match error.kind() {
-        io::ErrorKind::AddrInUse => match process::listening_on(port) {
-            Some(pid) => format!(
-                ". {} listens on this port: stop it, or choose another port",
-                process::describe(pid)
-            ),
-            None => ". Stop the process that listens on this port, or choose another port".to_owned(),
-        },
-        io::ErrorKind::PermissionDenied => {
-            ". Choose a port from 1024 on, or give the process the capability CAP_NET_BIND_SERVICE".to_owned()
-        }
-        _ => String::new(),
-    }
-}
-
 /// Opens the ports of the listeners that `which` selects and that are not open yet.
 fn serve(
     server: &mut Server,
@@ -429,12 +398,6 @@ fn serve(
 ) -> Result<(), BrokerError> {
     let served = server.serve(service, which, |listener| node.tls.identity(listener));
     served.map_err(|error| not_listening(&node.config, &error))
-}
-
-/// Returns the error for a failed bind, with the location of `listeners` and advice.
-fn not_listening(config: &BrokerConfig, error: &ListenError) -> BrokerError {
-    let why = format!("{error}{}", bind_advice(&error.source, error.listener.port));
-    BrokerError::Setting(config.locate(SettingError::new("listeners", why)))
 }
 
 /// Opens the metadata log and the connection to the active controller.

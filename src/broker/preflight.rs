@@ -1,4 +1,5 @@
-//! Read-only startup checks, shared by node startup and `ottla check`. They contact no other node.
+//! Read-only startup checks, shared by node startup and `ottla check`. They contact no other node. Only
+//! `ottla check` contacts remote storage, where it writes and deletes a small object.
 //!
 //! Add each new startup check to a function that both call: [`check_directories`], `to_controllers`,
 //! `open_listener_security`, the check of the voters, or `with_load_options`. Startup passes the current metadata to
@@ -19,6 +20,7 @@ use ottla_metadata::Image;
 use ottla_replica::log_config::effective;
 use ottla_replica::{startup, tiered};
 use ottla_storage::dirs::{Inspection, MetaProperties};
+use ottla_tier::{RemoteStore, check_metadata_topic};
 
 use super::peer_settings::to_controllers;
 use super::{BrokerError, blocking, dir_identity, endpoints, inter_node_access, open_listener_security};
@@ -87,12 +89,25 @@ impl Preflight {
                 .as_ref()
                 .map_or_else(Image::empty, |stored| stored.image.clone()),
         );
+        preflight.check_remote_storage(config, &image).await;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let opened = open_listener_security(config, image, &clock).await;
         if let Some((security, _)) = preflight.passed(opened) {
             inter_node_access::check(config, stored.as_ref(), &security.tls, &mut preflight);
         }
         preflight
+    }
+
+    async fn check_remote_storage(&mut self, config: &Arc<BrokerConfig>, image: &Image) {
+        self.passed(check_metadata_topic(config, image));
+        let config = config.clone();
+        let store = blocking(move || Ok(RemoteStore::open(&config)?)).await;
+        if let Some(Some(store)) = self.passed(store)
+            && let Err(error) = store.check_access().await
+        {
+            self.problems
+                .push(format!("remote storage cannot be used: {error}"));
+        }
     }
 
     /// Returns the metadata on disk, if the node is formatted and it can be read. Blocks.

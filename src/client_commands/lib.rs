@@ -39,6 +39,7 @@ mod repair;
 mod roll;
 mod schema_registry;
 mod scrub;
+mod tier;
 mod times;
 mod token;
 mod top;
@@ -84,6 +85,8 @@ pub enum Command {
     Broker(Noun<broker::Verb>),
     /// Show the disk usage of brokers and topics.
     LogDirs(log_dirs::LogDirs),
+    /// Show the state of tiered storage.
+    Tier(Noun<tier::Verb>),
     /// Search the replicas for damage now, or compare them with each other.
     Scrub(scrub::Scrub),
     /// Show damaged records, and accept the loss of those that no replica has.
@@ -129,6 +132,7 @@ impl Command {
             Self::Cluster(noun) => noun.run(),
             Self::Broker(noun) => noun.run(),
             Self::LogDirs(log_dirs) => log_dirs.run(),
+            Self::Tier(noun) => noun.run(),
             Self::Scrub(scrub) => scrub.run(),
             Self::Repair(repair) => repair.run(),
             Self::Balance(noun) => noun.run(),
@@ -181,7 +185,7 @@ impl Command {
             Self::Cluster(_) | Self::Acl(_) | Self::User(_) => {
                 "describe on cluster; for changes, alter on cluster"
             }
-            Self::Client(_) | Self::LogDirs(_) => "describe on cluster",
+            Self::Client(_) | Self::LogDirs(_) | Self::Tier(_) => "describe on cluster",
             Self::Txn(_) => "describe on the transactional id; to abort, write on it or alter on cluster",
             Self::Quota(_) => "describe-configs on cluster; for changes, alter-configs on cluster",
             Self::Token(_) => "describe on the token, or describe-tokens on its owner",

@@ -202,6 +202,10 @@ impl BrokerConfig {
         resolve_references(&mut originals, source.environment)?;
         let deprecation = startup_warnings::of_broker_id(&originals);
         copy_node_id(&mut originals);
+        let tiering = keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE.name();
+        if originals.contains_key(keys::OTTLA_TIERED_URL.name()) && !originals.contains_key(tiering) {
+            insert(&mut originals, tiering, "true", ValueLocation::BuiltIn);
+        }
         let problems = check_values(&originals, source.file);
         if !problems.is_empty() {
             return Err(StartError { problems });

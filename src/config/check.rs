@@ -1,7 +1,7 @@
 //! Rules that involve several keys, and rejection of values that Ottla does not support.
 //!
 //! A value that merely has no effect causes a startup warning. A value that would endanger data if it were ignored,
-//! such as an unsupported authorizer or tiered storage, prevents the start.
+//! such as an unsupported authorizer or storage plugin, prevents the start.
 
 use super::authorizer;
 use super::broker::BrokerConfig;
@@ -10,6 +10,7 @@ use super::error::SettingError;
 use super::group_rules;
 use super::keys::{self, Key};
 use super::settings::{Settings, log_retention_ms, log_roll_jitter_ms, log_roll_ms};
+use super::tiered::TieredSettings;
 use super::value::split_list;
 
 /// Validates the startup configuration as a whole. Individual values are already validated.
@@ -208,10 +209,6 @@ pub(super) fn refusals(config: &BrokerConfig) -> Vec<SettingError> {
     let mut problems = classes::problems(config);
     problems.extend(authorizer(config));
     problems.extend(group_rules::assignor_problems(config));
-    if config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
-        let why = "Ottla does not support tiered storage; records that exist only in remote storage would be missing. Keep \
-                   this node on Apache Kafka while it has replicas of topics with remote.storage.enable=true";
-        problems.push(SettingError::new("remote.log.storage.system.enable", why));
-    }
+    problems.extend(TieredSettings::of(config).err());
     problems
 }

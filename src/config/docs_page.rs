@@ -17,10 +17,10 @@ Generated from `src/config/defs`. Ottla reads the `server.properties` of Apache 
 4.4.0, with the same types, defaults and limits. The column *Ottla* shows what a setting does:
 
 - **supported**: Ottla applies the value.
-- **n/a**: the setting concerns a part that Ottla does not have, such as the JVM, its thread pools, or tiered storage. It has no effect.
+- **n/a**: the setting concerns a part that Ottla does not have, such as the JVM or its thread pools. It has no effect.
 - **accepted**: the value is checked, stored and returned to clients, but has no effect yet. Ottla logs a warning if it is not the default.
 
-Ottla refuses to start with settings that it cannot ignore safely: custom authorizers and policies, tiered storage, TLS without a key,
+Ottla refuses to start with settings that it cannot ignore safely: custom authorizers and policies, other storage plugins, TLS without a key,
 and SASL without a supported mechanism.
 
 The column *change* shows whether a setting can be changed at runtime: *restart* (no), *broker* (for a single broker), *cluster* (for a
@@ -214,6 +214,7 @@ fn readers(folder: &Path, into: &mut String) {
                     "client_tokens.rs",
                     "sasl.rs",
                     "settings.rs",
+                    "tiered.rs",
                     "tls.rs",
                 ]
                 .contains(&name))

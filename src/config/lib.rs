@@ -6,7 +6,7 @@
 //! startup configuration), `startup_warnings`, `listeners`, [`tls`], [`sasl`], `peer_connections` (connections to
 //! other nodes), `authorizer`, `console`, `check` (rules that involve several keys), [`effective`] (the file with
 //! dynamic values), [`describe`] (DescribeConfigs), [`alter`] (validation of changes), `client`
-//! (the configuration of clients), [`balancer`] (settings and state of the balancer).
+//! (the configuration of clients), [`tiered`], [`balancer`] (settings and state of the balancer).
 //!
 //! Precedence, highest first: the topic's or group's own value, the dynamic value of this broker, the dynamic
 //! cluster-wide default, the file, the default.
@@ -45,6 +45,7 @@ mod suggestions;
 mod synonyms;
 #[cfg(test)]
 mod test_config;
+pub mod tiered;
 pub mod tls;
 mod value;
 

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
+use kafka_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, OffsetForLeaderEpochRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, TopicPartition};
 
@@ -21,6 +24,10 @@ pub enum OffsetSpec {
     /// Log end offset of the leader, including uncommitted records. Only replicas receive it; clients do not.
     Latest,
     Earliest,
+    /// First offset on the disk of the leader (KIP-405).
+    EarliestLocal,
+    /// First offset that is not in remote storage (KIP-1023), or −1.
+    EarliestPendingUpload,
 }
 
 impl OffsetSpec {
@@ -28,6 +35,8 @@ impl OffsetSpec {
         match self {
             Self::Latest => -1,
             Self::Earliest => -2,
+            Self::EarliestLocal => -4,
+            Self::EarliestPendingUpload => -6,
         }
     }
 }
@@ -62,6 +71,35 @@ impl Peer {
             Some(partition_response) => Err(error(partition_response.error_code)),
             None => Err(ErrorCode::UnknownServerError),
         })
+    }
+
+    /// Returns the largest epoch in the leader's log that is at most `epoch`, and its end offset (OffsetForLeaderEpoch).
+    pub async fn end_offset_for_epoch(
+        &self,
+        replica_id: i32,
+        partition: &TopicPartition,
+        current_leader_epoch: i32,
+        epoch: i32,
+        limit: Duration,
+    ) -> Result<Result<(i32, i64), ErrorCode>, PeerError> {
+        let requested = OffsetForLeaderPartition::default()
+            .with_partition(partition.partition)
+            .with_current_leader_epoch(current_leader_epoch)
+            .with_leader_epoch(epoch);
+        let topic = OffsetForLeaderTopic::default()
+            .with_topic(TopicName(StrBytes::from_string(partition.topic.to_string())))
+            .with_partitions(vec![requested]);
+        let request = OffsetForLeaderEpochRequest::default()
+            .with_replica_id(BrokerId(replica_id))
+            .with_topics(vec![topic]);
+        let response = self.call(&request, limit).await?;
+        let Some(found) = response.topics.first().and_then(|topic| topic.partitions.first()) else {
+            return Ok(Err(ErrorCode::UnknownServerError));
+        };
+        self.check_errors([error(found.error_code)]);
+        Ok(error(found.error_code)
+            .into_result()
+            .map(|()| (found.leader_epoch, found.end_offset)))
     }
 
     /// Returns the high watermarks of partitions that the node leads, and omits those with an error. The partitions of a

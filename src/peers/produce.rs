@@ -1,4 +1,4 @@
-//! Produce (0) and CreateTopics (19) for the topics that a broker writes itself: dead-letter queues.
+//! Produce (0) and CreateTopics (19) for the topics that a broker writes itself: dead-letter queues and the metadata of remote segments.
 
 use std::time::Duration;
 

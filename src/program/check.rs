@@ -1,5 +1,5 @@
 //! `ottla check`: checks whether a node would start with its configuration and directories, and whether a running node
-//! can be reached and stopped. It changes nothing.
+//! can be reached and stopped. It changes nothing in the log directories.
 //!
 //! It takes the same arguments as startup and runs the same steps: loading the configuration, binding the ports, the
 //! decision to format, and [`Preflight`].

@@ -1,8 +1,8 @@
 //! Cluster state that the partitions of a node depend on. Partitions without other replicas never read it.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use ottla_base::{Clock, TopicIdPartition};
@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use super::move_throttle::MoveThrottle;
 use super::partition::Partition;
+use super::remote::RemoteTier;
 use super::repair::RepairCounts;
 use super::throttle::Throttles;
 
@@ -32,6 +33,7 @@ pub(super) struct Cluster {
     /// Notified when a log may need a repair.
     pub damage_found: Arc<Notify>,
     pub repair_counts: RepairCounts,
+    pub remote_tier: OnceLock<Weak<dyn RemoteTier>>,
 }
 
 /// Snapshot of the cluster state, for the rules that depend on it.
@@ -59,6 +61,7 @@ impl Cluster {
             writability_changed: Notify::new(),
             damage_found: Arc::default(),
             repair_counts: RepairCounts::default(),
+            remote_tier: OnceLock::new(),
         }
     }
 

@@ -187,7 +187,7 @@ impl Move {
                 self.future
                     .truncate_fully_and_start_at(current.log_start_offset())?;
             }
-            let log_start = current.log_start_offset();
+            let local_start = current.local_start_offset();
             match self.copy_and_replace(&current, truncations) {
                 Ok(Step::Again) => {}
                 Ok(Step::Done) => return Ok(true),
@@ -195,8 +195,8 @@ impl Move {
                 // The original was truncated during the copy. Start again.
                 Err(_) if current.truncations() != truncations => {}
                 // Retention or DeleteRecords has advanced the log start offset past the read. Retry.
-                Err(ReplicaError::Read(ReadError::OffsetOutOfRange { .. }))
-                    if current.log_start_offset() > log_start => {}
+                Err(ReplicaError::Read(ReadError::OffsetOutOfRange { .. } | ReadError::Tiered))
+                    if current.local_start_offset() > local_start => {}
                 Err(error) if self.partition.awaits_repair(&error) => std::thread::sleep(PAUSE_MAX),
                 Err(error) => return Err(error),
             }
@@ -243,7 +243,7 @@ impl Move {
     /// Returns whether the remaining records are few enough to copy while appends are blocked. Comparing the log sizes
     /// would not work, because the copy keeps the records that retention has removed from the original.
     fn is_almost_copied(&self, current: &Log) -> Result<bool, ReplicaError> {
-        let from = self.future.log_end_offset().max(current.log_start_offset());
+        let from = self.future.log_end_offset().max(current.local_start_offset());
         // A read stops at the end of its segment, so later segments are counted separately.
         let next = current.read(&ReadOptions::new(from, LAST_CHUNK_BYTES, ReadBound::LogEnd))?;
         let segments = current.segments();
@@ -271,6 +271,16 @@ impl Move {
         Ok(true)
     }
 
+    /// Empties the copy and lets it start at `offset`, with the state of the records that are only in remote storage.
+    fn restart_copy(&self, current: &Log, offset: i64) -> Result<(), StorageError> {
+        match current.log_start_offset() {
+            log_start if log_start < offset => self
+                .future
+                .restart_after(log_start, &current.prefix_before(offset)?),
+            _ => self.future.truncate_fully_and_start_at(offset),
+        }
+    }
+
     /// Copies the next batches. Returns false if there are none left.
     fn copy_chunk(&self, current: &Log) -> Result<bool, ReplicaError> {
         // Configuration changes are applied only to the original.
@@ -278,15 +288,15 @@ impl Move {
         let copied_to = self.future.log_end_offset();
         // `from` is beyond the end of the copy if the copy is new, or if the original's log start offset has passed
         // everything that was copied.
-        let log_start = current.log_start_offset();
-        let from = copied_to.max(log_start);
+        let local_start = current.local_start_offset();
+        let from = copied_to.max(local_start);
         let read = current.read(&ReadOptions {
             verify: true,
             ..ReadOptions::new(from, CHUNK_BYTES, ReadBound::LogEnd)
         })?;
         let Some(slice) = read.slice else {
             if copied_to < from {
-                self.future.truncate_fully_and_start_at(from)?;
+                self.restart_copy(current, from)?;
             }
             return Ok(false);
         };
@@ -299,12 +309,12 @@ impl Move {
                 path: current.path(),
                 source,
             })?;
-        if from == log_start {
+        if from == local_start {
             // The log start offset may be in the middle of a batch.
             let first = AnyBatch::parse(&batches).map_err(AppendError::Malformed)?;
             let start = first.first_offset(&batches).min(from);
             if start != copied_to {
-                self.future.truncate_fully_and_start_at(start)?;
+                self.restart_copy(current, start)?;
             }
         }
         let now_ms = self.manager.clock.now_ms();

@@ -13,10 +13,12 @@ pub enum ReplicaError {
     NotLeader,
     #[error("the log directory of the partition is offline")]
     Offline,
-    #[error(
-        "the topic has remote.storage.enable=true, and Ottla does not support tiered storage; move the replica to a broker of Apache Kafka"
-    )]
+    #[error("the topic has remote.storage.enable=true, but tiered storage is not configured on this broker")]
     Tiered,
+    #[error("the records are being downloaded from remote storage")]
+    RemotePending,
+    #[error("{0}")]
+    Remote(String),
     #[error("{in_sync} replicas are in sync, but min.insync.replicas is {required}")]
     NotEnoughReplicas { in_sync: usize, required: usize },
     #[error("the leader epoch of the request is older than the current one")]
@@ -76,6 +78,8 @@ impl ReplicaError {
             Self::NotDeletable => ErrorCode::PolicyViolation,
             Self::NothingUsable | Self::NotReconciled(_) => ErrorCode::CorruptMessage,
             Self::TimedOut => ErrorCode::RequestTimedOut,
+            Self::RemotePending => ErrorCode::ReplicaNotAvailable,
+            Self::Remote(_) => ErrorCode::UnknownServerError,
             Self::Append(error) => append_code(error),
             Self::Read(error) => read_code(error),
         }
@@ -110,6 +114,7 @@ fn append_code(error: &AppendError) -> ErrorCode {
 fn read_code(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        ReadError::Tiered => ErrorCode::OffsetMovedToTieredStorage,
         ReadError::Corrupt { .. } => ErrorCode::CorruptMessage,
         ReadError::Storage(_) => ErrorCode::KafkaStorageError,
     }

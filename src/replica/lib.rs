@@ -7,7 +7,7 @@
 //! (replication quotas), [`move_throttle`] (rate of the moves of the balancer),
 //! [`log_manager`] (retention and flushing), [`log_cleaner`] (compaction), `topic_metrics`,
 //! `traffic_average`, `repair` (damaged segments), `report` (state of the logs, for the controller),
-//! [`scrub`], `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
+//! [`scrub`], [`remote`] (tiered storage), `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
 //!
 //! The crate reads the metadata image and never changes it. Its requests to the controller go through traits that the caller
 //! implements.
@@ -26,6 +26,7 @@ pub mod move_throttle;
 mod parallel_io;
 mod partition;
 pub mod purgatory;
+pub mod remote;
 mod repair;
 pub mod replication;
 mod report;

@@ -205,7 +205,7 @@ impl Shared {
     }
 
     fn verify_transactions(&self, log: &Log) {
-        if log.log_start_offset() < log.unchecked_end() {
+        if log.local_start_offset() < log.unchecked_end() {
             let mut all = self.verified_aborts.lock();
             all.retain(|(id, name), _| self.dirs.get(name).is_some_and(|log| log.topic_id() == *id));
             let verified = all

@@ -1,11 +1,14 @@
 //! Derives the configuration of logs from the effective broker and topic configuration.
 
+use ottla_base::ids::{REMOTE_LOG_METADATA_TOPIC, is_internal_topic};
 use ottla_config::effective::EffectiveConfig;
+use ottla_config::tiered::TierLimits;
 use ottla_config::{Key, Settings, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::ConfigResource;
-use ottla_storage::LogConfig;
+
 use ottla_storage::batch::{Codec, Compression, CompressionType, TimestampType};
+use ottla_storage::{LogConfig, RemoteConfig};
 
 /// Returns the effective configuration of this node: its file, overridden by the dynamic cluster-wide and per-broker
 /// values in the image.
@@ -20,8 +23,12 @@ pub fn effective(file: &EffectiveConfig, image: &Image) -> EffectiveConfig {
 /// Returns the log configuration of a topic.
 pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogConfig {
     let own = image.configs.get(&ConfigResource::topic(topic));
+    let may_be_tiered = broker.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
+        && !is_internal_topic(topic)
+        && topic != REMOTE_LOG_METADATA_TOPIC;
     let topic = broker.topic(pairs(own));
     let policy = topic.get(keys::topic::CLEANUP_POLICY);
+    let is_tiered = may_be_tiered && topic.get(keys::topic::REMOTE_STORAGE_ENABLE);
     LogConfig {
         segment_bytes: topic.get(keys::topic::SEGMENT_BYTES),
         segment_ms: topic.get(keys::topic::SEGMENT_MS),
@@ -31,7 +38,8 @@ pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogCo
         retention_ms: topic.get(keys::topic::RETENTION_MS),
         retention_bytes: topic.get(keys::topic::RETENTION_BYTES),
         cleanup_delete: policy.iter().any(|policy| policy == "delete"),
-        cleanup_compact: policy.iter().any(|policy| policy == "compact"),
+        // A tiered topic can inherit this policy from a later change of the broker. It must not hide the remote records.
+        cleanup_compact: !is_tiered && policy.iter().any(|policy| policy == "compact"),
         flush_messages: topic.get(keys::topic::FLUSH_MESSAGES),
         flush_ms: topic.get(keys::topic::FLUSH_MS),
         file_delete_delay_ms: topic.get(keys::topic::FILE_DELETE_DELAY_MS),
@@ -52,6 +60,18 @@ pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogCo
         min_insync_replicas: topic.get(keys::topic::MIN_INSYNC_REPLICAS),
         producer_id_expiration_ms: i64::from(broker.get(keys::PRODUCER_ID_EXPIRATION_MS)),
         transaction_verification: broker.get(keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE),
+        remote: is_tiered.then(|| remote_config(&topic)),
+    }
+}
+
+fn remote_config(topic: &impl Settings<keys::Topic>) -> RemoteConfig {
+    let (time, size) = (TierLimits::of_time(topic), TierLimits::of_size(topic));
+    RemoteConfig {
+        local_retention_ms: time.local_retention,
+        local_retention_bytes: size.local_retention,
+        is_copy_disabled: topic.get(keys::topic::REMOTE_LOG_COPY_DISABLE),
+        copy_lag_ms: time.copy_lag,
+        copy_lag_bytes: size.copy_lag,
     }
 }
 

@@ -242,7 +242,7 @@ impl ReplicaManager {
             self.remove(topic, *index);
         });
         self.apply_configs(image, delta);
-        tiered::log_hosted_topics(image, delta, self.node_id());
+        tiered::log_hosted_topics(image, delta, self.config.load().node());
         parallel_io::for_each(&self.changes_of(image, delta), |change| {
             self.apply_partition(change, image)
         });
@@ -310,7 +310,7 @@ impl ReplicaManager {
         let is_retry = self.retries.lock().remove(&id);
         let hosted = match self.hosted(&id) {
             Some(partition) => Ok(partition),
-            None => tiered::check_new_replica(image, &topic.name, state, self.node_id())
+            None => tiered::check_new_replica(image, &topic.name, state, self.config.load().node())
                 .and_then(|()| self.open(id, &topic.name, state, config)),
         };
         if let Ok(partition) = &hosted {

@@ -32,6 +32,7 @@ use super::error::ReplicaError;
 use super::group_commit::{GroupCommit, Syncers};
 use super::isr::{Isr, LeaderEnd};
 use super::purgatory::{Change, Purgatory, Registration, WaitingReader};
+use super::remote::RemoteStats;
 use super::repair::RepairState;
 use super::throttle::Throttled;
 use super::topic_metrics::{TrafficCounters, TrafficCounts};
@@ -63,6 +64,7 @@ pub struct Partition {
     pub(super) throttled: Throttled,
     pub(super) unwritable: Unwritable,
     pub(super) repair: RepairState,
+    pub(super) remote_stats: Mutex<Option<Box<RemoteStats>>>,
 }
 
 /// Threads for operations that may wait for a disk.
@@ -150,6 +152,7 @@ impl Partition {
             throttled: Throttled::default(),
             unwritable: Unwritable::default(),
             repair: RepairState::default(),
+            remote_stats: Mutex::new(None),
         })
     }
 

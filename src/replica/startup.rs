@@ -12,7 +12,7 @@ use ottla_storage::{LogDirs, StorageError};
 use super::log_config::log_config;
 use super::tiered;
 
-/// Calls `load` with the options for loading or inspecting the logs, unless a replica uses tiered storage.
+/// Calls `load` with the options for loading or inspecting the logs, unless a replica needs tiered storage that is not configured.
 pub fn with_load_options<T>(
     config: &EffectiveConfig,
     image: &Image,

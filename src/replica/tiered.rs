@@ -1,13 +1,13 @@
-//! Protects the topics that use tiered storage (KIP-405) on the brokers of Apache Kafka.
+//! Protects tiered topics (KIP-405) on a broker on which tiered storage is not configured.
 //!
-//! Ottla keeps only the leader epochs of local records. A leader of Apache Kafka deletes the remote segments of all epochs
-//! that its replica lacks. So Ottla must never open a replica whose first records exist only in remote storage.
+//! Such a broker keeps only the leader epochs of local records. As the leader, it would hide the remote records, and a later leader would
+//! delete them. So it must never open a replica whose first records exist only in remote storage.
 //!
 //! A replica that is open here when its topic becomes tiered, or that starts with an empty partition, has all records and
-//! all epochs. It stays online. The next start cannot distinguish it from a replica of Apache Kafka, and is refused.
+//! all epochs. It stays online. The next start cannot distinguish it from other replicas, and is refused.
 
 use ottla_base::TopicPartition;
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, Settings, keys};
 use ottla_metadata::image::{ConfigKind, ConfigResource, Partition};
 use ottla_metadata::{Delta, Image};
 use ottla_storage::StorageError;
@@ -16,9 +16,11 @@ use super::ReplicaError;
 
 const KEY: &str = "remote.storage.enable";
 
-fn is_tiered(image: &Image, topic: &str) -> bool {
+/// Returns whether a topic uses tiered storage although this broker does not.
+fn is_unsupported(config: &BrokerConfig, image: &Image, topic: &str) -> bool {
     let value = image.configs.value(&ConfigResource::topic(topic), KEY);
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        && !config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
 }
 
 /// Returns the partitions of a topic that are assigned to the broker.
@@ -40,16 +42,15 @@ pub fn check_directories(config: &BrokerConfig, image: &Image) -> Result<(), Sto
     };
     let topics = image.configs.of_kind(ConfigKind::Topic).map(|(topic, _)| topic);
     let topics: Vec<&str> = topics
-        .filter(|topic| is_tiered(image, topic))
+        .filter(|topic| is_unsupported(config, image, topic))
         .filter(has_directory)
         .collect();
     if topics.is_empty() {
         return Ok(());
     }
     Err(StorageError::Directory(format!(
-        "this node has replicas of topics with {KEY}=true: {}. Ottla does not support tiered storage, and Apache Kafka would \
-         delete their remote segments after a switch back. Run Apache Kafka on this node until these replicas are moved to \
-         other brokers",
+        "this node has replicas of topics with {KEY}=true, but tiered storage is not configured: {}. Their remote records would be \
+         lost. Set ottla.tiered.url, or remote.log.storage.system.enable and the rsm.config settings, as on the other brokers",
         topics.join(", ")
     )))
 }
@@ -60,10 +61,10 @@ pub(super) fn check_new_replica(
     image: &Image,
     topic: &str,
     state: &Partition,
-    node_id: i32,
+    config: &BrokerConfig,
 ) -> Result<(), ReplicaError> {
-    let is_new = state.leader_epoch == 0 && state.isr.contains(&node_id);
-    if !is_new && is_tiered(image, topic) {
+    let is_new = state.leader_epoch == 0 && state.isr.contains(&config.node_id);
+    if !is_new && is_unsupported(config, image, topic) {
         Err(ReplicaError::Tiered)
     } else {
         Ok(())
@@ -71,18 +72,17 @@ pub(super) fn check_new_replica(
 }
 
 /// Logs an error for each tiered topic with replicas on this broker whose configuration has changed.
-pub(super) fn log_hosted_topics(image: &Image, delta: &Delta, node_id: i32) {
+pub(super) fn log_hosted_topics(image: &Image, delta: &Delta, config: &BrokerConfig) {
     for resource in delta
         .configs
         .iter()
         .filter(|resource| resource.kind == ConfigKind::Topic)
     {
         let topic = resource.name.as_str();
-        if is_tiered(image, topic) && replicas(image, topic, node_id).next().is_some() {
+        if is_unsupported(config, image, topic) && replicas(image, topic, config.node_id).next().is_some() {
             tracing::error!(
                 topic,
-                "topic has {KEY}=true, and Ottla does not support tiered storage; move its replicas to brokers of Apache Kafka \
-                 before this broker is restarted"
+                "topic has {KEY}=true, but tiered storage is not configured on this broker; configure it before the next start"
             );
         }
     }

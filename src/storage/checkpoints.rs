@@ -24,7 +24,7 @@ use crate::reads::read_text;
 pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
 /// High watermarks.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
-/// Log start offsets that are greater than the base offset of the first segment.
+/// Log start offsets that are greater than the base offset of the first segment, and those of tiered topics.
 pub const LOG_START: &str = "log-start-offset-checkpoint";
 /// For each log, the first offset that is not compacted yet.
 pub const CLEANER: &str = "cleaner-offset-checkpoint";

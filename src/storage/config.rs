@@ -35,6 +35,18 @@ pub struct LogConfig {
     pub producer_id_expiration_ms: i64,
     /// Broker setting: transactions must be verified with the coordinator (KIP-890).
     pub transaction_verification: bool,
+    /// Set if the topic uses tiered storage.
+    pub remote: Option<RemoteConfig>,
+}
+
+/// Topic settings of tiered storage. Values that refer to other settings are resolved, and −1 means no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemoteConfig {
+    pub local_retention_ms: i64,
+    pub local_retention_bytes: i64,
+    pub is_copy_disabled: bool,
+    pub copy_lag_ms: i64,
+    pub copy_lag_bytes: i64,
 }
 
 impl Default for LogConfig {
@@ -66,6 +78,7 @@ impl Default for LogConfig {
             min_insync_replicas: 1,
             producer_id_expiration_ms: 86_400_000,
             transaction_verification: true,
+            remote: None,
         }
     }
 }
@@ -91,6 +104,17 @@ impl LogConfig {
             self.segment_ms.min(self.max_compaction_lag_ms)
         } else {
             self.segment_ms
+        }
+    }
+
+    /// Returns the time and the size that the local segments must not exceed.
+    pub(crate) fn local_retention(&self) -> (i64, i64) {
+        match self.remote {
+            Some(remote) if !remote.is_copy_disabled => {
+                (remote.local_retention_ms, remote.local_retention_bytes)
+            }
+            _ if self.cleanup_delete => (self.retention_ms, self.retention_bytes),
+            _ => (-1, -1),
         }
     }
 

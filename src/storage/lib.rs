@@ -41,12 +41,13 @@ mod segment;
 pub mod time_index;
 pub mod txn_index;
 
-pub use config::LogConfig;
+pub use config::{LogConfig, RemoteConfig};
 pub use dirs::LogDirs;
+pub use epoch_cache::EpochStart;
 pub use error::StorageError;
 pub use log::{
-    AbortedRange, AppendError, AppendInfo, FoundTimestamp, Log, ProducerSummary, ReadBound, ReadError,
-    ReadOptions, ReadResult,
+    AbortedRange, AppendError, AppendInfo, FoundTimestamp, Log, LogPrefix, ProducerSummary, ReadBound,
+    ReadError, ReadOptions, ReadResult, SealedSegment,
 };
 pub use partition_metadata::read as read_topic_id;
 pub use producer_state::{AppendOrigin, TransactionStart, VerificationGuard};

@@ -1,8 +1,10 @@
-//! The private requests of `ottla scrub` and `ottla repair` (decision 28). They are encoded and announced like
+//! The private requests of `ottla scrub`, `ottla repair` and `ottla tier status` (decision 28). They are encoded and announced like
 //! [DescribeActivity](crate::activity).
 //!
 //! DescribeRepairs has an empty body. The body of AlterRepairs is an [`Action`] as JSON. The response to both is an error code of two
 //! bytes and a [`Status`] as JSON.
+
+use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ottla_base::ErrorCode;
@@ -43,7 +45,7 @@ pub struct Offsets {
     pub last_offset: i64,
 }
 
-/// Damage, repairs and scrubs of one broker. The counters start at 0 with the process.
+/// Damage, repairs, scrubs and tiered storage of one broker. The counters start at 0 with the process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -61,6 +63,41 @@ pub struct Status {
     pub is_pass_overdue: bool,
     /// The latest scrub that [`Action::Scrub`] has started.
     pub scrub: Option<Scrub>,
+    pub remote_topics: Vec<RemoteTopic>,
+}
+
+/// The partitions of a tiered topic that a broker leads. The sizes are those of the segment files, before the compression of the tier.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RemoteTopic {
+    pub topic: String,
+    pub partitions: u64,
+    pub local_bytes: u64,
+    pub remote_bytes: u64,
+    pub remote_segments: u64,
+    pub copy_lag_bytes: u64,
+    /// Why the copies or the deletions of a partition fail repeatedly.
+    pub error: Option<String>,
+}
+
+impl RemoteTopic {
+    /// Returns one entry for each topic, sorted by name.
+    pub fn totals(parts: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut topics = BTreeMap::<String, Self>::new();
+        for part in parts {
+            let total = topics.entry(part.topic.clone()).or_default();
+            *total = Self {
+                topic: part.topic,
+                partitions: total.partitions.saturating_add(part.partitions),
+                local_bytes: total.local_bytes.saturating_add(part.local_bytes),
+                remote_bytes: total.remote_bytes.saturating_add(part.remote_bytes),
+                remote_segments: total.remote_segments.saturating_add(part.remote_segments),
+                copy_lag_bytes: total.copy_lag_bytes.saturating_add(part.copy_lag_bytes),
+                error: total.error.take().or(part.error),
+            };
+        }
+        topics.into_values().collect()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

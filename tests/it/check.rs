@@ -462,12 +462,12 @@ fn replicas_of_tiered_topics_are_refused_before_anything_is_written() {
     let folder = Folder::new("log.dirs=tiered/data");
     extract(&golden("tiered.tar.gz"), folder.0.path());
     let before = files(folder.0.path());
-    folder.assert_refused("remote.storage.enable=true: t.");
+    folder.assert_refused("tiered storage is not configured: t.");
     assert!(
         folder
             .run(&["info", "-c", FILE])
             .1
-            .contains("remote.storage.enable=true: t.")
+            .contains("tiered storage is not configured: t.")
     );
     assert!(files(folder.0.path()) == before);
 }

@@ -338,6 +338,16 @@ def _cut_power(nodes):
 # Other resources
 
 
+@fault(Effect.NETWORK, applies=lambda plan: plan.is_tiered)
+def store_outage(it):
+    """Makes all requests to remote storage fail, by replacing the link to its directory."""
+    link = it.victim.work_dir.parent / "store" / "tier"
+    for target, share in (("/dev/null", 1), (link.readlink(), 0)):
+        link.with_name("new").symlink_to(target)
+        link.with_name("new").replace(link)
+        it.wait(share)
+
+
 @fault(Effect.DELAY, unavailable=limits.missing_controller("cpu"))
 def slow_cpu(it):
     it.during(limits.cpu(it.victim.pid, it.chance.randint(1, 3)))

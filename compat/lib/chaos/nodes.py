@@ -21,6 +21,8 @@ from kafka_codec import Connection, Schemas
 from .network import BROKER_PORT, CONTROLLER_PORT, INTERNAL_PORT, Host
 
 CONTROLLERS, REPLICAS = 3, 3
+# The directory of a topic in the store ends with a dash and its id.
+TOPIC_ID_SUFFIX_LENGTH = 23
 METADATA_DIRECTORY = "__cluster_metadata-0"
 SETTINGS = {
     **history.SETTINGS,
@@ -31,6 +33,8 @@ SETTINGS = {
     # Frequent snapshots, so that `metadata_damage` finds some.
     "metadata.log.max.record.bytes.between.snapshots": "32768",
 }
+TIERED_SETTINGS = {"rsm.config.key.prefix": "tier/", "remote.log.manager.task.interval.ms": "500", "rlmm.config.remote.log.metadata.topic.num.partitions": "3",
+                   "log.retention.check.interval.ms": "1000", "log.initial.task.delay.ms": "0", "log.segment.delete.delay.ms": "1000"}
 # A JVM on a busy machine misses the short timeouts even without a fault.
 WITH_JAVA = {"broker.session.timeout.ms": "5000", "broker.heartbeat.interval.ms": "1000", "replica.lag.time.max.ms": "6000"}
 RECOVERY_TIMEOUT_S, RECOVERY_WITH_JAVA_TIMEOUT_S = 60, 200
@@ -102,6 +106,11 @@ class Cluster:
         self.recovery_timeout_s = RECOVERY_WITH_JAVA_TIMEOUT_S if has_java else RECOVERY_TIMEOUT_S
         if plan.is_durable:
             self.settings["log.flush.interval.messages"] = "1"
+        if plan.is_tiered:
+            (directory / "objects").mkdir()
+            (directory / "store").mkdir()
+            (directory / "store" / "tier").symlink_to(directory / "objects")
+            self.settings.update(TIERED_SETTINGS, **{"ottla.tiered.url": f"file://{directory}/store"})
         if plan.is_realistic:
             # The certificates must also be valid for a node whose clock is set back.
             yesterday = ["env", f"LD_PRELOAD={toolchains.libfaketime()}", "FAKETIME=-1d"]
@@ -208,6 +217,20 @@ class Cluster:
             return True
         eventually(are_identical, "the replicas are identical", timeout_s=5, interval_s=1)
 
+    def expect_only_remote_records(self):
+        """Waits until all replicas of the tiered topics have deleted their records. The clocks may be minutes apart."""
+        for node in self.nodes:
+            node.set_clock(600)
+
+        def are_empty():
+            tiered = {path.name[:-TOPIC_ID_SUFFIX_LENGTH] for path in (self.directory / "objects").iterdir()}
+            expect(tiered, "the store has no objects")
+            for node in self.brokers:
+                left = [path.name for path in node.data_dir.iterdir() if path.name.rpartition("-")[0] in tiered and _log_bytes(path)]
+                expect(not left, f"node {node.node_id} has records of {left}")
+            return True
+        eventually(are_empty, "all records are only in remote storage", self.recovery_timeout_s, interval_s=1)
+
     def panics(self):
         logs = (log for node in self.nodes for log in sorted(node.work_dir.glob("broker-*.log")))
         panics = ((log, panic) for log in logs for panic in re.findall(r"panicked at.*\n.*", log.read_text(errors="replace")))
@@ -235,4 +258,7 @@ def _partitions(metadata):
 
 
 def _log_bytes(directory):
-    return b"".join(segment.read_bytes() for segment in sorted(directory.glob("*.log")))
+    try:
+        return b"".join(segment.read_bytes() for segment in sorted(directory.glob("*.log")))
+    except FileNotFoundError as error:
+        raise CheckFailed(f"a segment was deleted: {error}") from None

@@ -26,6 +26,8 @@ class Plan(_Stored):
     is_rolling: bool = False
     # Whether every write is synced before it is acknowledged. All nodes may then lose power at once.
     is_durable: bool = False
+    # Whether the topics of the clients use tiered storage, with a local retention of a few seconds.
+    is_tiered: bool = False
     # Names of the faults to inject. Empty means all that apply to the cluster.
     faults: list = field(default_factory=list)
     longest_fault_s: float = 12

@@ -15,6 +15,7 @@ from .schedule import Schedule
 
 # A run with fewer operations proves nothing.
 LEAST = {"send ok": 20, "transactional send ok": 10, "commit ok": 3, "poll ok": 40, "read of offsets ok": 10, "read of ends ok": 2}
+TIERED_TOPIC = ("remote.storage.enable=true", "local.retention.ms=4000")
 
 
 def main(directory):
@@ -51,6 +52,7 @@ def check(cluster, report):
 
     plan = cluster.plan
     options = ["--temporary-damage"] if FAULTS["segment_damage"].applies(plan) else []
+    options += [f"--topic-config={setting}" for setting in TIERED_TOPIC if plan.is_tiered]
     run = history.judged(cluster.brokers, cluster.directory, plan.seconds, plan.seed, inject, 30 * PATIENCE, REPLICAS, options)
     report.operations = run.counts
     if report.findings:
@@ -60,7 +62,10 @@ def check(cluster, report):
     rare = {name: run.counts.get(name, 0) for name, least in LEAST.items() if run.counts.get(name, 0) < least}
     assert not rare, f"too few operations succeeded: {rare}\n{run.text}"
     cluster.wait_in_sync(with_reassignments=True)
-    cluster.expect_identical_replicas()
+    if plan.is_tiered:
+        cluster.expect_only_remote_records()
+    else:
+        cluster.expect_identical_replicas()
 
 
 if __name__ == "__main__":

@@ -9,8 +9,8 @@
 //!
 //! Version 5 adds log start offsets, 7 fetch sessions (KIP-227), 9 leader epochs, 12 diverging epochs (KIP-595), 13
 //! topic ids (KIP-516), 15 the replica id as a tagged field, 16 the current leader (KIP-951). With Kafka's
-//! RackAwareReplicaSelector, consumers are redirected to a replica in their rack (KIP-392). Tiered storage is not
-//! supported.
+//! RackAwareReplicaSelector, consumers are redirected to a replica in their rack (KIP-392). Records in
+//! remote storage (KIP-405) are sent from the files of a cache, and a fetch waits for their download as it does for new records.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -90,7 +90,7 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
     if ctx.connection.listener.is_controller {
         return metadata_fetch::handle(ctx, request);
     }
-    let wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0);
+    let mut wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0);
     let options = PlanOptions::of(ctx, &request);
     if request.is_from_follower() {
         ctx.connection.is_replica.store(true, Ordering::Relaxed);
@@ -120,6 +120,10 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
     fetch
         .plan
         .record_follower_progress(&mut read, 0..fetch.initial_partitions);
+    if read.awaits_remote {
+        let remote_wait_ms = ctx.node.replicas.config().get(keys::REMOTE_FETCH_MAX_WAIT_MS);
+        wait_ms = wait_ms.max(remote_wait_ms.unsigned_abs().into());
+    }
     let unrecorded = if read.would_block {
         read.unaccepted()
     } else if wait_ms == 0 || fetch.has_min_bytes(&read) {
@@ -155,7 +159,7 @@ impl Fetch {
 
     fn has_min_bytes(&self, read: &FetchRead) -> bool {
         let is_empty = self.plan.partitions.is_empty() && !self.context.has_idle();
-        is_empty || read.must_respond || read.bytes >= self.min_bytes
+        is_empty || read.must_respond || read.bytes >= self.min_bytes.max(read.awaits_remote.into())
     }
 
     fn is_complete(&self, read: &FetchRead) -> bool {
@@ -282,7 +286,7 @@ impl Fetch {
                 expiry_ms: self.start_ms + ctx.node.fetch.idle_max_ms,
             });
         }
-        let endpoints = if read.must_respond {
+        let endpoints = if read.must_respond || read.awaits_remote {
             handle_errors(ctx, &self.plan.partitions, results)
         } else {
             Vec::new()

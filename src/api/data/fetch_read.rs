@@ -12,7 +12,7 @@ use ottla_base::ErrorCode;
 use ottla_replica::{
     FollowerFetch, NewBatch, Partition, REPAIR_REPLICA_ID, ReadBy, ReadRequest, ReplicaError,
 };
-use ottla_storage::{Blocking, ReadBound, ReadOptions, ReadResult};
+use ottla_storage::{Blocking, ReadBound, ReadError, ReadOptions, ReadResult};
 use ottla_wire::messages::FetchPartition;
 use tokio::time::Instant;
 
@@ -101,6 +101,9 @@ pub(super) struct FetchRead {
     pub must_respond: bool,
     /// Blocking was forbidden and the data of a partition is not in memory. The pass must be repeated for the response.
     pub would_block: bool,
+    /// A partition waits for remote storage. If its last download has failed, the error is returned only when the wait ends, because
+    /// consumers repeat the request without a backoff.
+    pub awaits_remote: bool,
     /// When the throttle of the balancer may permit a partition that this pass has skipped.
     pub paused_until: Option<Instant>,
 }
@@ -123,6 +126,7 @@ impl ReadPlan {
             bytes: 0,
             must_respond: false,
             would_block: false,
+            awaits_remote: false,
             paused_until: None,
         };
         for (partition, replica) in self.partitions.iter().zip(&self.replicas) {
@@ -136,8 +140,10 @@ impl ReadPlan {
                 },
                 Err(error) => PartitionResult::failed(*error),
             };
-            read.must_respond |=
-                !result.is_accepted() || result.read.has_more || result.preferred_replica.is_some();
+            let is_deferred = read.awaits_remote && result.error == ErrorCode::UnknownServerError;
+            read.must_respond |= !(result.is_accepted() || is_deferred)
+                || result.read.has_more
+                || result.preferred_replica.is_some();
             read.bytes += result.read.records_bytes();
             read.partitions.push(result);
         }
@@ -204,6 +210,7 @@ impl ReadPlan {
             bytes: 0,
             must_respond: true,
             would_block: false,
+            awaits_remote: false,
             paused_until: None,
         }
     }
@@ -239,10 +246,15 @@ impl ReadPlan {
             last_fetched_epoch: partition.last_fetched_epoch,
             leader_only: self.leader_only,
         };
-        let mut result = PartitionResult::new(match self.reader {
-            Reader::Consumer { .. } => replica.read_or_wait(&request)?,
-            Reader::Follower { .. } | Reader::Repair => replica.read(&request)?,
-        });
+        let found = match self.reader {
+            Reader::Consumer { .. } => replica.read_or_wait(&request),
+            Reader::Follower { .. } | Reader::Repair => replica.read(&request),
+        };
+        let mut result = match found {
+            Ok(found) => PartitionResult::new(found),
+            Err(ReplicaError::Read(ReadError::Tiered)) => self.read_remote(replica, &options, read)?,
+            Err(error) => return Err(error),
+        };
         match &self.reader {
             Reader::Consumer { location: None } | Reader::Repair => {}
             Reader::Consumer {
@@ -256,6 +268,33 @@ impl ReadPlan {
             Reader::Follower { replica_id, .. } => replica.check_replica(*replica_id)?,
         }
         Ok(result)
+    }
+
+    /// Reads an offset that is only in remote storage.
+    #[cold]
+    fn read_remote(
+        &self,
+        replica: &Arc<Partition>,
+        options: &ReadOptions<'_>,
+        read: &mut FetchRead,
+    ) -> Result<PartitionResult, ReplicaError> {
+        let without_records = |error| PartitionResult {
+            error,
+            ..PartitionResult::new(replica.log().empty_result(options))
+        };
+        if matches!(self.reader, Reader::Follower { .. }) {
+            return Ok(without_records(ErrorCode::OffsetMovedToTieredStorage));
+        }
+        let found = replica.read_remote(options);
+        read.awaits_remote |= matches!(found, Err(ReplicaError::RemotePending | ReplicaError::Remote(_)));
+        match found {
+            // For a repair, a response without records or with another error would mean that this replica does not have them.
+            Err(ReplicaError::RemotePending) if !self.reader.is_broker() => {
+                Ok(without_records(ErrorCode::None))
+            }
+            Err(ReplicaError::Remote(_)) if self.reader.is_broker() => Err(ReplicaError::RemotePending),
+            found => found.map(PartitionResult::new),
+        }
     }
 }
 

@@ -3,16 +3,18 @@
 //! | timestamp | since version | result |
 //! |---|---|---|
 //! | -1 latest | 1 | last stable offset, high watermark or log end offset, depending on the client |
-//! | -2 earliest, -4 earliest local | 1, 8 | log start offset |
-//! | -3 max timestamp | 7 | offset of the record with the largest timestamp |
-//! | -5 latest tiered, -6 earliest pending upload | 9, 11 | none: tiered storage is not supported |
+//! | -2 earliest | 1 | log start offset |
+//! | -4 earliest local | 8 | first offset on the disk |
+//! | -3 max timestamp | 7 | offset of the local record with the largest timestamp |
+//! | -5 latest tiered | 9 | last offset in remote storage |
+//! | -6 earliest pending upload | 11 | first committed offset that is not in remote storage |
 //! | a timestamp | 1 | first record with at least this timestamp |
 //!
-//! Version 2 adds READ_COMMITTED, 4 leader epochs, 5 OFFSET_NOT_AVAILABLE, 10 a timeout for lookups in tiered storage,
-//! which is ignored.
+//! Version 2 adds READ_COMMITTED, 4 leader epochs, 5 OFFSET_NOT_AVAILABLE, 10 a timeout for lookups in tiered storage.
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::{
@@ -20,9 +22,11 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
 use ottla_base::ErrorCode;
+use ottla_config::{Settings, keys};
 use ottla_metadata::Image;
 use ottla_replica::{Partition, ReplicaError};
-use ottla_storage::{Blocking, Log};
+use ottla_storage::{Blocking, FoundTimestamp, Log, StorageError};
+use tokio::time::{Instant, timeout_at};
 
 use super::partition_lookup;
 use crate::authorizer::{Operation, Resource};
@@ -76,6 +80,8 @@ struct Lookup {
     image: Arc<Image>,
     replica_id: i32,
     isolation_level: i8,
+    /// Time limit of the lookups in remote storage, or 0 for the limit of the broker.
+    timeout_ms: i32,
     /// Partitions that the request names more than once. The response has each of them once, with an error.
     duplicates: HashSet<(TopicName, i32)>,
 }
@@ -108,6 +114,7 @@ impl Lookup {
             image: ctx.image(),
             replica_id: request.replica_id.0,
             isolation_level: request.isolation_level,
+            timeout_ms: request.timeout_ms,
             duplicates,
         }
     }
@@ -132,6 +139,11 @@ impl Lookup {
     /// Like [`Self::try_respond`], but waits for the disk and for decompression. Partitions are looked up sequentially,
     /// so a request holds at most one batch in memory.
     async fn respond_waiting(self: Arc<Self>, topics: Vec<ListOffsetsTopic>) -> ListOffsetsResponse {
+        let timeout_ms = match self.timeout_ms {
+            timeout_ms @ 1.. => timeout_ms.into(),
+            _ => (self.ctx.node.replicas.config()).get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS),
+        };
+        let deadline = Instant::now() + Duration::from_millis(timeout_ms.min(i32::MAX.into()).unsigned_abs());
         let mut topic_responses = Vec::with_capacity(topics.len());
         for topic in topics {
             let is_allowed = self.may_describe(&topic.name);
@@ -140,7 +152,7 @@ impl Lookup {
                 tokio::task::yield_now().await;
                 let index = wanted.partition_index;
                 let found = match self.partition(&topic.name, &wanted, is_allowed) {
-                    Ok(partition) => self.clone().find_waiting(partition, wanted).await,
+                    Ok(partition) => self.clone().find_waiting(partition, wanted, deadline).await,
                     Err(error) => Err(error),
                 };
                 partitions.push(self.partition_response(index, found));
@@ -158,9 +170,17 @@ impl Lookup {
         self: Arc<Self>,
         partition: Arc<Partition>,
         wanted: ListOffsetsPartition,
+        deadline: Instant,
     ) -> Result<Found, ErrorCode> {
         if let Some(found) = self.find(&partition, &wanted, Blocking::Forbidden) {
             return found;
+        }
+        if wanted.timestamp >= 0 && partition.log().config().remote.is_some() {
+            let found = timeout_at(deadline, partition.offset_for_timestamp(wanted.timestamp)).await;
+            let found = found.unwrap_or(Err(ReplicaError::TimedOut));
+            return self
+                .find_with(&partition, &wanted, |_| found)
+                .map_err(|error| error.code());
         }
         let looked_up = partition.clone();
         let found = partition
@@ -199,17 +219,18 @@ impl Lookup {
         wanted: &ListOffsetsPartition,
         blocking: Blocking,
     ) -> Option<Result<Found, ErrorCode>> {
-        match self.find_in_log(partition, wanted, blocking) {
+        match self.find_with(partition, wanted, |log| by_time(log, wanted.timestamp, blocking)) {
             Err(error) if error.would_block() => None,
             found => Some(found.map_err(|error| error.code())),
         }
     }
 
-    fn find_in_log(
+    /// Calls `by_time` if the request needs a record.
+    fn find_with(
         &self,
         partition: &Partition,
         wanted: &ListOffsetsPartition,
-        blocking: Blocking,
+        by_time: impl FnOnce(&Log) -> Result<Option<FoundTimestamp>, ReplicaError>,
     ) -> Result<Found, ReplicaError> {
         if self.replica_id == DEBUGGING {
             partition.check_epoch(wanted.current_leader_epoch)?;
@@ -237,12 +258,25 @@ impl Lookup {
                     leader_epoch: partition.leader_epoch(),
                 })
             }
-            EARLIEST | EARLIEST_LOCAL => Ok(earliest(&log)),
+            EARLIEST => Ok(at(&log, log.log_start_offset())),
+            EARLIEST_LOCAL => Ok(at(&log, log.local_start_offset())),
+            LATEST_TIERED if log.tiered_end() > log.log_start_offset() => Ok(at(&log, log.tiered_end() - 1)),
+            EARLIEST_PENDING_UPLOAD if log.config().remote.is_some() => {
+                let offset = log.tiered_end().max(log.local_start_offset());
+                Ok(if offset < log.high_watermark() {
+                    at(&log, offset)
+                } else {
+                    NOTHING
+                })
+            }
             LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(NOTHING),
-            timestamp => {
-                let found = by_time(&log, timestamp, blocking)?;
-                if found.offset != NOTHING.offset && found.offset < bound {
-                    return Ok(found);
+            _ => {
+                if let Some(found) = by_time(&log)?.filter(|found| found.offset < bound) {
+                    return Ok(Found {
+                        timestamp: found.timestamp,
+                        offset: found.offset,
+                        leader_epoch: found.leader_epoch,
+                    });
                 }
                 // Records at or after `bound` are invisible to this client. If the high watermark of a new leader still
                 // lags, the result is an error instead.
@@ -291,8 +325,7 @@ fn is_supported(timestamp: i64, version: i16) -> bool {
     }
 }
 
-fn earliest(log: &Log) -> Found {
-    let offset = log.log_start_offset();
+fn at(log: &Log, offset: i64) -> Found {
     Found {
         timestamp: -1,
         offset,
@@ -300,17 +333,13 @@ fn earliest(log: &Log) -> Found {
     }
 }
 
-fn by_time(log: &Log, timestamp: i64, blocking: Blocking) -> Result<Found, ReplicaError> {
-    let found = if timestamp == MAX_TIMESTAMP {
-        log.max_timestamp_offset(blocking)?
-    } else {
-        log.offset_for_timestamp(timestamp, blocking)?
-    };
-    Ok(found.map_or(NOTHING, |found| Found {
-        timestamp: found.timestamp,
-        offset: found.offset,
-        leader_epoch: found.leader_epoch,
-    }))
+fn by_time(log: &Log, timestamp: i64, blocking: Blocking) -> Result<Option<FoundTimestamp>, ReplicaError> {
+    Ok(match timestamp {
+        MAX_TIMESTAMP => log.max_timestamp_offset(blocking)?,
+        // The record may be in remote storage.
+        _ if log.config().remote.is_some() => return Err(StorageError::WouldBlock.into()),
+        _ => log.offset_for_timestamp(timestamp, blocking)?,
+    })
 }
 
 #[cfg(test)]

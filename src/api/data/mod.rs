@@ -19,4 +19,5 @@ mod produce_partition;
 mod produce_response;
 
 pub use fetch::FetchState;
+pub use ottla_replica::remote::RemoteStats;
 pub use ottla_replica::{Partition, TrafficCounts};

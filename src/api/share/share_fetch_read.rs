@@ -170,8 +170,10 @@ impl Plan {
     /// ends; otherwise a member without permission for one of its topics would retry in a tight loop.
     fn needs_immediate_response(&self, found: &[Found]) -> bool {
         let mut targets = self.targets.iter().zip(found);
-        let has_lost =
-            targets.any(|(target, found)| target.share.is_ok() && matches!(found, Found::Failed(_)));
+        // UNKNOWN_SERVER_ERROR is the error of a failed download from remote storage, which repeats itself.
+        let is_lost =
+            |found: &Found| matches!(found, Found::Failed(error) if *error != ErrorCode::UnknownServerError);
+        let has_lost = targets.any(|(target, found)| target.share.is_ok() && is_lost(found));
         has_lost || self.targets.iter().all(|target| target.share.is_err())
     }
 

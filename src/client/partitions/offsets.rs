@@ -149,14 +149,14 @@ impl Client {
             .collect())
     }
 
-    /// Returns the log start offset of the replica on a broker, which may be a follower. Does not retry.
+    /// Returns the log start offset or the local start offset of the replica on a broker, which may be a follower. Does not retry.
     pub async fn replica_start_offset(
         &self,
         broker: i32,
         partition: &TopicPartition,
+        spec: OffsetSpec,
     ) -> Result<i64, ClientError> {
-        let mut request =
-            self.list_offsets_request(vec![(partition, OffsetSpec::Earliest)], Isolation::default());
+        let mut request = self.list_offsets_request(vec![(partition, spec)], Isolation::default());
         request.request.replica_id = super::replica_fetch::DEBUGGING;
         let mut offset = 0;
         for (_, (code, found)) in found_offsets(self.broker(broker, &request).await?) {

@@ -75,6 +75,8 @@ pub enum ProblemKind {
     /// No replica has an intact copy of some records.
     LostRecords,
     ScrubOverdue,
+    /// A leader cannot copy or delete remote segments.
+    RemoteStorage,
 }
 
 impl Problem {
@@ -353,6 +355,7 @@ impl Health {
         let partitions = check_partitions(state, &mut problems);
         check_brokers(state, &mut problems);
         problems.extend(repairs::damage(&state.repairs));
+        problems.extend(repairs::remote_failures(&state.repairs));
         let mut required = required_brokers(state);
         if let Some(quorum) = &state.quorum {
             check_quorum(quorum, &state.silent_voters, &mut problems, &mut required);

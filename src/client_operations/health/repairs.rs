@@ -1,11 +1,12 @@
-//! The part of the health check about damaged records and scrubs, which only Ottla's brokers report.
+//! The part of the health check about damaged records, scrubs and tiered storage, which only Ottla's brokers report.
 
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use ottla_base::TopicPartition;
-use ottla_client::Client;
+
 use ottla_client::repairs::{Damage, DamageState, Status};
+use ottla_client::{Client, count};
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -90,4 +91,19 @@ pub(super) fn overdue_scrubs(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
         Problem::new(ProblemKind::ScrubOverdue, Some(*broker), message)
     };
     overdue.map(problem).collect()
+}
+
+/// Returns one problem for each broker, because the cause is usually the same for all its topics.
+pub(super) fn remote_failures(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
+    let problem = |(broker, status): (&i32, &Status)| {
+        let errors: Vec<_> = status
+            .remote_topics
+            .iter()
+            .flat_map(|topic| &topic.error)
+            .collect();
+        let (first, topics) = (errors.first()?, count(errors.len(), "topic"));
+        let message = format!("Tiered storage fails for {topics} on broker {broker}. {first}");
+        Some(Problem::new(ProblemKind::RemoteStorage, Some(*broker), message))
+    };
+    brokers.iter().filter_map(problem).collect()
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::repairs::Offsets;
-use ottla_client::{Client, ClientError, Partition, Topic};
+use ottla_client::{Client, ClientError, OffsetSpec, Partition, Topic};
 use ottla_storage::batch::AnyBatch;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -212,15 +212,29 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
-    /// Returns the log start offset, the high watermark and batches. Skips the records that retention has deleted.
+    /// Returns the log start offset, the high watermark and batches. Skips the records that are not on the disk.
     async fn fetch(&self) -> Result<(i64, i64, Bytes), ClientError> {
         let fetch = |offset| {
             self.client
                 .fetch_replica(self.broker, self.topic, self.name.partition, offset, FETCH_BYTES)
         };
-        let start_offset = || self.client.replica_start_offset(self.broker, self.name);
-        let fetched = fetch_retained(self.next_offset, fetch, start_offset).await?;
-        Ok((fetched.log_start_offset, fetched.high_watermark, fetched.batches))
+        let start_offset = |spec| self.client.replica_start_offset(self.broker, self.name, spec);
+        let (fetched, skipped_end) =
+            match fetch_retained(self.next_offset, fetch, || start_offset(OffsetSpec::Earliest)).await {
+                // The records are in remote storage, which all replicas share.
+                Err(error) if error.code() == Some(ErrorCode::ReplicaNotAvailable) => {
+                    let offset = start_offset(OffsetSpec::EarliestLocal)
+                        .await?
+                        .max(self.next_offset);
+                    (fetch(offset).await?, offset)
+                }
+                fetched => (fetched?, 0),
+            };
+        Ok((
+            fetched.log_start_offset.max(skipped_end),
+            fetched.high_watermark,
+            fetched.batches,
+        ))
     }
 
     fn add_batches(&mut self, mut bytes: Bytes) {

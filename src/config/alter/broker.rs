@@ -15,14 +15,12 @@ use crate::group_rules;
 use crate::keys::{self, Key};
 use crate::settings::{Settings, log_retention_ms};
 use crate::synonyms::listener_base;
+use crate::tiered::SAME_AS_TOTAL_RETENTION;
 use crate::value::parse_value;
 
 /// Ottla loads no Java classes. It always builds principals like Kafka's default class, so other classes are rejected.
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 const INVALID: &str = "Invalid dynamic configuration";
-/// Default of `log.local.retention.ms` and `log.local.retention.bytes`.
-const SAME_AS_TOTAL_RETENTION: i64 = -2;
-
 /// Checks that the operation is allowed for the key.
 pub fn validate_broker_op(change: &Change) -> Result<(), ConfigError> {
     let verb = match change.op {

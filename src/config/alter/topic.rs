@@ -7,6 +7,7 @@ use crate::effective::EffectiveConfig;
 use crate::error::ConfigError;
 use crate::keys;
 use crate::settings::Settings;
+use crate::tiered::{SAME_AS_TOTAL_RETENTION, TierLimits};
 use crate::value::parse_value;
 
 /// Validates the complete set of values that are set on a topic. `before` contains the current values.
@@ -56,7 +57,49 @@ fn validate_tiering(
              `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
         ));
     }
-    Ok(())
+    match tiering_conflict(topic).filter(|_| is_tiered) {
+        Some(conflict) => Err(ConfigError::invalid(conflict)),
+        None => Ok(()),
+    }
+}
+
+/// Returns why a topic with these settings cannot use tiered storage.
+fn tiering_conflict(topic: &impl Settings<keys::Topic>) -> Option<String> {
+    if topic
+        .get(keys::topic::CLEANUP_POLICY)
+        .iter()
+        .any(|policy| policy != "delete")
+    {
+        let why = "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list.";
+        return Some(why.to_owned());
+    }
+    let limits = [
+        (
+            "bytes",
+            TierLimits::of_size(topic),
+            keys::topic::LOCAL_RETENTION_BYTES,
+        ),
+        ("ms", TierLimits::of_time(topic), keys::topic::LOCAL_RETENTION_MS),
+    ];
+    limits.into_iter().find_map(|(unit, limits, key)| {
+        let TierLimits { retention, local_retention: local, copy_lag } = limits;
+        let invalid = |why: String| Some(format!("Invalid value {local} for configuration {key}: {why}"));
+        let is_own = topic.get(key) != SAME_AS_TOTAL_RETENTION && local != retention;
+        if is_own && local < 0 {
+            invalid(format!("Value must not be -1 as retention.{unit} value is set as {retention}."))
+        } else if (0..local).contains(&retention) {
+            invalid(format!("Value must not be more than retention.{unit} property value: {retention}"))
+        } else if is_own && topic.get(keys::topic::REMOTE_LOG_COPY_DISABLE) {
+            Some(format!(
+                "When `remote.log.copy.disable` is set to true, the `{key}` and `retention.{unit}` must be set to the identical value \
+                 because there will be no more logs copied to the remote storage."
+            ))
+        } else {
+            (0..copy_lag).contains(&local).then(|| {
+                format!("Invalid value {copy_lag} for configuration remote.copy.lag.{unit}: Value must not exceed {key} (effective value: {local})")
+            })
+        }
+    })
 }
 
 #[cfg(test)]

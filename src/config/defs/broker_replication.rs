@@ -19,7 +19,7 @@ config_defs! { REPLICATION for Broker:
         "fetch.purgatory.purge.interval.requests" Int = "1000", Any, Medium ReadOnly NotApplicable,
         "How many finished fetches Kafka keeps before it purges them; Ottla has no purgatory.";
     FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE
-        "follower.fetch.last.tiered.offset.enable" Boolean = "false", Any, Medium ClusterWide NotApplicable,
+        "follower.fetch.last.tiered.offset.enable" Boolean = "false", Any, Medium ClusterWide Used,
         "With tiered storage, let a new follower start at the last tiered offset.";
     LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS
         "leader.imbalance.check.interval.seconds" Long = "300", AtLeast(1), High ReadOnly Used,

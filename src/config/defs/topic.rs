@@ -40,10 +40,10 @@ config_defs! { TOPIC for Topic:
     LEADER_REPLICATION_THROTTLED_REPLICAS
         "leader.replication.throttled.replicas" List = "", ThrottledReplicas, Medium ClusterWide Used,
         "Replicas that are throttled on the leader side, as `partition:broker` pairs, or `*` for all.";
-    LOCAL_RETENTION_BYTES "local.retention.bytes" Long = "-2", AtLeast(-2), Medium ClusterWide NotApplicable,
+    LOCAL_RETENTION_BYTES "local.retention.bytes" Long = "-2", AtLeast(-2), Medium ClusterWide Used,
         "With tiered storage, bytes of a partition kept on local disk; -2 means the value of \
          `retention.bytes`.";
-    LOCAL_RETENTION_MS "local.retention.ms" Long = "-2", AtLeast(-2), Medium ClusterWide NotApplicable,
+    LOCAL_RETENTION_MS "local.retention.ms" Long = "-2", AtLeast(-2), Medium ClusterWide Used,
         "With tiered storage, age up to which segments are kept on local disk; -2 means the value of \
          `retention.ms`.";
     MAX_COMPACTION_LAG_MS "max.compaction.lag.ms" Long = "9223372036854775807", AtLeast(1), Medium ClusterWide Used,
@@ -70,15 +70,15 @@ config_defs! { TOPIC for Topic:
         "Minimum number of in-sync replicas for a write with `acks=all`.";
     PREALLOCATE "preallocate" Boolean = "false", Any, Medium ClusterWide Used,
         "Preallocate the file of a new segment.";
-    REMOTE_COPY_LAG_BYTES "remote.copy.lag.bytes" Long = "-1", AtLeast(-1), Medium ClusterWide NotApplicable,
+    REMOTE_COPY_LAG_BYTES "remote.copy.lag.bytes" Long = "-1", AtLeast(-1), Medium ClusterWide Used,
         "With tiered storage, distance from the log end at which a segment is copied.";
-    REMOTE_COPY_LAG_MS "remote.copy.lag.ms" Long = "0", AtLeast(-1), Medium ClusterWide NotApplicable,
+    REMOTE_COPY_LAG_MS "remote.copy.lag.ms" Long = "0", AtLeast(-1), Medium ClusterWide Used,
         "With tiered storage, age at which a segment is copied.";
-    REMOTE_LOG_COPY_DISABLE "remote.log.copy.disable" Boolean = "false", Any, Medium ClusterWide NotApplicable,
+    REMOTE_LOG_COPY_DISABLE "remote.log.copy.disable" Boolean = "false", Any, Medium ClusterWide Used,
         "With tiered storage, stop copying segments to the remote tier. Segments that are already there can still be read.";
-    REMOTE_LOG_DELETE_ON_DISABLE "remote.log.delete.on.disable" Boolean = "false", Any, Medium ClusterWide NotApplicable,
+    REMOTE_LOG_DELETE_ON_DISABLE "remote.log.delete.on.disable" Boolean = "false", Any, Medium ClusterWide Used,
         "With tiered storage, delete the remote data when `remote.storage.enable` is set to false.";
-    REMOTE_STORAGE_ENABLE "remote.storage.enable" Boolean = "false", Any, Medium ClusterWide Accepted,
+    REMOTE_STORAGE_ENABLE "remote.storage.enable" Boolean = "false", Any, Medium ClusterWide Used,
         "Move closed segments of this topic to the remote tier.";
     RETENTION_BYTES "retention.bytes" Long = "-1", Any, Medium ClusterWide Used,
         "Size of a partition above which its oldest segments are deleted under the `delete` policy; -1 \

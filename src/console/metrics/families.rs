@@ -240,6 +240,39 @@ families! {
     DEAD_LETTERS_DROPPED Counter "ottla_deadletterqueue_dropped_records_total" ["group"]
         "Records that were archived without reaching the dead-letter queue, including those for a missing or unsuitable topic.";
 
+    REMOTE_COPY_LAG_BYTES Gauge "kafka_server_brokertopicmetrics_remotecopylagbytes" ["topic"]
+        "Size of the segments that are due to be copied to remote storage.";
+    REMOTE_COPY_LAG_SEGMENTS Gauge "kafka_server_brokertopicmetrics_remotecopylagsegments" ["topic"]
+        "Segments that are due to be copied to remote storage.";
+    REMOTE_DELETE_LAG_BYTES Gauge "kafka_server_brokertopicmetrics_remotedeletelagbytes" ["topic"]
+        "Size of the remote segments whose deletion is not finished.";
+    REMOTE_DELETE_LAG_SEGMENTS Gauge "kafka_server_brokertopicmetrics_remotedeletelagsegments" ["topic"]
+        "Remote segments whose deletion is not finished.";
+    REMOTE_SIZE Gauge "kafka_server_brokertopicmetrics_remotelogsizebytes" ["topic"]
+        "Size of the remote segments of the partitions that this node leads, before compression.";
+    REMOTE_SEGMENTS Gauge "kafka_server_brokertopicmetrics_remotelogmetadatacount" ["topic"]
+        "Remote segments of the partitions that this node leads.";
+    REMOTE_COPY_BYTES Counter "kafka_server_brokertopicmetrics_remotecopybytes_total" ["topic"]
+        "Bytes uploaded to remote storage.";
+    REMOTE_COPY_REQUESTS Counter "kafka_server_brokertopicmetrics_remotecopyrequests_total" ["topic"]
+        "Attempts to copy a segment.";
+    REMOTE_COPY_ERRORS Counter "kafka_server_brokertopicmetrics_remotecopyerrors_total" ["topic"]
+        "Failed attempts to copy a segment.";
+    REMOTE_FETCH_BYTES Counter "kafka_server_brokertopicmetrics_remotefetchbytes_total" ["topic"]
+        "Bytes of records downloaded from remote storage, including read-ahead.";
+    REMOTE_FETCH_REQUESTS Counter "kafka_server_brokertopicmetrics_remotefetchrequests_total" ["topic"]
+        "Downloads of manifests and records.";
+    REMOTE_FETCH_ERRORS Counter "kafka_server_brokertopicmetrics_remotefetcherrors_total" ["topic"]
+        "Failed downloads of manifests and records.";
+    REMOTE_DELETE_REQUESTS Counter "kafka_server_brokertopicmetrics_remotedeleterequests_total" ["topic"]
+        "Attempts to delete a batch of remote segments.";
+    REMOTE_DELETE_ERRORS Counter "kafka_server_brokertopicmetrics_remotedeleteerrors_total" ["topic"]
+        "Failed attempts to delete a batch of remote segments.";
+    REMOTE_FOLLOWER_STARTS Counter "kafka_server_brokertopicmetrics_buildremotelogauxstaterequests_total" ["topic"]
+        "Attempts to start a follower after the remote segments.";
+    REMOTE_FOLLOWER_START_ERRORS Counter "kafka_server_brokertopicmetrics_buildremotelogauxstateerrors_total" ["topic"]
+        "Failed attempts to start a follower after the remote segments.";
+
     REQUEST_ERRORS Counter "kafka_network_requestmetrics_errors_total" ["request" "error"]
         "Error codes in responses, other than NONE. Each partition or group of a response counts. ShareFetch responses with records do not count.";
     FAILED_AUTHENTICATIONS Counter "kafka_server_socket_server_metrics_failed_authentication_total" ["listener"]

@@ -15,6 +15,7 @@ mod page;
 mod partitions;
 mod principals;
 mod process;
+mod remote;
 mod request_handler_idle;
 mod server;
 
@@ -85,6 +86,7 @@ impl Scraper {
             }
             dead_letters::write(&mut page, &sources.node);
             balancer::write(&mut page, &sources.node);
+            remote::write(&mut page, &sources.node);
             principals::write(&mut page, &sources.node, options.client_ids);
             process::write(&mut page, &sources.node);
             page.into_text()

@@ -66,9 +66,11 @@ impl<'a> Originals<'a> {
         // A failed read is not repeated for every further offset.
         self.next_offset = i64::MAX;
         let read = self.log.read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
-        if let Err(ReadError::Corrupt { next_offset, .. }) = read {
-            // The records after the damaged range are readable.
-            self.next_offset = next_offset;
+        // The records after a damaged or a remote range are readable.
+        match read {
+            Err(ReadError::Corrupt { next_offset, .. }) => self.next_offset = next_offset,
+            Err(ReadError::Tiered) => self.next_offset = self.log.local_start_offset(),
+            _ => {}
         }
         let Some(slice) = read?.slice else {
             return Ok(());

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_storage::batch::AnyBatch;
-use ottla_storage::{AppendError, AppendInfo, Blocking, Log, StorageError};
+use ottla_storage::{AppendError, AppendInfo, Blocking, Log, LogPrefix, StorageError};
 use tokio::time::Instant;
 
 use super::{NO_EPOCH, Partition, Role};
@@ -163,6 +163,20 @@ impl Partition {
             Ok(true)
         })?;
         Ok(changed != Some(false))
+    }
+
+    /// Replaces the log by an empty one after the records that the leader has moved to remote storage. Blocks on disk I/O.
+    pub(crate) fn restart_after_remote(
+        &self,
+        position: &FetchPosition,
+        leader_start: i64,
+        prefix: &LogPrefix,
+    ) -> Result<(), ReplicaError> {
+        self.if_unchanged(position, |log| {
+            tracing::info!(partition = %self.name, from = position.offset, to = prefix.end_offset, "skipping the records in remote storage");
+            Ok(log.restart_after(leader_start.max(0), prefix)?)
+        })
+        .map(drop)
     }
 
     /// Calls `work` if the log end and the leader epoch are still the same as in the request.

@@ -110,7 +110,8 @@ impl Partition {
         }
     }
 
-    pub(crate) fn wake_waiters(&self) {
+    /// Lets the waiting requests check their conditions again.
+    pub fn wake_waiters(&self) {
         self.waiters.wake();
     }
 

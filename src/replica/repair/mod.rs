@@ -124,8 +124,12 @@ impl Partition {
         };
         let mut damage = Vec::new();
         for gap in log.gaps().iter() {
-            let offsets = gap.first_offset.max(log.log_start_offset())..gap.next_offset;
-            let lost = last_round.lost.iter().filter(|lost| overlaps(lost, &offsets));
+            let offsets = gap.first_offset.max(log.local_start_offset())..gap.next_offset;
+            // Records with a remote copy are readable again once local retention has deleted the segment.
+            let lost = last_round
+                .lost
+                .iter()
+                .filter(|lost| overlaps(lost, &offsets) && lost.end > log.tiered_end());
             let before = damage.len();
             damage.extend(lost.map(|lost| Damage {
                 offsets: lost.clone(),

@@ -239,7 +239,7 @@ impl Round<'_> {
             Plan::Segment { preferred, .. } => preferred,
             Plan::OneReplica | Plan::AnyReplica => &offsets,
         };
-        let preferred = preferred.start.max(self.log.log_start_offset())..preferred.end;
+        let preferred = preferred.start.max(self.log.local_start_offset())..preferred.end;
         let gaps = rewrite.gaps().to_vec();
         let (mut offset, mut dropped, is_damaged) = (offsets.start, Vec::new(), !gaps.is_empty());
         for damaged in gaps.iter().map(Some).chain([None]) {
@@ -292,7 +292,7 @@ impl Round<'_> {
     fn fetch(&mut self, offsets: Range<i64>, mut rewrite: Option<&mut Rewrite<'_>>) -> Result<Survey, Stop> {
         let mut survey = Survey::default();
         // The batch that contains the log start offset may start before it.
-        let (mut floor, mut offset) = (offsets.start, offsets.start.max(self.log.log_start_offset()));
+        let (mut floor, mut offset) = (offsets.start, offsets.start.max(self.log.local_start_offset()));
         while offset < offsets.end {
             offset = match (
                 self.sources.find(offset..offsets.end, floor, Local::Damaged),

@@ -364,6 +364,9 @@ impl Fetcher {
                 .await
                 .map(|()| NextFetch::Now),
             ErrorCode::OffsetOutOfRange => self.find_range(&fetch, &*leader).await,
+            ErrorCode::OffsetMovedToTieredStorage => {
+                Ok(self.skip_remote(&fetch, response.log_start_offset).await)
+            }
             ErrorCode::FencedLeaderEpoch => Ok(NextFetch::AfterLeaderEpoch(fetch.position.leader_epoch)),
             // Expected until all brokers have received the new metadata.
             error @ (ErrorCode::NotLeaderOrFollower
@@ -438,6 +441,33 @@ impl Fetcher {
             // them.
             Some(appended) => partition.sync_if_required(&appended).await,
             None => Ok(()),
+        }
+    }
+
+    /// Continues after the records that the leader has only in remote storage.
+    async fn skip_remote(&self, fetch: &RequestedPartition, leader_start: i64) -> NextFetch {
+        let (partition, position) = (&fetch.partition, fetch.position);
+        if partition.log().config().remote.is_none() && partition.remote_tier().is_ok() {
+            // This broker has not received the configuration of the topic yet.
+            return self.later();
+        }
+        let restarted = async {
+            let prefix = partition
+                .remote_tier()?
+                .follower_start(partition.clone(), self.leader_id, position);
+            let (here, prefix) = (partition.clone(), prefix.await?);
+            let restarted =
+                partition.queue(move || here.restart_after_remote(&position, leader_start, &prefix));
+            restarted.await.unwrap_or(Err(ReplicaError::Offline))
+        };
+        let restarted = restarted.await;
+        partition.update_remote_stats(|stats| stats.follower_starts.record(restarted.is_ok(), 0));
+        match restarted {
+            Ok(()) => NextFetch::Now,
+            Err(error) => {
+                tracing::warn!(partition = %partition.name(), %error, "failed to start the follower after the remote segments");
+                self.later()
+            }
         }
     }
 

@@ -48,17 +48,24 @@ impl VerifiedAborts {
     /// Verifies all transactions of a log before it is compacted. The cleaner would otherwise keep aborted records, and remove
     /// their markers and the older values of their keys. If an index is wrong, the compaction fails. Blocks.
     pub fn verify_all(&self, log: &Log) {
-        let offsets = self.verified_end(log.log_start_offset())..log.unchecked_end();
-        if let Err(error) = self.follow(log, offsets) {
+        if let Err(error) = self.verify_range(log, log.local_start_offset()..i64::MAX) {
             tracing::warn!(partition = %log.topic_partition(), %error, "failed to verify the transaction indexes");
         }
+    }
+
+    /// Verifies the transactions with records at `offsets`, unless this process has written or verified them. Blocks.
+    pub fn verify_range(&self, log: &Log, offsets: Range<i64>) -> Result<(), ReadError> {
+        self.follow(
+            log,
+            self.verified_end(offsets.start)..offsets.end.min(log.unchecked_end()),
+        )
     }
 
     fn verify(&self, log: &Log, read: &ReadResult, blocking: Blocking) -> Result<(), ReadError> {
         let (Some(slice), true) = (&read.slice, read.first_offset < log.unchecked_end()) else {
             return Ok(());
         };
-        let first_offset = read.first_offset.max(read.log_start_offset);
+        let first_offset = read.first_offset.max(log.local_start_offset());
         let start = self.verified_end(first_offset);
         let segments = log.segments();
         let next = segments.partition_point(|segment| segment.base_offset() <= read.first_offset);
@@ -80,10 +87,10 @@ impl VerifiedAborts {
             return Ok(());
         }
         let mut transactions = Transactions::default();
-        transactions.log_start_offset = log.log_start_offset();
+        transactions.log_start_offset = log.local_start_offset();
         let (mut offset, mut verified_end) = (offsets.start, offsets.start);
         while verified_end < offsets.end {
-            offset = offset.max(log.log_start_offset());
+            offset = offset.max(log.local_start_offset());
             let read = match log.read(&ReadOptions::new(offset, READ_BYTES, ReadBound::LogEnd)) {
                 // The log itself withholds the transactions whose markers may be damaged.
                 Err(ReadError::Corrupt { .. }) => return Ok(()),

@@ -30,7 +30,7 @@ impl LogScrub {
     /// Begins with the segment that contains `offset`.
     pub fn new(log: Arc<Log>, offset: i64) -> Self {
         Self {
-            next_offset: offset.max(log.log_start_offset()),
+            next_offset: offset.max(log.local_start_offset()),
             end_offset: log.log_end_offset(),
             log,
             transactions: Transactions::default(),
@@ -68,13 +68,13 @@ impl LogScrub {
         if !self.previous.take().is_some_and(|previous| is_current(&previous)) {
             self.transactions = Transactions::default();
         }
-        self.transactions.log_start_offset = log.log_start_offset();
+        self.transactions.log_start_offset = log.local_start_offset();
         // The open file keeps the disk space of a deleted segment in use.
         let while_needed =
-            |bytes| throttle(bytes) && !log.is_closed() && log.log_start_offset() < extent.offsets.end;
+            |bytes| throttle(bytes) && !log.is_closed() && log.local_start_offset() < extent.offsets.end;
         let appended_to = || log.extent_at(extent.offsets.start).offsets.end;
         let verified = segment::verify(log, &extent, &mut self.transactions, &while_needed, appended_to);
-        let is_deleted = log.is_closed() || log.log_start_offset() >= extent.offsets.end;
+        let is_deleted = log.is_closed() || log.local_start_offset() >= extent.offsets.end;
         let is_obsolete = is_deleted || !is_current(&extent);
         let found = match verified {
             _ if is_deleted => segment::Findings::new(),

@@ -112,8 +112,8 @@ impl Scan<'_> {
     }
 
     fn check_gap(&mut self, offset: i64) {
-        if self.is_gapless && offset > self.next_offset && offset > self.log.log_start_offset() {
-            let first_offset = self.next_offset.max(self.log.log_start_offset());
+        if self.is_gapless && offset > self.next_offset && offset > self.log.local_start_offset() {
+            let first_offset = self.next_offset.max(self.log.local_start_offset());
             self.add(FindingKind::OffsetGap, first_offset..offset);
         }
     }

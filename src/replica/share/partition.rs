@@ -16,7 +16,6 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ottla_base::{Clock, ErrorCode, poison};
 use ottla_config::ShareOffsetReset;
-use ottla_storage::Blocking;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
@@ -475,7 +474,7 @@ share.retire_and_remove();
 
 /// Returns the start offset of a group without a stored one, according to its reset strategy.
 async fn first_offset(
-    partition: &Partition,
+    partition: &Arc<Partition>,
     reset: ShareOffsetReset,
     now_ms: i64,
 ) -> Result<i64, ReplicaError> {
@@ -491,10 +490,7 @@ async fn first_offset(
         return Ok(end);
     };
     let since_ms = now_ms.saturating_sub(duration_ms);
-    let offset = partition
-        .cold_read(move |log| log.offset_for_timestamp(since_ms, Blocking::Allowed))
-        .await;
-    let offset = offset.ok_or(ReplicaError::Offline)??;
+    let offset = partition.offset_for_timestamp(since_ms).await?;
     Ok(offset.map_or(end, |offset| offset.offset.min(end)))
 }
 

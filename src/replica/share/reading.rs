@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ottla_base::{ErrorCode, FileSlice};
 use ottla_storage::batch::{AnyBatch, BatchError};
 use ottla_storage::batch_iter::{BatchIter, BatchIterError};
-use ottla_storage::{AbortedRange, Blocking, ReadBound, ReadOptions, ReadResult, StorageError};
+use ottla_storage::{AbortedRange, Blocking, ReadBound, ReadError, ReadOptions, ReadResult, StorageError};
 
 use super::acquire::{AcquireRequest, AcquiredRecords, LogBatch};
 use super::partition::SharePartition;
@@ -68,6 +68,10 @@ impl SharePartition {
         });
         let partition = self.led().map_err(|_| ReplicaError::NotLeader)?;
         let found = match partition.read(&request) {
+            Err(ReplicaError::Read(ReadError::Tiered)) => match partition.read_remote(&request.options) {
+                Err(ReplicaError::RemotePending) => return Ok(None),
+                found => found?,
+            },
             // Either the log start offset has advanced, which is taken into account before the next read, or the log
             // was truncated and will reach this offset again.
             Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Ok(None),

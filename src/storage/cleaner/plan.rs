@@ -83,7 +83,7 @@ impl Cleanable {
 
 /// Returns the offset up to which the log was compacted, or the log start offset if that offset is outside the log.
 fn first_dirty_offset(log: &Log) -> i64 {
-    let log_start = log.log_start_offset();
+    let log_start = log.local_start_offset();
     match log.cleaned_to() {
         Some(offset) if (log_start..=log.log_end_offset()).contains(&offset) => offset,
         _ => log_start,

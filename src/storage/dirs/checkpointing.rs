@@ -32,7 +32,7 @@ impl CheckpointFile {
             Self::new(RECOVERY_POINT, |log| Some(log.recovery_checkpoint())),
             Self::new(HIGH_WATERMARK, |log| Some(log.high_watermark())),
             Self::new(CLEANER, Log::cleaned_to),
-            Self::new(LOG_START, log_start_inside_a_segment),
+            Self::new(LOG_START, checkpointed_log_start),
         ]
     }
 
@@ -152,9 +152,9 @@ impl LogDirs {
     }
 }
 
-/// Returns the log start offset if it differs from the base offset of the first segment.
-fn log_start_inside_a_segment(log: &Log) -> Option<i64> {
+/// Returns the log start offset if it can differ from the base offset of the first segment.
+fn checkpointed_log_start(log: &Log) -> Option<i64> {
     let log_start = log.log_start_offset();
     let first_base = log.segments().first().map_or(0, |first| first.base_offset());
-    (log_start > first_base).then_some(log_start)
+    (log_start > first_base || log.config().remote.is_some()).then_some(log_start)
 }

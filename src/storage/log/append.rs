@@ -177,7 +177,7 @@ impl Log {
     /// Like Apache Kafka, a follower checks only the last offset of all other sets, so it need not decompress them.
     fn check_first_message_set(&self, headers: &[BatchHeader], batches: &[u8]) -> Result<(), AppendError> {
         let log_end = self.log_end_offset();
-        if log_end == self.log_start_offset() && headers.first().is_some_and(|first| first.magic < 2) {
+        if log_end == self.local_start_offset() && headers.first().is_some_and(|first| first.magic < 2) {
             let found = AnyBatch::parse(batches)?.first_offset(batches);
             if found < log_end {
                 return Err(AppendError::NotAtLogEnd { found, log_end });

@@ -48,7 +48,7 @@ impl Log {
         let boundaries = entries
             .iter()
             .flat_map(|entry| [entry.start_offset - 1, entry.start_offset]);
-        for offset in boundaries.chain([self.log_start_offset()]) {
+        for offset in boundaries.chain([self.local_start_offset()]) {
             if !self.has_cached_epoch(offset)? {
                 return self.rebuild_epochs().map(|()| true);
             }
@@ -91,7 +91,7 @@ impl Log {
             }
             Ok(None)
         };
-        if !(self.log_start_offset()..self.log_end_offset()).contains(&offset) {
+        if !(self.local_start_offset()..self.log_end_offset()).contains(&offset) {
             return Ok(None);
         }
         retry_if_deleted(find, StorageError::is_not_found)
@@ -149,7 +149,9 @@ impl Log {
         {
             new.start_offset = epoch_start(&gaps, new.start_offset);
         }
-        found.extend(old.iter().filter(|old| is_damaged(old.start_offset)));
+        let remote = self.log_start_offset()..self.local_start_offset();
+        let is_unreadable = |offset| is_damaged(offset) || remote.contains(&offset);
+        found.extend(old.iter().filter(|old| is_unreadable(old.start_offset)));
         found.sort_by_key(|entry| entry.start_offset);
         let _writer = self.lock_writer();
         if self.truncations() == truncations {

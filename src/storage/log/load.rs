@@ -147,7 +147,8 @@ impl UnrecoveredLog {
                 .map(Arc::new),
         );
         let first_base = segments.first().map_or(0, |first| first.base_offset());
-        let log_start = known.log_start.max(first_base);
+        let local_start = known.log_start.max(first_base);
+        let log_start = self.config.remote.map_or(local_start, |_| known.log_start);
         let removed_epoch = epochs.confine(log_start, end_offset);
         let recovered = Recovered {
             segments,
@@ -156,6 +157,7 @@ impl UnrecoveredLog {
             epochs,
             removed_epoch,
             log_start,
+            local_start,
             end_offset,
         };
         let snapshots = if is_as_found {
@@ -227,6 +229,7 @@ impl UnrecoveredLog {
         }
         if let Some(first) = self.segments.first().map(|first| first.base_offset())
             && known.clean_shutdown
+            && self.config.remote.is_none()
             && epochs.latest().is_some()
             && log_start < first
         {
@@ -289,7 +292,7 @@ impl UnrecoveredLog {
         deferred_io: Arc<DeferredIo>,
         now_ms: i64,
     ) -> Arc<Log> {
-        let (log_start, end_offset) = (parts.log_start, parts.end_offset);
+        let (local_start, end_offset) = (parts.local_start, parts.end_offset);
         let end = End::of(&parts.segments, end_offset);
         let recovery_point = if known.clean_shutdown {
             end_offset
@@ -317,8 +320,10 @@ impl UnrecoveredLog {
             gaps: ArcSwap::from_pointee(parts.gaps),
             has_skipped_damage: AtomicBool::new(parts.has_skipped_damage),
             end: LogEnd::new(end),
-            log_start: AtomicI64::new(log_start),
-            high_watermark: AtomicI64::new(known.high_watermark.clamp(log_start, end_offset)),
+            log_start: AtomicI64::new(parts.log_start),
+            local_start: AtomicI64::new(local_start),
+            tiered_end: AtomicI64::new(0),
+            high_watermark: AtomicI64::new(known.high_watermark.clamp(local_start, end_offset)),
             first_unstable: AtomicI64::new(STABLE),
             recovery_point: AtomicI64::new(recovery_point),
             indexed_point: AtomicI64::new(indexed_point),
@@ -356,6 +361,7 @@ struct Recovered {
     /// See [`EpochCache::confine`].
     removed_epoch: Option<i32>,
     log_start: i64,
+    local_start: i64,
     end_offset: i64,
 }
 

@@ -14,7 +14,7 @@
 //!
 //! A log is created empty or by [`load`]. Reading order: [`append`], [`read`], `timestamps`, `roll` (and flushing),
 //! `close`, `retention`, `truncate`, [`load`], `recovery`, `scan`, `integrity`, `producers`,
-//! `segment_swap`, `repair`.
+//! `segment_swap`, `repair`, `tiering`.
 
 pub mod append;
 mod close;
@@ -31,6 +31,7 @@ mod retention;
 mod roll;
 mod scan;
 mod segment_swap;
+mod tiering;
 mod timestamps;
 mod truncate;
 
@@ -64,6 +65,7 @@ pub(crate) use producers::LastRecord;
 pub use read::{AbortedRange, ReadBound, ReadError, ReadOptions, ReadResult};
 pub use repair::Rewrite;
 pub use retention::DeleteRecordsError;
+pub use tiering::{LogPrefix, SealedSegment};
 pub use timestamps::FoundTimestamp;
 
 /// Segments in offset order; never empty.
@@ -87,6 +89,10 @@ pub struct Log {
     unchecked_end: AtomicI64,
     end: LogEnd,
     log_start: AtomicI64,
+    /// See [`Log::local_start_offset`].
+    local_start: AtomicI64,
+    /// See [`Log::tiered_end`].
+    tiered_end: AtomicI64,
     high_watermark: AtomicI64,
     /// First offset of the oldest transaction that is open or whose marker is not below the high watermark. It limits
     /// the last stable offset.
@@ -185,6 +191,10 @@ impl Log {
     pub fn set_config(&self, config: Arc<LogConfig>) {
         self.flush_messages
             .store(config.flush_messages, Ordering::Relaxed);
+        if config.remote.is_none() {
+            // The remote segments are deleted when tiered storage is disabled.
+            self.tiered_end.store(0, Ordering::Release);
+        }
         self.config.store(config);
     }
 
@@ -399,7 +409,7 @@ impl Log {
 
     /// Returns the first offset from the log start offset on that is known to be damaged.
     pub fn first_damaged_offset(&self) -> Option<i64> {
-        first_damaged_offset(self.gaps.load().iter(), self.log_start_offset())
+        first_damaged_offset(self.gaps.load().iter(), self.local_start_offset())
     }
 
     pub(crate) fn partition_dir(&self) -> &Arc<PartitionDir> {

@@ -322,11 +322,13 @@ fn remove_stray_snapshots(
 /// Returns the producer state at the start of the last of `segments`. Batches in deleted segments are not needed for it.
 ///
 /// If that segment `is_synced`, later snapshots are kept: unlike a replay, they include the effects of damaged batches.
+/// `tiered_start` is the log start offset of a log with remote segments, whose first snapshot has the state that they leave.
 pub(super) fn at_last_segment(
     partition_dir: &PartitionDir,
     segments: &[Arc<Segment>],
     gaps: &mut Vec<DamagedRange>,
     is_synced: bool,
+    tiered_start: Option<i64>,
 ) -> Result<ProducerState> {
     let base_of = |segment: Option<&Arc<Segment>>| segment.map_or(0, |segment| segment.base_offset());
     let mut snapshots = load::offsets_of(partition_dir, FileKind::Snapshot)?;
@@ -335,7 +337,7 @@ pub(super) fn at_last_segment(
         dir: partition_dir,
         segments,
         gaps,
-        log_start: base_of(segments.first()),
+        log_start: base_of(segments.first()).min(tiered_start.unwrap_or(i64::MAX)),
         snapshots: &mut snapshots,
     };
     source.producers_at(base_of(segments.last()), |_, _| Ok(()))

@@ -40,6 +40,8 @@ pub enum ReadError {
         log_start: i64,
         log_end: i64,
     },
+    #[error("the records are in remote storage")]
+    Tiered,
     /// The read would have to skip the records from `first_offset` up to `next_offset`, which are unreadable because of damage.
     #[error("records from offset {first_offset} to {next_offset} are damaged")]
     Corrupt { first_offset: i64, next_offset: i64 },
@@ -259,15 +261,18 @@ impl Log {
     }
 
     fn check_range(&self, offset: i64, end: &End) -> Result<(), ReadError> {
-        let log_start = self.log_start_offset();
-        if offset < log_start || offset > end.offset {
-            return Err(ReadError::OffsetOutOfRange {
-                offset,
-                log_start,
-                log_end: end.offset,
-            });
+        if (self.local_start_offset()..=end.offset).contains(&offset) {
+            return Ok(());
         }
-        Ok(())
+        let log_start = self.log_start_offset();
+        if (log_start..=end.offset).contains(&offset) && self.config.load().remote.is_some() {
+            return Err(ReadError::Tiered);
+        }
+        Err(ReadError::OffsetOutOfRange {
+            offset,
+            log_start,
+            log_end: end.offset,
+        })
     }
 
     /// Returns the current offsets without records.

@@ -41,6 +41,8 @@ pub(super) struct Recovery<'a> {
     /// Whether the high watermark covers only synced records.
     syncs_each_batch: bool,
     known: Checkpointed,
+    /// The log start offset, if it can be below the first segment.
+    tiered_start: Option<i64>,
     /// Base offset of the first segment that is recovered because of an unclean shutdown, or `i64::MAX`.
     unclean_from: i64,
     /// Whether segments or producer snapshots may have been removed.
@@ -66,6 +68,7 @@ impl<'a> Recovery<'a> {
             is_gapless: !config.cleanup_compact && known.cleaned_to.is_none(),
             syncs_each_batch: config.flush_messages == 1,
             known,
+            tiered_start: config.remote.map(|_| known.log_start),
             unclean_from: i64::MAX,
             producers: ProducerState::default(),
             may_have_removed: false,
@@ -107,7 +110,13 @@ impl<'a> Recovery<'a> {
                     segments.get(..=index).unwrap_or_default(),
                     base < self.unclean_from,
                 );
-                self.producers = producers::at_last_segment(self.dir, before, &mut self.gaps, is_synced)?;
+                self.producers = producers::at_last_segment(
+                    self.dir,
+                    before,
+                    &mut self.gaps,
+                    is_synced,
+                    self.tiered_start,
+                )?;
             }
             self.recover_segment(segment, next_base, is_marked)?;
         }

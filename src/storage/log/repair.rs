@@ -83,7 +83,8 @@ impl Log {
             segments.get(..=first).unwrap_or_default(),
         );
         let known = gaps.clone();
-        let producers = producers::at_last_segment(&self.dir, up_to_first, &mut gaps, true)?;
+        let producers =
+            producers::at_last_segment(&self.dir, up_to_first, &mut gaps, true, self.tiered_start())?;
         let mut found = gaps.iter().filter(|gap| !known.contains(gap));
         found.try_for_each(|found| self.rescan(found.segment_base))?;
         if producers.has_skipped_damage {
@@ -134,7 +135,7 @@ impl Log {
 
     /// Returns the leader epoch of the batch at `offset` according to the leader epoch cache, or −1.
     pub fn expected_epoch(&self, offset: i64) -> i32 {
-        self.epoch_of(offset.max(self.log_start_offset()))
+        self.epoch_of(offset.max(self.local_start_offset()))
             .unwrap_or(header::NO_LEADER_EPOCH)
     }
 

@@ -1,13 +1,15 @@
 //! Removal of old records by time, size, or DeleteRecords.
 //!
 //! Only complete segments below the high watermark are removed, the oldest first. Their files are renamed immediately
-//! and deleted after `file.delete.delay.ms`.
+//! and deleted after `file.delete.delay.ms`. With tiered storage, only segments with a remote copy are removed, and the log start
+//! offset stays.
 
 #![deny(clippy::indexing_slicing)]
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::read::index_of;
 use super::{Log, Segments, Writer};
 use crate::config::LogConfig;
 use crate::error::Result;
@@ -52,27 +54,47 @@ impl Log {
         if self.is_closed() {
             return Ok(0);
         }
+        if config.remote.is_none() {
+            // Tiered storage may have been disabled.
+            self.raise_log_start(&writer, self.local_start_offset())?;
+        }
         let segments = self.segments.load_full();
-        let deletable = self.expired(&segments, &config, now_ms)?;
+        let mut deletable = self.expired(&segments, &config, now_ms)?;
+        let needs_copies = self.needs_remote_copies(&config);
+        if needs_copies {
+            if deletable == segments.len() {
+                // The active segment can only be copied after a roll.
+                match self.roll(&mut writer, self.log_end_offset(), now_ms) {
+                    Err(error) if error.is_disk_full() => {}
+                    rolled => drop(rolled?),
+                }
+            }
+            let (segments, end) = (
+                self.segments.load(),
+                self.tiered_end().max(self.log_start_offset()),
+            );
+            deletable = deletable.min(index_of(&segments, end));
+        }
         if deletable == 0 {
             return Ok(0);
         }
-        if deletable == segments.len() {
+        if deletable == self.segments.load().len() {
             // A log always has an active segment, so create a new one before the old one is removed.
             self.roll_to_remove(&mut writer, now_ms)?;
         }
-        self.remove_oldest(&writer, deletable, now_ms)?;
+        self.remove_oldest(&writer, needs_copies, deletable, now_ms)?;
         Ok(u32::try_from(deletable).unwrap_or(u32::MAX))
     }
 
     /// Checks the maximum timestamps of the segments that appear to be expired. This may read complete segments, so it
     /// does not hold the lock of the log.
     fn check_expired_timestamps(&self, config: &LogConfig, now_ms: i64) -> Result<()> {
-        if !config.cleanup_delete || config.retention_ms < 0 || self.is_closed() {
+        let (retention_ms, _) = config.local_retention();
+        if retention_ms < 0 || self.is_closed() {
             return Ok(());
         }
         let is_expired = |segment: &Segment| -> Result<bool> {
-            Ok(now_ms.saturating_sub(segment.newest_ms(Blocking::Allowed)?) > config.retention_ms)
+            Ok(now_ms.saturating_sub(segment.newest_ms(Blocking::Allowed)?) > retention_ms)
         };
         let segments = self.segments.load_full();
         for segment in segments.iter().filter(|segment| segment.size_bytes() > 0) {
@@ -90,11 +112,10 @@ impl Log {
     /// retained.
     fn expired(&self, segments: &Segments, config: &LogConfig, now_ms: i64) -> Result<usize> {
         let (log_start, high_watermark) = (self.log_start_offset(), self.high_watermark());
-        let mut surplus_bytes = match u64::try_from(config.retention_bytes) {
-            Ok(kept) if config.cleanup_delete => self.size_bytes().saturating_sub(kept),
-            _ => 0,
-        };
-        let by_time = config.cleanup_delete && config.retention_ms >= 0;
+        let (retention_ms, retention_bytes) = config.local_retention();
+        let mut surplus_bytes =
+            u64::try_from(retention_bytes).map_or(0, |kept| self.size_bytes().saturating_sub(kept));
+        let by_time = retention_ms >= 0;
         let mut deletable = 0;
         for (index, segment) in segments.iter().enumerate() {
             let next = segments.get(index + 1);
@@ -104,7 +125,7 @@ impl Log {
             }
             let is_before_start = next.is_some_and(|next| next.base_offset() <= log_start);
             let is_too_old =
-                by_time && now_ms.saturating_sub(segment.newest_ms(Blocking::Allowed)?) > config.retention_ms;
+                by_time && now_ms.saturating_sub(segment.newest_ms(Blocking::Allowed)?) > retention_ms;
             let is_surplus = surplus_bytes > 0 && surplus_bytes >= segment.size_bytes();
             if !(is_before_start || is_too_old || is_surplus) {
                 break;
@@ -115,13 +136,19 @@ impl Log {
         Ok(deletable)
     }
 
-    fn remove_oldest(&self, writer: &Writer, count: usize, now_ms: i64) -> Result<()> {
+    fn remove_oldest(&self, writer: &Writer, has_copies: bool, count: usize, now_ms: i64) -> Result<()> {
         let segments = self.segments.load_full();
         let Some((deletable, kept @ [first_kept, ..])) = segments.split_at_checked(count) else {
             return Ok(());
         };
-        // Advance the log start offset before removing the files, so that readers do not access missing segments.
-        self.raise_log_start(writer, self.log_start_offset().max(first_kept.base_offset()))?;
+        // Advance the start offsets before removing the files, so that readers do not access missing segments.
+        if has_copies {
+            self.sync_prefix(writer, first_kept.base_offset())?;
+            self.local_start
+                .fetch_max(first_kept.base_offset(), Ordering::AcqRel);
+        } else {
+            self.raise_log_start(writer, first_kept.base_offset())?;
+        }
         self.segments.store(Arc::new(kept.to_vec()));
         self.retain_gaps(|gap| gap.segment_base >= first_kept.base_offset());
         self.discard(deletable, now_ms)
@@ -143,6 +170,7 @@ impl Log {
         if self.log_start.fetch_max(to, Ordering::AcqRel) >= to {
             return Ok(());
         }
+        self.local_start.fetch_max(to, Ordering::AcqRel);
         let written = self.change_epochs(|epochs| epochs.truncate_from_start(to));
         self.publish_first_unstable(&writer.producers);
         match written {

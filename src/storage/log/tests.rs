@@ -16,6 +16,7 @@ mod old_formats;
 mod power;
 mod repair;
 mod threads;
+mod tiering;
 mod transactions;
 mod truncation;
 mod txn_faults;

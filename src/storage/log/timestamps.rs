@@ -50,7 +50,7 @@ impl Log {
             found.map_or(self.log_end_offset(), |found| found.offset),
         );
         let before = gaps.iter().filter(|gap| gap.next_offset == next);
-        let damaged = first_damaged_offset(before, self.log_start_offset()).map(|offset| FoundTimestamp {
+        let damaged = first_damaged_offset(before, self.local_start_offset()).map(|offset| FoundTimestamp {
             offset,
             timestamp,
             leader_epoch: self.epoch_of(offset).unwrap_or(NO_LEADER_EPOCH),
@@ -64,7 +64,7 @@ impl Log {
     }
 
     fn find_timestamp(&self, timestamp: i64, blocking: Blocking) -> Result<Option<FoundTimestamp>> {
-        let log_start = self.log_start_offset();
+        let log_start = self.local_start_offset();
         for segment in self.segments.load_full().iter() {
             if segment.size_bytes() == 0 || segment.newest_ms(blocking)? < timestamp {
                 continue;
@@ -87,7 +87,7 @@ impl Log {
         }
         match newest {
             Some((timestamp, segment)) if timestamp >= 0 => {
-                self.first_in(&segment, timestamp, self.log_start_offset(), blocking)
+                self.first_in(&segment, timestamp, self.local_start_offset(), blocking)
             }
             _ => Ok(None),
         }

@@ -81,7 +81,9 @@ impl Log {
         let kept = segments.partition_point(|segment| segment.base_offset() <= offset);
         let (kept, cut) = segments.split_at_checked(kept).unwrap_or((&segments, &[]));
         let Some(last) = kept.last() else {
-            return self.restart_at(writer, offset);
+            // The records before `offset` may be in remote storage. A follower gets their state when it fetches from the log start.
+            let start = offset.min(self.log_start_offset());
+            return self.restart_at(writer, start, || Ok(start));
         };
         self.lower_bounds(offset);
         self.segments.store(Arc::new(kept.to_vec()));
@@ -107,14 +109,24 @@ impl Log {
     /// Removes all records and starts an empty log at `offset`. Used if the leader has already deleted the records that
     /// this follower needs next.
     pub fn truncate_fully_and_start_at(&self, offset: i64) -> Result<()> {
+        self.restart_with(offset, || Ok(offset))
+    }
+
+    /// Removes all records and starts a segment at `offset`. `restore` runs while the log has no segment, and returns the log start offset.
+    pub(super) fn restart_with(&self, offset: i64, restore: impl FnOnce() -> Result<i64>) -> Result<()> {
         let _no_flush = self.flushing.lock();
         let mut writer = self.lock_writer();
         self.check_resources(NO_SEGMENT)?;
         self.truncations.fetch_add(1, Ordering::AcqRel);
-        self.complete_or_offline(self.restart_at(&mut writer, offset))
+        self.complete_or_offline(self.restart_at(&mut writer, offset, restore))
     }
 
-    fn restart_at(&self, writer: &mut Writer, offset: i64) -> Result<()> {
+    fn restart_at(
+        &self,
+        writer: &mut Writer,
+        offset: i64,
+        restore: impl FnOnce() -> Result<i64>,
+    ) -> Result<()> {
         let old = self.segments.load_full();
         self.lower_checkpointed_offsets(offset);
         // Remove the old files first, because the new segment may have the same name.
@@ -122,17 +134,21 @@ impl Log {
         // Sync before raising the offsets, so that a power failure cannot restore the old segments or lose the topic id.
         self.disk().sync_dir(&self.dir.path())?;
         self.dir.sync_new_dir()?;
+        // The leader epoch of the record before `offset` is unknown. If an old epoch were kept, the leader would report a
+        // diverging epoch.
+        self.epochs.lock().truncate_from_end(0)?;
+        let log_start = restore()?;
         self.high_watermark.store(offset, Ordering::Release);
         self.recovery_point.store(offset, Ordering::Release);
         self.indexed_point.store(offset, Ordering::Release);
         let segment = Arc::new(Segment::create(&self.dir, offset, self.limits(), 0)?);
         self.segments.store(Arc::new(vec![segment]));
-        self.log_start.store(offset, Ordering::Release);
+        self.local_start.store(offset, Ordering::Release);
+        self.log_start.store(log_start, Ordering::Release);
+        self.tiered_end.store(0, Ordering::Release);
         self.gaps.store(Arc::default());
         writer.snapshot_offset = offset;
-        // The leader epoch of the record before `offset` is unknown. If an old epoch were kept, the leader would report a
-        // diverging epoch.
-        self.epochs.lock().truncate_from_end(0)?;
+
         self.finish_truncation(writer, offset)
     }
 
@@ -190,6 +206,8 @@ impl Log {
         self.recovery_point.fetch_min(offset, Ordering::AcqRel);
         self.indexed_point.fetch_min(offset, Ordering::AcqRel);
         self.log_start.fetch_min(offset, Ordering::AcqRel);
+        self.local_start.fetch_min(offset, Ordering::AcqRel);
+        self.tiered_end.fetch_min(offset, Ordering::AcqRel);
         self.cleaning.truncated(offset);
     }
 

@@ -84,6 +84,9 @@ fn evaluate(call: &Call, mut state: State) -> Checked {
         status
             .damage
             .retain(|damage| call.allows(Describe, Resource::Topic, &damage.offsets.topic));
+        status
+            .remote_topics
+            .retain(|remote| call.allows(Describe, Resource::Topic, &remote.topic));
     }
     let health = Health::of(&state);
     Checked {

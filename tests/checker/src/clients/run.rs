@@ -40,6 +40,9 @@ pub struct Options {
     /// Segments are damaged for a while during the run, so consumers retry at damaged batches. The final reads must succeed.
     #[arg(long)]
     pub temporary_damage: bool,
+    /// A setting of all topics of the run, as key=value.
+    #[arg(long)]
+    pub topic_config: Vec<String>,
     /// How long the workers run, not including the final reads.
     #[arg(long)]
     pub seconds: u64,
@@ -67,7 +70,7 @@ pub async fn run(options: &Options) -> (History, Errors, Result<()>) {
 }
 
 async fn work(shared: &Shared, options: &Options) -> Result<()> {
-    prepare(shared).await?;
+    prepare(shared, &options.topic_config).await?;
     let mut workers = JoinSet::new();
     for _ in 0..WRITERS {
         workers.spawn_local(writer::write(shared.clone()));
@@ -97,7 +100,7 @@ async fn work(shared: &Shared, options: &Options) -> Result<()> {
 }
 
 /// Creates the test topics, and the coordinators' internal topics by sending the first FindCoordinator request.
-async fn prepare(shared: &Shared) -> Result<()> {
+async fn prepare(shared: &Shared, topic_config: &[String]) -> Result<()> {
     let topic = |name, partitions: u32| {
         let topic = CreatableTopic::default()
             .with_name(TopicName(shared.text(name)))
@@ -105,14 +108,14 @@ async fn prepare(shared: &Shared) -> Result<()> {
             .with_replication_factor(shared.replicas());
         // Some topics sync records to disk before acknowledging them. This is a different code path in the broker with
         // the same guarantees.
-        match shared.below(2) {
-            0 => topic,
-            _ => topic.with_configs(vec![
-                CreatableTopicConfig::default()
-                    .with_name(StrBytes::from_static_str("flush.messages"))
-                    .with_value(Some(StrBytes::from_static_str("1"))),
-            ]),
-        }
+        let flush = (shared.below(2) > 0).then_some(("flush.messages", "1"));
+        let settings = topic_config.iter().filter_map(|setting| setting.split_once('='));
+        let configs = settings.chain(flush).map(|(name, value)| {
+            CreatableTopicConfig::default()
+                .with_name(StrBytes::from_string(name.to_owned()))
+                .with_value(Some(StrBytes::from_string(value.to_owned())))
+        });
+        topic.with_configs(configs.collect())
     };
     let mut topics = vec![topic("in", INPUTS), topic("out", OUTPUTS)];
     if shared.is_cluster() {

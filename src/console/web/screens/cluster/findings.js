@@ -43,6 +43,7 @@ const NODE_KINDS = {
   unwritable_dir: (id) => ["bad", `A disk of broker ${id} accepts no writes`],
   damaged_replica: (id) => ["bad", `A replica on broker ${id} is damaged`],
   lost_records: (id) => ["bad", `Records on broker ${id} are damaged on every replica`],
+  remote_storage: (id) => ["bad", `Tiered storage fails on broker ${id}`],
   scrub_overdue: (id) => ["warn", `The scrub of broker ${id} is overdue`],
 };
 

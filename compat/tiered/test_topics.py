@@ -1,0 +1,305 @@
+"""Retention, transactions, replicas and configuration changes of tiered topics."""
+
+import shutil
+import time
+
+import _records
+import pytest
+from _cluster import TransactionalProducer, ottla, stays, succeeded
+from _records import numbered
+from _tiered import (
+    EARLIEST,
+    EARLIEST_LOCAL,
+    LATEST_TIERED,
+    METADATA_TOPIC,
+    OFFSET_OUT_OF_RANGE,
+    PENDING_UPLOAD,
+    TIERED,
+    UNKNOWN_SERVER_ERROR,
+    consume,
+    delete_records,
+    expect_values,
+    metric,
+    objects,
+    offset,
+    tiered_cluster,
+    wait_until_remote,
+    write_segments,
+)
+
+from harness import eventually, expect, expect_eq, expect_in
+
+pytestmark = pytest.mark.ottla
+INVALID_CONFIG = 40
+
+
+def three_segments(ctx, brokers=1, replicas=(1,), **options):
+    """Returns a cluster whose topic `t` has nine values in at least three remote segments."""
+    cluster = tiered_cluster(ctx, brokers, **options)
+    cluster.create("t", list(replicas), **TIERED)
+    return cluster, write_segments(cluster, "t", numbered(3, "a"), numbered(3, "b"), numbered(3, "c"))
+
+
+def wait_for_starts(cluster, starts):
+    """Waits until the first remote segment starts at one of these offsets, and has all its objects."""
+    eventually(lambda: int(objects(cluster)[0].name[:20]) in starts and len(objects(cluster)) % 3 == 0, f"the first remote segment starts at {starts}")
+
+
+@pytest.mark.ci
+def test_new_replica(ctx):
+    """A new replica copies only the local records. As the leader, it serves the remote ones and knows their producers."""
+    cluster = tiered_cluster(ctx, 4)
+    cluster.create("t", [1, 2, 3], **TIERED)
+    producer = TransactionalProducer(cluster)
+    producer.write("t", "aborted")
+    cluster.write("t", "plain")
+    producer.end(False)
+    idempotent = _records.encode(["once"], (7000, 0), 0)
+    first = cluster.append("t", idempotent)
+    wait_until_remote(cluster, "t")
+    cluster.alter("t", local_retention_ms=-2)
+    cluster.write("t", "local")
+    cluster.move("t", [4, 2, 3])
+    expect_eq(cluster[4].stored("t"), ["local"])
+    cluster[4].kill9()
+    cluster[4].start()
+    cluster.move("t", [4, 2, 3])
+    expect_eq(cluster.append("t", idempotent), first, "offset of the duplicate")
+    expect_values(cluster, "t", ["plain", "once", "local"])
+    for options, result in (((), "found no damage"), (("--compare",), "found no difference")):
+        code, output = ottla("scrub", "t", *options, "-b", cluster[4].bootstrap)
+        expect(code == 0 and result in output, output)
+    expect_eq([record.value for record in consume(cluster[2], "t")], [b"plain", b"once", b"local"], "values on a follower")
+
+
+def test_marker_in_later_segments(ctx):
+    """An open transaction is not copied. Its records are aborted by a marker in a later segment, which is first local and then remote."""
+    cluster = tiered_cluster(ctx)
+    cluster.create("t", [1], **TIERED)
+    producer = TransactionalProducer(cluster)
+    producer.write("t", "aborted")
+    for number in range(2):
+        eventually(lambda number=number: len(cluster[1].segments("t")) == number + 2, "local retention rolls the segment")
+        cluster.write("t", f"plain{number}")
+    expect_eq(objects(cluster), [])
+    cluster.alter("t", local_retention_ms=-2)
+    producer.end(False)
+    cluster.alter("t", local_retention_bytes=10)
+    eventually(lambda: offset(cluster, "t", EARLIEST_LOCAL) > 0, "the transactional record is deleted locally")
+    expect_values(cluster, "t", ["plain0", "plain1"])
+    cluster.alter("t", local_retention_ms=1)
+    wait_until_remote(cluster, "t")
+    cluster[1].restart()
+    expect_values(cluster, "t", ["plain0", "plain1"])
+
+
+def test_large_segments(ctx):
+    """Segments of several extents and upload parts are read from any offset and by time, also through the smallest cache."""
+    for compression in ("false", "true"):
+        store = {"ottla.tiered.cache.bytes": 1, "rsm.config.compression.enabled": compression, "rsm.config.chunk.size": 300_000}
+        cluster = tiered_cluster(ctx, store={**store, "ottla.tiered.url": f"file://{ctx.work_dir}/store-{compression}"})
+        cluster.create("t", [1], remote_storage_enable="true")
+        ctx.tool("kafka-producer-perf-test", "--topic", "t", "--num-records", 2000, "--record-size", 10_000, "--throughput", -1, broker=cluster[1])
+        expected = {line.split("\t")[1]: line.split("\t")[0] for line in read_lines(ctx, cluster, 0)}
+        cluster.alter("t", local_retention_ms=1)
+        eventually(lambda cluster=cluster: offset(cluster, "t", EARLIEST_LOCAL) == 2000, "all records are copied", 60)
+        times = [int(expected[f"Offset:{number}"].split(":")[1]) for number in range(2000)]
+        for start in (1999, 0, 837):
+            expect_eq(read_lines(ctx, cluster, start), [f"CreateTime:{times[number]}\tOffset:{number}" for number in range(start, 2000)])
+            expect_eq(offset(cluster, "t", times[start]), next(number for number, found in enumerate(times) if found >= times[start]))
+        cluster[1].stop()
+
+
+def read_lines(ctx, cluster, start):
+    options = [part for field in ("timestamp=true", "offset=true", "value=false") for part in ("--formatter-property", f"print.{field}")]
+    return ctx.consume("t", 2000 - start, "--partition", 0, "--offset", start, *options, "--command-property", "check.crcs=true",
+                       broker=cluster[1], from_beginning=False)
+
+
+def test_share_group(ctx):
+    """A share consumer receives remote records."""
+    cluster, values = three_segments(ctx, store={"share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1})
+    ctx.tool("kafka-configs", "--alter", "--group", "g", "--add-config", "share.auto.offset.reset=earliest", broker=cluster[1])
+    result = ctx.tool("kafka-console-share-consumer", "--topic", "t", "--group", "g", "--max-messages", len(values), broker=cluster[1])
+    expect_eq(result.out.split(), values)
+
+
+def test_delete_records(ctx):
+    """DeleteRecords takes effect inside a remote segment, and deletes the segments before it. After a crash, none of them is expected."""
+    cluster, values = three_segments(ctx)
+    delete_records(cluster, "t", 4)
+    expect_eq(cluster[1].fetch("t", 3)["ErrorCode"], OFFSET_OUT_OF_RANGE)
+    wait_for_starts(cluster, (3, 4))
+    cluster[1].kill9()
+    cluster[1].start()
+    eventually(lambda: offset(cluster, "t", EARLIEST) in (3, 4), "the log starts in the first remote segment")
+    expect_values(cluster, "t", values[4:], 4)
+
+
+def test_retention(ctx):
+    """Total retention deletes remote segments by size and by time, unless the cleanup policy is empty."""
+    cluster, values = three_segments(ctx, 3, (1, 2))
+    leader = cluster.leader("t")
+    eventually(lambda: metric(leader, "remotelogmetadatacount") == len(objects(cluster, "log")), "the metrics have all segments")
+    size = metric(leader, "remotelogsizebytes")
+    cluster.alter("t", retention_bytes=size // 3 * 2)
+    wait_for_starts(cluster, (3,))
+    expect_values(cluster, "t", values[3:], 3)
+    cluster.alter("t", cleanup_policy="", retention_ms=1)
+    stays(lambda: offset(cluster, "t", EARLIEST) == 3, "an empty policy keeps the records", 1)
+    cluster.alter("t", cleanup_policy="delete")
+    eventually(lambda: not objects(cluster), "all objects are deleted")
+    cluster.move("t", [2, 1])
+    expect_eq(cluster.offsets("t"), (9, 9))
+
+
+def test_disable(ctx):
+    """A read-only topic keeps its remote segments. Disabling deletes them, and tiering can be enabled again."""
+    cluster, values = three_segments(ctx)
+    cluster.alter("t", remote_log_copy_disable="true", local_retention_ms=-2, segment_ms=1)
+    for value in ("x", "y"):
+        time.sleep(0.01)
+        cluster.write("t", value)
+    stays(lambda: offset(cluster, "t", LATEST_TIERED) == 8, "nothing is copied", 1)
+    expect_eq(offset(cluster, "t", PENDING_UPLOAD), 9)
+    expect_values(cluster, "t", [*values, "x", "y"])
+    cluster.alter("t", remote_storage_enable="false", remote_log_delete_on_disable="true")
+    eventually(lambda: not objects(cluster), "all objects are deleted")
+    expect_eq(cluster.offsets("t"), (9, 11))
+    cluster.alter("t", remote_log_copy_disable="false", **TIERED)
+    wait_until_remote(cluster, "t")
+    expect_values(cluster, "t", ["x", "y"], 9)
+
+
+def test_inherited_compaction(ctx):
+    """A new default of the cleanup policy does not hide the remote records."""
+    cluster, values = three_segments(ctx)
+    cluster.alter(None, log_cleanup_policy="compact,delete")
+    stays(lambda: offset(cluster, "t", EARLIEST) == 0, "the log start offset stays", 1.5)
+    cluster[1].restart()
+    expect_values(cluster, "t", values)
+    cluster.alter("t", remote_storage_enable="false", remote_log_delete_on_disable="true", cleanup_policy="compact")
+    eventually(lambda: not objects(cluster), "all objects are deleted")
+
+
+def test_copy_lag(ctx):
+    """A segment is copied only when enough bytes follow it (KIP-1241)."""
+    cluster = tiered_cluster(ctx)
+    cluster.create("t", [1], remote_storage_enable="true", segment_ms=1, remote_copy_lag_ms=-1, remote_copy_lag_bytes=1000)
+    for value in ("a", "b"):
+        time.sleep(0.01)
+        cluster.write("t", value)
+    stays(lambda: not objects(cluster), "nothing is copied", 1)
+    time.sleep(0.01)
+    cluster.write("t", "c" * 1000)
+    eventually(lambda: offset(cluster, "t", LATEST_TIERED) == 1, "both segments are copied")
+
+
+def test_invalid_topics(ctx):
+    """Topics whose settings contradict tiered storage are refused."""
+    cluster = tiered_cluster(ctx)
+    for configs in ({"cleanup.policy": "compact"}, {"local.retention.ms": 11, "retention.ms": 10}, {"local.retention.bytes": -1, "retention.bytes": 10},
+                    {"remote.log.copy.disable": "true", "local.retention.ms": 1}, {"remote.copy.lag.ms": 11, "local.retention.ms": 10}):
+        entries = [{"Name": name, "Value": str(value)} for name, value in {"remote.storage.enable": "true", **configs}.items()]
+        topic = {"Name": "t", "NumPartitions": 1, "ReplicationFactor": 1, "Configs": entries}
+        expect_eq(cluster[1].call("CreateTopics", Topics=[topic], timeoutMs=5000)["Topics"][0]["ErrorCode"], INVALID_CONFIG, str(configs))
+
+
+@pytest.mark.parametrize("is_leader_running", [True, False])
+def test_delete_topic(ctx, is_leader_running):
+    """The objects of a deleted topic are deleted, also while its only replica is offline."""
+    cluster, _ = three_segments(ctx, 3, (3,))
+    for partition in range(2):
+        cluster.move(METADATA_TOPIC, [1, 2], partition)
+    if not is_leader_running:
+        cluster[3].stop()
+    cluster.delete("t")
+    eventually(lambda: not objects(cluster), "all objects are deleted")
+
+
+def test_move_to_another_directory(ctx):
+    """A replica keeps its remote records and their producers when it moves between log directories."""
+    cluster, values = three_segments(ctx, log_dirs=2)
+    idempotent = _records.encode(["once"], (7000, 0), 0)
+    first, node = cluster.append("t", idempotent), cluster[1]
+    wait_until_remote(cluster, "t")
+    (target,) = [log_dir for log_dir in node.log_dirs if log_dir != node.replica_dir("t").parent]
+    succeeded(node.call("AlterReplicaLogDirs", Dirs=[{"Path": str(target), "Topics": [{"Name": "t", "Partitions": [0]}]}])["Results"][0]["Partitions"][0])
+    eventually(lambda: (target / "t-0").exists(), "the replica has moved")
+    node.restart()
+    expect_eq(cluster.append("t", idempotent), first, "offset of the duplicate")
+    expect_values(cluster, "t", [*values, "once"])
+
+
+def test_unclean_election(ctx):
+    """Remote records that an unclean election has discarded are never served, and the previous leader follows the new history."""
+    cluster = tiered_cluster(ctx, 4)
+    cluster.create("t", [1, 2], **TIERED)
+    values = write_segments(cluster, "t", ["common"])
+    for partition in range(2):
+        cluster.move(METADATA_TOPIC, [3, 4], partition)
+    cluster[2].stop()
+    write_segments(cluster, "t", ["lost0"], ["lost1", "lost2"])
+    cluster[1].stop()
+    cluster[2].start()
+    eventually(lambda: cluster.elect("t", is_unclean=True) in (0, 84), "the unclean election succeeds")
+    values += write_segments(cluster, "t", ["new0", "new1"])
+    expect_values(cluster, "t", values)
+    cluster[1].start()
+    cluster.move("t", [1, 2])
+    expect_values(cluster, "t", values)
+
+
+@pytest.mark.parametrize("file", ["leader-epoch-checkpoint", "../log-start-offset-checkpoint"])
+def test_lost_checkpoint(ctx, file):
+    """The remote records do not depend on the checkpoint files."""
+    cluster, values = three_segments(ctx)
+    cluster[1].restart()
+    cluster.alter("t", local_retention_ms=-2)
+    cluster.write("t", "local")
+    cluster[1].stop()
+    (cluster[1].replica_dir("t") / file).unlink()
+    cluster[1].start()
+    stays(lambda: offset(cluster, "t", EARLIEST) == 0, "the log start offset stays", 1)
+    expect_values(cluster, "t", [*values, "local"])
+
+
+def test_lost_metadata(ctx):
+    """Without the metadata topic, consumers get an error instead of a later offset, and no object is deleted."""
+    cluster, _ = three_segments(ctx)
+    before = objects(cluster)
+    cluster.delete(METADATA_TOPIC)
+    eventually(lambda: cluster[1].fetch("t", 0)["ErrorCode"] == UNKNOWN_SERVER_ERROR, "the fetch fails")
+    stays(lambda: offset(cluster, "t", EARLIEST) == 0 and objects(cluster) == before, "nothing is deleted", 1)
+    expect_in("has no segment with offset 0", cluster[1].log_text())
+
+
+@pytest.mark.parametrize("suffix", ["log", "rsm-manifest"])
+@pytest.mark.parametrize("damage", ["missing", "truncated", "flipped"])
+def test_damaged_object(ctx, suffix, damage):
+    """A consumer gets an error, and the log has the key. The read succeeds when the object is restored."""
+    cluster, values = three_segments(ctx)
+    path = objects(cluster, suffix)[0]
+    data = path.read_bytes()
+    shutil.move(path, ctx.work_dir / "copy")
+    if damage != "missing":
+        path.write_bytes(data[:-1] + (b"" if damage == "truncated" else bytes([data[-1] ^ 1])))
+    eventually(lambda: cluster[1].fetch("t", 0)["ErrorCode"] == UNKNOWN_SERVER_ERROR, "the fetch fails")
+    expect_in(path.name, cluster[1].log_text())
+    expect_values(cluster, "t", values[3:], 3)
+    shutil.move(ctx.work_dir / "copy", path)
+    expect_values(cluster, "t", values)
+
+
+def test_damaged_segment_is_not_copied(ctx):
+    """A leader repairs a segment before it copies it."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1, 2], segment_ms=1)
+    for value in ("a", "b"):
+        time.sleep(0.01)
+        cluster.write("t", value)
+    cluster[1].flip_bit("t", 0)
+    cluster.alter("t", **TIERED)
+    wait_until_remote(cluster, "t")
+    expect("repaired damaged segments" in cluster[1].log_text(), "the leader has not repaired the segment")
+    expect_values(cluster, "t", ["a", "b"])

@@ -1,0 +1,48 @@
+//! The hash with which Kafka's producers map keys to partitions.
+
+/// Returns the partition for a key. All clients must agree on it, so that records with the same key stay in order.
+pub fn partition_of_key(key: &[u8], partitions: usize) -> i32 {
+    let hash = murmur2(key) & 0x7fff_ffff;
+    (hash as usize % partitions.max(1)) as i32
+}
+
+/// MurmurHash2 with the seed of Kafka's clients.
+fn murmur2(data: &[u8]) -> u32 {
+    const SEED: u32 = 0x9747_b28c;
+    const FACTOR: u32 = 0x5bd1_e995;
+    let mut hash = SEED ^ data.len() as u32;
+    let (words, rest) = data.as_chunks::<4>();
+    for word in words {
+        let mut word = u32::from_le_bytes(*word).wrapping_mul(FACTOR);
+        word ^= word >> 24;
+        hash = hash.wrapping_mul(FACTOR) ^ word.wrapping_mul(FACTOR);
+    }
+    if !rest.is_empty() {
+        for (position, byte) in rest.iter().enumerate() {
+            hash ^= u32::from(*byte) << (8 * position);
+        }
+        hash = hash.wrapping_mul(FACTOR);
+    }
+    hash ^= hash >> 13;
+    hash = hash.wrapping_mul(FACTOR);
+    hash ^ (hash >> 15)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hashes_are_those_of_kafka() {
+        for (key, hash) in [
+            ("21", -973932308_i32),
+            ("foobar", -790332482),
+            ("a-little-bit-long-string", -985981536),
+            ("a-little-bit-longer-string", -1486304829),
+            ("lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8", -58897971),
+            ("abc", 479470107),
+        ] {
+            assert_eq!(murmur2(key.as_bytes()) as i32, hash, "{key}");
+        }
+    }
+}

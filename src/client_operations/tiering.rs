@@ -1,0 +1,32 @@
+//! The state of tiered storage, as the leaders of the partitions report it.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use ottla_client::repairs::RemoteTopic;
+use ottla_client::{Client, ClientError};
+use serde::Serialize;
+
+#[derive(Debug, Default, Serialize)]
+pub struct TierStatus {
+    pub topics: Vec<RemoteTopic>,
+    /// The brokers whose partitions are missing in `topics`, with the reason.
+    pub unchecked: BTreeMap<i32, String>,
+}
+
+/// Adds up the reports of all brokers. Requires Describe on the cluster, and omits the topics that the user may not describe.
+pub async fn status(client: &Client) -> Result<TierStatus, ClientError> {
+    let brokers = client.describe_nodes(false).await?;
+    let responses = join_all(brokers.iter().map(|(node, _)| client.describe_repairs(node.id))).await;
+    let (mut reports, mut unchecked) = (Vec::new(), BTreeMap::new());
+    for ((node, _), response) in brokers.iter().zip(responses) {
+        match response {
+            Ok(Some(status)) => reports.extend(status.remote_topics),
+            Ok(None) => drop(unchecked.insert(node.id, "it is not an Ottla broker".to_owned())),
+            Err(error) if error.is_denied() => return Err(error),
+            Err(error) => drop(unchecked.insert(node.id, error.to_string())),
+        }
+    }
+    let topics = RemoteTopic::totals(reports);
+    Ok(TierStatus { topics, unchecked })
+}

@@ -1,0 +1,427 @@
+//! Settings of tiered storage (KIP-405).
+//!
+//! Ottla reads the settings of Aiven's `RemoteStorageManager` (prefix `rsm.config.`) and of Kafka's topic-based metadata manager (prefix
+//! `rlmm.config.`). `ottla.tiered.url` replaces the keys that select the plugin, the backend and the bucket.
+
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+use crate::broker::BrokerConfig;
+use crate::error::SettingError;
+use crate::keys::{self, Key, Topic};
+use crate::settings::Settings;
+use crate::value::split_list;
+
+const PLUGIN: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
+const BACKEND_PACKAGE: &str = "io.aiven.kafka.tieredstorage.storage.";
+const DEFAULT_CREDENTIALS_PROVIDER: &str =
+    "software.amazon.awssdk.auth.credentials.DefaultCredentialsProvider";
+/// A read downloads whole chunks if they are compressed or encrypted.
+const DEFAULT_CHUNK_BYTES: i64 = 1 << 20;
+const CHUNK_BYTES_MAX: i64 = (1 << 30) - 1;
+/// Value of `local.retention.ms` and `local.retention.bytes` that refers to the total retention.
+pub(crate) const SAME_AS_TOTAL_RETENTION: i64 = -2;
+
+/// The place of the remote segments.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Backend {
+    S3 { bucket: String },
+    Gcs { bucket: String },
+    Azure { container: String },
+    FileSystem { root: PathBuf, creates_root: bool },
+}
+
+/// The PEM files of an RSA key pair that encrypts data keys.
+#[derive(Clone, Debug)]
+pub struct KeyPairFiles {
+    pub id: String,
+    /// Name and value of the setting.
+    pub public: (String, PathBuf),
+    pub private: (String, PathBuf),
+}
+
+/// The optional fields of the custom metadata of a segment. The values are their tags.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CustomField {
+    RemoteSize = 0,
+    ObjectPrefix = 1,
+    ObjectKey = 2,
+}
+
+/// Settings with which `__remote_log_metadata` is created.
+#[derive(Clone, Copy, Debug)]
+pub struct MetadataTopicSettings {
+    pub partitions: i32,
+    pub replication_factor: i16,
+    pub min_insync_replicas: i64,
+    pub retention_ms: i64,
+}
+
+/// The validated settings of tiered storage on a broker.
+#[derive(Clone, Debug)]
+pub struct TieredSettings {
+    pub backend: Backend,
+    /// The start of all object keys. No separator is added to it.
+    pub key_prefix: String,
+    pub chunk_bytes: u32,
+    pub compresses: bool,
+    /// Whether segments are compressed only if their first batch is not.
+    pub uses_compression_heuristic: bool,
+    /// The key pair for new segments. The other ones are only used for reading.
+    pub encryption_key_id: Option<String>,
+    pub key_pairs: Vec<KeyPairFiles>,
+    pub custom_fields: Vec<CustomField>,
+    pub upload_bytes_per_second: i64,
+    pub metadata_topic: MetadataTopicSettings,
+}
+
+/// The settings below the prefix of a plugin.
+pub struct PluginSettings<'a> {
+    config: &'a BrokerConfig,
+    prefix: String,
+}
+
+impl<'a> PluginSettings<'a> {
+    /// Returns the settings of the remote storage manager.
+    pub fn of_storage(config: &'a BrokerConfig) -> Self {
+        let prefix = config.get(keys::REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX);
+        Self { config, prefix }
+    }
+
+    /// Returns the settings of the metadata manager, below `remote.log.metadata.`.
+    pub fn of_metadata(config: &'a BrokerConfig) -> Self {
+        let prefix = config.get(keys::REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX) + "remote.log.metadata.";
+        Self { config, prefix }
+    }
+
+    pub fn get(&self, key: &str) -> Option<&'a str> {
+        let value = self.config.raw_value(&format!("{}{key}", self.prefix));
+        value.map(str::trim).filter(|value| !value.is_empty())
+    }
+
+    /// Returns an error with the full name and the location of the setting.
+    pub fn error(&self, key: &str, why: impl ToString) -> SettingError {
+        self.config
+            .locate(SettingError::new(format!("{}{key}", self.prefix), why))
+    }
+
+    pub fn flag(&self, key: &str) -> Result<Option<bool>, SettingError> {
+        let parsed = self.get(key).map(|text| text.to_ascii_lowercase().parse());
+        parsed
+            .transpose()
+            .map_err(|_| self.error(key, "must be true or false"))
+    }
+
+    pub fn number(&self, key: &str, range: RangeInclusive<i64>) -> Result<Option<i64>, SettingError> {
+        let why = || format!("must be a number from {} to {}", range.start(), range.end());
+        let parse = |text: &str| text.parse().ok().filter(|number| range.contains(number));
+        let parsed = self
+            .get(key)
+            .map(|text| parse(text).ok_or_else(|| self.error(key, why())));
+        parsed.transpose()
+    }
+
+    fn required(&self, key: &str) -> Result<&'a str, SettingError> {
+        self.get(key)
+            .ok_or_else(|| self.error(key, "is required for tiered storage"))
+    }
+
+    fn list(&self, key: &str) -> Vec<String> {
+        split_list(self.get(key).unwrap_or_default())
+    }
+}
+
+impl TieredSettings {
+    /// Returns `None` if tiered storage is disabled, or if the node is not a broker.
+    pub fn of(config: &BrokerConfig) -> Result<Option<Self>, SettingError> {
+        if !config.is_broker || !config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
+            return Ok(None);
+        }
+        let storage = PluginSettings::of_storage(config);
+        check_supported(config, &storage)?;
+        let (backend, url_prefix) = match config.get(keys::OTTLA_TIERED_URL) {
+            Some(url) => backend_of_url(&url, &storage)?,
+            None => (backend_of_plugin(&storage)?, String::new()),
+        };
+        let key_pairs = storage.list("encryption.key.pairs").into_iter();
+        let key_pairs = key_pairs.map(|id| key_pair(id, &storage));
+        let key_pairs = key_pairs.collect::<Result<Vec<_>, _>>()?;
+        let chunk_bytes = storage.number("chunk.size", 1..=CHUNK_BYTES_MAX)?;
+        let upload_rate = storage.number("upload.rate.limit.bytes.per.second", 1 << 20..=i64::MAX)?;
+        Ok(Some(Self {
+            backend,
+            key_prefix: url_prefix + storage.get("key.prefix").unwrap_or_default(),
+            chunk_bytes: chunk_bytes.unwrap_or(DEFAULT_CHUNK_BYTES) as u32,
+            compresses: storage.flag("compression.enabled")? == Some(true),
+            uses_compression_heuristic: storage.flag("compression.heuristic.enabled")? == Some(true),
+            encryption_key_id: encryption_key_id(&storage, &key_pairs)?,
+            key_pairs,
+            custom_fields: custom_fields(&storage)?,
+            upload_bytes_per_second: upload_rate.unwrap_or(i64::MAX),
+            metadata_topic: metadata_topic(config)?,
+        }))
+    }
+}
+
+/// Rejects plugins and formats whose remote segments Ottla would not find.
+fn check_supported(config: &BrokerConfig, storage: &PluginSettings<'_>) -> Result<(), SettingError> {
+    let other_class = |key: &'static str, class: &str, supported: &str| {
+        let why = format!(
+            "Ottla cannot read the data of the class {class}, only that of {supported}. Keep this node on Apache Kafka while it has \
+             replicas of tiered topics"
+        );
+        Err(SettingError::new(key, why))
+    };
+    let (storage_key, metadata_key) = (
+        keys::REMOTE_LOG_STORAGE_MANAGER_CLASS_NAME,
+        keys::REMOTE_LOG_METADATA_MANAGER_CLASS_NAME,
+    );
+    match config.get(storage_key) {
+        Some(class) if class != PLUGIN => return other_class(storage_key.name(), &class, PLUGIN),
+        None if config.get(keys::OTTLA_TIERED_URL).is_none() => {
+            let why = "is required for tiered storage, for example s3://bucket/prefix or file:///path";
+            return Err(SettingError::new(keys::OTTLA_TIERED_URL.name(), why));
+        }
+        _ => {}
+    }
+    let (class, default) = (config.get(metadata_key), metadata_key.def.default.value());
+    if let Some(default) = default.filter(|default| *default != class) {
+        return other_class(metadata_key.name(), &class, default);
+    }
+    for (key, supported) in [
+        ("segment.format", "kafka"),
+        (
+            "storage.aws.credentials.provider.class",
+            DEFAULT_CREDENTIALS_PROVIDER,
+        ),
+    ] {
+        if storage
+            .get(key)
+            .is_some_and(|value| !value.eq_ignore_ascii_case(supported))
+        {
+            return Err(storage.error(key, format!("Ottla supports only {supported}")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the backend and the key prefix.
+fn backend_of_url(url: &str, storage: &PluginSettings<'_>) -> Result<(Backend, String), SettingError> {
+    let invalid = |why: &str| SettingError::new(keys::OTTLA_TIERED_URL.name(), why);
+    if storage.get("storage.backend.class").is_some() {
+        return Err(storage.error(
+            "storage.backend.class",
+            "cannot be combined with ottla.tiered.url",
+        ));
+    }
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let (name, path) = (name.to_owned(), path.trim_end_matches('/'));
+    let backend = match (scheme, name.is_empty()) {
+        ("file", true) if !path.is_empty() => {
+            let (root, creates_root) = (PathBuf::from(rest), true);
+            return Ok((Backend::FileSystem { root, creates_root }, String::new()));
+        }
+        ("s3", false) => Backend::S3 { bucket: name },
+        ("gs", false) => Backend::Gcs { bucket: name },
+        ("az", false) => Backend::Azure { container: name },
+        _ => {
+            return Err(invalid(
+                "must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or file:///path",
+            ));
+        }
+    };
+    let separator = if path.is_empty() { "" } else { "/" };
+    Ok((backend, format!("{path}{separator}")))
+}
+
+fn backend_of_plugin(storage: &PluginSettings<'_>) -> Result<Backend, SettingError> {
+    const KEY: &str = "storage.backend.class";
+    let required = |key| storage.required(key).map(str::to_owned);
+    Ok(match storage.required(KEY)?.strip_prefix(BACKEND_PACKAGE) {
+        Some("s3.S3Storage") => Backend::S3 {
+            bucket: required("storage.s3.bucket.name")?,
+        },
+        Some("gcs.GcsStorage") => Backend::Gcs {
+            bucket: required("storage.gcs.bucket.name")?,
+        },
+        Some("azure.AzureBlobStorage") => Backend::Azure {
+            container: required("storage.azure.container.name")?,
+        },
+        Some("filesystem.FileSystemStorage") => Backend::FileSystem {
+            root: required("storage.root")?.into(),
+            creates_root: false,
+        },
+        _ => {
+            return Err(storage.error(
+                KEY,
+                "Ottla supports only S3Storage, GcsStorage, AzureBlobStorage and FileSystemStorage",
+            ));
+        }
+    })
+}
+
+fn key_pair(id: String, storage: &PluginSettings<'_>) -> Result<KeyPairFiles, SettingError> {
+    let file = |kind| {
+        let key = format!("encryption.key.pairs.{id}.{kind}.key.file");
+        storage.required(&key).map(|path| (key.clone(), path.into()))
+    };
+    let (public, private) = (file("public")?, file("private")?);
+    Ok(KeyPairFiles { id, public, private })
+}
+
+fn encryption_key_id(
+    storage: &PluginSettings<'_>,
+    pairs: &[KeyPairFiles],
+) -> Result<Option<String>, SettingError> {
+    const KEY: &str = "encryption.key.pair.id";
+    if storage.flag("encryption.enabled")? != Some(true) {
+        return Ok(None);
+    }
+    let id = storage.required(KEY)?;
+    if id.contains(':') || pairs.iter().all(|pair| pair.id != id) {
+        return Err(storage.error(
+            KEY,
+            "must be one of encryption.key.pairs, and must not contain a colon",
+        ));
+    }
+    Ok(Some(id.to_owned()))
+}
+
+fn custom_fields(storage: &PluginSettings<'_>) -> Result<Vec<CustomField>, SettingError> {
+    const KEY: &str = "custom.metadata.fields.include";
+    let fields = storage.list(KEY).into_iter().map(|name| match name.as_str() {
+        "REMOTE_SIZE" => Ok(CustomField::RemoteSize),
+        "OBJECT_PREFIX" => Ok(CustomField::ObjectPrefix),
+        "OBJECT_KEY" => Ok(CustomField::ObjectKey),
+        _ => Err(storage.error(KEY, "must be a list of REMOTE_SIZE, OBJECT_PREFIX and OBJECT_KEY")),
+    });
+    let fields: std::collections::BTreeSet<_> = fields.collect::<Result<_, _>>()?;
+    Ok(fields.into_iter().collect())
+}
+
+fn metadata_topic(config: &BrokerConfig) -> Result<MetadataTopicSettings, SettingError> {
+    let metadata = PluginSettings::of_metadata(config);
+    // A cluster that is set up with one line may have fewer than three brokers.
+    let default_replicas = match config.get(keys::OTTLA_TIERED_URL) {
+        Some(_) => config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR),
+        None => 3,
+    };
+    let positive = |key, max: i32| metadata.number(key, 1..=max.into());
+    let replicas = positive("topic.replication.factor", i16::MAX.into())?;
+    let replication_factor = replicas.map_or(default_replicas, |replicas| replicas as i16);
+    Ok(MetadataTopicSettings {
+        partitions: positive("topic.num.partitions", 100_000)?.unwrap_or(50) as i32,
+        replication_factor,
+        min_insync_replicas: positive("topic.min.isr", i32::MAX)?.unwrap_or(replication_factor.min(2).into()),
+        retention_ms: metadata
+            .number("topic.retention.ms", -1..=i64::MAX)?
+            .unwrap_or(-1),
+    })
+}
+
+/// The limits of a tiered topic, either in milliseconds or in bytes. References to other settings are resolved, and −1 means no limit.
+#[derive(Clone, Copy, Debug)]
+pub struct TierLimits {
+    pub retention: i64,
+    pub local_retention: i64,
+    pub copy_lag: i64,
+}
+
+impl TierLimits {
+    pub fn of_time(topic: &impl Settings<Topic>) -> Self {
+        Self::of(
+            topic,
+            [
+                keys::topic::RETENTION_MS,
+                keys::topic::LOCAL_RETENTION_MS,
+                keys::topic::REMOTE_COPY_LAG_MS,
+            ],
+        )
+    }
+
+    pub fn of_size(topic: &impl Settings<Topic>) -> Self {
+        Self::of(
+            topic,
+            [
+                keys::topic::RETENTION_BYTES,
+                keys::topic::LOCAL_RETENTION_BYTES,
+                keys::topic::REMOTE_COPY_LAG_BYTES,
+            ],
+        )
+    }
+
+    fn of(topic: &impl Settings<Topic>, keys: [Key<i64, Topic>; 3]) -> Self {
+        let [retention, local, lag] = keys.map(|key| topic.get(key));
+        let retention = retention.max(-1);
+        let local_retention = if local == SAME_AS_TOTAL_RETENTION {
+            retention
+        } else {
+            local
+        };
+        let copy_lag = if lag < 0 { local_retention } else { lag };
+        Self {
+            retention,
+            local_retention,
+            copy_lag,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_config;
+
+    fn settings(values: &[(&str, &str)]) -> Result<TieredSettings, String> {
+        let config = test_config::load(&[], values, None).map_err(|error| format!("{error:?}"))?;
+        Ok(TieredSettings::of(&config).unwrap().unwrap())
+    }
+
+    #[test]
+    fn a_url_is_sufficient() {
+        let of_url =
+            |url| settings(&[("ottla.tiered.url", url)]).map(|found| (found.backend, found.key_prefix));
+        let bucket = || "b".to_owned();
+        assert_eq!(
+            of_url("s3://b/x/y/"),
+            Ok((Backend::S3 { bucket: bucket() }, "x/y/".into()))
+        );
+        assert_eq!(
+            of_url("gs://b"),
+            Ok((Backend::Gcs { bucket: bucket() }, String::new()))
+        );
+        let (root, creates_root) = ("/tmp/x".into(), true);
+        assert_eq!(
+            of_url("file:///tmp/x").unwrap().0,
+            Backend::FileSystem { root, creates_root }
+        );
+        for url in ["b", "s3://", "file://tmp/x", "file:///", "ftp://b"] {
+            assert!(
+                of_url(url).unwrap_err().contains("ottla.tiered.url: must be"),
+                "{url}"
+            );
+        }
+    }
+
+    #[test]
+    fn unsupported_settings_are_refused() {
+        for (key, value) in [
+            ("remote.log.storage.manager.class.name", "com.example.Manager"),
+            ("remote.log.metadata.manager.class.name", "com.example.Manager"),
+            ("rsm.config.segment.format", "iceberg"),
+            (
+                "rsm.config.storage.aws.credentials.provider.class",
+                "com.example.Provider",
+            ),
+            ("rsm.config.storage.backend.class", "com.example.Storage"),
+            ("rsm.config.chunk.size", "0"),
+            ("rsm.config.compression.enabled", "yes"),
+            ("rsm.config.custom.metadata.fields.include", "SIZE"),
+            ("rlmm.config.remote.log.metadata.topic.num.partitions", "0"),
+        ] {
+            let error = settings(&[("ottla.tiered.url", "s3://b"), (key, value)]).unwrap_err();
+            assert!(error.contains(&format!("--override: {key}: ")), "{error}");
+        }
+    }
+}

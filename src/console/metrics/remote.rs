@@ -1,0 +1,50 @@
+//! Metrics of tiered storage, by topic.
+
+use std::collections::BTreeMap;
+
+use ottla_api::Node;
+use ottla_api::data::RemoteStats;
+
+use super::Page;
+use super::families::*;
+
+type Column = (&'static Family, fn(&RemoteStats) -> u64);
+
+static COLUMNS: &[Column] = &[
+    (&REMOTE_COPY_LAG_BYTES, |stats| stats.copy_lag_bytes),
+    (&REMOTE_COPY_LAG_SEGMENTS, |stats| stats.copy_lag_segments),
+    (&REMOTE_DELETE_LAG_BYTES, |stats| stats.delete_lag_bytes),
+    (&REMOTE_DELETE_LAG_SEGMENTS, |stats| stats.delete_lag_segments),
+    (&REMOTE_SIZE, |stats| stats.size_bytes),
+    (&REMOTE_SEGMENTS, |stats| stats.segments),
+    (&REMOTE_COPY_BYTES, |stats| stats.copies.bytes),
+    (&REMOTE_COPY_REQUESTS, |stats| stats.copies.requests),
+    (&REMOTE_COPY_ERRORS, |stats| stats.copies.errors),
+    (&REMOTE_FETCH_BYTES, |stats| stats.fetches.bytes),
+    (&REMOTE_FETCH_REQUESTS, |stats| stats.fetches.requests),
+    (&REMOTE_FETCH_ERRORS, |stats| stats.fetches.errors),
+    (&REMOTE_DELETE_REQUESTS, |stats| stats.deletes.requests),
+    (&REMOTE_DELETE_ERRORS, |stats| stats.deletes.errors),
+    (&REMOTE_FOLLOWER_STARTS, |stats| stats.follower_starts.requests),
+    (&REMOTE_FOLLOWER_START_ERRORS, |stats| {
+        stats.follower_starts.errors
+    }),
+];
+
+pub(super) fn write(page: &mut Page, node: &Node) {
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
+    for partition in node.replicas.all() {
+        if let Some(stats) = partition.remote_stats() {
+            topics
+                .entry(partition.name().topic.clone())
+                .or_default()
+                .push(stats);
+        }
+    }
+    for (family, value) in COLUMNS {
+        let mut samples = page.family(family);
+        for (topic, partitions) in &topics {
+            samples.with(&[topic], partitions.iter().map(value).sum::<u64>());
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Tests of logs whose first records are only in remote storage.
+
+use std::io;
+
+use super::power::Twin;
+use super::*;
+use crate::config::RemoteConfig;
+
+const PRODUCER: i64 = 7;
+const END: i64 = 30;
+
+fn tiered() -> Arc<LogConfig> {
+    let remote = RemoteConfig {
+        local_retention_ms: 0,
+        local_retention_bytes: -1,
+        is_copy_disabled: false,
+        copy_lag_ms: 0,
+        copy_lag_bytes: -1,
+    };
+    Arc::new(LogConfig {
+        remote: Some(remote),
+        ..small()
+    })
+}
+
+/// Appends the batch of an idempotent producer. Each leader epoch has ten of them.
+fn write(log: &Log, sequence: i32) -> Appended {
+    committed(
+        log,
+        produce(
+            log,
+            built(idempotent(PRODUCER, 0, sequence), 1000, &["0123456789"]),
+            sequence / 10,
+        ),
+    )
+}
+
+fn filled(disk: Disk) -> Arc<Log> {
+    let log = try_open(disk, &tiered(), Checkpointed::NOTHING).unwrap();
+    for sequence in 0..END as i32 {
+        write(&log, sequence).unwrap();
+    }
+    log
+}
+
+fn delete_all_local_records(log: &Log) {
+    log.set_tiered_end(END, log.truncations());
+    log.apply_retention(2000).unwrap();
+}
+
+fn assert_has_prefix(log: &Log) {
+    assert_eq!((log.log_start_offset(), log.local_start_offset()), (0, END));
+    assert_eq!(
+        [0, 15, 29].map(|offset| log.epoch_of(offset)),
+        [Some(0), Some(1), Some(2)]
+    );
+    assert!(write(log, END as i32 - 1).unwrap().duplicate);
+}
+
+#[test]
+fn local_retention_deletes_only_copied_segments() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = filled(Disk::new(dir.path()));
+    assert_eq!(log.apply_retention(i64::MAX).unwrap(), 0);
+    assert_eq!(
+        log.segments().last().unwrap().base_offset(),
+        END,
+        "the active segment is rolled"
+    );
+    let second = log.segments()[1].base_offset();
+    log.set_tiered_end(second + 1, log.truncations() + 1);
+    assert_eq!(log.apply_retention(2000).unwrap(), 0);
+    log.set_tiered_end(second + 1, log.truncations());
+    assert_eq!(log.apply_retention(2000).unwrap(), 1);
+    assert_eq!((log.log_start_offset(), log.local_start_offset()), (0, second));
+    let read = |offset| log.read(&ReadOptions::new(offset, 100, ReadBound::LogEnd));
+    assert!(matches!(read(second - 1), Err(ReadError::Tiered)));
+    log.delete_records_before(1).unwrap();
+    assert!(matches!(read(0), Err(ReadError::OffsetOutOfRange { .. })));
+    assert_eq!(read(second).unwrap().first_offset, second);
+}
+
+#[test]
+fn epochs_and_producers_of_remote_records_survive_a_power_failure() {
+    let (dir, twin) = (tempfile::tempdir().unwrap(), Arc::new(Twin::default()));
+    delete_all_local_records(&filled(Disk::with_faults(dir.path(), twin.clone())));
+    let remains = twin.remains(dir.path(), 0);
+    assert_has_prefix(&open(remains.path(), &tiered(), Checkpointed::NOTHING));
+}
+
+#[test]
+fn a_lost_snapshot_is_rebuilt_before_its_records_are_deleted() {
+    for is_damaged in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let log = filled(Disk::new(dir.path()));
+        log.apply_retention(2000).unwrap();
+        let snapshot = log.path().join(format!("{END:020}.snapshot"));
+        std::fs::remove_file(&snapshot).unwrap();
+        if is_damaged {
+            std::fs::write(&snapshot, [1; 10]).unwrap();
+        }
+        delete_all_local_records(&log);
+        assert_has_prefix(&open(dir.path(), &tiered(), Checkpointed::NOTHING));
+    }
+}
+
+#[test]
+fn without_copies_local_segments_expire_after_the_remote_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = filled(Disk::new(dir.path()));
+    let second = log.segments()[1].base_offset();
+    log.set_tiered_end(second, log.truncations());
+    log.apply_retention(2000).unwrap();
+    let remote = tiered().remote.map(|remote| RemoteConfig {
+        is_copy_disabled: true,
+        ..remote
+    });
+    log.set_config(Arc::new(LogConfig {
+        remote,
+        retention_ms: 0,
+        ..small()
+    }));
+    assert_eq!(
+        (log.apply_retention(2000).unwrap(), log.log_start_offset()),
+        (0, 0)
+    );
+    log.delete_records_before(second).unwrap();
+    log.apply_retention(2000).unwrap();
+    assert_eq!(log.log_start_offset(), END);
+}
+
+#[test]
+fn a_truncation_into_remote_records_restarts_at_the_log_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = filled(Disk::new(dir.path()));
+    delete_all_local_records(&log);
+    log.truncate_to(15).unwrap();
+    assert_eq!(
+        (log.log_start_offset(), log.log_end_offset(), log.tiered_end()),
+        (0, 0, 0)
+    );
+}
+
+#[test]
+fn a_rebuild_of_the_epochs_keeps_those_of_remote_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = filled(Disk::new(dir.path()));
+    delete_all_local_records(&log);
+    log.rebuild_epochs().unwrap();
+    assert_has_prefix(&log);
+}
+
+#[test]
+fn a_restart_after_remote_records_is_atomic() {
+    let source = tempfile::tempdir().unwrap();
+    let source = filled(Disk::new(source.path()));
+    delete_all_local_records(&source);
+    let prefix = source.prefix_before(END).unwrap();
+    for allowed in 0.. {
+        let (dir, faults) = (
+            tempfile::tempdir().unwrap(),
+            FailFrom::new(io::ErrorKind::Other, false),
+        );
+        faults.allow(i64::MAX);
+        let log = try_open(
+            Disk::with_faults(dir.path(), faults.clone()),
+            &tiered(),
+            Checkpointed::NOTHING,
+        )
+        .unwrap();
+        write(&log, 0).unwrap();
+        faults.allow(allowed);
+        let is_done = log.restart_after(0, &prefix).is_ok() && !faults.has_failed();
+        let log = open(dir.path(), &tiered(), Checkpointed::NOTHING);
+        assert!(
+            log.gaps().is_empty() && log.log_start_offset() == 0,
+            "fault {allowed}"
+        );
+        if is_done || log.log_end_offset() > 1 {
+            assert_has_prefix(&log);
+        }
+        if is_done {
+            return;
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The local part of a log with tiered storage (KIP-405).
+//!
+//! ```text
+//!  log start             local start        tiered end        log end
+//!      |   only remote       |   remote and local  |   only local   |
+//! ```
+//! The log does not access remote storage. The caller copies the segments and reports its progress with [`Log::set_tiered_end`].
+//! The leader epochs reach back to the log start offset, because they identify the remote segments of this log.
+
+#![deny(clippy::indexing_slicing)]
+
+use std::fs::File;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::read::{aborted_txns, index_of};
+use super::{Log, Writer, producers};
+use crate::config::LogConfig;
+use crate::disk::Durability;
+use crate::epoch_cache::EpochStart;
+use crate::error::{Result, StorageError};
+use crate::names::FileKind;
+use crate::producer_state::ProducerState;
+use crate::reads::{Blocking, read_if_exists};
+use crate::txn_index::AbortedTxn;
+
+/// A segment that no longer grows, with the state that a copy of it needs.
+pub struct SealedSegment {
+    pub offsets: Range<i64>,
+    pub size_bytes: u64,
+    pub file: Arc<File>,
+    /// The entries of the transaction index.
+    pub aborted: Vec<AbortedTxn>,
+    /// The state of the log at the end of the segment.
+    pub end: LogPrefix,
+}
+
+/// The state that the records before `end_offset` leave in a log. A replica can continue from it without these records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogPrefix {
+    pub end_offset: i64,
+    pub epochs: Vec<EpochStart>,
+    /// Contents of the `.snapshot` file for `end_offset`.
+    pub producer_snapshot: Vec<u8>,
+}
+
+impl Log {
+    /// Returns the first offset that is on the local disk. Without tiered storage, it is the log start offset.
+    pub fn local_start_offset(&self) -> i64 {
+        self.local_start.load(Ordering::Acquire)
+    }
+
+    /// Returns the offset below which remote storage is known to have all records. It is 0 until [`Log::set_tiered_end`] is called.
+    pub fn tiered_end(&self) -> i64 {
+        self.tiered_end.load(Ordering::Acquire)
+    }
+
+    /// Permits local retention to delete the segments below `offset`. Does nothing if [`Log::truncations`] has changed since
+    /// the caller compared this log with the remote segments. Takes the lock of the log.
+    pub fn set_tiered_end(&self, offset: i64, truncations: u64) {
+        let _writer = self.lock_writer();
+        if self.truncations() == truncations && self.config.load().remote.is_some() {
+            self.tiered_end.store(offset, Ordering::Release);
+        }
+    }
+
+    /// Returns the segment that contains `offset`, or `None` if that is the active one. Blocks.
+    pub fn sealed_segment(&self, offset: i64) -> Result<Option<SealedSegment>> {
+        let segments = self.segments.load_full();
+        let Some([segment, next, ..]) = segments.get(index_of(&segments, offset)..) else {
+            return Ok(None);
+        };
+        Ok(Some(SealedSegment {
+            offsets: segment.base_offset()..next.base_offset(),
+            size_bytes: segment.size_bytes(),
+            file: segment.open_log()?,
+            aborted: segment.txn_index().entries()?,
+            end: self.prefix_before(next.base_offset())?,
+        }))
+    }
+
+    /// Like [`Log::aborted_transactions`], with all fields of the index entries.
+    pub fn aborted_entries(&self, from: i64, upper: i64) -> Result<Vec<AbortedTxn>> {
+        let segments = self.segments.load_full();
+        aborted_txns(
+            &segments,
+            index_of(&segments, from),
+            from,
+            upper,
+            Blocking::Allowed,
+        )
+    }
+
+    /// Returns the state at the start of the segment that contains `offset`. Fails if damaged batches affect it. Blocks.
+    pub fn prefix_before(&self, offset: i64) -> Result<LogPrefix> {
+        let segments = self.segments.load_full();
+        let up_to = segments.get(..=index_of(&segments, offset)).unwrap_or_default();
+        let mut gaps = self.gaps.load().to_vec();
+        let producers = producers::at_last_segment(&self.dir, up_to, &mut gaps, true, self.tiered_start())?;
+        if producers.has_skipped_damage
+            || (self.has_skipped_damage() && self.first_damaged_offset().is_some())
+        {
+            let what = "the producer state is incomplete until the damaged batches are repaired";
+            return Err(StorageError::corrupt(&self.path(), what));
+        }
+        let (end_offset, mut epochs) = (producers.end_offset(), self.epoch_entries());
+        epochs.retain(|entry| entry.start_offset < end_offset);
+        Ok(LogPrefix {
+            end_offset,
+            epochs,
+            producer_snapshot: producers.to_snapshot(),
+        })
+    }
+
+    /// Removes all records, and continues after `prefix`, whose records from `log_start` on are in remote storage. After a crash,
+    /// the log is either complete or empty at its log start offset. Fails without a change if the producer snapshot is invalid.
+    pub fn restart_after(&self, log_start: i64, prefix: &LogPrefix) -> Result<()> {
+        let path = self.dir.file(FileKind::Snapshot, prefix.end_offset);
+        ProducerState::from_snapshot(&prefix.producer_snapshot, prefix.end_offset)
+            .map_err(|error| StorageError::corrupt(&path, error.to_string()))?;
+        let log_start = log_start.min(prefix.end_offset);
+        self.restart_with(prefix.end_offset, || {
+            self.disk().replace(&path, &prefix.producer_snapshot)?;
+            self.change_epochs(|epochs| {
+                epochs.replace(log_start..i64::MAX, prefix.epochs.clone())?;
+                epochs.persist(i64::MAX, Durability::Synced)
+            })?;
+            Ok(log_start)
+        })
+    }
+
+    /// Returns the log start offset if records before the first segment are in remote storage.
+    pub(super) fn tiered_start(&self) -> Option<i64> {
+        Some(self.log_start_offset()).filter(|start| *start < self.local_start_offset())
+    }
+
+    /// Returns whether retention may delete only segments that have a remote copy. If copies are disabled, the others expire after the
+    /// remote ones.
+    pub(super) fn needs_remote_copies(&self, config: &LogConfig) -> bool {
+        config
+            .remote
+            .is_some_and(|remote| !remote.is_copy_disabled || self.tiered_start().is_some())
+    }
+
+    /// Syncs the state that recovery could no longer rebuild once the segments before `offset` are deleted.
+    pub(super) fn sync_prefix(&self, _writer: &Writer, offset: i64) -> Result<()> {
+        if offset <= self.log_start_offset() {
+            return Ok(());
+        }
+        // Recovery may have removed the snapshot, or the disk may have damaged it.
+        let path = self.dir.file(FileKind::Snapshot, offset);
+        if read_if_exists(&path)?.is_none_or(|bytes| ProducerState::from_snapshot(&bytes, offset).is_err()) {
+            self.disk()
+                .replace(&path, &self.prefix_before(offset)?.producer_snapshot)?;
+        }
+        self.sync_snapshot(offset)?;
+        match self.epochs.lock().persist(offset, Durability::Synced) {
+            // Retention must work on a full disk. The next flush writes the file.
+            Err(error) if error.is_disk_full() => Ok(()),
+            persisted => persisted,
+        }
+    }
+}

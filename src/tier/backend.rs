@@ -1,0 +1,269 @@
+//! Clients for the object stores. The settings of the plugin take precedence over the environment variables of the cloud's tools.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3Key, AwsCredential, Checksum};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::local::LocalFileSystem;
+use object_store::{
+    Certificate, ClientConfigKey, ClientOptions, CredentialProvider, ObjectStore, RetryConfig,
+};
+use ottla_config::SettingError;
+use ottla_config::tiered::{Backend, PluginSettings};
+use parking_lot::Mutex;
+
+/// Time after which a file with credentials is read again.
+const CREDENTIALS_TTL: Duration = Duration::from_secs(10);
+
+/// Creates a client without sending a request. Blocks.
+pub fn open(
+    backend: &Backend,
+    settings: &PluginSettings<'_>,
+) -> Result<Result<Arc<dyn ObjectStore>, String>, SettingError> {
+    // The HTTP client uses the default provider of the process. The call fails if one is installed already.
+    let _ = ottla_security::tls::cryptography().install_default();
+    // The tasks and the readers repeat failed operations themselves, and report them.
+    let retry = RetryConfig {
+        max_retries: 3,
+        retry_timeout: Duration::from_secs(30),
+        ..RetryConfig::default()
+    };
+    fn shared(store: object_store::Result<impl ObjectStore>) -> Result<Arc<dyn ObjectStore>, String> {
+        Ok(Arc::new(store.map_err(|error| error.to_string())?))
+    }
+    Ok(match backend {
+        Backend::S3 { bucket } => shared(s3(bucket, settings)?.with_retry(retry).build()),
+        Backend::Gcs { bucket } => shared(gcs(settings).with_bucket_name(bucket).with_retry(retry).build()),
+        Backend::Azure { container } => shared(
+            azure(settings)
+                .with_container_name(container)
+                .with_retry(retry)
+                .build(),
+        ),
+        Backend::FileSystem { root, creates_root } => {
+            match creates_root.then(|| std::fs::create_dir_all(root)) {
+                Some(Err(error)) => Err(format!("cannot create {}: {error}", root.display())),
+                _ => shared(
+                    LocalFileSystem::new_with_prefix(root)
+                        .map(|store| store.with_fsync(true).with_automatic_cleanup(true)),
+                ),
+            }
+        }
+    })
+}
+
+fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, SettingError> {
+    // Not all compatible stores have DeleteObjects. An endpoint with `http://` is always the operator's explicit choice.
+    let builder = with_roots(AmazonS3Builder::from_env(), AmazonS3Builder::with_client_options);
+    let mut builder = builder
+        .with_bucket_name(bucket)
+        .with_disable_bulk_delete(true)
+        .with_allow_http(true);
+    for (name, key) in [
+        ("storage.s3.region", S3Key::Region),
+        ("storage.s3.endpoint.url", S3Key::S3Endpoint),
+        ("storage.aws.access.key.id", S3Key::AccessKeyId),
+        ("storage.aws.secret.access.key", S3Key::SecretAccessKey),
+        ("storage.aws.session.token", S3Key::Token),
+    ] {
+        if let Some(value) = settings.get(name) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    builder = with_profile(builder);
+    if let Some(path) = settings.get("storage.aws.credentials.file") {
+        builder = builder.with_credentials(CredentialsFile::new(path.into(), None));
+    }
+    // With another endpoint, the bucket is always a part of the path.
+    if !is_set(&builder, [S3Key::Endpoint, S3Key::S3Endpoint]) {
+        let uses_path = settings
+            .flag("storage.s3.path.style.access.enabled")?
+            .unwrap_or(bucket.contains('.'));
+        builder = builder.with_virtual_hosted_style_request(!uses_path);
+    }
+    if settings.flag("storage.aws.certificate.check.enabled")? == Some(false) {
+        builder = builder.with_config(S3Key::Client(ClientConfigKey::AllowInvalidCertificates), "true");
+    }
+    if settings.flag("storage.aws.checksum.check.enabled")? == Some(true) {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
+    Ok(builder)
+}
+
+/// Adds the values of the profile in the files of the AWS command line, unless they are set already.
+fn with_profile(mut builder: AmazonS3Builder) -> AmazonS3Builder {
+    let profile = std::env::var("AWS_PROFILE").unwrap_or_else(|_| "default".to_owned());
+    let section = if profile == "default" {
+        profile.clone()
+    } else {
+        format!("profile {profile}")
+    };
+    let config = aws_file("AWS_CONFIG_FILE", "config").map(|path| read_section(&path, Some(&section)));
+    for (name, key) in [("region", S3Key::Region), ("endpoint_url", S3Key::Endpoint)] {
+        if let Some(value) = config.as_ref().and_then(|config| config.get(name))
+            && builder.get_config_value(&key).is_none()
+        {
+            builder = builder.with_config(key, value);
+        }
+    }
+    if !is_set(&builder, [S3Key::AccessKeyId, S3Key::WebIdentityTokenFile])
+        && let Some(path) = aws_file("AWS_SHARED_CREDENTIALS_FILE", "credentials")
+        && read_section(&path, Some(&profile)).contains_key("aws_access_key_id")
+    {
+        builder = builder.with_credentials(CredentialsFile::new(path, Some(profile)));
+    }
+    builder
+}
+
+fn is_set(builder: &AmazonS3Builder, keys: [S3Key; 2]) -> bool {
+    keys.iter().any(|key| builder.get_config_value(key).is_some())
+}
+
+fn gcs(settings: &PluginSettings<'_>) -> GoogleCloudStorageBuilder {
+    let keys = [
+        ("storage.gcs.endpoint.url", GoogleConfigKey::BaseUrl),
+        ("storage.gcs.credentials.json", GoogleConfigKey::ServiceAccountKey),
+        (
+            "storage.gcs.credentials.path",
+            GoogleConfigKey::ApplicationCredentials,
+        ),
+    ];
+    let values = keys
+        .into_iter()
+        .filter_map(|(name, key)| Some((key, settings.get(name)?)));
+    let builder = with_roots(
+        GoogleCloudStorageBuilder::from_env(),
+        GoogleCloudStorageBuilder::with_client_options,
+    )
+    .with_config(GoogleConfigKey::Client(ClientConfigKey::AllowHttp), "true");
+    values.fold(builder, |builder, (key, value)| builder.with_config(key, value))
+}
+
+fn azure(settings: &PluginSettings<'_>) -> MicrosoftAzureBuilder {
+    let of_environment = std::env::var("AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
+    let connection = settings
+        .get("storage.azure.connection.string")
+        .unwrap_or(&of_environment);
+    let connection: HashMap<_, _> = connection
+        .split(';')
+        .filter_map(|part| part.split_once('='))
+        .collect();
+    let keys = [
+        (
+            "storage.azure.account.name",
+            "AccountName",
+            AzureConfigKey::AccountName,
+        ),
+        (
+            "storage.azure.account.key",
+            "AccountKey",
+            AzureConfigKey::AccessKey,
+        ),
+        (
+            "storage.azure.sas.token",
+            "SharedAccessSignature",
+            AzureConfigKey::SasKey,
+        ),
+        (
+            "storage.azure.endpoint.url",
+            "BlobEndpoint",
+            AzureConfigKey::Endpoint,
+        ),
+    ];
+    let values = keys
+        .into_iter()
+        .filter_map(|(name, field, key)| Some((key, settings.get(name).or(connection.get(field).copied())?)));
+    let builder = with_roots(
+        MicrosoftAzureBuilder::from_env(),
+        MicrosoftAzureBuilder::with_client_options,
+    )
+    .with_allow_http(true);
+    values.fold(builder, |builder, (key, value)| builder.with_config(key, value))
+}
+
+/// Trusts the certificate authorities of Mozilla if the operating system has none, as in an empty container.
+fn with_roots<B>(builder: B, with_options: fn(B, ClientOptions) -> B) -> B {
+    if !rustls_native_certs::load_native_certs().certs.is_empty() {
+        return builder;
+    }
+    let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS
+        .iter()
+        .flat_map(|root| Certificate::from_der(root));
+    let options = ClientOptions::new().with_no_system_certificates(true);
+    with_options(builder, roots.fold(options, ClientOptions::with_root_certificate))
+}
+
+/// Returns the path of a file of the AWS command line.
+fn aws_file(variable: &str, name: &str) -> Option<PathBuf> {
+    let in_home = || Some(std::env::home_dir()?.join(".aws").join(name));
+    std::env::var_os(variable).map(PathBuf::from).or_else(in_home)
+}
+
+/// Returns the entries of a section of an INI file, or those of a properties file. An unreadable file has none. Blocks.
+fn read_section(path: &std::path::Path, section: Option<&str>) -> HashMap<String, String> {
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let (mut current, mut entries) = (None, HashMap::new());
+    for line in text.lines().map(str::trim) {
+        if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+            current = Some(name.trim());
+        } else if let Some((key, value)) = line.split_once('=').filter(|_| current == section) {
+            let key = key
+                .trim()
+                .trim_start_matches("rsm.config.storage.")
+                .replace('.', "_");
+            entries.insert(key, value.trim().replace("\\=", "="));
+        }
+    }
+    entries
+}
+
+/// AWS credentials that another program renews in a file.
+#[derive(Debug)]
+struct CredentialsFile {
+    path: PathBuf,
+    profile: Option<String>,
+    cached: Mutex<Option<(Instant, Arc<AwsCredential>)>>,
+}
+
+impl CredentialsFile {
+    fn new(path: PathBuf, profile: Option<String>) -> Arc<Self> {
+        Arc::new(Self {
+            path,
+            profile,
+            cached: Mutex::new(None),
+        })
+    }
+}
+
+#[async_trait::async_trait]
+impl CredentialProvider for CredentialsFile {
+    type Credential = AwsCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        let cached = self.cached.lock().clone();
+        if let Some((_, credential)) = cached.filter(|(read_at, _)| read_at.elapsed() < CREDENTIALS_TTL) {
+            return Ok(credential);
+        }
+        let (path, profile) = (self.path.clone(), self.profile.clone());
+        let mut entries =
+            tokio::task::spawn_blocking(move || read_section(&path, profile.as_deref())).await?;
+        let [Some(key_id), Some(secret_key), token] =
+            ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"]
+                .map(|key| entries.remove(key))
+        else {
+            let source = format!("{} has no access key, or cannot be read", self.path.display()).into();
+            return Err(object_store::Error::Generic { store: "S3", source });
+        };
+        let credential = Arc::new(AwsCredential {
+            key_id,
+            secret_key,
+            token,
+        });
+        *self.cached.lock() = Some((Instant::now(), credential.clone()));
+        Ok(credential)
+    }
+}

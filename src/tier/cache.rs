@@ -1,0 +1,189 @@
+//! A cache of downloaded values with a limit in bytes, which evicts the least recently used ones.
+//!
+//! All readers of a value share one download. It runs to its end even if their requests have ended, so a reader makes progress however
+//! slow the store is.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::num::NonZero;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Shared};
+use lru::LruCache;
+use ottla_base::log_limit::LogLimit;
+use ottla_replica::Partition;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use crate::error::{Result, TierError};
+
+/// Maximum number of downloads that run or wait for memory.
+const LOADS_MAX: usize = 1024;
+/// Number of values that stay even if they exceed the capacity. A read needs neighbouring extents at the same time.
+const VALUES_MIN: usize = 3;
+const FAILURES_MAX: NonZero<usize> = NonZero::new(1024).unwrap();
+/// Time after which a failed download is repeated.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+pub trait Weighted: Send + Sync + 'static {
+    /// Returns the size for the limit of the cache, or `None` if the value is not kept.
+    fn weight_bytes(&self) -> Option<u64>;
+}
+
+type Load<V> = Shared<BoxFuture<'static, Result<Arc<V>>>>;
+
+pub struct Cache<K, V> {
+    capacity_bytes: u64,
+    state: Arc<Mutex<State<K, V>>>,
+    log_limit: Arc<LogLimit>,
+    runtime: Handle,
+}
+
+struct State<K, V> {
+    values: LruCache<K, Arc<V>>,
+    bytes: u64,
+    loads: HashMap<K, Load<V>>,
+    failures: LruCache<K, (TierError, Instant)>,
+}
+
+/// Result of a lookup.
+pub enum Entry<V> {
+    Ready(Arc<V>),
+    /// A download is in progress. The error is that of the previous attempt.
+    Loading(Load<V>, Option<TierError>),
+    Failed(TierError),
+}
+
+impl<V: Weighted> Entry<V> {
+    /// Returns the value without waiting, or `None` during its first download.
+    pub fn now(self) -> Result<Option<Arc<V>>> {
+        match self {
+            Self::Ready(value) => Ok(Some(value)),
+            Self::Loading(_, None) => Ok(None),
+            Self::Loading(_, Some(error)) | Self::Failed(error) => Err(error),
+        }
+    }
+
+    pub async fn wait(self) -> Result<Arc<V>> {
+        match self {
+            Self::Ready(value) => Ok(value),
+            Self::Loading(load, _) => load.await,
+            Self::Failed(error) => Err(error),
+        }
+    }
+}
+
+impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
+    /// Must be called on the runtime.
+    pub fn new(capacity_bytes: u64) -> Self {
+        let state = State {
+            values: LruCache::unbounded(),
+            bytes: 0,
+            loads: HashMap::new(),
+            failures: LruCache::new(FAILURES_MAX),
+        };
+        Self {
+            capacity_bytes,
+            state: Arc::new(Mutex::new(state)),
+            log_limit: Arc::default(),
+            runtime: Handle::current(),
+        }
+    }
+
+    /// Returns whether a value is cached or being downloaded.
+    pub fn has(&self, key: K) -> bool {
+        let state = self.state.lock();
+        state.values.contains(&key) || state.loads.contains_key(&key)
+    }
+
+    /// Looks up a value, and starts `load` if necessary. Its end wakes the requests that wait for `partition`.
+    pub fn get<F>(&self, key: K, partition: &Arc<Partition>, load: impl FnOnce() -> F) -> Entry<V>
+    where
+        F: Future<Output = Result<V>> + Send + 'static,
+    {
+        let mut state = self.state.lock();
+        if let Some(value) = state.values.get(&key) {
+            return Entry::Ready(value.clone());
+        }
+        let failure = state.failures.get(&key).cloned();
+        let (error, failed_at) = failure.unzip();
+        if let Some(load) = state.loads.get(&key) {
+            return Entry::Loading(load.clone(), error);
+        }
+        if state.loads.len() >= LOADS_MAX || failed_at.is_some_and(|at| at.elapsed() < RETRY_BACKOFF) {
+            return Entry::Failed(error.unwrap_or(TierError::Busy));
+        }
+        let load = self.spawn(key, partition.clone(), load());
+        state.loads.insert(key, load.clone());
+        Entry::Loading(load, error)
+    }
+
+    /// Removes all values.
+    pub fn clear(&self) {
+        let evicted = self.state.lock().evict(0, 0);
+        drop(evicted);
+    }
+
+    fn spawn(
+        &self,
+        key: K,
+        partition: Arc<Partition>,
+        load: impl Future<Output = Result<V>> + Send + 'static,
+    ) -> Load<V> {
+        let (state, log_limit, capacity_bytes) =
+            (self.state.clone(), self.log_limit.clone(), self.capacity_bytes);
+        let task = self.runtime.spawn(async move {
+            let result = AssertUnwindSafe(load).catch_unwind().await;
+            let result = result.unwrap_or_else(|_| Err(TierError::local("the download panicked"))).map(Arc::new);
+            if let Err(error) = &result
+                && let Some(suppressed) = log_limit.admit(std::time::Instant::now())
+            {
+                tracing::error!(partition = %partition.name(), %error, suppressed, "failed to read from remote storage");
+            }
+            let evicted = state.lock().finish(key, &result, capacity_bytes);
+            partition.wake_waiters();
+            if !evicted.is_empty() {
+                // Closing a file frees its blocks, which can wait for the disk.
+                tokio::task::spawn_blocking(move || drop(evicted));
+            }
+            result
+        });
+        task.map(|joined| joined.map_err(TierError::local)?)
+            .boxed()
+            .shared()
+    }
+}
+
+impl<K: Eq + Hash, V: Weighted> State<K, V> {
+    /// Stores the result of a download, and returns the evicted values.
+    fn finish(&mut self, key: K, result: &Result<Arc<V>>, capacity_bytes: u64) -> Vec<Arc<V>> {
+        self.loads.remove(&key);
+        self.failures.pop(&key);
+        match result {
+            Ok(value) => {
+                if let Some(weight_bytes) = value.weight_bytes() {
+                    self.bytes += weight_bytes;
+                    self.values.put(key, value.clone());
+                }
+            }
+            Err(error) => drop(self.failures.put(key, (error.clone(), Instant::now()))),
+        }
+        self.evict(capacity_bytes, VALUES_MIN)
+    }
+
+    fn evict(&mut self, capacity_bytes: u64, count_min: usize) -> Vec<Arc<V>> {
+        let mut evicted = Vec::new();
+        while self.bytes > capacity_bytes
+            && self.values.len() > count_min
+            && let Some((_, value)) = self.values.pop_lru()
+        {
+            self.bytes -= value.weight_bytes().unwrap_or(0);
+            evicted.push(value);
+        }
+        evicted
+    }
+}

@@ -1,0 +1,63 @@
+//! Errors of tiered storage. They can be cloned, because all readers of a download receive its error.
+
+use ottla_replica::ReplicaError;
+use ottla_storage::StorageError;
+
+pub(crate) type Result<T, E = TierError> = std::result::Result<T, E>;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TierError {
+    #[error("object {key} does not exist")]
+    NotFound { key: String },
+    #[error("request for object {key} failed: {why}")]
+    Store { key: String, why: String },
+    #[error("object {key} cannot be decoded: {why}")]
+    Damaged { key: String, why: String },
+    #[error("__remote_log_metadata is not available: {0}")]
+    Metadata(String),
+    #[error("__remote_log_metadata has no segment with offset {0}")]
+    NoSegment(i64),
+    #[error("too many downloads are in progress")]
+    Busy,
+    #[error("{0}")]
+    Local(String),
+}
+
+impl TierError {
+    pub(crate) fn local(error: impl ToString) -> Self {
+        Self::Local(error.to_string())
+    }
+
+    pub(crate) fn metadata(error: impl ToString) -> Self {
+        Self::Metadata(error.to_string())
+    }
+
+    /// Returns a function that attributes a decoding error to an object.
+    pub(crate) fn damaged<E: ToString>(key: &str) -> impl Fn(E) -> Self {
+        move |why| Self::Damaged {
+            key: key.to_owned(),
+            why: why.to_string(),
+        }
+    }
+}
+
+impl From<StorageError> for TierError {
+    fn from(error: StorageError) -> Self {
+        Self::local(error)
+    }
+}
+
+impl From<ReplicaError> for TierError {
+    fn from(error: ReplicaError) -> Self {
+        Self::local(error)
+    }
+}
+
+impl From<TierError> for ReplicaError {
+    fn from(error: TierError) -> Self {
+        match error {
+            TierError::Busy | TierError::Metadata(_) => Self::RemotePending,
+            error => Self::Remote(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Start of a follower whose next record the leader has only in remote storage. The follower takes the leader epochs and the producer state
+//! from the end of a remote segment, and fetches the rest.
+
+use std::sync::Arc;
+
+use ottla_base::ErrorCode;
+use ottla_config::{Settings, keys};
+use ottla_peers::list_offsets::OffsetSpec;
+use ottla_peers::{Peer, PeerError};
+use ottla_replica::{FetchPosition, Partition};
+use ottla_storage::LogPrefix;
+
+use crate::Tier;
+use crate::error::{Result, TierError};
+use crate::format::indexes::decode_epochs;
+use crate::metadata::REQUEST_TIMEOUT;
+use crate::segments::RemoteSegment;
+use crate::store::INDEXES;
+
+impl Tier {
+    pub(crate) async fn prefix_for_follower(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        leader: i32,
+        position: FetchPosition,
+    ) -> Result<LogPrefix> {
+        let (id, peer) = (partition.id(), self.metadata.peer(leader)?);
+        let first_fetched = self.first_fetched_offset(&peer, partition, position).await?;
+        self.metadata.catch_up(self.metadata.index_of(id)).await?;
+        let candidates: Vec<_> = self.metadata.with(id, |segments| {
+            segments.containing(first_fetched - 1).cloned().collect()
+        });
+        for segment in candidates
+            .iter()
+            .filter(|segment| segment.offsets.end > position.offset)
+        {
+            let Some(last) = segment.epochs.last() else {
+                continue;
+            };
+            let (node_id, name) = (self.replicas.node_id(), partition.name());
+            let end =
+                peer.end_offset_for_epoch(node_id, name, position.leader_epoch, last.epoch, REQUEST_TIMEOUT);
+            // After an unclean election, a segment may have records that the leader does not have.
+            let (epoch, end_offset) = of_leader(end.await)?;
+            if epoch == last.epoch && end_offset >= segment.offsets.end {
+                return self.prefix_after(partition, segment).await;
+            }
+        }
+        Err(TierError::NoSegment(first_fetched - 1))
+    }
+
+    /// Returns the offset from which the follower must fetch. With `follower.fetch.last.tiered.offset.enable`, an empty follower also skips
+    /// the local records of the leader that are copied already (KIP-1023).
+    async fn first_fetched_offset(
+        &self,
+        leader: &Peer,
+        partition: &Partition,
+        position: FetchPosition,
+    ) -> Result<i64> {
+        let request = |spec| {
+            leader.list_offset(
+                self.replicas.node_id(),
+                partition.name(),
+                position.leader_epoch,
+                spec,
+                REQUEST_TIMEOUT,
+            )
+        };
+        let (local_start, _) = of_leader(request(OffsetSpec::EarliestLocal).await)?;
+        if self
+            .replicas
+            .config()
+            .get(keys::FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE)
+            && position.offset == position.log_start_offset
+            && let Ok((pending, _)) = of_leader(request(OffsetSpec::EarliestPendingUpload).await)
+        {
+            return Ok(pending.max(local_start));
+        }
+        Ok(local_start)
+    }
+
+    async fn prefix_after(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        segment: &Arc<RemoteSegment>,
+    ) -> Result<LogPrefix> {
+        let layout = self.layout(partition, segment).wait().await?;
+        let (epochs, producer_snapshot) = tokio::try_join!(
+            self.index(&layout, layout.indexes.leader_epoch),
+            self.index(&layout, layout.indexes.producer_snapshot)
+        )?;
+        let mut epochs = decode_epochs(&epochs).map_err(TierError::damaged(&layout.name.key(INDEXES)))?;
+        epochs.retain(|entry| entry.start_offset < segment.offsets.end);
+        Ok(LogPrefix {
+            end_offset: segment.offsets.end,
+            epochs,
+            producer_snapshot,
+        })
+    }
+}
+
+fn of_leader<T>(response: Result<Result<T, ErrorCode>, PeerError>) -> Result<T> {
+    let failed =
+        |why: &dyn std::fmt::Display| TierError::Local(format!("request to the leader failed: {why}"));
+    response
+        .map_err(|error| failed(&error))?
+        .map_err(|code| failed(&code))
+}

@@ -1,0 +1,288 @@
+//! `.log`: the segment file in chunks of a fixed size. Each chunk is optionally compressed with zstd, and then optionally encrypted.
+//!
+//! The manifest has the sizes of compressed chunks as base64 of a zstd frame. It contains, in big-endian order:
+//!
+//! ```text
+//! one chunk:   i32 1 | i32 size
+//! n chunks:    i32 n | i32 base | u8 width | n-1 times (size - base) in `width` bytes | i32 size of the last one
+//! ```
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Buf as _;
+
+use super::Result;
+use super::encryption::{Cipher, OVERHEAD_BYTES};
+use super::manifest::ChunkIndex;
+
+const COMPRESSION_LEVEL: i32 = 3;
+/// The plugin has the same limit for the list of sizes.
+const SIZES_BYTES_MAX: usize = 10 << 20;
+
+/// How the chunks of a segment are stored.
+pub struct Transform {
+    pub is_compressed: bool,
+    pub cipher: Option<Cipher>,
+}
+
+impl Transform {
+    /// Returns whether the object equals the segment file.
+    pub fn is_identity(&self) -> bool {
+        !self.is_compressed && self.cipher.is_none()
+    }
+
+    fn overhead_bytes(&self) -> u32 {
+        self.cipher.as_ref().map_or(0, |_| OVERHEAD_BYTES)
+    }
+}
+
+/// Converts a segment file to its object.
+pub struct ChunkEncoder {
+    pub transform: Transform,
+    chunk_bytes: u32,
+    /// Sizes of the stored chunks, if they are compressed.
+    sizes: Vec<u32>,
+}
+
+impl ChunkEncoder {
+    pub fn new(transform: Transform, chunk_bytes: u32) -> Self {
+        Self {
+            transform,
+            chunk_bytes,
+            sizes: Vec::new(),
+        }
+    }
+
+    /// Encodes the next bytes of the file. They must be whole chunks, unless the file ends with them or is stored unchanged.
+    pub fn encode(&mut self, plain: Vec<u8>) -> Result<Vec<u8>> {
+        if self.transform.is_identity() {
+            return Ok(plain);
+        }
+        let mut out = Vec::new();
+        for chunk in plain.chunks(self.chunk_bytes as usize) {
+            let (start, mut chunk) = (out.len(), Cow::from(chunk));
+            if self.transform.is_compressed {
+                chunk = compress(&chunk)?.into();
+            }
+            match &self.transform.cipher {
+                Some(cipher) => cipher.encrypt(&chunk, &mut out)?,
+                None => out.extend_from_slice(&chunk),
+            }
+            if self.transform.is_compressed {
+                self.sizes.push((out.len() - start) as u32);
+            }
+        }
+        Ok(out)
+    }
+
+    /// Returns the index for a file that is encoded completely.
+    pub fn index(&self, file_bytes: u32) -> Result<ChunkIndex> {
+        if self.transform.is_compressed {
+            return Ok(ChunkIndex::Variable {
+                original_chunk_size: self.chunk_bytes,
+                original_file_size: file_bytes,
+                transformed_chunks: encode_sizes(&self.sizes)?,
+            });
+        }
+        let last_bytes = file_bytes
+            .checked_sub(1)
+            .map_or(0, |last| last % self.chunk_bytes + 1);
+        Ok(ChunkIndex::Fixed {
+            original_chunk_size: self.chunk_bytes,
+            original_file_size: file_bytes,
+            transformed_chunk_size: self.chunk_bytes + self.transform.overhead_bytes(),
+            final_transformed_chunk_size: last_bytes + self.transform.overhead_bytes(),
+        })
+    }
+}
+
+/// Maps ranges of a segment file to ranges of its object, and decodes them.
+pub struct ChunkDecoder {
+    pub transform: Transform,
+    pub chunk_bytes: u64,
+    pub file_bytes: u64,
+    /// End positions of the compressed chunks in the object.
+    ends: Vec<u64>,
+}
+
+impl ChunkDecoder {
+    pub fn new(index: &ChunkIndex, transform: Transform) -> Result<Self> {
+        let (ChunkIndex::Fixed {
+            original_chunk_size,
+            original_file_size,
+            ..
+        }
+        | ChunkIndex::Variable {
+            original_chunk_size,
+            original_file_size,
+            ..
+        }) = index;
+        let (chunk_bytes, file_bytes) = (u64::from(*original_chunk_size), u64::from(*original_file_size));
+        if chunk_bytes == 0 {
+            return Err("the chunk size is 0".to_owned());
+        }
+        let sizes = match (index, transform.is_compressed) {
+            (ChunkIndex::Fixed { .. }, false) => Vec::new(),
+            (
+                ChunkIndex::Variable {
+                    transformed_chunks, ..
+                },
+                true,
+            ) => decode_sizes(transformed_chunks, file_bytes.div_ceil(chunk_bytes))?,
+            _ => return Err("the type of the chunk index contradicts the compression".to_owned()),
+        };
+        let ends = sizes.into_iter().scan(0, |end, size| {
+            *end += size;
+            Some(*end)
+        });
+        Ok(Self {
+            transform,
+            chunk_bytes,
+            file_bytes,
+            ends: ends.collect(),
+        })
+    }
+
+    /// Returns the range of the object that [`Self::decode`] needs for a range of the file.
+    pub fn stored_range(&self, plain: &Range<u64>) -> Range<u64> {
+        if self.transform.is_identity() {
+            return plain.clone();
+        }
+        self.stored_start(plain.start / self.chunk_bytes)
+            ..self.stored_start(plain.end.div_ceil(self.chunk_bytes))
+    }
+
+    /// Passes the bytes of the file at `plain` to `sink`, in order.
+    pub fn decode(&self, plain: &Range<u64>, mut stored: &[u8], mut sink: impl FnMut(&[u8])) -> Result<()> {
+        if self.transform.is_identity() {
+            sink(stored);
+            return Ok(());
+        }
+        for number in plain.start / self.chunk_bytes..plain.end.div_ceil(self.chunk_bytes) {
+            let start = number * self.chunk_bytes;
+            let len = self.chunk_bytes.min(self.file_bytes.saturating_sub(start));
+            let stored_len = self.stored_start(number + 1) - self.stored_start(number);
+            let mut chunk = Cow::from(
+                stored
+                    .split_off(..stored_len as usize)
+                    .ok_or("a chunk is truncated")?,
+            );
+            if let Some(cipher) = &self.transform.cipher {
+                chunk = cipher.decrypt(&chunk)?.into();
+            }
+            if self.transform.is_compressed {
+                chunk = decompress(&chunk, len as usize)?.into();
+            }
+            let wanted = plain.start.saturating_sub(start) as usize..(plain.end - start).min(len) as usize;
+            let wanted = chunk.get(wanted).filter(|_| chunk.len() as u64 == len);
+            sink(wanted.ok_or_else(|| format!("chunk {number} has a wrong size"))?);
+        }
+        Ok(())
+    }
+
+    /// Returns the position of a chunk in the object. The number of chunks yields its end.
+    fn stored_start(&self, number: u64) -> u64 {
+        if self.transform.is_compressed {
+            let before = self.ends.iter().take(number as usize).next_back();
+            return before.copied().unwrap_or(0);
+        }
+        (number * self.chunk_bytes).min(self.file_bytes) + number * u64::from(self.transform.overhead_bytes())
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        size_of_val(self.ends.as_slice())
+    }
+}
+
+/// Returns a frame that states its content size, which the plugin requires.
+fn compress(plain: &[u8]) -> Result<Vec<u8>> {
+    zstd::bulk::compress(plain, COMPRESSION_LEVEL).map_err(|error| error.to_string())
+}
+
+fn decompress(frame: &[u8], bytes_max: usize) -> Result<Vec<u8>> {
+    zstd::bulk::decompress(frame, bytes_max).map_err(|error| format!("decompression failed: {error}"))
+}
+
+fn encode_sizes(sizes: &[u32]) -> Result<String> {
+    let (last, others) = sizes
+        .split_last()
+        .ok_or("an empty segment cannot be compressed")?;
+    let mut bytes = (sizes.len() as u32).to_be_bytes().to_vec();
+    if let (Some(base), Some(largest)) = (others.iter().min(), others.iter().max()) {
+        let width = (u32::BITS - (largest - base).leading_zeros()).div_ceil(8).max(1) as usize;
+        bytes.extend(base.to_be_bytes());
+        bytes.push(width as u8);
+        for size in others {
+            bytes.extend((size - base).to_be_bytes().into_iter().skip(4 - width));
+        }
+    }
+    bytes.extend(last.to_be_bytes());
+    Ok(STANDARD.encode(compress(&bytes)?))
+}
+
+fn decode_sizes(text: &str, count: u64) -> Result<Vec<u64>> {
+    let frame = STANDARD.decode(text).map_err(|error| error.to_string())?;
+    let bytes = decompress(&frame, (4 * count as usize + 13).min(SIZES_BYTES_MAX))?;
+    let mut rest = bytes.as_slice();
+    let mut next = |width| {
+        rest.try_get_uint(width)
+            .map_err(|_| "the chunk sizes are truncated")
+    };
+    if next(4)? != count {
+        return Err("the number of chunks contradicts the size of the segment".to_owned());
+    }
+    let mut sizes = Vec::new();
+    if count > 1 {
+        let (base, width) = (next(4)?, next(1)?);
+        if !(1..=4).contains(&width) {
+            return Err("the chunk sizes have an invalid width".to_owned());
+        }
+        for _ in 1..count {
+            sizes.push(base + next(width as usize)?);
+        }
+    }
+    if count > 0 {
+        sizes.push(next(4)?);
+    }
+    Ok(sizes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_the_encoding_of_the_plugin() {
+        assert_eq!(decode_sizes("KLUv/SAIQQAAAAAAAQAAASQ=", 1), Ok(vec![292]));
+        for sizes in [&[7][..], &[7, 7], &[300, 44, 1], &[1, 1 << 30, 70_000, 2]] {
+            let decoded = decode_sizes(&encode_sizes(sizes).unwrap(), sizes.len() as u64).unwrap();
+            assert!(decoded.into_iter().eq(sizes.iter().map(|size| u64::from(*size))));
+            assert!(decode_sizes(&encode_sizes(sizes).unwrap(), 5).is_err());
+        }
+    }
+
+    #[test]
+    fn each_range_of_a_file_can_be_decoded() {
+        let file: Vec<u8> = (0..25).collect();
+        for (is_compressed, chunk_bytes) in [(false, 10), (true, 10), (true, 5), (true, 100)] {
+            let transform = || Transform {
+                is_compressed,
+                cipher: None,
+            };
+            let mut encoder = ChunkEncoder::new(transform(), chunk_bytes);
+            let object = encoder.encode(file.clone()).unwrap();
+            let decoder = ChunkDecoder::new(&encoder.index(25).unwrap(), transform()).unwrap();
+            for plain in (0..25).flat_map(|start| (start + 1..=25).map(move |end| start..end)) {
+                let (stored, mut found) = (decoder.stored_range(&plain), Vec::new());
+                let stored = &object[stored.start as usize..stored.end as usize];
+                decoder
+                    .decode(&plain, stored, |bytes| found.extend_from_slice(bytes))
+                    .unwrap();
+                assert_eq!(found, file[plain.start as usize..plain.end as usize]);
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Tiered storage (KIP-405): copies sealed segments to an object store, serves reads from it, and applies retention to it.
+//!
+//! The objects have the format of Aiven's `RemoteStorageManager` 1.1.1, and their metadata that of Kafka's topic `__remote_log_metadata`.
+//! The partitions use this crate only through [`RemoteTier`](ottla_replica::remote::RemoteTier).
+//!
+//! Reading order: `format` (objects and records), `segments` (the remote segments of a partition, and which of them belong to a log),
+//! `metadata` (the topic), `store` and `backend` (the object store), `tasks` (which partitions need work), `maintenance` (retention and
+//! deletion), `copy`, `read`, `download` and `cache`, `follower`.
+
+#![deny(clippy::indexing_slicing)]
+
+mod backend;
+mod cache;
+mod copy;
+mod download;
+mod error;
+mod follower;
+mod format;
+mod limits;
+mod maintenance;
+mod metadata;
+mod read;
+mod segments;
+mod store;
+mod tasks;
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ottla_base::Clock;
+use ottla_config::{Settings, keys};
+use ottla_kraft::ControllerLink;
+use ottla_peers::PeerSettings;
+use ottla_replica::ReplicaManager;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+
+pub use error::TierError;
+pub use metadata::check_metadata_topic;
+pub use store::RemoteStore;
+pub use tasks::TierTasks;
+
+use download::Downloads;
+use limits::Pacer;
+use metadata::RemoteMetadata;
+
+/// Tiered storage of a broker.
+pub struct Tier {
+    replicas: Arc<ReplicaManager>,
+    clock: Arc<dyn Clock>,
+    store: RemoteStore,
+    metadata: RemoteMetadata,
+    downloads: Downloads,
+    /// One permit for each upload in progress.
+    uploads: Semaphore,
+    upload_pacer: Pacer,
+    /// `remote.log.manager.task.interval.ms`
+    interval: Duration,
+    /// Reads also run on threads that are not part of the runtime.
+    runtime: Handle,
+}
+
+impl Tier {
+    /// Connects the partitions of `replicas` to the store. Without `peers`, this must be the only broker. Must be called on the runtime.
+    pub fn new(
+        store: RemoteStore,
+        replicas: Arc<ReplicaManager>,
+        controller: ControllerLink,
+        peers: Option<PeerSettings>,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        let config = replicas.config();
+        // Uploads and reads each get half of the memory.
+        let memory_bytes = config.get(keys::OTTLA_TIERED_MEMORY_BYTES).unsigned_abs() / 2;
+        let cache_bytes = config.get(keys::OTTLA_TIERED_CACHE_BYTES).unsigned_abs();
+        let interval_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS);
+        let topic = store.settings.metadata_topic;
+        let tier = Arc::new(Self {
+            metadata: RemoteMetadata::new(topic, replicas.clone(), controller, peers, clock.clone()),
+            downloads: Downloads::new(memory_bytes, cache_bytes),
+            uploads: Semaphore::new((memory_bytes / copy::memory_bytes(&store.settings)).max(1) as usize),
+            upload_pacer: Pacer::default(),
+            runtime: Handle::current(),
+            interval: Duration::from_millis(interval_ms.min(i32::MAX.into()).unsigned_abs()),
+            replicas,
+            clock,
+            store,
+        });
+        let weak: Weak<Self> = Arc::downgrade(&tier);
+        tier.replicas.set_remote_tier(weak);
+        tier
+    }
+}
+
+/// Runs disk I/O or long computations on a thread that may block.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> error::Result<T> + Send + 'static,
+) -> error::Result<T> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(TierError::local)?
+}

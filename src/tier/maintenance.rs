@@ -1,0 +1,283 @@
+//! The periodic work of a tiered partition. Every replica learns which of its segments are copied. The leader also applies total
+//! retention, deletes segments and copies new ones.
+//!
+//! A segment is deleted in three steps: the log start offset passes it, its state becomes DeleteStarted, and its objects are removed.
+//! Any leader can continue after any of them.
+
+use std::sync::Arc;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use ottla_base::{TopicIdPartition, TopicPartition};
+use ottla_replica::Partition;
+
+use crate::copy::{Attempt, due_segments, segment_id};
+use crate::error::{Result, TierError};
+use crate::format::records::{MetadataRecord, State, UpdateRecord};
+use crate::segments::{Lineage, PartitionSegments, RemoteSegment, Retention};
+use crate::store::{INDEXES, LOG, MANIFEST};
+use crate::{Tier, blocking};
+
+/// Number of segments whose deletion shares the writes to the metadata topic.
+const DELETE_BATCH: usize = 100;
+const DELETES_IN_FLIGHT: usize = 8;
+/// Number of segments of which one must exist before a leader changes anything in the store.
+const PROBED_SEGMENTS: usize = 3;
+
+/// State of a partition for one leader epoch and one configuration.
+#[derive(Default)]
+pub struct Progress {
+    is_store_verified: bool,
+    attempt: Option<Attempt>,
+}
+
+impl Tier {
+    /// Does all work that is due for a tiered partition.
+    pub(crate) async fn maintain(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        progress: &mut Progress,
+    ) -> Result<()> {
+        let id = partition.id();
+        let is_current = self.metadata.catch_up(self.metadata.index_of(id)).await;
+        let mut deletion = Ok(true);
+        loop {
+            // The lag is also reported while the metadata is not available.
+            let (tier, here) = (self.clone(), partition.clone());
+            let next = blocking(move || tier.update_tiered_end(&here)).await?;
+            is_current.clone()?;
+            if !partition.is_leader() {
+                return Ok(());
+            }
+            if !progress.is_store_verified {
+                self.verify_store(partition).await?;
+                progress.is_store_verified = true;
+            }
+            // A store that denies deletions must not stop the copies.
+            if deletion.is_ok() {
+                deletion = self.expire(partition).await;
+            }
+            match next.filter(|(_, end)| *end > partition.log().log_start_offset()) {
+                Some((base_offset, _)) => {
+                    let copied = self.copy(partition, base_offset, &mut progress.attempt).await;
+                    let bytes = *copied.as_ref().unwrap_or(&0);
+                    partition.update_remote_stats(|stats| stats.copies.record(copied.is_ok(), bytes));
+                    copied?;
+                    self.check_progress(partition, base_offset)?;
+                }
+                None if deletion == Ok(true) => {}
+                None => return deletion.map(drop),
+            }
+        }
+    }
+
+    /// Fails if a finished copy does not count for the log, which would otherwise copy the segment again and again.
+    fn check_progress(&self, partition: &Partition, base_offset: i64) -> Result<()> {
+        let log = partition.log();
+        let (from, lineage) = (log.tiered_end().max(base_offset), Lineage::of(&log));
+        let end = self
+            .metadata
+            .with(partition.id(), |segments| segments.tiered_end(from, &lineage));
+        (end > from)
+            .then_some(())
+            .ok_or_else(|| TierError::local("the copied segment does not match the leader epochs of the log"))
+    }
+
+    /// Updates the log and the metrics from the metadata. Returns the offsets of the next segment to copy. Blocks.
+    fn update_tiered_end(&self, partition: &Partition) -> Result<Option<(i64, i64)>> {
+        let (log, is_leader) = (partition.log(), partition.is_leader());
+        let (truncations, lineage) = (log.truncations(), Lineage::of(&log));
+        let end = self.metadata.with(partition.id(), |segments| {
+            segments.tiered_end(log.local_start_offset(), &lineage)
+        });
+        log.set_tiered_end(end, truncations);
+        let config = log.config().remote.filter(|_| is_leader);
+        let due = config.map_or(Ok(Vec::new()), |config| {
+            due_segments(&log, &config, self.clock.now_ms())
+        })?;
+        let totals = |segments: &mut dyn Iterator<Item = &Arc<RemoteSegment>>| {
+            let counted = segments.filter(|_| is_leader);
+            counted.fold((0, 0), |(count, bytes), segment| {
+                (count + 1, bytes + u64::from(segment.size_bytes))
+            })
+        };
+        let (stored, deleting) = self.metadata.with(partition.id(), |segments| {
+            (
+                totals(&mut segments.finished()),
+                totals(&mut segments.unfinished(State::DeleteStarted)),
+            )
+        });
+        partition.update_remote_stats(|stats| {
+            (stats.segments, stats.size_bytes) = stored;
+            (stats.delete_lag_segments, stats.delete_lag_bytes) = deleting;
+            stats.copy_lag_segments = due.len() as u64;
+            stats.copy_lag_bytes = due.iter().map(|segment| segment.size_bytes).sum();
+        });
+        Ok(due
+            .first()
+            .map(|segment| (segment.offsets.start, segment.offsets.end)))
+    }
+
+    /// Fails if the newest segments are all missing, as they are with a wrong bucket or prefix. Copies would then be unreadable for the other
+    /// brokers, and deletions would leave the objects behind.
+    async fn verify_store(&self, partition: &Partition) -> Result<()> {
+        let (id, log_start) = (partition.id(), partition.log().log_start_offset());
+        let newest: Vec<_> = self.metadata.with(id, |segments| {
+            let live = segments.finished().rev().take(PROBED_SEGMENTS);
+            live.filter(|segment| segment.offsets.end > log_start)
+                .cloned()
+                .collect()
+        });
+        let mut missing = None;
+        for segment in newest {
+            match self
+                .store
+                .size_bytes(&self.store.name(id, partition.name(), &segment).key(MANIFEST))
+                .await
+            {
+                Err(error @ TierError::NotFound { .. }) => {
+                    missing = missing.or(Some((error, segment.offsets.end)))
+                }
+                found => return found.map(drop),
+            }
+        }
+        missing.map_or(Ok(()), |(error, end)| {
+            Err(TierError::Local(format!(
+                "{error}. Check the bucket and the key prefix. If the objects are lost, delete the records before offset {end}"
+            )))
+        })
+    }
+
+    /// Applies total retention, and deletes some of the obsolete segments. Returns whether it has deleted any.
+    async fn expire(self: &Arc<Self>, partition: &Arc<Partition>) -> Result<bool> {
+        let (id, tier, here) = (partition.id(), self.clone(), partition.clone());
+        let obsolete = blocking(move || {
+            tier.advance_log_start(&here)?;
+            let (log, leader_epoch) = (here.log(), here.leader_epoch());
+            let (log_start, tiered_end) = (log.log_start_offset(), log.tiered_end());
+            Ok(tier.metadata.with(id, |segments| {
+                let expired = segments
+                    .finished()
+                    .take_while(|segment| segment.offsets.start < log_start);
+                let expired = expired.filter(|segment| segment.offsets.end <= log_start);
+                // Another broker may still finish its copy, and followers may then rely on it. So it is deleted only when it is redundant.
+                let abandoned = segments.unfinished(State::CopyStarted);
+                let abandoned = abandoned.filter(|segment| segment.offsets.end <= log_start.max(tiered_end));
+                // This broker may not know that it has lost the leadership to a replica with a shorter log.
+                expired
+                    .chain(abandoned)
+                    .filter(|segment| !segment.is_after_epoch(leader_epoch))
+                    .take(DELETE_BATCH)
+                    .cloned()
+                    .collect::<Vec<_>>()
+            }))
+        });
+        self.set_state(id, &obsolete.await?, State::DeleteStarted).await?;
+        let deleted = self.finish_deletions(id).await;
+        if deleted != Ok(false) {
+            partition.update_remote_stats(|stats| stats.deletes.record(deleted.is_ok(), 0));
+        }
+        deleted
+    }
+
+    /// Blocks.
+    fn advance_log_start(&self, partition: &Partition) -> Result<()> {
+        let log = partition.log();
+        let (config, lineage, tiered_end) = (log.config(), Lineage::of(&log), log.tiered_end());
+        let only_local = log.segments();
+        let only_local = only_local
+            .iter()
+            .filter(|segment| segment.base_offset() >= tiered_end);
+        let retention = Retention {
+            oldest_timestamp_ms: match config.retention_ms {
+                retention_ms @ 0.. => self.clock.now_ms().saturating_sub(retention_ms),
+                _ => -1,
+            },
+            bytes: config.retention_bytes,
+            local_bytes: only_local.map(|segment| segment.size_bytes()).sum(),
+        };
+        let start = self.metadata.with(partition.id(), |segments| {
+            let start = segments.deleted_before(log.log_start_offset()..log.local_start_offset(), &lineage);
+            let expired_end = retention.expired_end(&segments.of_log(start..tiered_end, &lineage));
+            expired_end.filter(|_| config.cleanup_delete).unwrap_or(start)
+        });
+        let start = start.min(log.high_watermark());
+        if start > log.log_start_offset() {
+            partition.delete_records_before(start)?;
+            tracing::info!(partition = %partition.name(), log_start_offset = start, "retention advanced the log start offset");
+        }
+        Ok(())
+    }
+
+    /// Starts the deletion of the selected segments of a partition.
+    pub(crate) async fn start_deleting(
+        &self,
+        id: TopicIdPartition,
+        is_selected: impl Fn(&RemoteSegment) -> bool,
+    ) -> Result<()> {
+        self.metadata.catch_up(self.metadata.index_of(id)).await?;
+        let all = |segments: &PartitionSegments| {
+            segments
+                .finished()
+                .chain(segments.unfinished(State::CopyStarted))
+                .filter(|segment| is_selected(segment))
+                .cloned()
+                .collect::<Vec<_>>()
+        };
+        for batch in self.metadata.with(id, all).chunks(DELETE_BATCH) {
+            self.set_state(id, batch, State::DeleteStarted).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the objects of some of the segments whose deletion has started. Returns whether there were any.
+    pub(crate) async fn finish_deletions(&self, id: TopicIdPartition) -> Result<bool> {
+        let (name, started) = self.metadata.with(id, |segments| {
+            let started = segments.unfinished(State::DeleteStarted).take(DELETE_BATCH);
+            (segments.name.clone(), started.cloned().collect::<Vec<_>>())
+        });
+        let names = started.iter().map(|segment| self.store.name(id, &name, segment));
+        let keys: Vec<_> = names
+            .flat_map(|name| [MANIFEST, INDEXES, LOG].map(|suffix| name.key(suffix)))
+            .collect();
+        let delete = |key: String| async move { self.store.delete(&key).await };
+        stream::iter(keys)
+            .map(Ok)
+            .try_for_each_concurrent(DELETES_IN_FLIGHT, delete)
+            .await?;
+        self.set_state(id, &started, State::DeleteFinished).await?;
+        Ok(!started.is_empty())
+    }
+
+    async fn set_state(
+        &self,
+        id: TopicIdPartition,
+        segments: &[Arc<RemoteSegment>],
+        state: State,
+    ) -> Result<()> {
+        if segments.is_empty() {
+            return Ok(());
+        }
+        let name = self.metadata.with(id, |segments| segments.name.clone());
+        let records = segments
+            .iter()
+            .map(|segment| self.update_record(id, &name, segment, state));
+        let records: Vec<_> = records.map(MetadataRecord::Update).collect();
+        self.metadata.write(id, &records).await
+    }
+
+    pub(crate) fn update_record(
+        &self,
+        id: TopicIdPartition,
+        name: &TopicPartition,
+        segment: &RemoteSegment,
+        state: State,
+    ) -> UpdateRecord {
+        UpdateRecord {
+            id: segment_id(id, name, segment.id),
+            broker_id: self.replicas.node_id(),
+            event_timestamp_ms: self.clock.now_ms(),
+            custom_metadata: segment.custom_metadata.clone().map(Into::into),
+            state: state as i8,
+        }
+    }
+}

@@ -1,0 +1,461 @@
+//! Reads and writes `__remote_log_metadata`.
+//!
+//! The state of a metadata partition is the replay of its committed records. It advances only in [`RemoteMetadata::catch_up`], so a broker
+//! without tiered partitions reads nothing. Partitions that this broker leads are accessed directly. For the others, it is a client on the
+//! inter-broker listener.
+
+use std::collections::HashMap;
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_base::ids::REMOTE_LOG_METADATA_TOPIC as TOPIC;
+use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
+use ottla_base::{Clock, ErrorCode, TopicIdPartition, TopicPartition, Uuid};
+use ottla_config::tiered::{MetadataTopicSettings, PluginSettings, TieredSettings};
+use ottla_config::{Address, BrokerConfig, SettingError};
+use ottla_kraft::ControllerLink;
+use ottla_metadata::Image;
+use ottla_metadata::controller::{CreateTopic, unlimited};
+use ottla_peers::brokers::BrokerPeers;
+use ottla_peers::fetch::{Fetch, From};
+use ottla_peers::list_offsets::OffsetSpec;
+use ottla_peers::{Peer, PeerSettings};
+use ottla_replica::{Acks, NO_EPOCH, Partition, ReadRequest, ReplicaManager};
+use ottla_storage::batch::{self, AnyBatch, BatchBuilder, BatchOptions, ValidBatch};
+use ottla_storage::{AppendOrigin, ReadBound, ReadOptions};
+use parking_lot::RwLock;
+use tokio::time::Instant;
+
+use crate::blocking;
+use crate::error::{Result, TierError};
+use crate::format::records::{MetadataRecord, metadata_partition};
+use crate::segments::PartitionSegments;
+
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const FETCH_BYTES: i32 = 1 << 20;
+const CONSUMER: i32 = -1;
+
+type Segments = RwLock<HashMap<TopicIdPartition, PartitionSegments>>;
+
+pub struct RemoteMetadata {
+    settings: MetadataTopicSettings,
+    replicas: Arc<ReplicaManager>,
+    controller: ControllerLink,
+    /// Fetches have their own connections, because a write waits for the followers.
+    readers: Option<BrokerPeers>,
+    writers: Option<BrokerPeers>,
+    clock: Arc<dyn Clock>,
+    partitions: Vec<MetadataPartition>,
+}
+
+#[derive(Default)]
+struct MetadataPartition {
+    segments: Arc<Segments>,
+    /// Held during a catch-up.
+    position: Arc<tokio::sync::Mutex<Position>>,
+}
+
+#[derive(Default)]
+struct Position {
+    topic_id: Uuid,
+    offset: i64,
+    /// Start time of the last catch-up, and its result.
+    last: Option<(Instant, Result<()>)>,
+}
+
+enum Leader {
+    Local(Arc<Partition>),
+    Remote(Arc<Peer>),
+}
+
+enum Fetched {
+    Records { batches: Bytes, high_watermark: i64 },
+    OutOfRange { log_start_offset: i64 },
+}
+
+/// Fails if `__remote_log_metadata` exists with another number of partitions than the configured one. The metadata of most segments would
+/// then not be found. Also fails if the topic may be in another cluster.
+pub fn check_metadata_topic(config: &BrokerConfig, image: &Image) -> Result<(), SettingError> {
+    let Some(settings) = TieredSettings::of(config)? else {
+        return Ok(());
+    };
+    let plugin = PluginSettings::of_metadata(config);
+    let keys = ["common.client", "producer", "consumer"].map(|client| format!("{client}.bootstrap.servers"));
+    if let Some(key) = keys.iter().find(|key| plugin.get(key).is_some())
+        && image.topics.by_name(TOPIC).is_none()
+    {
+        let why = format!(
+            "Ottla uses only {TOPIC} of its own cluster, which does not exist. If this setting names this cluster, remove it"
+        );
+        return Err(plugin.error(key, why));
+    }
+    conflict(settings.metadata_topic, image)
+        .map_or(Ok(()), |why| Err(plugin.error("topic.num.partitions", why)))
+}
+
+fn conflict(settings: MetadataTopicSettings, image: &Image) -> Option<String> {
+    let (found, expected) = (image.topics.by_name(TOPIC)?.partitions.len(), settings.partitions);
+    (found != expected as usize)
+        .then(|| format!("{TOPIC} has {found} partitions, but the configured number is {expected}"))
+}
+
+impl RemoteMetadata {
+    pub fn new(
+        settings: MetadataTopicSettings,
+        replicas: Arc<ReplicaManager>,
+        controller: ControllerLink,
+        peers: Option<PeerSettings>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            settings,
+            replicas,
+            controller,
+            readers: peers.clone().map(BrokerPeers::new),
+            writers: peers.map(BrokerPeers::new),
+            clock,
+            partitions: (0..settings.partitions)
+                .map(|_| MetadataPartition::default())
+                .collect(),
+        }
+    }
+
+    /// Returns the metadata partition of a partition.
+    pub fn index_of(&self, id: TopicIdPartition) -> i32 {
+        metadata_partition(id, self.partitions.len())
+    }
+
+    /// Returns the metadata partitions that this broker leads.
+    pub fn led(&self) -> impl Iterator<Item = i32> {
+        (0..self.settings.partitions).filter(|index| self.local_leader(*index).is_some())
+    }
+
+    /// Calls `read` with the known segments of a partition. It must not take long.
+    pub fn with<T>(&self, id: TopicIdPartition, read: impl FnOnce(&PartitionSegments) -> T) -> T {
+        let all = self
+            .partitions
+            .get(self.index_of(id) as usize)
+            .map(|found| found.segments.read());
+        match all.as_ref().and_then(|all| all.get(&id)) {
+            Some(segments) => read(segments),
+            None => read(&PartitionSegments::new(TopicPartition::new("", id.partition))),
+        }
+    }
+
+    /// Returns the partitions that have records in a metadata partition.
+    pub fn partitions_in(&self, index: i32) -> Vec<TopicIdPartition> {
+        let found = self.partitions.get(index as usize);
+        found.map_or(Vec::new(), |found| {
+            found.segments.read().keys().copied().collect()
+        })
+    }
+
+    /// Applies the records of a metadata partition that were committed before the call. Concurrent calls share their requests.
+    pub async fn catch_up(&self, index: i32) -> Result<()> {
+        let called_at = Instant::now();
+        let partition = self
+            .partitions
+            .get(index as usize)
+            .ok_or(TierError::metadata("unknown partition"))?;
+        let mut position = partition.position.clone().lock_owned().await;
+        if let Some((_, result)) = position
+            .last
+            .as_ref()
+            .filter(|(started_at, _)| *started_at > called_at)
+        {
+            return result.clone();
+        }
+        let started_at = Instant::now();
+        let result = loop {
+            let (batches, high_watermark) = match self.next_batches(index, partition, &mut position).await {
+                Ok(Some(found)) => found,
+                done => break done.map(drop),
+            };
+            // The lock moves to the thread, so that a cancelled call cannot leave records applied without their offset.
+            let (segments, before) = (partition.segments.clone(), position.offset);
+            position = blocking(move || {
+                replay(&segments, &batches, &mut position.offset);
+                Ok(position)
+            })
+            .await?;
+            if position.offset >= high_watermark {
+                break Ok(());
+            } else if position.offset == before {
+                break Err(TierError::Metadata(format!(
+                    "partition {index} is damaged at offset {before}"
+                )));
+            }
+        };
+        position.last = Some((started_at, result.clone()));
+        result
+    }
+
+    /// Returns the batches from `position` on and the high watermark, or `None` if there are none.
+    async fn next_batches(
+        &self,
+        index: i32,
+        partition: &MetadataPartition,
+        position: &mut Position,
+    ) -> Result<Option<(Bytes, i64)>> {
+        let topic_id = self.topic_id().await?;
+        if position.topic_id != topic_id {
+            *position = Position {
+                topic_id,
+                ..Position::default()
+            };
+            partition.segments.write().clear();
+        }
+        let id = TopicIdPartition {
+            topic_id,
+            partition: index,
+        };
+        let mut fetched = self.fetch(id, position.offset).await?;
+        if let Fetched::OutOfRange { log_start_offset } = fetched {
+            tracing::warn!(
+                partition = index,
+                offset = position.offset,
+                log_start_offset,
+                "records of {TOPIC} were deleted; loading the remaining ones"
+            );
+            position.offset = log_start_offset;
+            partition.segments.write().clear();
+            fetched = self.fetch(id, position.offset).await?;
+        }
+        match fetched {
+            Fetched::Records {
+                batches,
+                high_watermark,
+            } => Ok((position.offset < high_watermark).then_some((batches, high_watermark))),
+            Fetched::OutOfRange { .. } => Err(TierError::metadata(ErrorCode::OffsetOutOfRange)),
+        }
+    }
+
+    async fn fetch(&self, id: TopicIdPartition, offset: i64) -> Result<Fetched> {
+        let peer = match self.leader(id.partition, &self.readers)? {
+            Leader::Local(partition) => return blocking(move || read_local(&partition, offset)).await,
+            Leader::Remote(peer) => peer,
+        };
+        let from = From {
+            partition: id,
+            current_leader_epoch: NO_EPOCH,
+            offset,
+            last_fetched_epoch: NO_EPOCH,
+            log_start_offset: -1,
+            max_bytes: FETCH_BYTES,
+            directory_id: Uuid::nil(),
+            high_watermark: None,
+        };
+        let fetch = Fetch {
+            version_max: self.replicas.image().features.metadata_version().fetch_version(),
+            cluster_id: None,
+            replica_id: CONSUMER,
+            replica_epoch: -1,
+            max_wait_ms: 0,
+            min_bytes: 0,
+            max_bytes: FETCH_BYTES,
+            partitions: vec![from],
+        };
+        let response = peer
+            .fetch_without_session(&fetch, REQUEST_TIMEOUT)
+            .await
+            .map_err(TierError::metadata)?;
+        // A response without the partition is throttled or has an error.
+        let found = response.partitions.into_iter().next();
+        let found = found.ok_or_else(|| {
+            TierError::Metadata(format!("empty response with error code {}", response.error))
+        })?;
+        if found.error != ErrorCode::OffsetOutOfRange {
+            found.error.into_result().map_err(TierError::metadata)?;
+            return Ok(Fetched::Records {
+                batches: found.records,
+                high_watermark: found.high_watermark,
+            });
+        }
+        let name = TopicPartition::new(TOPIC, id.partition);
+        let start = peer
+            .list_offset(CONSUMER, &name, NO_EPOCH, OffsetSpec::Earliest, REQUEST_TIMEOUT)
+            .await;
+        let (log_start_offset, _) = start.map_err(TierError::metadata)?.map_err(TierError::metadata)?;
+        Ok(Fetched::OutOfRange { log_start_offset })
+    }
+
+    /// Commits records about a partition, and applies them. After a failure, they may still be committed.
+    pub async fn write(&self, id: TopicIdPartition, records: &[MetadataRecord]) -> Result<()> {
+        let (index, now_ms) = (self.index_of(id), self.clock.now_ms());
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        for record in records {
+            builder.append(
+                now_ms,
+                None,
+                Some(&record.encode().map_err(TierError::local)?),
+                &[],
+            );
+        }
+        let committed = match self.leader(index, &self.writers)? {
+            Leader::Local(partition) => {
+                let batch = ValidBatch::trusted(&builder.build()).map_err(TierError::local)?;
+                let info = partition
+                    .append_queued(batch, AppendOrigin::Client, Acks::All, now_ms)
+                    .await;
+                let info = info.map_err(TierError::metadata)?;
+                partition
+                    .sync_if_required(&info)
+                    .await
+                    .map_err(TierError::metadata)?;
+                partition
+                    .wait_committed(&info, Instant::now() + REQUEST_TIMEOUT)
+                    .await
+            }
+            Leader::Remote(peer) => {
+                let name = TopicPartition::new(TOPIC, index);
+                peer.produce(&name, builder.build(), REQUEST_TIMEOUT)
+                    .await
+                    .map_err(TierError::metadata)?
+            }
+        };
+        committed.map_err(TierError::metadata)?;
+        self.catch_up(index).await
+    }
+
+    /// Returns a client for requests that another broker answers at once.
+    pub fn peer(&self, broker_id: i32) -> Result<Arc<Peer>> {
+        self.peer_of(broker_id, &self.readers)
+    }
+
+    fn peer_of(&self, broker_id: i32, peers: &Option<BrokerPeers>) -> Result<Arc<Peer>> {
+        let (image, config) = (self.replicas.image(), self.replicas.config());
+        let find = || {
+            let broker = image.brokers.get(&broker_id)?;
+            let endpoint = broker.endpoint(&config.node().listeners.inter_broker)?;
+            let address = Address {
+                host: endpoint.host.clone(),
+                port: endpoint.port,
+            };
+            Some(peers.as_ref()?.registered(broker_id, broker.epoch, address))
+        };
+        find().ok_or_else(|| TierError::metadata(ErrorCode::LeaderNotAvailable))
+    }
+
+    fn local_leader(&self, index: i32) -> Option<Arc<Partition>> {
+        self.replicas
+            .by_name(TOPIC, index)
+            .filter(|partition| partition.is_leader())
+    }
+
+    fn leader(&self, index: i32, peers: &Option<BrokerPeers>) -> Result<Leader> {
+        if let Some(partition) = self.local_leader(index) {
+            return Ok(Leader::Local(partition));
+        }
+        let leader = self
+            .replicas
+            .image()
+            .partition(TOPIC, index)
+            .map(|state| state.leader);
+        let leader = leader.filter(|leader| *leader != self.replicas.node_id());
+        self.peer_of(leader.unwrap_or(-1), peers).map(Leader::Remote)
+    }
+
+    /// Returns the id of the topic, which is created if it does not exist.
+    async fn topic_id(&self) -> Result<Uuid> {
+        let image = self.replicas.image();
+        if let Some(topic) = image.topics.by_name(TOPIC) {
+            return conflict(self.settings, &image).map_or(Ok(topic.id), |why| Err(TierError::Metadata(why)));
+        }
+        let configs = [
+            ("cleanup.policy", "delete".to_owned()),
+            ("retention.ms", self.settings.retention_ms.to_string()),
+            // Kafka leaves this to the default of the brokers, with which retention could delete the metadata of live segments.
+            ("retention.bytes", "-1".to_owned()),
+            (
+                "min.insync.replicas",
+                self.settings.min_insync_replicas.to_string(),
+            ),
+            ("remote.storage.enable", "false".to_owned()),
+            // A local segment is deleted once its record is committed, so that record must survive a power failure.
+            ("flush.messages", "1".to_owned()),
+        ];
+        let topic = CreateTopic {
+            name: TOPIC.to_owned(),
+            partitions: self.settings.partitions,
+            replication_factor: self.settings.replication_factor,
+            configs: configs.map(|(key, value)| (key.to_owned(), Some(value))).into(),
+            ..CreateTopic::default()
+        };
+        let created = self.controller.create_topics(vec![topic], None, unlimited).await;
+        for (_, result) in created.map_err(TierError::metadata)? {
+            if let Some(problem) = result
+                .err()
+                .filter(|problem| problem.code != ErrorCode::TopicAlreadyExists)
+            {
+                return Err(TierError::Metadata(format!("it cannot be created: {problem}")));
+            }
+        }
+        let mut images = self.controller.published();
+        let published = images.wait_for(|image| image.topics.by_name(TOPIC).is_some());
+        let published = tokio::time::timeout(REQUEST_TIMEOUT, published)
+            .await
+            .ok()
+            .and_then(Result::ok);
+        let id = published.and_then(|image| Some(image.topics.by_name(TOPIC)?.id));
+        id.ok_or_else(|| TierError::metadata("this broker has not received the new topic"))
+    }
+}
+
+fn read_local(partition: &Partition, offset: i64) -> Result<Fetched> {
+    partition.check_offsets_available().map_err(TierError::metadata)?;
+    let options = ReadOptions::new(offset, FETCH_BYTES as usize, ReadBound::HighWatermark);
+    let read = match partition.read(&ReadRequest::new(options)) {
+        Err(error) if error.code() == ErrorCode::OffsetOutOfRange => {
+            return Ok(Fetched::OutOfRange {
+                log_start_offset: partition.log().log_start_offset(),
+            });
+        }
+        read => read.map_err(TierError::metadata)?,
+    };
+    let mut batches = vec![0; read.records_bytes()];
+    if let Some(slice) = &read.slice {
+        slice
+            .file
+            .read_exact_at(&mut batches, slice.position)
+            .map_err(TierError::metadata)?;
+    }
+    Ok(Fetched::Records {
+        batches: batches.into(),
+        high_watermark: read.high_watermark,
+    })
+}
+
+/// Applies the intact batches at the start of `batches`, and advances `offset`. Skips records that cannot be decoded.
+fn replay(segments: &Segments, mut batches: &[u8], offset: &mut i64) {
+    while let Ok(header) = AnyBatch::parse(batches)
+        && let Some(bytes) = batches.split_off(..header.size_bytes())
+        && header.crc_is_valid(bytes)
+        && let Ok(records) = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)
+    {
+        for record in records
+            .map_while(Result::ok)
+            .filter(|record| record.offset >= *offset)
+        {
+            match MetadataRecord::decode(record.value.as_deref().unwrap_or_default()) {
+                Ok(Some(decoded)) => {
+                    let partition = decoded.partition();
+                    let new = || {
+                        PartitionSegments::new(TopicPartition::new(&*partition.topic, partition.partition))
+                    };
+                    segments
+                        .write()
+                        .entry(partition.id())
+                        .or_insert_with(new)
+                        .apply(decoded);
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    tracing::warn!(offset = record.offset, %error, "ignored an invalid record of {TOPIC}")
+                }
+            }
+        }
+        *offset = header.next_offset().max(*offset);
+    }
+}

@@ -1,0 +1,416 @@
+//! The remote segments of a partition, as a state machine over the records of `__remote_log_metadata`, and the decisions that depend on them.
+//!
+//! Segments can overlap, because each leader copies its own files. After an unclean election, they can also contain records that the log
+//! no longer has. A record with the same offset and leader epoch is the same record, so the [`Lineage`] of a log shows which segments
+//! belong to it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+
+use ottla_base::{TopicPartition, Uuid};
+use ottla_storage::{EpochStart, Log};
+
+use crate::format::records::{MetadataRecord, SegmentRecord, State, UpdateRecord};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteSegment {
+    pub id: Uuid,
+    pub offsets: Range<i64>,
+    pub max_timestamp_ms: i64,
+    /// Start time of the copy.
+    pub copied_ms: i64,
+    pub size_bytes: u32,
+    /// The leader epochs of its records.
+    pub epochs: Box<[EpochStart]>,
+    pub custom_metadata: Option<Box<[u8]>>,
+    pub may_have_aborts: bool,
+}
+
+impl From<SegmentRecord> for RemoteSegment {
+    fn from(record: SegmentRecord) -> Self {
+        let epochs = record.epochs.iter().map(|entry| EpochStart {
+            epoch: entry.epoch,
+            start_offset: entry.start_offset,
+        });
+        let mut epochs: Box<[_]> = epochs.collect();
+        epochs.sort_unstable_by_key(|entry| entry.epoch);
+        Self {
+            id: record.id.id,
+            offsets: record.start_offset..record.end_offset.saturating_add(1),
+            max_timestamp_ms: record.max_timestamp_ms,
+            copied_ms: record.event_timestamp_ms,
+            size_bytes: record.size_bytes.max(0).unsigned_abs(),
+            epochs,
+            custom_metadata: record.custom_metadata.as_deref().map(Box::from),
+            may_have_aborts: !record.is_txn_index_empty,
+        }
+    }
+}
+
+impl RemoteSegment {
+    /// Returns whether only a successor of the leader in `leader_epoch` can have copied the segment.
+    pub fn is_after_epoch(&self, leader_epoch: i32) -> bool {
+        self.epochs.last().is_some_and(|last| last.epoch > leader_epoch)
+    }
+}
+
+/// The leader epochs of a log, and its end offset.
+pub struct Lineage {
+    pub epochs: Vec<EpochStart>,
+    pub end_offset: i64,
+}
+
+impl Lineage {
+    pub fn of(log: &Log) -> Self {
+        // The end offset is read first, so that the epochs cover it.
+        let end_offset = log.log_end_offset();
+        Self {
+            epochs: log.epoch_entries(),
+            end_offset,
+        }
+    }
+
+    /// Returns the offset up to which the records of a segment are those of this log.
+    ///
+    /// The records before the first known epoch cannot be compared. They are accepted, so that the loss of the leader epoch checkpoint
+    /// does not lose the remote records.
+    pub fn common_end(&self, segment: &RemoteSegment) -> i64 {
+        let ends = segment.epochs.iter().skip(1).map(|next| next.start_offset);
+        let epochs = segment.epochs.iter().zip(ends.chain([segment.offsets.end]));
+        let common_ends = epochs.filter_map(|(entry, end)| {
+            let next = self.epochs.partition_point(|own| own.epoch <= entry.epoch);
+            let own = next.checked_sub(1).and_then(|own| self.epochs.get(own));
+            let own_end = self
+                .epochs
+                .get(next)
+                .map_or(self.end_offset, |next| next.start_offset);
+            let is_common = own.is_none_or(|own| own.epoch == entry.epoch) && entry.start_offset < own_end;
+            is_common.then_some(end.min(own_end))
+        });
+        let end = common_ends.max().unwrap_or(segment.offsets.start);
+        end.min(segment.offsets.end).min(self.end_offset)
+    }
+}
+
+/// A segment of a log, and the end of the records that belong to the log.
+pub type Located = (Arc<RemoteSegment>, i64);
+
+/// The limits of total retention, where −1 means none.
+pub struct Retention {
+    pub oldest_timestamp_ms: i64,
+    pub bytes: i64,
+    /// Size of the records that are only on the disk.
+    pub local_bytes: u64,
+}
+
+#[derive(Debug)]
+pub struct PartitionSegments {
+    pub name: TopicPartition,
+    /// The readable segments, by start offset.
+    finished: BTreeMap<(i64, Uuid), Arc<RemoteSegment>>,
+    /// The start offsets of `finished`.
+    starts: HashMap<Uuid, i64>,
+    /// The segments that are being copied or deleted.
+    unfinished: HashMap<Uuid, (State, Arc<RemoteSegment>)>,
+    /// The largest end offset of the readable segments that were deleted.
+    deleted_end: i64,
+}
+
+impl PartitionSegments {
+    pub fn new(name: TopicPartition) -> Self {
+        Self {
+            name,
+            finished: BTreeMap::new(),
+            starts: HashMap::new(),
+            unfinished: HashMap::new(),
+            deleted_end: 0,
+        }
+    }
+
+    /// Applies a record. Like Apache Kafka, ignores transitions that are not valid.
+    pub fn apply(&mut self, record: MetadataRecord) {
+        match record {
+            MetadataRecord::Segment(record) => {
+                let is_valid = (0..=record.end_offset).contains(&record.start_offset);
+                if is_valid && record.state == State::CopyStarted as i8 && self.state(record.id.id).is_none()
+                {
+                    self.unfinished
+                        .insert(record.id.id, (State::CopyStarted, Arc::new(record.into())));
+                }
+            }
+            MetadataRecord::Update(record) => drop(self.update(&record)),
+        }
+    }
+
+    fn update(&mut self, record: &UpdateRecord) -> Option<()> {
+        let id = record.id.id;
+        match (self.state(id)?, State::of(record.state)?) {
+            (State::CopyStarted, State::CopyFinished) => {
+                let (_, mut segment) = self.unfinished.remove(&id)?;
+                Arc::make_mut(&mut segment).custom_metadata =
+                    record.custom_metadata.as_deref().map(Box::from);
+                self.starts.insert(id, segment.offsets.start);
+                self.finished.insert((segment.offsets.start, id), segment);
+            }
+            (State::CopyStarted, State::DeleteStarted) => {
+                self.unfinished.get_mut(&id)?.0 = State::DeleteStarted
+            }
+            (State::CopyFinished, State::DeleteStarted) => {
+                let segment = self.finished.remove(&(self.starts.remove(&id)?, id))?;
+                self.deleted_end = self.deleted_end.max(segment.offsets.end);
+                self.unfinished.insert(id, (State::DeleteStarted, segment));
+            }
+            (State::DeleteStarted, State::DeleteFinished) => drop(self.unfinished.remove(&id)),
+            _ => {}
+        }
+        Some(())
+    }
+
+    /// Returns `None` for a segment that is unknown or deleted.
+    pub fn state(&self, id: Uuid) -> Option<State> {
+        let unfinished = self.unfinished.get(&id).map(|(state, _)| *state);
+        unfinished.or(self.starts.get(&id).map(|_| State::CopyFinished))
+    }
+
+    /// Returns the readable segments, by start offset.
+    pub fn finished(&self) -> impl DoubleEndedIterator<Item = &Arc<RemoteSegment>> {
+        self.finished.values()
+    }
+
+    /// Returns the segments that are being copied, or those that are being deleted.
+    pub fn unfinished(&self, state: State) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+        let in_state = self.unfinished.values().filter(move |(found, _)| *found == state);
+        in_state.map(|(_, segment)| segment)
+    }
+
+    /// Returns the readable segments that contain `offset`, in any lineage.
+    pub fn containing(&self, offset: i64) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+        let before = self.finished.range(..=(offset, Uuid::max())).rev();
+        before
+            .map(|(_, segment)| segment)
+            .filter(move |segment| offset < segment.offsets.end)
+    }
+
+    /// Returns a segment that has the record of the log at `offset`.
+    pub fn find(&self, offset: i64, lineage: &Lineage) -> Option<Located> {
+        self.containing(offset).find_map(|segment| {
+            let end = lineage.common_end(segment);
+            (offset < end).then(|| (segment.clone(), end))
+        })
+    }
+
+    /// Returns the first offset from `local_start` on that has no remote copy. A segment counts only if all its records belong to the log,
+    /// because a new follower continues at its end.
+    pub fn tiered_end(&self, local_start: i64, lineage: &Lineage) -> i64 {
+        let is_complete = |segment: &&Arc<RemoteSegment>| lineage.common_end(segment) == segment.offsets.end;
+        let mut end = local_start;
+        while let Some(segment) = self.containing(end).find(is_complete) {
+            end = segment.offsets.end;
+        }
+        end
+    }
+
+    /// Returns the segments of the log with records at `offsets`, except those that add nothing to the previous ones.
+    pub fn of_log(&self, offsets: Range<i64>, lineage: &Lineage) -> Vec<Located> {
+        let mut found: Vec<Located> = Vec::new();
+        for segment in self
+            .finished()
+            .take_while(|segment| segment.offsets.start < offsets.end)
+        {
+            let end = lineage.common_end(segment);
+            let covered_end = found.last().map_or(offsets.start, |(_, end)| *end);
+            if end > covered_end.max(segment.offsets.start) {
+                let replaces = |(last, _): &mut Located| last.offsets.start >= segment.offsets.start;
+                found.pop_if(replaces);
+                found.push((segment.clone(), end));
+            }
+        }
+        found
+    }
+
+    /// Returns the offset below which the records are known to be deleted. The log start offset of a new leader can be lower, because it is
+    /// checkpointed and replicated with a delay. Missing segments alone prove nothing: their metadata could be lost.
+    pub fn deleted_before(&self, remote: Range<i64>, lineage: &Lineage) -> i64 {
+        let segments = self.of_log(remote.clone(), lineage);
+        let first_readable = segments
+            .first()
+            .map_or(remote.end, |(first, _)| first.offsets.start);
+        let first_epoch_start = lineage
+            .epochs
+            .first()
+            .map_or(remote.end, |first| first.start_offset);
+        first_readable
+            .min(first_epoch_start.max(self.deleted_end))
+            .max(remote.start)
+    }
+}
+
+impl Retention {
+    /// Returns the end of the first `segments` that exceed the limits.
+    pub fn expired_end(&self, segments: &[Located]) -> Option<i64> {
+        let total_bytes = self.local_bytes
+            + segments
+                .iter()
+                .map(|(one, _)| u64::from(one.size_bytes))
+                .sum::<u64>();
+        let mut surplus_bytes = u64::try_from(self.bytes).map_or(0, |kept| total_bytes.saturating_sub(kept));
+        let expired = segments.iter().take_while(|(segment, _)| {
+            let is_surplus = surplus_bytes > 0 && surplus_bytes >= segment.size_bytes.into();
+            surplus_bytes = surplus_bytes.saturating_sub(segment.size_bytes.into());
+            is_surplus || segment.max_timestamp_ms < self.oldest_timestamp_ms
+        });
+        expired.map(|(_, end)| *end).last()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::records::{SegmentEpoch, SegmentId};
+
+    fn lineage(epochs: &[(i32, i64)], end_offset: i64) -> Lineage {
+        let epochs = epochs
+            .iter()
+            .map(|&(epoch, start_offset)| EpochStart { epoch, start_offset });
+        Lineage {
+            epochs: epochs.collect(),
+            end_offset,
+        }
+    }
+
+    fn id(number: u128) -> SegmentId {
+        SegmentId {
+            id: Uuid::from_u128(number),
+            ..SegmentId::default()
+        }
+    }
+
+    fn update(segments: &mut PartitionSegments, number: u128, state: State) {
+        let (id, state) = (id(number), state as i8);
+        segments.apply(MetadataRecord::Update(UpdateRecord {
+            id,
+            state,
+            ..UpdateRecord::default()
+        }));
+    }
+
+    /// Returns finished segments with these epochs and end offsets. The ids count from 0, and the timestamps are the end offsets.
+    fn finished(list: &[(&[(i32, i64)], i64)]) -> PartitionSegments {
+        let mut segments = PartitionSegments::new(TopicPartition::new("t", 0));
+        for (number, (epochs, end)) in (0..).zip(list) {
+            let entries = epochs
+                .iter()
+                .map(|&(epoch, start_offset)| SegmentEpoch { epoch, start_offset });
+            segments.apply(MetadataRecord::Segment(SegmentRecord {
+                id: id(number),
+                start_offset: epochs[0].1,
+                end_offset: end - 1,
+                max_timestamp_ms: *end,
+                epochs: entries.collect(),
+                size_bytes: 100,
+                ..SegmentRecord::default()
+            }));
+            update(&mut segments, number, State::CopyFinished);
+        }
+        segments
+    }
+
+    fn numbers(located: impl IntoIterator<Item = Located>) -> Vec<(u128, i64)> {
+        located
+            .into_iter()
+            .map(|(segment, end)| (segment.id.as_u128(), end))
+            .collect()
+    }
+
+    #[test]
+    fn diverged_records_are_not_read_and_not_counted_as_copied() {
+        let segments = finished(&[(&[(0, 0)], 10), (&[(0, 10), (1, 15)], 20), (&[(1, 20)], 30)]);
+        // The new leader had the records up to offset 17.
+        let log = lineage(&[(0, 0), (1, 15), (2, 17)], 40);
+        assert_eq!(numbers(segments.find(16, &log)), [(1, 17)]);
+        assert!(segments.find(17, &log).is_none() && segments.find(25, &log).is_none());
+        assert_eq!(segments.tiered_end(0, &log), 10);
+        assert_eq!(numbers(segments.of_log(0..40, &log)), [(0, 10), (1, 17)]);
+    }
+
+    #[test]
+    fn a_follower_counts_only_segments_that_it_has_completely() {
+        let segments = finished(&[(&[(0, 0)], 10), (&[(0, 10)], 20)]);
+        assert_eq!(segments.tiered_end(0, &lineage(&[(0, 0)], 19)), 10);
+        assert_eq!(segments.tiered_end(0, &lineage(&[(0, 0)], 20)), 20);
+    }
+
+    #[test]
+    fn records_before_a_hole_are_not_counted_as_copied() {
+        let (segments, log) = (finished(&[(&[(0, 10)], 20)]), lineage(&[(0, 0)], 30));
+        assert_eq!(segments.tiered_end(5, &log), 5);
+        assert_eq!(segments.tiered_end(12, &log), 20);
+    }
+
+    #[test]
+    fn overlapping_segments_are_counted_once() {
+        let segments = finished(&[(&[(0, 0)], 10), (&[(0, 0)], 12), (&[(0, 2)], 11), (&[(0, 8)], 20)]);
+        assert_eq!(
+            numbers(segments.of_log(0..20, &lineage(&[(0, 0)], 30))),
+            [(1, 12), (3, 20)]
+        );
+    }
+
+    #[test]
+    fn segments_survive_the_loss_of_their_leader_epochs() {
+        let (segments, log) = (finished(&[(&[(0, 0), (1, 5)], 10)]), lineage(&[(3, 10)], 20));
+        assert_eq!(numbers(segments.find(2, &log)), [(0, 10)]);
+        assert_eq!(segments.deleted_before(0..10, &log), 0);
+    }
+
+    #[test]
+    fn the_log_start_advances_only_over_records_that_were_deleted() {
+        let (mut segments, log) = (
+            finished(&[(&[(0, 10)], 20), (&[(0, 20)], 30)]),
+            lineage(&[(0, 0)], 40),
+        );
+        assert_eq!(segments.deleted_before(0..30, &log), 0);
+        assert_eq!(segments.deleted_before(0..30, &lineage(&[(0, 10)], 40)), 10);
+        update(&mut segments, 0, State::DeleteStarted);
+        assert_eq!(segments.deleted_before(0..30, &log), 20);
+    }
+
+    #[test]
+    fn a_segment_that_is_being_deleted_does_not_become_readable() {
+        let mut segments = finished(&[(&[(0, 0)], 10)]);
+        update(&mut segments, 0, State::DeleteFinished);
+        assert_eq!(segments.finished().count(), 1);
+        for state in [State::DeleteStarted, State::CopyFinished, State::DeleteStarted] {
+            update(&mut segments, 0, state);
+            assert_eq!(segments.state(Uuid::nil()), Some(State::DeleteStarted));
+        }
+        update(&mut segments, 0, State::DeleteFinished);
+        assert_eq!(segments.state(Uuid::nil()), None);
+    }
+
+    #[test]
+    fn retention_deletes_whole_segments_from_the_start() {
+        let segments = finished(&[(&[(0, 0)], 10), (&[(0, 10)], 20), (&[(0, 20)], 30)]);
+        let located = segments.of_log(0..30, &lineage(&[(0, 0)], 40));
+        for (oldest_timestamp_ms, bytes, end) in [
+            (-1, -1, None),
+            (20, -1, Some(10)),
+            (21, -1, Some(20)),
+            (-1, 251, None),
+            (-1, 250, Some(10)),
+            (-1, 0, Some(30)),
+        ] {
+            let retention = Retention {
+                oldest_timestamp_ms,
+                bytes,
+                local_bytes: 50,
+            };
+            assert_eq!(
+                retention.expired_end(&located),
+                end,
+                "{oldest_timestamp_ms} {bytes}"
+            );
+        }
+    }
+}

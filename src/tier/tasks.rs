@@ -1,0 +1,279 @@
+//! Background tasks of tiered storage: one for each tiered partition, one for each partition of a deleted topic, and one that completes
+//! interrupted deletions of topics.
+//!
+//! The task of a partition is replaced when its leader epoch or its configuration changes, which also cancels an upload.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_base::ids::REMOTE_LOG_METADATA_TOPIC;
+use ottla_base::{TopicIdPartition, TopicPartition};
+use ottla_config::keys;
+use ottla_metadata::image::ConfigResource;
+use ottla_metadata::{Delta, Image};
+use ottla_replica::Partition;
+use ottla_storage::RemoteConfig;
+use ottla_supervisor::critical;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::sleep;
+
+use crate::error::{Result, TierError};
+use crate::maintenance::Progress;
+use crate::segments::RemoteSegment;
+use crate::{Tier, blocking};
+
+const ENABLE: &str = keys::topic::REMOTE_STORAGE_ENABLE.name();
+const DELETE_ON_DISABLE: &str = keys::topic::REMOTE_LOG_DELETE_ON_DISABLE.name();
+const FIRST_BACKOFF: Duration = Duration::from_millis(250);
+/// Failures before this one are not reported. They are normal while leaders change.
+const FIRST_REPORTED_FAILURE: u32 = 3;
+
+/// The running tasks.
+pub struct TierTasks {
+    tier: Arc<Tier>,
+    runtime: Handle,
+    /// `None` after the shutdown.
+    running: Mutex<Option<Running>>,
+}
+
+#[derive(Default)]
+struct Running {
+    tasks: JoinSet<()>,
+    partitions: HashMap<TopicIdPartition, (Assignment, AbortHandle)>,
+    previous_image: Option<Arc<Image>>,
+}
+
+/// What the task of a partition depends on.
+struct Assignment {
+    partition: Arc<Partition>,
+    leader_epoch: i32,
+    /// `None` if the remote segments are to be deleted.
+    config: Option<RemoteConfig>,
+}
+
+impl TierTasks {
+    /// Must be called on the runtime.
+    pub fn start(tier: Arc<Tier>) -> Arc<Self> {
+        let mut running = Running::default();
+        running
+            .tasks
+            .spawn(critical("tiered storage", tier.clone().finish_deleted_topics()));
+        Arc::new(Self {
+            tier,
+            runtime: Handle::current(),
+            running: Mutex::new(Some(running)),
+        })
+    }
+
+    /// Starts and stops tasks. Must be called after the replica manager has applied the change.
+    pub fn apply(&self, image: &Arc<Image>, delta: &Delta) {
+        let Some(running) = &mut *self.running.lock() else {
+            return;
+        };
+        while running.tasks.try_join_next().is_some() {}
+        if !(delta.topics.is_empty() && delta.deleted_topics.is_empty() && delta.configs.is_empty()) {
+            self.assign_partitions(running, image);
+        }
+        if let Some(previous) = running.previous_image.replace(image.clone()) {
+            self.delete_topics(running, &previous, delta);
+        }
+    }
+
+    /// Cancels all tasks.
+    pub fn stop(&self) {
+        self.running.lock().take();
+    }
+
+    fn assign_partitions(&self, running: &mut Running, image: &Image) {
+        let mut previous = std::mem::take(&mut running.partitions);
+        for partition in self.tier.replicas.all() {
+            let (id, leader_epoch, config) = (
+                partition.id(),
+                partition.leader_epoch(),
+                partition.log().config().remote,
+            );
+            let topic = &partition.name().topic;
+            let is_disabled = || is_set(image, topic, DELETE_ON_DISABLE) && !is_set(image, topic, ENABLE);
+            if config.is_none() && !is_disabled() {
+                continue;
+            }
+            let is_unchanged = |(old, _): &(Assignment, _)| {
+                Arc::ptr_eq(&old.partition, &partition)
+                    && (old.leader_epoch, old.config) == (leader_epoch, config)
+            };
+            if previous.get(&id).is_some_and(is_unchanged) {
+                running.partitions.extend(previous.remove_entry(&id));
+                continue;
+            }
+            let (tier, here) = (self.tier.clone(), partition.clone());
+            let task = match config {
+                Some(_) => self.spawn(running, tier.run_partition(here)),
+                None => self.spawn(running, tier.run_disabled(here)),
+            };
+            running.partitions.insert(
+                id,
+                (
+                    Assignment {
+                        partition,
+                        leader_epoch,
+                        config,
+                    },
+                    task,
+                ),
+            );
+        }
+        previous.values().for_each(|(_, task)| task.abort());
+    }
+
+    /// Deletes the segments of deleted topics. That a topic is missing in an image is no proof of a deletion, because the image may be old.
+    fn delete_topics(&self, running: &mut Running, previous: &Image, delta: &Delta) {
+        let node_id = self.tier.replicas.node_id();
+        for topic in delta.deleted_topics.values() {
+            if !is_set(previous, &topic.name, ENABLE) && !is_set(previous, &topic.name, DELETE_ON_DISABLE) {
+                continue;
+            }
+            for (index, state) in topic.partitions.iter() {
+                let id = TopicIdPartition {
+                    topic_id: topic.id,
+                    partition: *index,
+                };
+                let metadata = previous.partition(REMOTE_LOG_METADATA_TOPIC, self.tier.metadata.index_of(id));
+                // The leader of the metadata partition takes over if the leader of the partition is offline.
+                let delay = match metadata {
+                    _ if state.leader == node_id => Duration::ZERO,
+                    Some(metadata) if metadata.leader == node_id => self.tier.interval,
+                    _ => continue,
+                };
+                let (tier, name) = (self.tier.clone(), TopicPartition::new(topic.name.clone(), *index));
+                self.spawn(running, async move {
+                    sleep(delay).await;
+                    tier.delete(id, &name, |_| true).await;
+                });
+            }
+        }
+    }
+
+    fn spawn(&self, running: &mut Running, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+        running
+            .tasks
+            .spawn_on(critical("tiered storage", task), &self.runtime)
+    }
+}
+
+fn is_set(image: &Image, topic: &str, key: &str) -> bool {
+    let value = image.configs.value(&ConfigResource::topic(topic), key);
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Counts consecutive failures.
+#[derive(Default)]
+struct Backoff(u32);
+
+impl Backoff {
+    /// Logs a failure and waits, for at most `interval`.
+    async fn after(&mut self, error: &TierError, partition: &TopicPartition, interval: Duration) {
+        self.0 += 1;
+        if self.0 >= FIRST_REPORTED_FAILURE && (self.0 == FIRST_REPORTED_FAILURE || self.0.is_multiple_of(10))
+        {
+            tracing::error!(%partition, %error, failures = self.0, "tiered storage task failed; retrying");
+        }
+        sleep(
+            FIRST_BACKOFF
+                .saturating_mul(1 << (self.0 - 1).min(16))
+                .min(interval),
+        )
+        .await;
+    }
+}
+
+impl Tier {
+    async fn run_partition(self: Arc<Self>, partition: Arc<Partition>) {
+        let (mut progress, mut backoff) = (Progress::default(), Backoff::default());
+        loop {
+            match self.maintain(&partition, &mut progress).await {
+                Ok(()) => {
+                    backoff = Backoff::default();
+                    partition.update_remote_stats(|stats| stats.error = None);
+                    sleep(self.interval).await;
+                }
+                Err(error) => {
+                    if backoff.0 + 1 >= FIRST_REPORTED_FAILURE {
+                        partition.update_remote_stats(|stats| stats.error = Some(error.to_string()));
+                    }
+                    backoff.after(&error, partition.name(), self.interval).await;
+                }
+            }
+        }
+    }
+
+    /// Deletes the segments of a topic whose tiered storage is disabled. It may be enabled again while this broker is cut off from the
+    /// controller, so segments that are newer than this task are kept.
+    async fn run_disabled(self: Arc<Self>, partition: Arc<Partition>) {
+        partition.clear_remote_stats();
+        let (leader_epoch, started_ms, mut backoff) =
+            (partition.leader_epoch(), self.clock.now_ms(), Backoff::default());
+        if !partition.is_leader() {
+            return;
+        }
+        let raise_log_start = || {
+            let log = partition.log();
+            blocking(move || {
+                log.delete_records_before(log.local_start_offset())
+                    .map_err(TierError::local)
+            })
+        };
+        while let Err(error) = raise_log_start().await {
+            backoff.after(&error, partition.name(), self.interval).await;
+        }
+        partition.wake_waiters();
+        let is_older = |segment: &RemoteSegment| {
+            segment.copied_ms <= started_ms && !segment.is_after_epoch(leader_epoch)
+        };
+        self.delete(partition.id(), partition.name(), is_older).await;
+    }
+
+    async fn delete(
+        &self,
+        id: TopicIdPartition,
+        name: &TopicPartition,
+        is_selected: impl Fn(&RemoteSegment) -> bool,
+    ) {
+        let mut backoff = Backoff::default();
+        while let Err(error) = self.start_deleting(id, &is_selected).await {
+            backoff.after(&error, name, self.interval).await;
+        }
+        while let Err(error) = self.finish_all_deletions(id).await {
+            backoff.after(&error, name, self.interval).await;
+        }
+    }
+
+    async fn finish_all_deletions(&self, id: TopicIdPartition) -> Result<()> {
+        while self.finish_deletions(id).await? {}
+        Ok(())
+    }
+
+    /// Removes the objects of deleted topics whose deletion was started by a broker that has stopped since.
+    async fn finish_deleted_topics(self: Arc<Self>) {
+        loop {
+            sleep(self.interval).await;
+            for index in self.metadata.led().collect::<Vec<_>>() {
+                if self.metadata.catch_up(index).await.is_err() {
+                    continue;
+                }
+                let (image, ids) = (self.replicas.image(), self.metadata.partitions_in(index));
+                for id in ids
+                    .into_iter()
+                    .filter(|id| image.topics.by_id(id.topic_id).is_none())
+                {
+                    if let Err(error) = self.finish_all_deletions(id).await {
+                        tracing::warn!(%error, "failed to delete the remote segments of a deleted topic");
+                        break;
+                    }
+                }
+            }
+        }
+    }
+}
