@@ -6,6 +6,7 @@ Arguments: directory, port. The file `latency_s` in the directory sets the laten
 import re
 import sys
 import time
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
@@ -36,7 +37,8 @@ class Handler(BaseHTTPRequestHandler):
         size, wanted = self.file.stat().st_size, re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers.get("Range", ""))
         first, last = (int(wanted[1]), min(int(wanted[2]), size - 1)) if wanted else (0, size - 1)
         self.respond(206 if wanted else 200, last + 1 - first, **{"Content-Range": f"bytes {first}-{last}/{size}"})
-        with self.file.open("rb") as file:
+        # A broker that stops closes the connections of its read-ahead.
+        with self.file.open("rb") as file, suppress(ConnectionError):
             self.connection.sendfile(file, first, last + 1 - first)
 
     def do_PUT(self):

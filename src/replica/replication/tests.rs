@@ -101,7 +101,9 @@ impl Leader for LeaderConnection {
             .unwrap();
         let offset = match spec {
             OffsetSpec::Latest => partition.log().log_end_offset(),
-            OffsetSpec::Earliest => partition.log().log_start_offset(),
+            OffsetSpec::Earliest | OffsetSpec::EarliestLocal | OffsetSpec::EarliestPendingUpload => {
+                partition.log().log_start_offset()
+            }
         };
         Box::pin(std::future::ready(Ok(Ok(offset))))
     }
