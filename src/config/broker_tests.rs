@@ -204,7 +204,7 @@ fn tools_leave_logins_to_the_start() {
 fn settings_that_are_unsafe_to_ignore_are_rejected() {
     for extra in [
         "authorizer.class.name=com.example.Authorizer",
-        "remote.log.storage.system.enable=true",
+        "remote.log.storage.system.enable=true\nremote.log.storage.manager.class.name=com.example.Manager",
         "create.topic.policy.class.name=com.example.Policy",
         "principal.builder.class=com.example.Builder",
         "listener.security.protocol.map=PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT\ninter.broker.listener.name=PLAINTEXT\n\

@@ -178,10 +178,13 @@ fn docs_list_all_metrics() {
             "_certificate_",
             "ottla_client_",
             "_balancer_blocked_",
+            "topicmetrics_remote",
+            "topicmetrics_buildremote",
         ]
         .map(|part| family.name.contains(part));
         if family.labels == ["group"] || is_of_event.contains(&true) {
             // These have samples only after an event or with TLS: see `groups::dead_letters`, `monitoring`, `quotas` and `tls`.
+            // `compat/tiered` checks those of tiered topics.
             continue;
         }
         let of_family = |name: &&String| {
