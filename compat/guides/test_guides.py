@@ -87,3 +87,4 @@ def test_commands(ctx):
     done = {page.name: run_page(ctx, page) for page in PAGES}
     for page in ("README.md", "quick-start.md", "secured-cluster.md"):
         expect_in("hello", done[page].out, done[page])
+    expect_in("first\nsecond", done["tiered-storage.md"].out, done["tiered-storage.md"])
