@@ -303,3 +303,51 @@ def test_damaged_segment_is_not_copied(ctx):
     wait_until_remote(cluster, "t")
     expect("repaired damaged segments" in cluster[1].log_text(), "the leader has not repaired the segment")
     expect_values(cluster, "t", ["a", "b"])
+
+
+@pytest.mark.parametrize("has_mount_point", [False, True])
+def test_unmounted_store(ctx, has_mount_point):
+    """Nothing is copied to the place of a file system that is no longer mounted."""
+    cluster, values = three_segments(ctx)
+    topic = "t" if has_mount_point else "new"
+    mounted = cluster.root.rename(cluster.root.with_name("mounted"))
+    if has_mount_point:
+        cluster.root.mkdir()
+    else:
+        cluster.create(topic, [1], **TIERED)
+        values = []
+    cluster.write(topic, "late")
+    eventually(lambda: "tiered storage task failed" in cluster[1].log_text(), "the copy fails")
+    expect_eq(list(cluster.root.glob("**/*.log")), [])
+    mounted.replace(cluster.root)
+    wait_until_remote(cluster, topic)
+    expect_values(cluster, topic, [*values, "late"])
+
+
+def test_commands_that_lose_remote_records(ctx):
+    """Disabling tiered storage needs a confirmation, and a pattern does not match the metadata topic."""
+    cluster, values = three_segments(ctx)
+    broker = ("-b", cluster[1].bootstrap)
+    expect_in("can delete records", ottla("config", "set", "topic/t", "remote.storage.enable=false", "remote.log.delete.on.disable=true", *broker)[1])
+    expect_in("all tiered topics are lost", ottla("topic", "delete", METADATA_TOPIC, *broker)[1])
+    expect_in("no topic matches", ottla("topic", "delete", "--regex", "__remote.*", "--yes", *broker)[1])
+    expect_values(cluster, "t", values)
+
+
+def test_overlapping_segments(ctx):
+    """Leaders with different segment boundaries do not shorten a log below `retention.bytes`. A lower limit still applies."""
+    cluster = tiered_cluster(ctx, 2, start=False)
+    cluster[1].overrides["log.segment.bytes"], cluster[2].overrides["log.segment.bytes"] = 1 << 20, 1_150_000
+    cluster.start()
+    cluster.create("t", [1, 2], remote_storage_enable="true", retention_bytes=7_000_000)
+    batch, written = _records.encode(["x" * 100_000]), 0
+    batches_per_segment = {1: 10, 2: 11}
+    for end, replicas in ((21, [1, 2]), (23, [2, 1]), (41, [1, 2]), (45, [2, 1]), (64, [1, 2])):
+        cluster.move("t", replicas)
+        for _ in range(written, end):
+            cluster.append("t", batch)
+        written = end
+        eventually(lambda end=end, replicas=replicas: offset(cluster, "t", LATEST_TIERED) == end - 2 - (end - 1) % batches_per_segment[replicas[0]], "the leader has copied")
+    stays(lambda: offset(cluster, "t", EARLIEST) == 0, "the log is complete", 2)
+    cluster.alter("t", retention_bytes=2_000_000)
+    eventually(lambda: 20 <= offset(cluster, "t", EARLIEST) <= 44, "retention keeps between 2 and 4.4 MB")

@@ -3,13 +3,14 @@
 use crate::configs::{ConfigEntry, ConfigSource};
 
 /// Topic configs that control retention, with Kafka's defaults. The corresponding broker configs have the prefix `log.`.
-const RETENTION: [(&str, &str); 3] = [
+const RETENTION: [(&str, &str); 4] = [
     ("retention.ms", "604800000"),
     ("retention.bytes", "-1"),
     ("cleanup.policy", "delete"),
+    ("remote.storage.enable", "false"),
 ];
 
-/// Describes a change that lowers the retention or adds a cleanup policy. An unknown old value counts as unlimited.
+/// Describes a change that lowers the retention, adds a cleanup policy or disables tiering. An unknown old value counts as unlimited.
 ///
 /// `config` is the current entry, `value` is `None` for a reset, and `own` is the source of the values of the changed resource.
 pub fn describe_loss(
@@ -41,6 +42,8 @@ pub fn describe_loss(
         ["compact", "delete"]
             .iter()
             .any(|policy| new.contains(policy) && !old.contains(policy))
+    } else if name == "remote.storage.enable" {
+        new.trim().eq_ignore_ascii_case("false") && old != "false"
     } else {
         limit(&new) < limit(old)
     };
@@ -79,6 +82,10 @@ mod tests {
             ("cleanup.policy", "compact", None, true),
             ("cleanup.policy", "delete", Some("compact"), true),
             ("cleanup.policy", "compact,delete", Some("compact"), false),
+            ("remote.storage.enable", "true", Some("false"), true),
+            ("remote.storage.enable", "true", None, true),
+            ("remote.storage.enable", "false", Some("false"), false),
+            ("remote.storage.enable", "false", Some("true"), false),
             ("segment.ms", "5000", Some("1000"), false),
         ] {
             let config = ConfigEntry {

@@ -42,7 +42,7 @@ pub enum Verb {
     },
     /// Set configs. Other configs keep their values.
     ///
-    /// A lower retention or another cleanup policy requires confirmation.
+    /// A lower retention, another cleanup policy or disabling tiered storage requires confirmation.
     #[command(after_help = EXAMPLES)]
     Set {
         /// Topic, broker, group and so on, such as topic/orders.

@@ -9,6 +9,7 @@ use super::keys::{self, Key};
 use super::providers::Environment;
 use super::settings::Settings;
 use super::suggestions;
+use super::tiered;
 use super::value::parse_value;
 
 const CONSOLE: Key<Vec<String>> = keys::OTTLA_CONSOLE_LISTENERS;
@@ -163,7 +164,7 @@ fn differs(def: &ConfigDef, text: &str) -> bool {
 fn is_undefined_but_read(key: &str) -> bool {
     key.starts_with("config.providers.")
         || key.starts_with("rlmm.config.")
-        || key.starts_with("rsm.config.")
+        || key.strip_prefix("rsm.config.").is_some_and(tiered::is_plugin_key)
         || matches!(key, "super.users" | "allow.everyone.if.no.acl.found")
 }
 

@@ -22,6 +22,28 @@ const CHUNK_BYTES_MAX: i64 = (1 << 30) - 1;
 /// Value of `local.retention.ms` and `local.retention.bytes` that refers to the total retention.
 pub(crate) const SAME_AS_TOTAL_RETENTION: i64 = -2;
 
+/// The keys of the plugin, without their prefix. A final dot stands for all keys that start with it.
+const PLUGIN_KEYS: &str = "\
+    chunk.size compression.enabled compression.heuristic.enabled custom.metadata.fields.include encryption.enabled encryption.key.pair.id \
+    encryption.key.pairs encryption.key.pairs. fetch. key.prefix key.prefix.mask metrics. segment.format upload.rate.limit.bytes.per.second \
+    storage.backend.class storage.overwrite.enabled storage.root \
+    storage.aws.access.key.id storage.aws.certificate.check.enabled storage.aws.checksum.check.enabled storage.aws.credentials.file \
+    storage.aws.credentials.provider.class storage.aws.secret.access.key storage.aws.session.token \
+    storage.s3.api.call.attempt.timeout storage.s3.api.call.timeout storage.s3.bucket.name storage.s3.endpoint.url \
+    storage.s3.legacy.md5.plugin.enabled storage.s3.multipart.upload.part.size storage.s3.path.style.access.enabled storage.s3.region \
+    storage.s3.storage.class \
+    storage.gcs.bucket.name storage.gcs.credentials.default storage.gcs.credentials.json storage.gcs.credentials.path \
+    storage.gcs.endpoint.url storage.gcs.resumable.upload.chunk.size \
+    storage.azure.account.key storage.azure.account.name storage.azure.connection.string storage.azure.container.name \
+    storage.azure.endpoint.url storage.azure.sas.token storage.azure.upload.block.size";
+
+/// Returns whether the plugin defines the key, which has no prefix.
+pub(crate) fn is_plugin_key(key: &str) -> bool {
+    PLUGIN_KEYS
+        .split(' ')
+        .any(|known| key == known || (known.ends_with('.') && key.starts_with(known)))
+}
+
 /// The place of the remote segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backend {
@@ -401,6 +423,20 @@ mod tests {
                 of_url(url).unwrap_err().contains("ottla.tiered.url: must be"),
                 "{url}"
             );
+        }
+    }
+
+    #[test]
+    fn misspelled_settings_of_the_plugin_cause_a_warning() {
+        for (key, is_known) in [
+            ("rsm.config.encryption.enable", false),
+            ("rsm.config.storage.s3.endpoint", false),
+            ("rsm.config.storage.s3.region", true),
+            ("rsm.config.fetch.chunk.cache.size", true),
+        ] {
+            let config = test_config::load(&[], &[("ottla.tiered.url", "s3://b"), (key, "x")], None).unwrap();
+            let warns = config.notices().iter().any(|warning| warning.contains(key));
+            assert_eq!(warns, !is_known, "{key}");
         }
     }
 

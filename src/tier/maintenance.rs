@@ -48,7 +48,8 @@ impl Tier {
             if !partition.is_leader() {
                 return Ok(());
             }
-            if !progress.is_store_verified {
+            // A file system can be unmounted at any time, so each copy is preceded by a check.
+            if !progress.is_store_verified || next.is_some() {
                 self.verify_store(partition).await?;
                 progress.is_store_verified = true;
             }
@@ -120,6 +121,7 @@ impl Tier {
     /// Fails if the newest segments are all missing, as they are with a wrong bucket or prefix. Copies would then be unreadable for the other
     /// brokers, and deletions would leave the objects behind.
     async fn verify_store(&self, partition: &Partition) -> Result<()> {
+        self.store.check_root().await?;
         let (id, log_start) = (partition.id(), partition.log().log_start_offset());
         let newest: Vec<_> = self.metadata.with(id, |segments| {
             let live = segments.finished().rev().take(PROBED_SEGMENTS);
@@ -235,6 +237,10 @@ impl Tier {
             let started = segments.unfinished(State::DeleteStarted).take(DELETE_BATCH);
             (segments.name.clone(), started.cloned().collect::<Vec<_>>())
         });
+        if started.is_empty() {
+            return Ok(false);
+        }
+        self.store.check_root().await?;
         let names = started.iter().map(|segment| self.store.name(id, &name, segment));
         let keys: Vec<_> = names
             .flat_map(|name| [MANIFEST, INDEXES, LOG].map(|suffix| name.key(suffix)))
@@ -245,7 +251,7 @@ impl Tier {
             .try_for_each_concurrent(DELETES_IN_FLIGHT, delete)
             .await?;
         self.set_state(id, &started, State::DeleteFinished).await?;
-        Ok(!started.is_empty())
+        Ok(true)
     }
 
     async fn set_state(

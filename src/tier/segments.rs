@@ -249,18 +249,31 @@ impl PartitionSegments {
 impl Retention {
     /// Returns the end of the first `segments` that exceed the limits.
     pub fn expired_end(&self, segments: &[Located]) -> Option<i64> {
-        let total_bytes = self.local_bytes
-            + segments
-                .iter()
-                .map(|(one, _)| u64::from(one.size_bytes))
-                .sum::<u64>();
-        let mut surplus_bytes = u64::try_from(self.bytes).map_or(0, |kept| total_bytes.saturating_sub(kept));
-        let expired = segments.iter().take_while(|(segment, _)| {
-            let is_surplus = surplus_bytes > 0 && surplus_bytes >= segment.size_bytes.into();
-            surplus_bytes = surplus_bytes.saturating_sub(segment.size_bytes.into());
-            is_surplus || segment.max_timestamp_ms < self.oldest_timestamp_ms
+        let surplus_end = self.surplus_end(segments).unwrap_or(i64::MIN);
+        let expired = segments.iter().take_while(|(segment, end)| {
+            *end <= surplus_end || segment.max_timestamp_ms < self.oldest_timestamp_ms
         });
         expired.map(|(_, end)| *end).last()
+    }
+
+    /// Returns the highest end of a segment after which the log still has `bytes`. The copies of different leaders can overlap, and the
+    /// size of an overlap is unknown. So only disjoint segments count, and only those that belong to the log completely.
+    fn surplus_end(&self, segments: &[Located]) -> Option<i64> {
+        let limit_bytes = u64::try_from(self.bytes).ok()?;
+        let (mut kept_bytes, mut kept_start) = (self.local_bytes, i64::MAX);
+        for (segment, end) in segments.iter().rev() {
+            if *end > kept_start {
+                continue;
+            }
+            if kept_bytes >= limit_bytes {
+                return Some(*end);
+            }
+            if *end == segment.offsets.end {
+                kept_bytes += u64::from(segment.size_bytes);
+                kept_start = segment.offsets.start;
+            }
+        }
+        None
     }
 }
 
@@ -387,6 +400,20 @@ mod tests {
         }
         update(&mut segments, 0, State::DeleteFinished);
         assert_eq!(segments.state(Uuid::nil()), None);
+    }
+
+    #[test]
+    fn retention_does_not_count_an_overlap_twice() {
+        let segments = finished(&[(&[(0, 0)], 10), (&[(0, 10)], 20), (&[(0, 11)], 21)]);
+        let located = segments.of_log(0..21, &lineage(&[(0, 0)], 21));
+        for (bytes, end) in [(200, None), (100, Some(10))] {
+            let retention = Retention {
+                oldest_timestamp_ms: -1,
+                bytes,
+                local_bytes: 0,
+            };
+            assert_eq!(retention.expired_end(&located), end, "{bytes}");
+        }
     }
 
     #[test]

@@ -15,11 +15,11 @@ use ottla_config::{BrokerConfig, SettingError, keys};
 use rsa::pkcs8::{DecodePrivateKey as _, DecodePublicKey as _};
 use rsa::{PrivateKey, PublicKey};
 
-use crate::backend;
 use crate::error::{Result, TierError};
 use crate::format::encryption::KeyRing;
 use crate::format::records::ObjectName;
 use crate::segments::RemoteSegment;
+use crate::{backend, blocking};
 
 pub const LOG: &str = "log";
 pub const INDEXES: &str = "indexes";
@@ -83,6 +83,20 @@ impl RemoteStore {
         self.put(&key, key.clone().into()).await?;
         let read = self.get_range(&key, 0..key.len() as u64).await;
         self.delete(&key).await.and(read.map(drop))
+    }
+
+    /// Fails if the directory of a file system is missing. A write would create it again, and a deletion would find nothing.
+    pub(crate) async fn check_root(&self) -> Result<()> {
+        let Backend::FileSystem { root, .. } = &self.settings.backend else {
+            return Ok(());
+        };
+        let root = root.clone();
+        blocking(move || {
+            let unavailable =
+                |error| TierError::local(format!("{} is not available: {error}", root.display()));
+            root.metadata().map(drop).map_err(unavailable)
+        })
+        .await
     }
 
     pub(crate) fn name(

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use ottla_base::ErrorCode;
+use ottla_base::ids::REMOTE_LOG_METADATA_TOPIC;
 use ottla_client::configs::{ConfigResource, ResourceKind};
 use ottla_client::{Client, ClientError, NewPartitions, NewTopic, Topic};
 use ottla_client_operations::balancer::{Goal, PERMISSIONS, Request};
@@ -368,6 +369,9 @@ async fn delete(
         let partitions = count(topic.partitions, "partition");
         let records = match topic.records_max {
             0 => "no records".to_owned(),
+            _ if topic.topic == REMOTE_LOG_METADATA_TOPIC => {
+                "without which the remote records of all tiered topics are lost".to_owned()
+            }
             records => format!("up to {records} records"),
         };
         format!("delete {}: {partitions}, {records}", topic.topic)

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use ottla_base::ErrorCode;
+use ottla_base::ids::REMOTE_LOG_METADATA_TOPIC;
 use ottla_client::{Client, ClientError, Topic};
 use ottla_client_operations::lookup::missing_topic;
 use ottla_pattern::{JavaPattern, Limits};
@@ -39,7 +40,8 @@ impl Selection {
             return describe(client, &self.names, true).await;
         }
         let mut topics = matching(client, &self.names.join("|")).await?;
-        topics.retain(|topic| !topic.is_internal);
+        // Brokers do not mark the metadata of tiered storage as internal.
+        topics.retain(|topic| !topic.is_internal && topic.name != REMOTE_LOG_METADATA_TOPIC);
         Ok(topics)
     }
 
