@@ -305,6 +305,23 @@ def test_damaged_segment_is_not_copied(ctx):
     expect_values(cluster, "t", ["a", "b"])
 
 
+def test_damage_during_a_copy(ctx):
+    """A segment that is damaged after its verification is repaired and copied again."""
+    cluster = tiered_cluster(ctx, 3, store={"remote.log.manager.copy.max.bytes.per.second": 2_000_000})
+    cluster.create("t", [1, 2])
+    values = [f"{number:02}" + "x" * 900_000 for number in range(12)]
+    for value in values:
+        cluster.write("t", value)
+    cluster.alter("t", **TIERED)
+    # The rate limit delays the second part of the upload by four seconds.
+    eventually(lambda: list(cluster.root.glob("**/*.log#*")), "the upload has started", interval_s=0.05)
+    with next(cluster[1].data_dir.glob("t-0/00000000000000000000.log")).open("r+b") as segment:
+        segment.seek(-100, 2)
+        segment.write(b"y")
+    wait_until_remote(cluster, "t")
+    expect(not any(b"xyx" in path.read_bytes() for path in objects(cluster, "log")), "the damage was copied")
+
+
 @pytest.mark.parametrize("has_mount_point", [False, True])
 def test_unmounted_store(ctx, has_mount_point):
     """Nothing is copied to the place of a file system that is no longer mounted."""

@@ -8,6 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, Digest};
 use ottla_base::ids::{random_id, uuid_to_string};
 use ottla_base::{TopicIdPartition, TopicPartition, Uuid};
 use ottla_config::tiered::TieredSettings;
@@ -46,6 +47,8 @@ pub fn memory_bytes(settings: &TieredSettings) -> u64 {
 /// A segment whose batches are verified.
 struct Source {
     segment: SealedSegment,
+    /// CRC-32C of the verified bytes. The upload reads them again, possibly much later.
+    checksum: u64,
     offset_index: Vec<u8>,
     time_index: Vec<u8>,
     max_timestamp_ms: i64,
@@ -283,7 +286,7 @@ impl Tier {
         if file_bytes > piece_bytes {
             upload = Some(self.store.start_upload(key).await?);
         }
-        let mut stored_bytes = 0;
+        let (mut stored_bytes, mut digest) = (0, Digest::new(CrcAlgorithm::Crc32Iscsi));
         for position in (0..file_bytes.max(1)).step_by(piece_bytes as usize) {
             let (file, len) = (
                 source.segment.file.clone(),
@@ -297,13 +300,18 @@ impl Tier {
                 .wait(len, rate.min(self.store.settings.upload_bytes_per_second))
                 .await;
             let piece;
-            (piece, encoder) = blocking(move || {
+            (piece, encoder, digest) = blocking(move || {
                 let mut plain = vec![0; len as usize];
                 file.read_exact_at(&mut plain, position)
                     .map_err(TierError::local)?;
-                Ok((encoder.encode(plain).map_err(TierError::Local)?, encoder))
+                digest.update(&plain);
+                Ok((encoder.encode(plain).map_err(TierError::Local)?, encoder, digest))
             })
             .await?;
+            // The object does not exist before its last piece is written. The next attempt reports the damage to the repair.
+            if position + len == file_bytes && digest.finalize() != source.checksum {
+                return Err(TierError::local("the segment has changed since it was verified"));
+            }
             stored_bytes += piece.len() as u64;
             match &mut upload {
                 Some(upload) => upload.write(piece.into()).await?,
@@ -363,6 +371,7 @@ impl Source {
         let mut batches = BatchIter::batches(&file, 0, segment.size_bytes);
         let mut source = Self {
             segment,
+            checksum: 0,
             offset_index: Vec::new(),
             time_index: Vec::new(),
             max_timestamp_ms: -1,
@@ -370,12 +379,14 @@ impl Source {
             has_offset_gaps: false,
         };
         let (mut next_offset, mut indexed_position, mut newest) = (offsets.start, 0, None);
+        let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
         while let Some(found) = batches.next_complete() {
             let (found, bytes) = found.map_err(|error| error.to_string())?;
             let (batch, first_offset) = (found.batch, found.batch.first_offset(bytes));
             if first_offset < next_offset || batch.next_offset() > offsets.end {
                 return Err(format!("the batch at byte {} is out of order", found.position));
             }
+            digest.update(bytes);
             source.has_offset_gaps |= first_offset > next_offset;
             source.starts_compressed |= found.position == 0
                 && matches!(batch, AnyBatch::Current(header) if header.codec() != Ok(Codec::None));
@@ -393,6 +404,7 @@ impl Source {
                 indexed_position = found.position;
             }
         }
+        source.checksum = digest.finalize();
         source.time_index.extend(newest.unwrap_or_default());
         source.has_offset_gaps |= next_offset < offsets.end;
         if source.max_timestamp_ms < 0 {
