@@ -320,18 +320,19 @@ def test_damage_during_a_copy(ctx):
         segment.write(b"y")
     wait_until_remote(cluster, "t")
     expect(not any(b"xyx" in path.read_bytes() for path in objects(cluster, "log")), "the damage was copied")
+    expect("repaired damaged segments" in cluster[1].log_text(), "the leader has not repaired the segment")
 
 
 @pytest.mark.parametrize("has_mount_point", [False, True])
 def test_unmounted_store(ctx, has_mount_point):
     """Nothing is copied to the place of a file system that is no longer mounted."""
-    cluster, values = three_segments(ctx)
+    cluster, values = three_segments(ctx, 3, (1, 2))
     topic = "t" if has_mount_point else "new"
     mounted = cluster.root.rename(cluster.root.with_name("mounted"))
     if has_mount_point:
         cluster.root.mkdir()
     else:
-        cluster.create(topic, [1], **TIERED)
+        cluster.create(topic, [1, 2], **TIERED)
         values = []
     cluster.write(topic, "late")
     eventually(lambda: "tiered storage task failed" in cluster[1].log_text(), "the copy fails")
@@ -353,7 +354,7 @@ def test_commands_that_lose_remote_records(ctx):
 
 def test_overlapping_segments(ctx):
     """Leaders with different segment boundaries do not shorten a log below `retention.bytes`. A lower limit still applies."""
-    cluster = tiered_cluster(ctx, 2, start=False)
+    cluster = tiered_cluster(ctx, 3, start=False)
     cluster[1].overrides["log.segment.bytes"], cluster[2].overrides["log.segment.bytes"] = 1 << 20, 1_150_000
     cluster.start()
     cluster.create("t", [1, 2], remote_storage_enable="true", retention_bytes=7_000_000)

@@ -110,7 +110,7 @@ impl Partition {
         }
     }
 
-    /// Lets the waiting requests check their conditions again.
+    /// Wakes the delayed requests, so that they check their conditions again.
     pub fn wake_waiters(&self) {
         self.waiters.wake();
     }

@@ -322,7 +322,7 @@ fn remove_stray_snapshots(
 /// Returns the producer state at the start of the last of `segments`. Batches in deleted segments are not needed for it.
 ///
 /// If that segment `is_synced`, later snapshots are kept: unlike a replay, they include the effects of damaged batches.
-/// `tiered_start` is the log start offset of a log with remote segments, whose first snapshot has the state that they leave.
+/// `tiered_start` is the log start offset of a log with remote segments, whose first snapshot has the producer state after them.
 pub(super) fn at_last_segment(
     partition_dir: &PartitionDir,
     segments: &[Arc<Segment>],
