@@ -15,6 +15,11 @@ from urllib.parse import parse_qs, urlsplit
 class Handler(BaseHTTPRequestHandler):
     protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
 
+    def handle(self):
+        # A broker that stops closes its connections.
+        with suppress(ConnectionError):
+            super().handle()
+
     def parse_request(self):
         if not super().parse_request():
             return False
@@ -37,8 +42,7 @@ class Handler(BaseHTTPRequestHandler):
         size, wanted = self.file.stat().st_size, re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers.get("Range", ""))
         first, last = (int(wanted[1]), min(int(wanted[2]), size - 1)) if wanted else (0, size - 1)
         self.respond(206 if wanted else 200, last + 1 - first, **{"Content-Range": f"bytes {first}-{last}/{size}"})
-        # A broker that stops closes the connections of its read-ahead.
-        with self.file.open("rb") as file, suppress(ConnectionError):
+        with self.file.open("rb") as file:
             self.connection.sendfile(file, first, last + 1 - first)
 
     def do_PUT(self):

@@ -16,11 +16,11 @@ def numbered(count, prefix="v"):
     return [f"{prefix}{number}" for number in range(count)]
 
 
-def encode(records, producer=(-1, -1), sequence=-1, is_transactional=False):
+def encode(records, producer=(-1, -1), sequence=-1, is_transactional=False, timestamp=None):
     def sized(text):
         return varint(-1) if text is None else varint(len(text)) + text.encode()
 
-    body, now_ms = b"", int(time.time() * 1000)
+    body, now_ms = b"", timestamp or int(time.time() * 1000)
     for delta, record in enumerate(records):
         key, value = record if isinstance(record, tuple) else (None, record)
         fields = b"\0\0" + varint(delta) + sized(key) + sized(value) + b"\0"

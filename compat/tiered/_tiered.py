@@ -3,7 +3,7 @@
 import urllib.request
 
 import _records
-from _cluster import Cluster, succeeded
+from _cluster import Cluster, ottla, succeeded
 
 from harness import eventually, expect, expect_eq
 from ports import free_ports
@@ -56,6 +56,19 @@ def write_segments(cluster, topic, *segments):
         cluster.write(topic, *values)
         wait_until_remote(cluster, topic)
     return [value for values in segments for value in values]
+
+
+def three_segments(ctx, brokers=3, replicas=(1, 2), **options):
+    """Returns a cluster whose topic `t` has nine values in at least three remote segments."""
+    cluster = tiered_cluster(ctx, brokers, **options)
+    cluster.create("t", list(replicas), **TIERED)
+    return cluster, write_segments(cluster, "t", *(_records.numbered(3, name) for name in "abc"))
+
+
+def tier(cluster, verb, *arguments):
+    """Returns the exit code and the output of `ottla tier`."""
+    store = () if verb == "status" else ("--server-config", cluster.any.properties_path)
+    return ottla("tier", verb, *arguments, *store, "-b", cluster.any.bootstrap)
 
 
 def consume(node, topic, start=0, is_committed=True):

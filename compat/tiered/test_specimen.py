@@ -9,6 +9,7 @@ from hashlib import sha256
 
 import _records
 import pytest
+from _cluster import ottla
 from _stores import python
 from _tiered import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, MAX_TIMESTAMP, METADATA_TOPIC, PENDING_UPLOAD, list_offset
 
@@ -45,10 +46,10 @@ class Specimen:
     def wait_until_remote(self):
         eventually(lambda: list_offset(self, "golden", EARLIEST_LOCAL)["Offset"] == list_offset(self, "golden", LATEST)["Offset"], "all records are copied", 40)
 
-    def consume(self, count, isolation):
+    def consume(self, count, isolation, topic="golden"):
         """Returns the lines of records.txt that Apache Kafka's console consumer reads, without the leader epochs."""
         options = [part for field in ("timestamp", "offset", "key") for part in ("--formatter-property", f"print.{field}=true")]
-        lines = self.ctx.consume("golden", count, "--isolation-level", isolation, *options, broker=self.broker)
+        lines = self.ctx.consume(topic, count, "--isolation-level", isolation, *options, broker=self.broker)
         fields = (re.fullmatch(r"CreateTime:(\d+)\tOffset:(\d+)\t(.*?)\t(.*)", line).groups() for line in lines)
         return [f"{offset} {timestamp} {key} {zlib.crc32(value.encode()):08x}" for timestamp, offset, key, value in fields]
 
@@ -113,6 +114,22 @@ def test_refused(ctx, old, new, message):
     broker = Specimen(ctx, (old, new)).broker.launch()
     expect_eq(broker.process.wait(60), 1)
     expect_in(message, broker.log_text())
+
+
+def test_restored(ctx):
+    """The encrypted segments of the plugin are restored as another topic, which the independent reader decodes."""
+    specimen = Specimen(ctx)
+    specimen.broker.start_as_configured()
+    specimen.wait_until_remote()
+    options = ("-s", specimen.broker.properties_path, "-b", specimen.broker.bootstrap)
+    for command in (("check",), ("restore", "golden", "--as", "restored")):
+        code, output = ottla("tier", *command, *options)
+        expect_eq(code, 0, output)
+    expect_eq(specimen.consume(215, "read_committed", "restored"), specimen.consume(215, "read_committed"))
+    manifests = list((specimen.home / "remote").glob("tier/restored-*/0/*.rsm-manifest"))
+    expect_eq(len(manifests), 9)
+    for manifest in manifests:
+        specimen.run("read_objects.py", manifest.with_suffix(""), specimen.home / "keys/rsa-private.pem")
 
 
 def test_wrong_prefix(ctx):

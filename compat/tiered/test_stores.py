@@ -38,7 +38,7 @@ def test_round_trip(ctx, store):
     """`ottla check` passes, and a segment of several parts is copied, read and deleted."""
     settings = _stores.s3_settings(_stores.s3(ctx).port) if store == "s3" else _stores.azure_settings(ctx)
     cluster = tiered_cluster(ctx, store=settings)
-    expect("remote storage" not in ottla("check", cluster[1].properties_path)[1], "the check reports a problem")
+    expect_in("/prefix/ can be written, read and deleted", ottla("check", cluster[1].properties_path)[1])
     cluster.create("t", [1], remote_storage_enable="true")
     ctx.tool("kafka-producer-perf-test", "--topic", "t", "--num-records", 200, "--record-size", 100_000, "--throughput", -1, broker=cluster[1])
     cluster.alter("t", local_retention_ms=1)

@@ -1,15 +1,17 @@
 """Retention, transactions, replicas and configuration changes of tiered topics."""
 
+import json
+import os
 import shutil
 import time
 
 import _records
 import pytest
 from _cluster import TransactionalProducer, ottla, stays, succeeded
-from _records import numbered
 from _tiered import (
     EARLIEST,
     EARLIEST_LOCAL,
+    LATEST,
     LATEST_TIERED,
     METADATA_TOPIC,
     OFFSET_OUT_OF_RANGE,
@@ -22,6 +24,8 @@ from _tiered import (
     metric,
     objects,
     offset,
+    three_segments,
+    tier,
     tiered_cluster,
     wait_until_remote,
     write_segments,
@@ -33,11 +37,14 @@ pytestmark = pytest.mark.ottla
 INVALID_CONFIG = 40
 
 
-def three_segments(ctx, brokers=1, replicas=(1,), **options):
-    """Returns a cluster whose topic `t` has nine values in at least three remote segments."""
-    cluster = tiered_cluster(ctx, brokers, **options)
-    cluster.create("t", list(replicas), **TIERED)
-    return cluster, write_segments(cluster, "t", numbered(3, "a"), numbered(3, "b"), numbered(3, "c"))
+def restart_replicas(cluster, between=lambda node: None, is_crash=False):
+    """Stops both replicas of `t`, calls `between` for each, and makes broker 1 the leader again."""
+    for node in (cluster[2], cluster[1]):
+        node.kill9() if is_crash else node.stop()
+        between(node)
+    for node in (cluster[1], cluster[2]):
+        node.start()
+    cluster.move("t", [1, 2])
 
 
 def wait_for_starts(cluster, starts):
@@ -97,8 +104,8 @@ def test_large_segments(ctx):
     """Segments of several extents and upload parts are read from any offset and by time, also through the smallest cache."""
     for compression in ("false", "true"):
         store = {"ottla.tiered.cache.bytes": 1, "rsm.config.compression.enabled": compression, "rsm.config.chunk.size": 300_000}
-        cluster = tiered_cluster(ctx, store={**store, "ottla.tiered.url": f"file://{ctx.work_dir}/store-{compression}"})
-        cluster.create("t", [1], remote_storage_enable="true")
+        cluster = tiered_cluster(ctx, 3, {**store, "ottla.tiered.url": f"file://{ctx.work_dir}/store-{compression}"})
+        cluster.create("t", [1, 2], remote_storage_enable="true")
         ctx.tool("kafka-producer-perf-test", "--topic", "t", "--num-records", 2000, "--record-size", 10_000, "--throughput", -1, broker=cluster[1])
         expected = {line.split("\t")[1]: line.split("\t")[0] for line in read_lines(ctx, cluster, 0)}
         cluster.alter("t", local_retention_ms=1)
@@ -107,7 +114,8 @@ def test_large_segments(ctx):
         for start in (1999, 0, 837):
             expect_eq(read_lines(ctx, cluster, start), [f"CreateTime:{times[number]}\tOffset:{number}" for number in range(start, 2000)])
             expect_eq(offset(cluster, "t", times[start]), next(number for number, found in enumerate(times) if found >= times[start]))
-        cluster[1].stop()
+        for node in cluster.nodes.values():
+            node.kill9()
 
 
 def read_lines(ctx, cluster, start):
@@ -130,15 +138,14 @@ def test_delete_records(ctx):
     delete_records(cluster, "t", 4)
     expect_eq(cluster[1].fetch("t", 3)["ErrorCode"], OFFSET_OUT_OF_RANGE)
     wait_for_starts(cluster, (3, 4))
-    cluster[1].kill9()
-    cluster[1].start()
+    restart_replicas(cluster, is_crash=True)
     eventually(lambda: offset(cluster, "t", EARLIEST) in (3, 4), "the log starts in the first remote segment")
     expect_values(cluster, "t", values[4:], 4)
 
 
 def test_retention(ctx):
     """Total retention deletes remote segments by size and by time, unless the cleanup policy is empty."""
-    cluster, values = three_segments(ctx, 3, (1, 2))
+    cluster, values = three_segments(ctx)
     leader = cluster.leader("t")
     eventually(lambda: metric(leader, "remotelogmetadatacount") == len(objects(cluster, "log")), "the metrics have all segments")
     size = metric(leader, "remotelogsizebytes")
@@ -176,7 +183,7 @@ def test_inherited_compaction(ctx):
     cluster, values = three_segments(ctx)
     cluster.alter(None, log_cleanup_policy="compact,delete")
     stays(lambda: offset(cluster, "t", EARLIEST) == 0, "the log start offset stays", 1.5)
-    cluster[1].restart()
+    restart_replicas(cluster)
     expect_values(cluster, "t", values)
     cluster.alter("t", remote_storage_enable="false", remote_log_delete_on_disable="true", cleanup_policy="compact")
     eventually(lambda: not objects(cluster), "all objects are deleted")
@@ -217,9 +224,24 @@ def test_delete_topic(ctx, is_leader_running):
     eventually(lambda: not objects(cluster), "all objects are deleted")
 
 
+def test_shutdown_after_topic_deletion(ctx):
+    """A broker that stops right after the deletion of a topic deletes its objects, and the temporary file of an upload."""
+    cluster = tiered_cluster(ctx)
+    cluster.create("t", *[[1]] * 20, **TIERED)
+    for partition in range(20):
+        cluster.write("t", "a", partition=partition)
+    eventually(lambda: not any(cluster[1].stored("t", partition) for partition in range(20)), "all partitions are remote", 30)
+    path = objects(cluster, "log")[0]
+    shutil.copy(path, f"{path}#1")
+    cluster[1].restart()
+    cluster.delete("t")
+    cluster[1].restart()
+    eventually(lambda: not objects(cluster), "all objects are deleted")
+
+
 def test_move_to_another_directory(ctx):
     """A replica keeps its remote records and their producers when it moves between log directories."""
-    cluster, values = three_segments(ctx, log_dirs=2)
+    cluster, values = three_segments(ctx, 1, (1,), log_dirs=2)
     idempotent = _records.encode(["once"], (7000, 0), 0)
     first, node = cluster.append("t", idempotent), cluster[1]
     wait_until_remote(cluster, "t")
@@ -254,12 +276,10 @@ def test_unclean_election(ctx):
 def test_lost_checkpoint(ctx, file):
     """The remote records do not depend on the checkpoint files."""
     cluster, values = three_segments(ctx)
-    cluster[1].restart()
+    restart_replicas(cluster)
     cluster.alter("t", local_retention_ms=-2)
     cluster.write("t", "local")
-    cluster[1].stop()
-    (cluster[1].replica_dir("t") / file).unlink()
-    cluster[1].start()
+    restart_replicas(cluster, lambda node: (node.replica_dir("t") / file).unlink())
     stays(lambda: offset(cluster, "t", EARLIEST) == 0, "the log start offset stays", 1)
     expect_values(cluster, "t", [*values, "local"])
 
@@ -271,7 +291,21 @@ def test_lost_metadata(ctx):
     cluster.delete(METADATA_TOPIC)
     eventually(lambda: cluster[1].fetch("t", 0)["ErrorCode"] == UNKNOWN_SERVER_ERROR, "the fetch fails")
     stays(lambda: offset(cluster, "t", EARLIEST) == 0 and objects(cluster) == before, "nothing is deleted", 1)
-    expect_in("has no segment with offset 0", cluster[1].log_text())
+    eventually(lambda: "has no segment with offset 0" in ottla("cluster", "health", "-b", cluster[1].bootstrap)[1], "the health check has the cause")
+
+
+def test_wrong_prefix(ctx):
+    """Brokers with a prefix under which the segments are missing neither copy nor delete anything."""
+    cluster, values = three_segments(ctx)
+    before = objects(cluster)
+    restart_replicas(cluster, lambda node: node.overrides.update({"rsm.config.key.prefix": "other/"}))
+    cluster.write("t", "late")
+    delete_records(cluster, "t", 3)
+    eventually(lambda: "Check the bucket and the key prefix" in tier(cluster, "status")[1], "the status has the cause")
+    expect_eq(objects(cluster), before)
+    restart_replicas(cluster, lambda node: node.overrides.pop("rsm.config.key.prefix"))
+    wait_until_remote(cluster, "t")
+    expect_values(cluster, "t", [*values[3:], "late"], 3)
 
 
 @pytest.mark.parametrize("suffix", ["log", "rsm-manifest"])
@@ -286,9 +320,48 @@ def test_damaged_object(ctx, suffix, damage):
         path.write_bytes(data[:-1] + (b"" if damage == "truncated" else bytes([data[-1] ^ 1])))
     eventually(lambda: cluster[1].fetch("t", 0)["ErrorCode"] == UNKNOWN_SERVER_ERROR, "the fetch fails")
     expect_in(path.name, cluster[1].log_text())
+    eventually(lambda: cluster[1].fetch("t", 0) and path.name in tier(cluster, "status")[1], "the status has the key")
     expect_values(cluster, "t", values[3:], 3)
     shutil.move(ctx.work_dir / "copy", path)
     expect_values(cluster, "t", values)
+
+
+def test_damaged_transaction_index(ctx):
+    """A changed producer id in a remote transaction index gives an error instead of aborted records."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1, 2], remote_storage_enable="true")
+    producer = TransactionalProducer(cluster)
+    producer.write("t", "aborted")
+    producer.end(False)
+    eventually(lambda: offset(cluster, "t", LATEST) == 2, "the marker is written")
+    cluster.alter("t", local_retention_ms=1)
+    wait_until_remote(cluster, "t")
+    (path,) = objects(cluster, "indexes")
+    data = bytearray(path.read_bytes())
+    data[json.loads(path.with_suffix(".rsm-manifest").read_text())["segmentIndexes"]["transaction"]["position"] + 9] ^= 1
+    path.write_bytes(data)
+    eventually(lambda: cluster[1].fetch("t", 0, IsolationLevel=1)["ErrorCode"] == UNKNOWN_SERVER_ERROR, "the fetch fails")
+
+
+def test_hanging_file_system(ctx):
+    """A read that never returns fails after a timeout, and is repeated."""
+    cluster, values = three_segments(ctx)
+    path = objects(cluster, "log")[0]
+    intact = path.rename(ctx.work_dir / "intact")
+    os.mkfifo(path)
+    eventually(lambda: cluster[1].fetch("t", 0)["ErrorCode"] == UNKNOWN_SERVER_ERROR, "the fetch fails", 60)
+    intact.replace(path)
+    eventually(lambda: cluster[1].fetch("t", 0)["Records"], "the fetch succeeds", 60)
+    expect_values(cluster, "t", values)
+    cluster[1].kill9()
+
+
+def test_future_timestamp(ctx):
+    """A record with a future timestamp delays neither the copies nor the local retention (KAFKA-20609)."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1, 2], **TIERED, remote_copy_lag_ms=1, remote_copy_lag_bytes=-1)
+    cluster.append("t", _records.encode(["future"], timestamp=int(time.time() * 1000) + 3_000_000))
+    wait_until_remote(cluster, "t")
 
 
 def test_damaged_segment_is_not_copied(ctx):
@@ -323,19 +396,19 @@ def test_damage_during_a_copy(ctx):
     expect("repaired damaged segments" in cluster[1].log_text(), "the leader has not repaired the segment")
 
 
+@pytest.mark.parametrize("topic", ["t", "new"])
 @pytest.mark.parametrize("has_mount_point", [False, True])
-def test_unmounted_store(ctx, has_mount_point):
-    """Nothing is copied to the place of a file system that is no longer mounted."""
-    cluster, values = three_segments(ctx, 3, (1, 2))
-    topic = "t" if has_mount_point else "new"
+def test_unmounted_store(ctx, has_mount_point, topic):
+    """Nothing is copied to the place of a file system that is no longer mounted, not even the first segment of a partition."""
+    cluster, values = three_segments(ctx)
     mounted = cluster.root.rename(cluster.root.with_name("mounted"))
     if has_mount_point:
         cluster.root.mkdir()
-    else:
+    if topic == "new":
         cluster.create(topic, [1, 2], **TIERED)
         values = []
     cluster.write(topic, "late")
-    eventually(lambda: "tiered storage task failed" in cluster[1].log_text(), "the copy fails")
+    eventually(lambda: tier(cluster, "status", topic)[1].count("failing"), "the copy fails")
     expect_eq(list(cluster.root.glob("**/*.log")), [])
     mounted.replace(cluster.root)
     wait_until_remote(cluster, topic)

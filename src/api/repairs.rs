@@ -130,7 +130,7 @@ fn remote_topics(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<RemoteTopi
             remote_bytes: stats.size_bytes,
             remote_segments: stats.segments,
             copy_lag_bytes: stats.copy_lag_bytes,
-            error: stats.error.map(|error| format!("{name}: {error}")),
+            error: stats.failure().map(|error| format!("{name}: {error}")),
         })
     });
     RemoteTopic::totals(parts)

@@ -289,7 +289,9 @@ impl Broker {
     /// Stops the node cleanly: drains the client connections, flushes all logs and writes the clean-shutdown markers.
     pub async fn close(mut self) {
         self.key_watch.abort();
-        self.tier.iter().for_each(|tier| tier.stop());
+        if let Some(tier) = &self.tier {
+            tier.stop().await;
+        }
         self.node.controller.stop_waiting_for_resources();
         if let Some(role) = &mut self.broker_role {
             role.leave(&self.node).await;

@@ -35,6 +35,8 @@ pub struct Preflight {
     pub warnings: Vec<String>,
     /// Checks that were skipped, because the files of this node do not have the necessary information.
     pub notes: Vec<String>,
+    /// Results of the successful checks of other systems.
+    pub confirmations: Vec<String>,
 }
 
 /// Runs the checks that must pass before startup writes to disk. Only a damaged `meta.properties` is restored first. Blocks.
@@ -102,11 +104,15 @@ impl Preflight {
         self.passed(check_metadata_topic(config, image));
         let config = config.clone();
         let store = blocking(move || Ok(RemoteStore::open(&config)?)).await;
-        if let Some(Some(store)) = self.passed(store)
-            && let Err(error) = store.check_access().await
-        {
-            self.problems
-                .push(format!("remote storage cannot be used: {error}"));
+        if let Some(Some(store)) = self.passed(store) {
+            match store.check_access().await {
+                Ok(()) => self
+                    .confirmations
+                    .push(format!("objects in {store} can be written, read and deleted")),
+                Err(error) => self
+                    .problems
+                    .push(format!("remote storage cannot be used: {error}")),
+            }
         }
     }
 

@@ -29,6 +29,18 @@ pub enum CommandError {
 }
 
 impl CommandError {
+    /// Prints the error of a command, and returns the exit code. `permissions` describes the ACLs that the command requires.
+    pub fn report(result: Result<(), Self>, permissions: &str) -> ExitCode {
+        let Err(error) = result else {
+            return ExitCode::SUCCESS;
+        };
+        eprintln!("error: {error}");
+        if error.is_denied() {
+            eprintln!("Required permissions: {permissions}.");
+        }
+        error.exit_code()
+    }
+
     pub fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
             Self::Usage(_)

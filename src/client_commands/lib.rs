@@ -39,7 +39,7 @@ mod repair;
 mod roll;
 mod schema_registry;
 mod scrub;
-mod tier;
+
 mod times;
 mod token;
 mod top;
@@ -54,10 +54,12 @@ use clap::Subcommand;
 
 use confirm::Confirm;
 pub use confirm::prompt;
-pub use connection::with_default_port;
-use connection::{Connection, Noun};
-pub use error::CommandError;
+use connection::Noun;
+pub use connection::{Connection, block_on, with_default_port};
+pub use error::{CommandError, fail_if_any};
+pub use log_dirs::size;
 pub use names::{NameKind, names};
+pub use output::{Output, Table};
 
 /// Commands for clusters. The binary adds the commands that run and prepare a node.
 #[derive(Subcommand)]
@@ -85,8 +87,7 @@ pub enum Command {
     Broker(Noun<broker::Verb>),
     /// Show the disk usage of brokers and topics.
     LogDirs(log_dirs::LogDirs),
-    /// Show the state of tiered storage.
-    Tier(Noun<tier::Verb>),
+
     /// Search the replicas for damage now, or compare them with each other.
     Scrub(scrub::Scrub),
     /// Show damaged records, and accept the loss of those that no replica has.
@@ -132,7 +133,7 @@ impl Command {
             Self::Cluster(noun) => noun.run(),
             Self::Broker(noun) => noun.run(),
             Self::LogDirs(log_dirs) => log_dirs.run(),
-            Self::Tier(noun) => noun.run(),
+
             Self::Scrub(scrub) => scrub.run(),
             Self::Repair(repair) => repair.run(),
             Self::Balance(noun) => noun.run(),
@@ -145,16 +146,7 @@ impl Command {
             Self::Bench(bench) => bench.run(),
             Self::Top(top) => top.run(),
         };
-        match result {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => {
-                eprintln!("error: {error}");
-                if error.is_denied() {
-                    eprintln!("Required permissions: {permissions}.");
-                }
-                error.exit_code()
-            }
-        }
+        CommandError::report(result, &permissions)
     }
 
     /// Describes the ACLs that the command requires, in the terms of `ottla acl`. The errors of brokers do not name them.
@@ -185,7 +177,7 @@ impl Command {
             Self::Cluster(_) | Self::Acl(_) | Self::User(_) => {
                 "describe on cluster; for changes, alter on cluster"
             }
-            Self::Client(_) | Self::LogDirs(_) | Self::Tier(_) => "describe on cluster",
+            Self::Client(_) | Self::LogDirs(_) => "describe on cluster",
             Self::Txn(_) => "describe on the transactional id; to abort, write on it or alter on cluster",
             Self::Quota(_) => "describe-configs on cluster; for changes, alter-configs on cluster",
             Self::Token(_) => "describe on the token, or describe-tokens on its owner",

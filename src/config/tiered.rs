@@ -3,6 +3,7 @@
 //! Ottla reads the settings of Aiven's `RemoteStorageManager` (prefix `rsm.config.`) and of Kafka's topic-based metadata manager (prefix
 //! `rlmm.config.`). `ottla.tiered.url` replaces the keys that select the plugin, the backend and the bucket.
 
+use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
@@ -21,6 +22,9 @@ const DEFAULT_CHUNK_BYTES: i64 = 1 << 20;
 const CHUNK_BYTES_MAX: i64 = (1 << 30) - 1;
 /// Value of `local.retention.ms` and `local.retention.bytes` that refers to the total retention.
 pub(crate) const SAME_AS_TOTAL_RETENTION: i64 = -2;
+
+/// An entry in the configs of a CreateTopics request that sets the first leader epoch, for `ottla tier restore`. It is not stored.
+pub const INITIAL_LEADER_EPOCH: &str = "ottla.initial.leader.epoch";
 
 /// The keys of the plugin, without their prefix. A final dot stands for all keys that start with it.
 const PLUGIN_KEYS: &str = "\
@@ -95,6 +99,19 @@ pub struct TieredSettings {
     pub custom_fields: Vec<CustomField>,
     pub upload_bytes_per_second: i64,
     pub metadata_topic: MetadataTopicSettings,
+}
+
+/// Formats the bucket and the key prefix as a URL.
+impl fmt::Display for TieredSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.backend {
+            Backend::S3 { bucket } => write!(f, "s3://{bucket}"),
+            Backend::Gcs { bucket } => write!(f, "gs://{bucket}"),
+            Backend::Azure { container } => write!(f, "az://{container}"),
+            Backend::FileSystem { root, .. } => write!(f, "file://{}", root.display()),
+        }?;
+        write!(f, "/{}", self.key_prefix)
+    }
 }
 
 /// The settings below the prefix of a plugin.

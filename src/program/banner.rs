@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use ottla_config::tiered::TieredSettings;
 use ottla_config::{BrokerConfig, ConsoleSettings, Key, Listener, SecurityProtocol, Settings as _, keys};
 
 const CONSOLE: Key<Vec<String>> = keys::OTTLA_CONSOLE_LISTENERS;
@@ -37,6 +38,9 @@ impl Banner<'_> {
         lines.extend(self.console());
         let dirs: Vec<String> = self.config.log_dirs.iter().map(|dir| absolute(dir)).collect();
         lines.push(line("data in", &dirs.join(", ")));
+        if let Ok(Some(tiered)) = TieredSettings::of(self.config) {
+            lines.push(line("tiered in", &tiered.to_string()));
+        }
         if cfg!(debug_assertions) {
             lines.push(line(
                 "note",

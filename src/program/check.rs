@@ -135,6 +135,7 @@ impl Findings {
             .iter()
             .for_each(|warning| self.warning(warning));
         preflight.notes.iter().for_each(|note| self.note(note));
+        preflight.confirmations.iter().for_each(|text| self.good(text));
         if let Some(process) = directories.iter().find_map(|directory| lock_holder(directory)) {
             self.good(format!("the node is running: {process}"));
             return config

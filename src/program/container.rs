@@ -56,6 +56,12 @@ pub(super) struct Container {
 }
 
 impl Container {
+    /// Returns whether the process runs in Ottla's image. The image sets a variable instead of passing `--container`, because arguments of
+    /// `docker run` replace the default arguments. Clap does not read it, because it would report a conflict with a configuration file.
+    pub(super) fn is_image() -> bool {
+        std::env::var_os("OTTLA_CONTAINER").is_some_and(|value| value == "true")
+    }
+
     /// Reads the settings of the container in which this process runs.
     pub fn of_process() -> Self {
         let variables = std::env::vars_os()

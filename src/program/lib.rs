@@ -27,6 +27,7 @@ mod server_stop;
 mod system_error;
 mod systemd;
 mod test_cluster;
+mod tier;
 mod write_errors;
 
 use std::ffi::OsString;
@@ -89,6 +90,11 @@ pub fn main() -> ExitCode {
             };
             println!("ottla {}{build}", env!("CARGO_PKG_VERSION"));
             ExitCode::SUCCESS
+        }
+        Command::Tier(arguments) => {
+            write_errors::report_without_stack_trace();
+            write_errors::end_at_closed_pipe();
+            tier::run(arguments)
         }
         Command::Cluster(command) => {
             write_errors::report_without_stack_trace();
@@ -210,6 +216,9 @@ enum Command {
     Version,
     #[command(flatten)]
     Cluster(ottla_client_commands::Command),
+    /// Show the state of tiered storage, check its objects, and restore topics from them.
+    #[command(after_help = tier::EXAMPLES)]
+    Tier(tier::Tier),
 }
 
 #[cfg(test)]

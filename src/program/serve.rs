@@ -63,11 +63,7 @@ impl Serve {
 
     /// Returns the settings from the container's environment, or empty settings if the node does not run in container mode.
     pub(super) fn container(&self) -> Container {
-        // The image sets this variable instead of passing `--container`, because arguments of `docker run` replace the
-        // default arguments. The variable is not read through clap, which would report a conflict if a configuration
-        // file is given.
-        let is_image = std::env::var_os("OTTLA_CONTAINER").is_some_and(|value| value == "true");
-        let is_container = self.container || is_image && self.file().is_none();
+        let is_container = self.container || Container::is_image() && self.file().is_none();
         is_container.then(Container::of_process).unwrap_or_default()
     }
 

@@ -4,6 +4,7 @@
 //! a remote segment, and the other readers call [`Partition::read_remote`].
 
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use ottla_storage::{Blocking, FoundTimestamp, LogPrefix, ReadOptions, ReadResult, StorageError};
@@ -50,10 +51,23 @@ pub struct RemoteStats {
     pub delete_lag_segments: u64,
     /// The last error, while the task of the partition fails repeatedly.
     pub error: Option<String>,
+    /// The error and the time of the last download that has failed repeatedly.
+    pub read_error: Option<(String, Instant)>,
     pub copies: RemoteCounts,
     pub fetches: RemoteCounts,
     pub deletes: RemoteCounts,
     pub follower_starts: RemoteCounts,
+}
+
+impl RemoteStats {
+    /// Returns why copies, deletions or reads fail. A failed read counts for a minute, because the consumer may have given up.
+    pub fn failure(&self) -> Option<&String> {
+        let recent = self
+            .read_error
+            .as_ref()
+            .filter(|(_, at)| at.elapsed() < Duration::from_secs(60));
+        self.error.as_ref().or(recent.map(|(error, _)| error))
+    }
 }
 
 /// Counters of one kind of operation on remote storage.

@@ -326,6 +326,15 @@ impl Segment {
         self.modified_ms()
     }
 
+    /// Like [`Self::newest_ms`], but returns the modification time instead of a timestamp after `now_ms`. Otherwise, one such record would
+    /// keep all later segments of a tiered topic on the disk (KAFKA-20609). Blocks.
+    pub fn newest_past_ms(&self, now_ms: i64) -> Result<i64> {
+        match self.newest_ms(Blocking::Allowed)? {
+            newest_ms if newest_ms > now_ms => self.modified_ms(),
+            newest_ms => Ok(newest_ms),
+        }
+    }
+
     /// Modification time of the log file.
     pub(crate) fn modified_ms(&self) -> Result<i64> {
         let path = self.log.path();

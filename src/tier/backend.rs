@@ -19,10 +19,11 @@ use parking_lot::Mutex;
 /// Time after which a file with credentials is read again.
 const CREDENTIALS_TTL: Duration = Duration::from_secs(10);
 
-/// Creates a client without sending a request. Blocks.
+/// Creates a client without sending a request. `timeout` limits each HTTP request. Blocks.
 pub fn open(
     backend: &Backend,
     settings: &PluginSettings<'_>,
+    timeout: Duration,
 ) -> Result<Result<Arc<dyn ObjectStore>, String>, SettingError> {
     // The HTTP client uses the default provider of the process. The call fails if one is installed already.
     let _ = ottla_security::tls::cryptography().install_default();
@@ -35,11 +36,24 @@ pub fn open(
     fn shared(store: object_store::Result<impl ObjectStore>) -> Result<Arc<dyn ObjectStore>, String> {
         Ok(Arc::new(store.map_err(|error| error.to_string())?))
     }
+    let timeout = format!("{}s", timeout.as_secs());
     Ok(match backend {
-        Backend::S3 { bucket } => shared(s3(bucket, settings)?.with_retry(retry).build()),
-        Backend::Gcs { bucket } => shared(gcs(settings).with_bucket_name(bucket).with_retry(retry).build()),
+        Backend::S3 { bucket } => shared(
+            s3(bucket, settings)?
+                .with_config(S3Key::Client(ClientConfigKey::Timeout), timeout)
+                .with_retry(retry)
+                .build(),
+        ),
+        Backend::Gcs { bucket } => shared(
+            gcs(settings)
+                .with_config(GoogleConfigKey::Client(ClientConfigKey::Timeout), timeout)
+                .with_bucket_name(bucket)
+                .with_retry(retry)
+                .build(),
+        ),
         Backend::Azure { container } => shared(
             azure(settings)
+                .with_config(AzureConfigKey::Client(ClientConfigKey::Timeout), timeout)
                 .with_container_name(container)
                 .with_retry(retry)
                 .build(),

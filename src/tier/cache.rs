@@ -117,7 +117,7 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         if state.loads.len() >= LOADS_MAX || failed_at.is_some_and(|at| at.elapsed() < RETRY_BACKOFF) {
             return Entry::Failed(error.unwrap_or(TierError::Busy));
         }
-        let load = self.spawn(key, partition.clone(), load());
+        let load = self.spawn(key, partition.clone(), error.is_some(), load());
         state.loads.insert(key, load.clone());
         Entry::Loading(load, error)
     }
@@ -132,6 +132,7 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         &self,
         key: K,
         partition: Arc<Partition>,
+        is_retry: bool,
         load: impl Future<Output = Result<V>> + Send + 'static,
     ) -> Load<V> {
         let (state, log_limit, capacity_bytes) =
@@ -143,6 +144,10 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
                 && let Some(suppressed) = log_limit.admit(std::time::Instant::now())
             {
                 tracing::error!(partition = %partition.name(), %error, suppressed, "failed to read from remote storage");
+            }
+            if is_retry {
+                let failure = result.as_ref().err().map(|error| (error.to_string(), std::time::Instant::now()));
+                partition.update_remote_stats(|stats| stats.read_error = failure);
             }
             let evicted = state.lock().finish(key, &result, capacity_bytes);
             partition.wake_waiters();

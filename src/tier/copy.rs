@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
-use ottla_base::ids::{random_id, uuid_to_string};
+use ottla_base::ids::random_id;
 use ottla_base::{TopicIdPartition, TopicPartition, Uuid};
 use ottla_config::tiered::TieredSettings;
 use ottla_config::{Settings, keys};
@@ -17,13 +17,12 @@ use ottla_replica::Partition;
 use ottla_storage::batch::{AnyBatch, Codec};
 use ottla_storage::batch_iter::BatchIter;
 use ottla_storage::txn_index::AbortedTxn;
-use ottla_storage::{Blocking, Log, LogPrefix, RemoteConfig, SealedSegment};
-use serde_json::json;
+use ottla_storage::{Log, LogPrefix, RemoteConfig, SealedSegment};
 
 use crate::error::{Result, TierError};
 use crate::format::chunks::{ChunkEncoder, Transform};
 use crate::format::indexes::Indexes;
-use crate::format::manifest::{Manifest, Version, WrappedKey};
+use crate::format::manifest::{Description, Manifest, Version, WrappedKey};
 use crate::format::records::{
     MetadataRecord, ObjectName, SegmentEpoch, SegmentId, SegmentPartition, SegmentRecord, State,
 };
@@ -91,7 +90,7 @@ pub fn due_segments(log: &Log, config: &RemoteConfig, now_ms: i64) -> Result<Vec
         if next.base_offset() <= from {
             continue;
         }
-        let age_ms = now_ms.saturating_sub(segment.newest_ms(Blocking::Allowed)?);
+        let age_ms = now_ms.saturating_sub(segment.newest_past_ms(now_ms)?);
         let has_lag = config.copy_lag_ms == 0
             || config.copy_lag_ms.max(config.copy_lag_bytes) < 0
             || (0..=age_ms).contains(&config.copy_lag_ms)
@@ -258,7 +257,7 @@ impl Tier {
             segment_indexes,
             compression: is_compressed,
             encryption: attempt.key.clone(),
-            remote_log_segment_metadata: describe(&attempt.record),
+            remote_log_segment_metadata: Description::of(&attempt.record),
         };
         let manifest = serde_json::to_vec(&manifest).map_err(TierError::local)?;
         let stored_bytes = log_bytes + (indexes.len() + manifest.len()) as u64;
@@ -420,29 +419,4 @@ impl Source {
         }
         Ok(source)
     }
-}
-
-/// Returns the copy of the metadata for the manifest.
-fn describe(record: &SegmentRecord) -> serde_json::Value {
-    let partition = &record.id.partition;
-    let epochs = record
-        .epochs
-        .iter()
-        .map(|entry| (entry.epoch.to_string(), entry.start_offset.into()));
-    json!({
-        "remoteLogSegmentId": {
-            "topicIdPartition": {
-                "topicId": uuid_to_string(partition.topic_id),
-                "topicPartition": { "topic": partition.topic, "partition": partition.partition },
-            },
-            "id": uuid_to_string(record.id.id),
-        },
-        "startOffset": record.start_offset,
-        "endOffset": record.end_offset,
-        "maxTimestampMs": record.max_timestamp_ms,
-        "brokerId": record.broker_id,
-        "eventTimestampMs": record.event_timestamp_ms,
-        "segmentLeaderEpochs": epochs.collect::<serde_json::Map<_, _>>(),
-        "txnIdxEmpty": record.is_txn_index_empty,
-    })
 }

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use bytes::Bytes;
 use ottla_base::{TopicIdPartition, Uuid};
 use ottla_config::{Settings, keys};
 use ottla_replica::Partition;
@@ -23,8 +24,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::cache::{Cache, Entry, Weighted};
 use crate::error::{Result, TierError};
 use crate::format::chunks::{ChunkDecoder, Transform};
-use crate::format::indexes::{decode_aborted, offset_entries};
-use crate::format::manifest::{IndexRange, IndexRanges, Manifest};
+use crate::format::indexes::{self, CHECKSUMS_BYTES, decode_aborted, offset_entries};
+use crate::format::manifest::{IndexKind, IndexRanges, Manifest};
 use crate::format::records::ObjectName;
 use crate::limits::{Budget, Pacer};
 use crate::segments::RemoteSegment;
@@ -54,7 +55,7 @@ pub struct Downloads {
     /// Disk space of the extents that were read ahead and are not used yet.
     pub read_ahead: Budget,
     memory: Budget,
-    /// Leaves half of the cores to the local traffic.
+    /// Leaves half of the cores to the local traffic. There are at least two, because one may wait for the disk.
     threads: Semaphore,
     pacer: Pacer,
 }
@@ -70,7 +71,7 @@ impl Downloads {
             lookups: Cache::new(0),
             read_ahead: Budget::new(cache_bytes / 2),
             memory: Budget::new(memory_bytes / 4 * 3),
-            threads: Semaphore::new(cores.div_ceil(2)),
+            threads: Semaphore::new(cores.div_ceil(2).max(2)),
             pacer: Pacer::default(),
         }
     }
@@ -80,7 +81,7 @@ impl Downloads {
 pub struct Layout {
     pub segment: Arc<RemoteSegment>,
     pub name: ObjectName,
-    pub indexes: IndexRanges,
+    indexes: IndexRanges,
     decoder: ChunkDecoder,
     /// The last offset of the first batch of each extent, and its position. The first entry is the start of the segment.
     starts: Vec<(i64, u64)>,
@@ -254,25 +255,35 @@ impl Tier {
             let (tier, partition, segment) = (self.clone(), partition.clone(), segment.clone());
             async move {
                 let layout = tier.layout(&partition, &segment).wait().await?;
-                let index = tier
-                    .index(&layout, layout.indexes.transaction.unwrap_or_default())
-                    .await?;
+                let index = tier.index(&layout, IndexKind::Transaction).await?;
                 decode_aborted(&index, segment.offsets.clone())
                     .map_err(TierError::damaged(&layout.name.key(INDEXES)))
             }
         })
     }
 
-    /// Downloads and decrypts an index. It is not cached.
-    pub(crate) async fn index(&self, layout: &Layout, range: IndexRange) -> Result<Vec<u8>> {
-        let key = layout.name.key(INDEXES);
+    /// Downloads, verifies and decrypts an index. It is not cached.
+    pub(crate) async fn index(&self, layout: &Layout, kind: IndexKind) -> Result<Vec<u8>> {
+        let (key, range) = (layout.name.key(INDEXES), layout.indexes.of(kind));
         if range.size > INDEX_BYTES_MAX {
             return Err(TierError::damaged(&layout.name.key(MANIFEST))(
                 "an index is too large",
             ));
         }
         let _memory = self.downloads.memory.acquire(2 * u64::from(range.size)).await;
-        let stored = self.store.get_range(&key, range.bytes()).await?;
+        let checksums = async {
+            match kind {
+                // Reads verify it against the batches, so its damage need not fail them.
+                IndexKind::Offset => Ok(Bytes::new()),
+                _ => {
+                    self.store
+                        .get_after(&key, layout.indexes.end(), CHECKSUMS_BYTES as u64)
+                        .await
+                }
+            }
+        };
+        let (stored, checksums) = tokio::try_join!(self.store.get_range(&key, range.bytes()), checksums)?;
+        indexes::verify(kind, &stored, &checksums).map_err(TierError::damaged(&key))?;
         match layout
             .decoder
             .transform
@@ -335,7 +346,7 @@ impl Tier {
             layout.segment.offsets.clone(),
         );
         if file_bytes > extent_bytes {
-            let index = self.index(&layout, layout.indexes.offset).await?;
+            let index = self.index(&layout, IndexKind::Offset).await?;
             for (offset, position) in offset_entries(&index, offsets.start) {
                 let (last_offset, last_position) = layout.starts.last().copied().unwrap_or_default();
                 if (last_position + extent_bytes..file_bytes).contains(&position)

@@ -9,10 +9,12 @@ use ottla_peers::list_offsets::OffsetSpec;
 use ottla_peers::{Peer, PeerError};
 use ottla_replica::{FetchPosition, Partition};
 use ottla_storage::LogPrefix;
+use ottla_storage::producer_state::only_open_transactions;
 
 use crate::Tier;
 use crate::error::{Result, TierError};
 use crate::format::indexes::decode_epochs;
+use crate::format::manifest::IndexKind;
 use crate::metadata::REQUEST_TIMEOUT;
 use crate::segments::RemoteSegment;
 use crate::store::INDEXES;
@@ -79,17 +81,24 @@ impl Tier {
         Ok(local_start)
     }
 
-    async fn prefix_after(
+    /// Returns the state of a log at the end of a segment.
+    pub(crate) async fn prefix_after(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         segment: &Arc<RemoteSegment>,
     ) -> Result<LogPrefix> {
         let layout = self.layout(partition, segment).wait().await?;
-        let (epochs, producer_snapshot) = tokio::try_join!(
-            self.index(&layout, layout.indexes.leader_epoch),
-            self.index(&layout, layout.indexes.producer_snapshot)
+        let (epochs, mut producer_snapshot) = tokio::try_join!(
+            self.index(&layout, IndexKind::LeaderEpoch),
+            self.index(&layout, IndexKind::ProducerSnapshot)
         )?;
-        let mut epochs = decode_epochs(&epochs).map_err(TierError::damaged(&layout.name.key(INDEXES)))?;
+        let key = layout.name.key(INDEXES);
+        if segment.is_restored {
+            // This cluster assigns the same producer ids again. Their first batches could be dropped as duplicates.
+            producer_snapshot =
+                only_open_transactions(&producer_snapshot).map_err(TierError::damaged(&key))?;
+        }
+        let mut epochs = decode_epochs(&epochs).map_err(TierError::damaged(&key))?;
         epochs.retain(|entry| entry.start_offset < segment.offsets.end);
         Ok(LogPrefix {
             end_offset: segment.offsets.end,

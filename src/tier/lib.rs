@@ -5,7 +5,7 @@
 //!
 //! Reading order: `format` (objects and records), `segments` (the remote segments of a partition, and which of them belong to a log),
 //! `metadata` (the topic), `store` and `backend` (the object store), `tasks` (which partitions need work), `maintenance` (retention and
-//! deletion), `copy`, `read`, `download` and `cache`, `follower`.
+//! deletion), `copy`, `read`, `download` and `cache`, `follower`, `inventory` and `restore`.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -15,11 +15,13 @@ mod copy;
 mod download;
 mod error;
 mod follower;
-mod format;
+pub mod format;
+mod inventory;
 mod limits;
 mod maintenance;
 mod metadata;
 mod read;
+mod restore;
 mod segments;
 mod store;
 mod tasks;
@@ -36,7 +38,9 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 pub use error::TierError;
+pub use inventory::{Catalog, Comparison, Finding, StoredTopic};
 pub use metadata::check_metadata_topic;
+pub use restore::{RestorePlan, SourceSegment};
 pub use store::RemoteStore;
 pub use tasks::TierTasks;
 

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_replica::Partition;
+use ottla_storage::LogConfig;
 
 use crate::copy::{Attempt, due_segments, segment_id};
 use crate::error::{Result, TierError};
 use crate::format::records::{MetadataRecord, State, UpdateRecord};
 use crate::segments::{Lineage, PartitionSegments, RemoteSegment, Retention};
-use crate::store::{INDEXES, LOG, MANIFEST};
+use crate::store::{MANIFEST, SUFFIXES};
 use crate::{Tier, blocking};
 
 /// Number of segments whose deletion shares the writes to the metadata topic.
@@ -39,6 +40,9 @@ impl Tier {
     ) -> Result<()> {
         let id = partition.id();
         let is_current = self.metadata.catch_up(self.metadata.index_of(id)).await;
+        if is_current.is_ok() && partition.is_leader() {
+            self.continue_after_restore(partition).await?;
+        }
         let mut deletion = Ok(true);
         loop {
             // The lag is also reported while the metadata is not available.
@@ -66,9 +70,23 @@ impl Tier {
                     self.check_progress(partition, base_offset)?;
                 }
                 None if deletion == Ok(true) => {}
-                None => return deletion.map(drop),
+                None => break,
             }
         }
+        deletion?;
+        let (tier, partition) = (self.clone(), partition.clone());
+        blocking(move || tier.check_complete(&partition)).await
+    }
+
+    /// Fails if the log has offsets that are in neither tier. Blocks.
+    fn check_complete(&self, partition: &Partition) -> Result<()> {
+        let log = partition.log();
+        // The local start offset is read first, because DeleteRecords raises both.
+        let (local_start, lineage) = (log.local_start_offset(), Lineage::of(&log));
+        let missing = self.metadata.with(partition.id(), |segments| {
+            segments.first_missing(log.log_start_offset()..local_start, &lineage)
+        });
+        missing.map_or(Ok(()), |offset| Err(TierError::NoSegment(offset)))
     }
 
     /// Fails if a finished copy does not count for the log, which would otherwise copy the segment again and again.
@@ -129,6 +147,9 @@ impl Tier {
                 .cloned()
                 .collect()
         });
+        if newest.is_empty() && self.store.is_empty_directory().await? {
+            return self.verify_empty_directory().await;
+        }
         let mut missing = None;
         for segment in newest {
             match self
@@ -149,24 +170,48 @@ impl Tier {
         })
     }
 
+    /// Fails if the directory of a file system is empty although other partitions have segments. It is then not mounted, or not shared.
+    async fn verify_empty_directory(&self) -> Result<()> {
+        for index in self.metadata.indexes() {
+            self.metadata.catch_up(index).await?;
+            let (image, ids) = (self.replicas.image(), self.metadata.partitions_in(index));
+            let has_segments = |id: &TopicIdPartition| {
+                image.topics.by_id(id.topic_id).is_some()
+                    && self
+                        .metadata
+                        .with(*id, |segments| segments.finished().next().is_some())
+            };
+            if ids.iter().any(has_segments) && self.store.is_empty_directory().await? {
+                return Err(TierError::Local(format!(
+                    "{} is empty, but the cluster has remote segments. Mount the file system that all brokers share",
+                    self.store
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Applies total retention, and deletes some of the obsolete segments. Returns whether it has deleted any.
     async fn expire(self: &Arc<Self>, partition: &Arc<Partition>) -> Result<bool> {
         let (id, tier, here) = (partition.id(), self.clone(), partition.clone());
         let obsolete = blocking(move || {
             tier.advance_log_start(&here)?;
             let (log, leader_epoch) = (here.log(), here.leader_epoch());
-            let (log_start, tiered_end) = (log.log_start_offset(), log.tiered_end());
+            let log_start = log.log_start_offset();
+            let (lineage, oldest_timestamp_ms) = (Lineage::of(&log), tier.oldest_timestamp_ms(&log.config()));
+            // The log start offset may never pass the records that an unclean election has discarded.
+            let is_discarded_and_old = |segment: &RemoteSegment| {
+                segment.max_timestamp_ms < oldest_timestamp_ms
+                    && !segment.is_restored
+                    && lineage.common_end(segment) <= log_start.max(segment.offsets.start)
+            };
             Ok(tier.metadata.with(id, |segments| {
-                let expired = segments
-                    .finished()
-                    .take_while(|segment| segment.offsets.start < log_start);
-                let expired = expired.filter(|segment| segment.offsets.end <= log_start);
-                // Another broker may still finish its copy, and followers may then rely on it. So it is deleted only when it is redundant.
-                let abandoned = segments.unfinished(State::CopyStarted);
-                let abandoned = abandoned.filter(|segment| segment.offsets.end <= log_start.max(tiered_end));
+                let expired = segments.finished();
+                let expired = expired
+                    .filter(|segment| segment.offsets.end <= log_start || is_discarded_and_old(segment));
                 // This broker may not know that it has lost the leadership to a replica with a shorter log.
                 expired
-                    .chain(abandoned)
+                    .chain(segments.redundant_copies(log_start, &lineage))
                     .filter(|segment| !segment.is_after_epoch(leader_epoch))
                     .take(DELETE_BATCH)
                     .cloned()
@@ -181,6 +226,14 @@ impl Tier {
         deleted
     }
 
+    /// Returns the time before which records have expired, or −1.
+    fn oldest_timestamp_ms(&self, config: &LogConfig) -> i64 {
+        match config.retention_ms {
+            retention_ms @ 0.. if config.cleanup_delete => self.clock.now_ms().saturating_sub(retention_ms),
+            _ => -1,
+        }
+    }
+
     /// Blocks.
     fn advance_log_start(&self, partition: &Partition) -> Result<()> {
         let log = partition.log();
@@ -190,10 +243,7 @@ impl Tier {
             .iter()
             .filter(|segment| segment.base_offset() >= tiered_end);
         let retention = Retention {
-            oldest_timestamp_ms: match config.retention_ms {
-                retention_ms @ 0.. => self.clock.now_ms().saturating_sub(retention_ms),
-                _ => -1,
-            },
+            oldest_timestamp_ms: self.oldest_timestamp_ms(&config),
             bytes: config.retention_bytes,
             local_bytes: only_local.map(|segment| segment.size_bytes()).sum(),
         };
@@ -243,7 +293,7 @@ impl Tier {
         self.store.check_root().await?;
         let names = started.iter().map(|segment| self.store.name(id, &name, segment));
         let keys: Vec<_> = names
-            .flat_map(|name| [MANIFEST, INDEXES, LOG].map(|suffix| name.key(suffix)))
+            .flat_map(|name| SUFFIXES.map(|suffix| name.key(suffix)))
             .collect();
         let delete = |key: String| async move { self.store.delete(&key).await };
         stream::iter(keys)

@@ -127,9 +127,13 @@ impl RemoteMetadata {
         metadata_partition(id, self.partitions.len())
     }
 
+    pub fn indexes(&self) -> std::ops::Range<i32> {
+        0..self.settings.partitions
+    }
+
     /// Returns the metadata partitions that this broker leads.
     pub fn led(&self) -> impl Iterator<Item = i32> {
-        (0..self.settings.partitions).filter(|index| self.local_leader(*index).is_some())
+        self.indexes().filter(|index| self.local_leader(*index).is_some())
     }
 
     /// Calls `read` with the known segments of a partition. It must not take long.
@@ -152,7 +156,8 @@ impl RemoteMetadata {
         })
     }
 
-    /// Applies the records of a metadata partition that were committed before the call. Concurrent calls share their requests.
+    /// Applies the records of a metadata partition that were committed before the call. Concurrent calls share their requests. After a
+    /// failure, some of the records may be applied.
     pub async fn catch_up(&self, index: i32) -> Result<()> {
         let called_at = Instant::now();
         let partition = self
@@ -168,6 +173,7 @@ impl RemoteMetadata {
             return result.clone();
         }
         let started_at = Instant::now();
+        let is_current = self.check_high_watermark(index).await;
         let result = loop {
             let (batches, high_watermark) = match self.next_batches(index, partition, &mut position).await {
                 Ok(Some(found)) => found,
@@ -188,8 +194,27 @@ impl RemoteMetadata {
                 )));
             }
         };
+        let result = result.and(is_current);
         position.last = Some((started_at, result.clone()));
         result
+    }
+
+    /// Fails while the high watermark of a new leader is below that of the previous one. A fetch would not show this.
+    async fn check_high_watermark(&self, index: i32) -> Result<()> {
+        self.topic_id().await?;
+        match self.leader(index, &self.readers)? {
+            Leader::Local(partition) => partition.check_offsets_available().map_err(TierError::metadata),
+            Leader::Remote(peer) => {
+                let name = TopicPartition::new(TOPIC, index);
+                let latest = peer
+                    .list_offset(CONSUMER, &name, NO_EPOCH, OffsetSpec::Latest, REQUEST_TIMEOUT)
+                    .await;
+                latest
+                    .map_err(TierError::metadata)?
+                    .map(drop)
+                    .map_err(TierError::metadata)
+            }
+        }
     }
 
     /// Returns the batches from `position` on and the high watermark, or `None` if there are none.
@@ -404,7 +429,6 @@ impl RemoteMetadata {
 }
 
 fn read_local(partition: &Partition, offset: i64) -> Result<Fetched> {
-    partition.check_offsets_available().map_err(TierError::metadata)?;
     let options = ReadOptions::new(offset, FETCH_BYTES as usize, ReadBound::HighWatermark);
     let read = match partition.read(&ReadRequest::new(options)) {
         Err(error) if error.code() == ErrorCode::OffsetOutOfRange => {

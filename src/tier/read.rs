@@ -24,6 +24,7 @@ use crate::cache::{Entry, Weighted};
 use crate::download::{EXTENT_BYTES, Extent, Layout};
 use crate::error::{Result, TierError};
 use crate::format::indexes::time_entries;
+use crate::format::manifest::IndexKind;
 use crate::segments::{Lineage, Located, RemoteSegment};
 use crate::store::LOG;
 use crate::{Tier, blocking};
@@ -136,10 +137,11 @@ impl Tier {
         if let Some(found) = find() {
             return Ok(found);
         }
-        self.metadata
+        let is_current = self
+            .metadata
             .catch_up(self.metadata.index_of(partition.id()))
-            .await?;
-        find().ok_or(TierError::NoSegment(offset))
+            .await;
+        find().ok_or_else(|| is_current.err().unwrap_or(TierError::NoSegment(offset)))
     }
 
     fn look_up_again(self: &Arc<Self>, partition: &Arc<Partition>, offset: i64) -> Entry<()> {
@@ -379,7 +381,7 @@ impl Tier {
         let layout = self.layout(partition, segment).wait().await?;
         let mut floor = offsets.start;
         if layout.extent_count() > 1 {
-            let index = self.index(&layout, layout.indexes.timestamp).await?;
+            let index = self.index(&layout, IndexKind::Timestamp).await?;
             let older =
                 time_entries(&index, segment.offsets.start).take_while(|(largest, _)| *largest < timestamp);
             floor = older.last().map_or(floor, |(_, offset)| offset.max(floor));

@@ -13,6 +13,9 @@ use ottla_storage::{EpochStart, Log};
 
 use crate::format::records::{MetadataRecord, SegmentRecord, State, UpdateRecord};
 
+/// The broker id in the metadata of a segment that `ottla tier restore` has copied.
+pub const RESTORED_BROKER_ID: i32 = -1;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteSegment {
     pub id: Uuid,
@@ -25,6 +28,7 @@ pub struct RemoteSegment {
     pub epochs: Box<[EpochStart]>,
     pub custom_metadata: Option<Box<[u8]>>,
     pub may_have_aborts: bool,
+    pub is_restored: bool,
 }
 
 impl From<SegmentRecord> for RemoteSegment {
@@ -44,6 +48,7 @@ impl From<SegmentRecord> for RemoteSegment {
             epochs,
             custom_metadata: record.custom_metadata.as_deref().map(Box::from),
             may_have_aborts: !record.is_txn_index_empty,
+            is_restored: record.broker_id == RESTORED_BROKER_ID,
         }
     }
 }
@@ -178,6 +183,12 @@ impl PartitionSegments {
         self.finished.values()
     }
 
+    /// Returns the restored segment with the newest records. A segment with higher offsets was discarded by an unclean election.
+    pub fn last_restored(&self) -> Option<&Arc<RemoteSegment>> {
+        let restored = self.finished().take_while(|segment| segment.is_restored);
+        restored.max_by_key(|segment| (segment.epochs.last().map(|last| last.epoch), segment.offsets.end))
+    }
+
     /// Returns the segments that are being copied, or those that are being deleted.
     pub fn unfinished(&self, state: State) -> impl Iterator<Item = &Arc<RemoteSegment>> {
         let in_state = self.unfinished.values().filter(move |(found, _)| *found == state);
@@ -227,6 +238,31 @@ impl PartitionSegments {
             }
         }
         found
+    }
+
+    /// Returns the first of the `offsets` of the log that no segment has.
+    pub fn first_missing(&self, offsets: Range<i64>, lineage: &Lineage) -> Option<i64> {
+        let mut offset = offsets.start;
+        while offset < offsets.end {
+            match self.find(offset, lineage) {
+                Some((_, end)) => offset = end,
+                None => return Some(offset),
+            }
+        }
+        None
+    }
+
+    /// Returns the unfinished copies whose records are deleted, or are in finished segments. Any other one may be the only copy: it may be
+    /// finished in a record that this broker has not read yet.
+    pub fn redundant_copies(
+        &self,
+        log_start: i64,
+        lineage: &Lineage,
+    ) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+        self.unfinished(State::CopyStarted).filter(move |segment| {
+            let offsets = segment.offsets.start.max(log_start)..segment.offsets.end;
+            self.first_missing(offsets, lineage).is_none()
+        })
     }
 
     /// Returns the offset below which the records are known to be deleted. The log start offset of a new leader can be lower, because it is
@@ -400,6 +436,24 @@ mod tests {
         }
         update(&mut segments, 0, State::DeleteFinished);
         assert_eq!(segments.state(Uuid::nil()), None);
+    }
+
+    #[test]
+    fn an_unfinished_copy_is_kept_until_other_segments_have_its_records() {
+        let (mut segments, log) = (
+            finished(&[(&[(0, 0)], 10), (&[(0, 15)], 20)]),
+            lineage(&[(0, 0)], 30),
+        );
+        segments.apply(MetadataRecord::Segment(SegmentRecord {
+            id: id(9),
+            start_offset: 10,
+            end_offset: 19,
+            ..SegmentRecord::default()
+        }));
+        assert_eq!(
+            [0, 14, 15, 20].map(|log_start| segments.redundant_copies(log_start, &log).count()),
+            [0, 0, 1, 1]
+        );
     }
 
     #[test]

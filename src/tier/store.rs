@@ -1,9 +1,13 @@
 //! The objects of remote segments. All errors name the key.
 
+use std::error::Error;
+use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{Stream, StreamExt as _};
 use object_store::path::Path;
 use object_store::{
     Attribute, Attributes, ObjectStore, ObjectStoreExt as _, PutMultipartOptions, PutOptions, WriteMultipart,
@@ -14,16 +18,20 @@ use ottla_config::tiered::{Backend, PluginSettings, TieredSettings};
 use ottla_config::{BrokerConfig, SettingError, keys};
 use rsa::pkcs8::{DecodePrivateKey as _, DecodePublicKey as _};
 use rsa::{PrivateKey, PublicKey};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
+use crate::backend;
 use crate::error::{Result, TierError};
 use crate::format::encryption::KeyRing;
 use crate::format::records::ObjectName;
 use crate::segments::RemoteSegment;
-use crate::{backend, blocking};
 
 pub const LOG: &str = "log";
 pub const INDEXES: &str = "indexes";
 pub const MANIFEST: &str = "rsm-manifest";
+/// The objects of a segment, in the order of their deletion.
+pub const SUFFIXES: [&str; 3] = [MANIFEST, INDEXES, LOG];
 
 /// Size of the parts of an upload. Smaller objects take one request.
 pub const PART_BYTES: usize = 8 << 20;
@@ -31,11 +39,17 @@ pub const PARTS_IN_FLIGHT: usize = 2;
 /// The chunk sizes take up to 10 MiB before they are compressed.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 const MESSAGE_CHARS_MAX: usize = 600;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout of the operations on a whole segment: the end of an upload, and a copy inside the store.
+const SEGMENT_TIMEOUT: Duration = Duration::from_secs(600);
+/// Each request to a file system occupies a thread of the blocking pool, which the logs also need.
+const FILE_REQUESTS_MAX: usize = 32;
 
 /// The object store of a broker, with its settings and keys.
 pub struct RemoteStore {
     objects: Arc<dyn ObjectStore>,
     attributes: Attributes,
+    file_requests: Arc<Semaphore>,
     pub(crate) settings: TieredSettings,
     pub(crate) keys: KeyRing,
 }
@@ -46,9 +60,25 @@ impl ObjectName {
     }
 }
 
+/// Formats the bucket and the key prefix as a URL.
+impl fmt::Display for RemoteStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.settings.fmt(f)
+    }
+}
+
 impl RemoteStore {
     /// Returns `None` if tiered storage is disabled. Sends no request, so that a broker also starts during an outage. Blocks.
     pub fn open(config: &BrokerConfig) -> Result<Option<Self>, SettingError> {
+        Self::open_with(config, REQUEST_TIMEOUT)
+    }
+
+    /// Like [`Self::open`], with a timeout that permits [`Self::restore_segment`].
+    pub fn open_for_restore(config: &BrokerConfig) -> Result<Option<Self>, SettingError> {
+        Self::open_with(config, SEGMENT_TIMEOUT)
+    }
+
+    fn open_with(config: &BrokerConfig, timeout: Duration) -> Result<Option<Self>, SettingError> {
         let Some(settings) = TieredSettings::of(config)? else {
             return Ok(None);
         };
@@ -59,7 +89,7 @@ impl RemoteStore {
         };
         path(&format!("{}x", settings.key_prefix))
             .map_err(|error| invalid("key.prefix", error.to_string()))?;
-        let objects = backend::open(&settings.backend, &plugin)?
+        let objects = backend::open(&settings.backend, &plugin, timeout)?
             .map_err(|why| invalid("storage.backend.class", why))?;
         let class = plugin
             .get("storage.s3.storage.class")
@@ -68,6 +98,7 @@ impl RemoteStore {
         Ok(Some(Self {
             objects,
             attributes: attributes.into_iter().collect(),
+            file_requests: Arc::new(Semaphore::new(FILE_REQUESTS_MAX)),
             keys: key_ring(&settings, &plugin)?,
             settings,
         }))
@@ -87,16 +118,51 @@ impl RemoteStore {
 
     /// Fails if the directory of a file system is missing. A write would create it again, and a deletion would find nothing.
     pub(crate) async fn check_root(&self) -> Result<()> {
+        self.is_empty_directory().await.map(drop)
+    }
+
+    /// Returns whether the store is a file system whose directory has no entries. Fails if that cannot be read.
+    pub(crate) async fn is_empty_directory(&self) -> Result<bool> {
         let Backend::FileSystem { root, .. } = &self.settings.backend else {
-            return Ok(());
+            return Ok(false);
         };
-        let root = root.clone();
-        blocking(move || {
-            let unavailable =
-                |error| TierError::local(format!("{} is not available: {error}", root.display()));
-            root.metadata().map(drop).map_err(unavailable)
-        })
-        .await
+        let directory = root.clone();
+        let read = self.on_file_system(async { tokio::fs::read_dir(directory).await?.next_entry().await });
+        let first = read.await.and_then(|read| read);
+        first
+            .map(|first| first.is_none())
+            .map_err(|error| TierError::local(format!("{} is not available: {error}", root.display())))
+    }
+
+    /// Limits the number and the duration of the requests to a file system. After a timeout, a request keeps its permit until it ends.
+    async fn on_file_system<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = T> + Send + 'static,
+    ) -> std::io::Result<T> {
+        let limited = async {
+            let permit = self.file_requests.clone().acquire_owned().await;
+            tokio::spawn(async move { (request.await, permit).0 }).await
+        };
+        Ok(timeout(REQUEST_TIMEOUT, limited).await??)
+    }
+
+    async fn request<T: Send + 'static, F>(
+        &self,
+        key: &str,
+        send: impl FnOnce(Arc<dyn ObjectStore>, Path) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = object_store::Result<T>> + Send + 'static,
+    {
+        let request = send(self.objects.clone(), path(key)?);
+        let response = match self.settings.backend {
+            Backend::FileSystem { .. } => self
+                .on_file_system(request)
+                .await
+                .map_err(|error| store_error(key, &error))?,
+            _ => request.await,
+        };
+        response.map_err(failed(key))
     }
 
     pub(crate) fn name(
@@ -122,11 +188,16 @@ impl RemoteStore {
     }
 
     pub(crate) async fn manifest(&self, key: &str) -> Result<Bytes> {
-        let found = self.objects.get(&path(key)?).await.map_err(failed(key))?;
-        if found.meta.size > MANIFEST_BYTES_MAX {
-            return Err(TierError::damaged(key)("it is too large"));
-        }
-        found.bytes().await.map_err(failed(key))
+        let found = self.request(key, |objects, path| async move {
+            let found = objects.get(&path).await?;
+            if found.meta.size > MANIFEST_BYTES_MAX {
+                return Ok(None);
+            }
+            found.bytes().await.map(Some)
+        });
+        found
+            .await?
+            .ok_or_else(|| TierError::damaged(key)("it is too large"))
     }
 
     /// Returns exactly these bytes.
@@ -134,11 +205,7 @@ impl RemoteStore {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
-        let bytes = self
-            .objects
-            .get_range(&path(key)?, range.clone())
-            .await
-            .map_err(failed(key))?;
+        let bytes = self.get_at_most(key, range.clone()).await?;
         if bytes.len() as u64 != range.end - range.start {
             return Err(TierError::damaged(key)(format!(
                 "it ends before byte {}",
@@ -148,23 +215,83 @@ impl RemoteStore {
         Ok(bytes)
     }
 
+    /// Returns up to `len` bytes from `position` on, which may be the end of the object.
+    pub(crate) async fn get_after(&self, key: &str, position: u64, len: u64) -> Result<Bytes> {
+        // A range must start inside the object.
+        let bytes = self
+            .get_at_most(key, position.saturating_sub(1)..position + len)
+            .await?;
+        Ok(bytes.slice(bytes.len().min(1)..))
+    }
+
+    async fn get_at_most(&self, key: &str, range: Range<u64>) -> Result<Bytes> {
+        self.request(key, |objects, path| async move {
+            objects.get_range(&path, range).await
+        })
+        .await
+    }
+
     pub(crate) async fn size_bytes(&self, key: &str) -> Result<u64> {
-        Ok(self.objects.head(&path(key)?).await.map_err(failed(key))?.size)
+        let found = self.request(key, |objects, path| async move { objects.head(&path).await });
+        Ok(found.await?.size)
+    }
+
+    /// Returns the keys of the directories in `parent`.
+    pub(crate) async fn directories(&self, parent: &str) -> Result<Vec<String>> {
+        let listed = self.request(parent, |objects, path| async move {
+            objects.list_with_delimiter(Some(&path)).await
+        });
+        let listed = listed.await.map_err(|error| self.of_bucket(error))?;
+        Ok(listed.common_prefixes.into_iter().map(String::from).collect())
+    }
+
+    /// Returns the keys and the sizes of the objects below a directory.
+    pub(crate) fn list(&self, directory: &str) -> Result<impl Stream<Item = Result<(String, u64)>>> {
+        let objects = self.objects.list(Some(&path(directory)?));
+        Ok(objects.map(move |found| {
+            found
+                .map(|found| (found.location.into(), found.size))
+                .map_err(failed(directory))
+        }))
+    }
+
+    /// Copies an object inside the store.
+    pub(crate) async fn copy(&self, from: &str, to: &str) -> Result<()> {
+        let target = path(to)?;
+        self.request(
+            from,
+            |objects, path| async move { objects.copy(&path, &target).await },
+        )
+        .await?;
+        // Azure can complete a copy after its response.
+        let (expected, found) = tokio::try_join!(self.size_bytes(from), self.size_bytes(to))?;
+        (found == expected)
+            .then_some(())
+            .ok_or_else(|| TierError::damaged(to)("its copy is incomplete"))
     }
 
     pub(crate) async fn put(&self, key: &str, bytes: Bytes) -> Result<()> {
         let options = PutOptions::from(self.attributes.clone());
-        let written = self.objects.put_opts(&path(key)?, bytes.into(), options).await;
-        written.map(drop).map_err(failed(key))
+        let written = self.request(key, |objects, path| async move {
+            objects.put_opts(&path, bytes.into(), options).await
+        });
+        written.await.map(drop).map_err(|error| self.of_bucket(error))
+    }
+
+    /// Explains the status 404 for a request that needs no object.
+    fn of_bucket(&self, error: TierError) -> TierError {
+        match error {
+            TierError::NotFound { .. } => TierError::Local(format!("the bucket of {self} does not exist")),
+            error => error,
+        }
     }
 
     pub(crate) async fn start_upload(&self, key: &str) -> Result<Upload> {
         let options = PutMultipartOptions::from(self.attributes.clone());
-        let upload = self
-            .objects
-            .put_multipart_opts(&path(key)?, options)
-            .await
-            .map_err(failed(key))?;
+        let upload = self.request(key, |objects, path| async move {
+            objects.put_multipart_opts(&path, options).await
+        });
+        let upload = upload.await.map_err(|error| self.of_bucket(error))?;
         Ok(Upload {
             key: key.to_owned(),
             parts: Some(WriteMultipart::new_with_chunk_size(upload, PART_BYTES)),
@@ -173,9 +300,23 @@ impl RemoteStore {
 
     /// Succeeds also if the object does not exist.
     pub(crate) async fn delete(&self, key: &str) -> Result<()> {
-        match self.objects.delete(&path(key)?).await {
-            Err(object_store::Error::NotFound { .. }) => Ok(()),
-            deleted => deleted.map_err(failed(key)),
+        if let Backend::FileSystem { root, .. } = &self.settings.backend {
+            // A crash during an upload leaves a temporary file. The client numbers them, and can neither list nor delete them.
+            let file = root.join(key).display().to_string();
+            let removed = self.on_file_system(async move {
+                let mut number = 1;
+                while tokio::fs::remove_file(format!("{file}#{number}")).await.is_ok() {
+                    number += 1;
+                }
+            });
+            removed.await.map_err(|error| store_error(key, &error))?;
+        }
+        match self
+            .request(key, |objects, path| async move { objects.delete(&path).await })
+            .await
+        {
+            Err(TierError::NotFound { .. }) => Ok(()),
+            deleted => deleted,
         }
     }
 }
@@ -189,10 +330,7 @@ pub struct Upload {
 impl Upload {
     pub async fn write(&mut self, bytes: Bytes) -> Result<()> {
         if let Some(parts) = &mut self.parts {
-            parts
-                .wait_for_capacity(PARTS_IN_FLIGHT)
-                .await
-                .map_err(failed(&self.key))?;
+            within_segment_timeout(&self.key, parts.wait_for_capacity(PARTS_IN_FLIGHT)).await?;
             parts.put(bytes);
         }
         Ok(())
@@ -200,10 +338,20 @@ impl Upload {
 
     pub async fn finish(mut self) -> Result<()> {
         match self.parts.take() {
-            Some(parts) => parts.finish().await.map(drop).map_err(failed(&self.key)),
+            Some(parts) => within_segment_timeout(&self.key, parts.finish()).await.map(drop),
             None => Ok(()),
         }
     }
+}
+
+async fn within_segment_timeout<T>(
+    key: &str,
+    request: impl Future<Output = object_store::Result<T>>,
+) -> Result<T> {
+    let response = timeout(SEGMENT_TIMEOUT, request).await;
+    response
+        .map_err(|error| store_error(key, &error))?
+        .map_err(failed(key))
 }
 
 impl Drop for Upload {
@@ -227,10 +375,20 @@ fn path(key: &str) -> Result<Path> {
 fn failed(key: &str) -> impl Fn(object_store::Error) -> TierError {
     move |error| match error {
         object_store::Error::NotFound { .. } => TierError::NotFound { key: key.to_owned() },
-        error => TierError::Store {
-            key: key.to_owned(),
-            why: summary(&error.to_string()),
-        },
+        error => store_error(key, &error),
+    }
+}
+
+/// The message of the HTTP client lacks the cause, such as a refused connection or an unknown certificate.
+fn store_error(key: &str, error: &(dyn Error + 'static)) -> TierError {
+    let cause = std::iter::successors(Some(error), |error| (*error).source()).last();
+    let (mut why, cause) = (error.to_string(), cause.map(ToString::to_string));
+    if let Some(cause) = cause.filter(|cause| !why.contains(cause)) {
+        why = format!("{why}: {cause}");
+    }
+    TierError::Store {
+        key: key.to_owned(),
+        why: summary(&why),
     }
 }
 

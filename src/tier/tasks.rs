@@ -17,8 +17,9 @@ use ottla_storage::RemoteConfig;
 use ottla_supervisor::critical;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::error::{Result, TierError};
 use crate::maintenance::Progress;
@@ -27,6 +28,7 @@ use crate::{Tier, blocking};
 
 const ENABLE: &str = keys::topic::REMOTE_STORAGE_ENABLE.name();
 const DELETE_ON_DISABLE: &str = keys::topic::REMOTE_LOG_DELETE_ON_DISABLE.name();
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 /// Failures before this one are not reported. They are normal while leaders change.
 const FIRST_REPORTED_FAILURE: u32 = 3;
@@ -37,6 +39,8 @@ pub struct TierTasks {
     runtime: Handle,
     /// `None` after the shutdown.
     running: Mutex<Option<Running>>,
+    /// Has a receiver for each deletion that is not yet recorded in the metadata topic.
+    unrecorded: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -65,6 +69,7 @@ impl TierTasks {
             tier,
             runtime: Handle::current(),
             running: Mutex::new(Some(running)),
+            unrecorded: watch::Sender::new(()),
         })
     }
 
@@ -82,8 +87,11 @@ impl TierTasks {
         }
     }
 
-    /// Cancels all tasks.
-    pub fn stop(&self) {
+    /// Cancels all tasks. First waits briefly until the deletions of topics are recorded, because no broker would resume them otherwise.
+    pub async fn stop(&self) {
+        if timeout(STOP_TIMEOUT, self.unrecorded.closed()).await.is_err() {
+            tracing::warn!("objects of deleted topics may remain in remote storage; see 'ottla tier check'");
+        }
         self.running.lock().take();
     }
 
@@ -148,9 +156,12 @@ impl TierTasks {
                     _ => continue,
                 };
                 let (tier, name) = (self.tier.clone(), TopicPartition::new(topic.name.clone(), *index));
+                let unrecorded = delay.is_zero().then(|| self.unrecorded.subscribe());
                 self.spawn(running, async move {
                     sleep(delay).await;
-                    tier.delete(id, &name, |_| true).await;
+                    tier.record_deletion(id, &name, |_| true).await;
+                    drop(unrecorded);
+                    tier.complete_deletion(id, &name).await;
                 });
             }
         }
@@ -232,10 +243,12 @@ impl Tier {
         let is_older = |segment: &RemoteSegment| {
             segment.copied_ms <= started_ms && !segment.is_after_epoch(leader_epoch)
         };
-        self.delete(partition.id(), partition.name(), is_older).await;
+        self.record_deletion(partition.id(), partition.name(), is_older)
+            .await;
+        self.complete_deletion(partition.id(), partition.name()).await;
     }
 
-    async fn delete(
+    async fn record_deletion(
         &self,
         id: TopicIdPartition,
         name: &TopicPartition,
@@ -245,6 +258,10 @@ impl Tier {
         while let Err(error) = self.start_deleting(id, &is_selected).await {
             backoff.after(&error, name, self.interval).await;
         }
+    }
+
+    async fn complete_deletion(&self, id: TopicIdPartition, name: &TopicPartition) {
+        let mut backoff = Backoff::default();
         while let Err(error) = self.finish_all_deletions(id).await {
             backoff.after(&error, name, self.interval).await;
         }

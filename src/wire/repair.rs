@@ -76,7 +76,7 @@ pub struct RemoteTopic {
     pub remote_bytes: u64,
     pub remote_segments: u64,
     pub copy_lag_bytes: u64,
-    /// Why the copies or the deletions of a partition fail repeatedly.
+    /// Why the copies, the deletions or the reads of a partition fail repeatedly.
     pub error: Option<String>,
 }
 

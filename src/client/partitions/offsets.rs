@@ -149,8 +149,8 @@ impl Client {
             .collect())
     }
 
-    /// Returns the log start offset or the local start offset of the replica on a broker, which may be a follower. Does not retry.
-    pub async fn replica_start_offset(
+    /// Returns the log start offset, the local start offset or the log end offset of the replica on a broker, which may be a follower. Does not retry.
+    pub async fn replica_offset(
         &self,
         broker: i32,
         partition: &TopicPartition,

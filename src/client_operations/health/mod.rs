@@ -75,7 +75,7 @@ pub enum ProblemKind {
     /// No replica has an intact copy of some records.
     LostRecords,
     ScrubOverdue,
-    /// A leader cannot copy or delete remote segments.
+    /// A leader cannot copy, read or delete remote segments.
     RemoteStorage,
 }
 

@@ -218,7 +218,7 @@ impl<'a> Replica<'a> {
             self.client
                 .fetch_replica(self.broker, self.topic, self.name.partition, offset, FETCH_BYTES)
         };
-        let start_offset = |spec| self.client.replica_start_offset(self.broker, self.name, spec);
+        let start_offset = |spec| self.client.replica_offset(self.broker, self.name, spec);
         let (fetched, skipped_end) =
             match fetch_retained(self.next_offset, fetch, || start_offset(OffsetSpec::Earliest)).await {
                 // The records are in remote storage, which all replicas share.

@@ -46,7 +46,8 @@ fn validate_tiering(
     let is_tiered = topic.get(keys::topic::REMOTE_STORAGE_ENABLE);
     if is_tiered && !effective.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
         return Err(ConfigError::invalid(
-            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.",
+            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage. \
+             Set ottla.tiered.url on the brokers, and remote.log.storage.system.enable=true on dedicated controllers.",
         ));
     }
     if was_tiered && !is_tiered && !topic.get(keys::topic::REMOTE_LOG_DELETE_ON_DISABLE) {

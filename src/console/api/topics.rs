@@ -12,6 +12,7 @@ use ottla_api::authorizer::Resource;
 use ottla_api::configs::{dynamic_configs, effective};
 use ottla_base::ids::is_internal_topic;
 use ottla_client::{Client, OffsetSpec};
+use ottla_client_operations::tiering;
 use ottla_config::effective::Origin;
 use ottla_config::{EffectiveConfig, Settings, describe, keys};
 use ottla_metadata::Image;
@@ -279,7 +280,39 @@ struct Details {
     topic: Summary,
     partitions: Vec<PartitionRow>,
     operations: Vec<&'static str>,
+    /// `None` if the topic is not tiered, or if the user may not describe the cluster.
+    remote: Option<Remote>,
     gaps: Vec<Gap>,
+}
+
+/// The sizes are unknown unless all leaders have reported.
+#[derive(Default, Serialize)]
+struct Remote {
+    size_bytes: Option<u64>,
+    copy_lag_bytes: Option<u64>,
+    error: Option<String>,
+}
+
+async fn remote(call: &Call, client: &Client, topic: &Topic) -> Option<Remote> {
+    let image = call.ctx.image();
+    let own = dynamic_configs(&image, &ConfigResource::topic(&*topic.name));
+    let is_tiered = effective(&call.ctx, &image)
+        .topic(own)
+        .get(keys::topic::REMOTE_STORAGE_ENABLE);
+    if !(is_tiered && call.allows_on_cluster(Describe)) {
+        return None;
+    }
+    let reports = tiering::status(client).await.unwrap_or_default().topics;
+    let report = reports
+        .into_iter()
+        .find(|report| *report.topic == *topic.name)
+        .unwrap_or_default();
+    let is_complete = report.partitions == topic.partitions.len() as u64;
+    Some(Remote {
+        size_bytes: is_complete.then_some(report.remote_bytes),
+        copy_lag_bytes: is_complete.then_some(report.copy_lag_bytes),
+        error: report.error,
+    })
 }
 
 #[derive(Serialize)]
@@ -298,9 +331,10 @@ struct PartitionRow {
 async fn get(call: Call, named: Named) -> Result<Details, Error> {
     let topic = find(&call.ctx.image(), &named.topic)?;
     let (client, topics) = (call.client().await?, [topic.clone()]);
-    let (sizes, ranges) = tokio::join!(
+    let (sizes, ranges, remote) = tokio::join!(
         sizes(&call, &client, &topics),
-        OffsetRanges::of(&call, &client, &topics)
+        OffsetRanges::of(&call, &client, &topics),
+        remote(&call, &client, &topic)
     );
     let partitions = topic.partitions.iter().map(|(&index, partition)| PartitionRow {
         partition: index,
@@ -323,6 +357,7 @@ async fn get(call: Call, named: Named) -> Result<Details, Error> {
         topic: summarizer.summary(&topic),
         partitions,
         operations,
+        remote,
         gaps: summarizer.into_gaps(),
     })
 }

@@ -6,6 +6,7 @@ use ottla_base::ids::METADATA_TOPIC;
 use ottla_base::limits::PARTITIONS_PER_REQUEST_MAX;
 use ottla_base::{ErrorCode, Uuid, topic_name};
 use ottla_config::alter::validate_topic;
+use ottla_config::tiered::INITIAL_LEADER_EPOCH;
 use ottla_config::{EffectiveConfig, Settings as _, keys};
 
 use super::maintenance::is_in_maintenance;
@@ -13,6 +14,8 @@ use super::{Controller, Draft, Outcome, Permit, Problem, placement};
 use crate::image::topics::NO_LEADER;
 use crate::image::{ConfigKind, Image};
 use crate::records::{ClearElrRecord, ConfigRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
+
+const INITIAL_LEADER_EPOCH_MAX: i32 = 1_000_000_000;
 
 /// A topic to create.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -107,6 +110,7 @@ impl Controller {
         } else {
             assigned_partitions(&draft.image, topic)?
         };
+        let (topic, leader_epoch) = &split_leader_epoch(topic)?;
         check_configs(topic, defaults)?;
         permit(partitions.len())?;
         let topic_id = self.unused_topic_id(&draft.image);
@@ -123,7 +127,10 @@ impl Controller {
         })?;
         push_configs(&mut attempt, topic)?;
         for (index, replicas) in (0i32..).zip(partitions) {
-            attempt.push(new_partition(&draft.image, topic_id, index, replicas))?;
+            attempt.push(PartitionRecord {
+                leader_epoch: *leader_epoch,
+                ..new_partition(&draft.image, topic_id, index, replicas)
+            })?;
         }
         draft.records.append(&mut attempt.records);
         draft.image = attempt.image;
@@ -168,6 +175,24 @@ impl Controller {
         }
         let factor = usize::try_from(replication_factor).unwrap_or(0);
         placement::place(image, count, factor, &mut self.random)
+    }
+}
+
+/// Returns the topic without [`INITIAL_LEADER_EPOCH`], and that epoch. Its limit prevents an overflow in later elections.
+fn split_leader_epoch(topic: &CreateTopic) -> Result<(CreateTopic, i32), Problem> {
+    let (mut topic, mut epoch) = (topic.clone(), Some(0));
+    for (_, value) in topic
+        .configs
+        .extract_if(.., |(name, _)| name == INITIAL_LEADER_EPOCH)
+    {
+        epoch = value.and_then(|value| value.parse().ok());
+    }
+    match epoch {
+        Some(epoch @ 0..=INITIAL_LEADER_EPOCH_MAX) => Ok((topic, epoch)),
+        _ => Err(Problem::new(
+            ErrorCode::InvalidConfig,
+            format!("{INITIAL_LEADER_EPOCH} must be a number from 0 to {INITIAL_LEADER_EPOCH_MAX}."),
+        )),
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_base::ids::DIRECTORY_LOST;
 use ottla_metadata::controller::{AlterPartition, AlterPartitionResult};
+use ottla_storage::LogPrefix;
 use ottla_storage::ReadResult;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -185,6 +186,25 @@ impl Partition {
         drop(role);
         self.waiters.wake();
         Ok(start)
+    }
+
+    /// Moves the log of a leader to the end of restored remote segments. Does nothing if the log has local records. Blocks.
+    pub fn continue_after_remote(&self, log_start: i64, prefix: &LogPrefix) -> Result<(), ReplicaError> {
+        // The write lock excludes appends.
+        let role = self.role.write();
+        let (epoch, log) = (role.leadership()?.epoch, self.log.load());
+        let end = log.log_end_offset();
+        if log.local_start_offset() < end || prefix.end_offset <= end {
+            return Ok(());
+        }
+        log.restart_after(log_start, prefix)?;
+        log.start_leader_epoch(epoch)?;
+        self.traffic.resign(end);
+        self.traffic.lead(prefix.end_offset);
+        drop(role);
+        self.waiters.wake();
+        tracing::info!(partition = %self.name, log_start, log_end = prefix.end_offset, "log continues after restored segments");
+        Ok(())
     }
 
     /// Returns the lowest log start offset of all live replicas.

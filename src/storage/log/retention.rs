@@ -25,6 +25,17 @@ pub enum DeleteRecordsError {
     Storage(#[from] crate::error::StorageError),
 }
 
+/// Returns whether a segment exceeds the retention time of the disk. Blocks.
+fn is_too_old(segment: &Segment, config: &LogConfig, now_ms: i64) -> Result<bool> {
+    let (retention_ms, _) = config.local_retention();
+    let newest_ms = match config.remote {
+        _ if retention_ms < 0 => return Ok(false),
+        Some(remote) if !remote.is_copy_disabled => segment.newest_past_ms(now_ms)?,
+        _ => segment.newest_ms(Blocking::Allowed)?,
+    };
+    Ok(now_ms.saturating_sub(newest_ms) > retention_ms)
+}
+
 impl Log {
     /// Advances the log start offset to `offset` (−1 means the high watermark) and returns it. The files are deleted
     /// later by retention.
@@ -93,9 +104,7 @@ impl Log {
         if retention_ms < 0 || self.is_closed() {
             return Ok(());
         }
-        let is_expired = |segment: &Segment| -> Result<bool> {
-            Ok(now_ms.saturating_sub(segment.newest_ms(Blocking::Allowed)?) > retention_ms)
-        };
+        let is_expired = |segment: &Segment| is_too_old(segment, config, now_ms);
         let segments = self.segments.load_full();
         for segment in segments.iter().filter(|segment| segment.size_bytes() > 0) {
             if is_expired(segment)? {
@@ -112,10 +121,10 @@ impl Log {
     /// retained.
     fn expired(&self, segments: &Segments, config: &LogConfig, now_ms: i64) -> Result<usize> {
         let (log_start, high_watermark) = (self.log_start_offset(), self.high_watermark());
-        let (retention_ms, retention_bytes) = config.local_retention();
+        let (_, retention_bytes) = config.local_retention();
         let mut surplus_bytes =
             u64::try_from(retention_bytes).map_or(0, |kept| self.size_bytes().saturating_sub(kept));
-        let by_time = retention_ms >= 0;
+
         let mut deletable = 0;
         for (index, segment) in segments.iter().enumerate() {
             let next = segments.get(index + 1);
@@ -124,8 +133,7 @@ impl Log {
                 break;
             }
             let is_before_start = next.is_some_and(|next| next.base_offset() <= log_start);
-            let is_too_old =
-                by_time && now_ms.saturating_sub(segment.newest_ms(Blocking::Allowed)?) > retention_ms;
+            let is_too_old = is_too_old(segment, config, now_ms)?;
             let is_surplus = surplus_bytes > 0 && surplus_bytes >= segment.size_bytes();
             if !(is_before_start || is_too_old || is_surplus) {
                 break;

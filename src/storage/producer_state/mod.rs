@@ -16,7 +16,7 @@ mod verification;
 use std::collections::{BTreeMap, HashMap};
 
 pub use entry::{AppendOrigin, BatchMark, Marker, ProducerEntry, ProducerError};
-pub use snapshot::{SnapshotError, decode as decode_snapshot};
+pub use snapshot::{SnapshotError, decode as decode_snapshot, only_open_transactions};
 pub(crate) use verification::Verifications;
 pub use verification::{TransactionStart, VerificationGuard};
 

@@ -77,6 +77,17 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, SnapshotError> {
     (0..count).map(|_| entry(&mut fields)).collect()
 }
 
+/// Returns a snapshot that has only the producers with an open transaction, and only the state that its abort needs. After the abort, such a
+/// producer id can be used again.
+pub fn only_open_transactions(snapshot: &[u8]) -> Result<Vec<u8>, SnapshotError> {
+    let open = decode(snapshot)?.into_iter().filter_map(|old| {
+        let mut entry = ProducerEntry::new(old.producer_id);
+        (entry.epoch, entry.txn_first_offset) = (0, Some(old.txn_first_offset?));
+        Some(entry)
+    });
+    Ok(encode(&open.collect::<Vec<_>>().iter().collect::<Vec<_>>()))
+}
+
 fn entry(fields: &mut Fields<'_>) -> Result<ProducerEntry, SnapshotError> {
     let mut entry = ProducerEntry::new(i64::from_be_bytes(fields.take()?));
     entry.epoch = i16::from_be_bytes(fields.take()?);

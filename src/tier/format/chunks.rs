@@ -110,17 +110,8 @@ pub struct ChunkDecoder {
 
 impl ChunkDecoder {
     pub fn new(index: &ChunkIndex, transform: Transform) -> Result<Self> {
-        let (ChunkIndex::Fixed {
-            original_chunk_size,
-            original_file_size,
-            ..
-        }
-        | ChunkIndex::Variable {
-            original_chunk_size,
-            original_file_size,
-            ..
-        }) = index;
-        let (chunk_bytes, file_bytes) = (u64::from(*original_chunk_size), u64::from(*original_file_size));
+        let (chunk_bytes, file_bytes) = index.sizes();
+        let (chunk_bytes, file_bytes) = (u64::from(chunk_bytes), u64::from(file_bytes));
         if chunk_bytes == 0 {
             return Err("the chunk size is 0".to_owned());
         }

@@ -1,12 +1,16 @@
 //! `.indexes`: the offset index, the time index, the producer snapshot, the leader epochs and the optional transaction index, joined.
 //! Each one has the format of the local file. It is encrypted as a whole unless it is empty, and never compressed.
+//!
+//! Ottla appends the CRC-32C of each of the five. The plugin reads only the ranges in the manifest, and writes no checksums.
 
 use ottla_storage::EpochStart;
 use ottla_storage::txn_index::{self, AbortedTxn};
 
 use super::Result;
 use super::encryption::Cipher;
-use super::manifest::{IndexRange, IndexRanges};
+use super::manifest::{IndexKind, IndexRange, IndexRanges};
+
+pub const CHECKSUMS_BYTES: usize = 20;
 
 /// The indexes of a segment that is being copied.
 pub struct Indexes {
@@ -19,13 +23,14 @@ pub struct Indexes {
 
 impl Indexes {
     pub fn encode(&self, cipher: Option<&Cipher>) -> Result<(Vec<u8>, IndexRanges)> {
-        let mut object = Vec::new();
+        let (mut object, mut checksums) = (Vec::new(), Vec::new());
         let mut add = |index: &[u8]| -> Result<_> {
             let position = object.len();
             match cipher.filter(|_| !index.is_empty()) {
                 Some(cipher) => cipher.encrypt(index, &mut object)?,
                 None => object.extend_from_slice(index),
             }
+            checksums.extend(checksum(object.get(position..).unwrap_or_default()));
             let (position, size) = (position as u32, (object.len() - position) as u32);
             Ok(IndexRange { position, size })
         };
@@ -42,8 +47,24 @@ impl Indexes {
             leader_epoch: add(epochs.as_bytes())?,
             transaction: (!aborted.is_empty()).then(|| add(&aborted)).transpose()?,
         };
+        // The checksum of a missing transaction index is 0.
+        checksums.resize(CHECKSUMS_BYTES, 0);
+        object.extend(checksums);
         Ok((object, ranges))
     }
+}
+
+fn checksum(stored: &[u8]) -> [u8; 4] {
+    crc_fast::crc32_iscsi(stored).to_be_bytes()
+}
+
+/// Checks an index as it is stored. `checksums` are the bytes after the last index.
+pub fn verify(kind: IndexKind, stored: &[u8], checksums: &[u8]) -> Result<()> {
+    let is_intact =
+        checksums.is_empty() || checksums.as_chunks().0.get(kind as usize) == Some(&checksum(stored));
+    is_intact
+        .then_some(())
+        .ok_or_else(|| format!("the checksum of the {kind:?} index does not match"))
 }
 
 /// Returns the offset and the position of each entry.

@@ -1,8 +1,13 @@
 //! `.rsm-manifest`: JSON with the layout of the other two objects. The plugin cannot read a manifest with additional fields.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
+use ottla_base::ids::uuid_to_string;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::records::{SegmentEpoch, SegmentRecord};
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -13,9 +18,70 @@ pub struct Manifest {
     pub compression: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption: Option<WrappedKey>,
-    /// A copy of the metadata of the segment. Reads do not use it.
-    #[serde(skip_deserializing)]
-    pub remote_log_segment_metadata: serde_json::Value,
+    /// A [`Description`]. It is decoded only for a restore, so its damage does not prevent reads.
+    #[serde(default)]
+    pub remote_log_segment_metadata: Value,
+}
+
+/// The copy of the metadata of a segment in its manifest.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Description {
+    start_offset: i64,
+    end_offset: i64,
+    max_timestamp_ms: i64,
+    segment_leader_epochs: BTreeMap<i32, i64>,
+}
+
+impl Description {
+    pub fn of(record: &SegmentRecord) -> Value {
+        let partition = &record.id.partition;
+        let epochs = record
+            .epochs
+            .iter()
+            .map(|entry| (entry.epoch.to_string(), entry.start_offset.into()));
+        json!({
+            "remoteLogSegmentId": {
+                "topicIdPartition": {
+                    "topicId": uuid_to_string(partition.topic_id),
+                    "topicPartition": { "topic": partition.topic, "partition": partition.partition },
+                },
+                "id": uuid_to_string(record.id.id),
+            },
+            "startOffset": record.start_offset,
+            "endOffset": record.end_offset,
+            "maxTimestampMs": record.max_timestamp_ms,
+            "brokerId": record.broker_id,
+            "eventTimestampMs": record.event_timestamp_ms,
+            "segmentLeaderEpochs": epochs.collect::<serde_json::Map<_, _>>(),
+            "txnIdxEmpty": record.is_txn_index_empty,
+        })
+    }
+}
+
+impl Manifest {
+    /// Returns the metadata of the segment without its ids, or `None` if the description is missing or impossible.
+    pub fn segment_record(&self) -> Option<SegmentRecord> {
+        let described = Description::deserialize(&self.remote_log_segment_metadata).ok()?;
+        let (start_offset, end_offset) = (described.start_offset, described.end_offset);
+        let epochs = described.segment_leader_epochs.into_iter();
+        let epochs: Vec<_> = epochs
+            .map(|(epoch, start_offset)| SegmentEpoch { epoch, start_offset })
+            .collect();
+        let is_possible = end_offset < i64::MAX
+            && (0..=i32::MAX.into()).contains(&end_offset.checked_sub(start_offset)?)
+            && epochs.is_sorted_by_key(|entry| entry.start_offset)
+            && epochs.first().is_some_and(|first| first.epoch >= 0);
+        is_possible.then_some(SegmentRecord {
+            start_offset,
+            end_offset,
+            max_timestamp_ms: described.max_timestamp_ms,
+            epochs,
+            size_bytes: self.chunk_index.sizes().1.try_into().ok()?,
+            is_txn_index_empty: self.segment_indexes.transaction.is_none(),
+            ..SegmentRecord::default()
+        })
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,6 +107,23 @@ pub enum ChunkIndex {
     },
 }
 
+impl ChunkIndex {
+    /// Returns the original sizes of a chunk and of the file.
+    pub fn sizes(&self) -> (u32, u32) {
+        let (Self::Fixed {
+            original_chunk_size,
+            original_file_size,
+            ..
+        }
+        | Self::Variable {
+            original_chunk_size,
+            original_file_size,
+            ..
+        }) = self;
+        (*original_chunk_size, *original_file_size)
+    }
+}
+
 /// The places of the indexes in `.indexes`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -52,6 +135,33 @@ pub struct IndexRanges {
     /// Can be null, but must be present: a damaged name would otherwise hide the aborted transactions.
     #[serde(deserialize_with = "Option::deserialize")]
     pub transaction: Option<IndexRange>,
+}
+
+/// The indexes, in the order of the object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IndexKind {
+    Offset,
+    Timestamp,
+    ProducerSnapshot,
+    LeaderEpoch,
+    Transaction,
+}
+
+impl IndexRanges {
+    pub fn of(&self, kind: IndexKind) -> IndexRange {
+        match kind {
+            IndexKind::Offset => self.offset,
+            IndexKind::Timestamp => self.timestamp,
+            IndexKind::ProducerSnapshot => self.producer_snapshot,
+            IndexKind::LeaderEpoch => self.leader_epoch,
+            IndexKind::Transaction => self.transaction.unwrap_or_default(),
+        }
+    }
+
+    /// Returns the position after the last index.
+    pub fn end(&self) -> u64 {
+        self.transaction.unwrap_or(self.leader_epoch).bytes().end
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

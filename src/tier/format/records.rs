@@ -124,8 +124,16 @@ impl MetadataRecord {
     }
 
     pub fn partition(&self) -> &SegmentPartition {
+        &self.id().partition
+    }
+
+    pub fn segment_id(&self) -> Uuid {
+        self.id().id
+    }
+
+    fn id(&self) -> &SegmentId {
         match self {
-            Self::Segment(SegmentRecord { id, .. }) | Self::Update(UpdateRecord { id, .. }) => &id.partition,
+            Self::Segment(SegmentRecord { id, .. }) | Self::Update(UpdateRecord { id, .. }) => id,
         }
     }
 }

@@ -8,7 +8,7 @@ import { href, setQuery, useRoute } from "../lib/route.js";
 import { useSession } from "../lib/session.js";
 import { topicTabs } from "../registry.js";
 import { Action } from "../ui/dialog.js";
-import { Loaded } from "../ui/feedback.js";
+import { Loaded, Notice } from "../ui/feedback.js";
 import { PageHeader, Stat, Stats, Tabs } from "../ui/page.js";
 import { Badge, Bytes, Count } from "../ui/value.js";
 import { SetReplicationFactor } from "./balance/changes.js";
@@ -26,6 +26,13 @@ import { hasRetention, Health, Retention, retentionText, sizeLimit } from "./top
  * @property {string | null} start_offset
  * @property {string | null} end_offset
  * @property {string | null} size_bytes
+ */
+
+/**
+ * @typedef {object} Remote
+ * @property {string | null} size_bytes
+ * @property {string | null} copy_lag_bytes Size of the segments that are due to be copied.
+ * @property {string | null} error
  */
 
 /**
@@ -72,15 +79,21 @@ function RetentionStat({ topic, denied }) {
     ${edit && !reason && topic.retention_ms !== null ? field() : html`<${Retention} topic=${topic} />`}<//>`;
 }
 
-/** @param {TabProps} props */
-function Figures({ topic, partitions, denied }) {
+/** @param {Remote} props */
+const RemoteStat = ({ size_bytes, copy_lag_bytes }) => html`
+  <${Stat} label="Remote size" detail=${html`Copy lag: <${Bytes} value=${copy_lag_bytes} />`}>
+    <${Bytes} value=${size_bytes} /><//>`;
+
+/** @param {TabProps & {remote: Remote | null}} props */
+function Figures({ topic, partitions, denied, remote }) {
   const leaders = new Set(partitions.map(({ leader }) => leader).filter((leader) => leader !== null));
   const replication = `${plural(topic.replication_factor, "replica")} each, ${plural(leaders.size, "leader")}`;
   const replicate = html`<${Action} id="replication-factor" kind="quiet" icon="edit"
     label="Change the replication factor"><${SetReplicationFactor} topic=${topic} /><//>`;
   return html`<${Stats}>
     <${Stat} label="Records" detail="Upper bound, from offsets"><${Count} value=${topic.records} /><//>
-    <${Stat} label="Size" detail="Without replication"><${Bytes} value=${topic.size_bytes} /><//>
+    <${Stat} label=${remote ? "Local size" : "Size"} detail="Without replication"><${Bytes} value=${topic.size_bytes} /><//>
+    ${remote && html`<${RemoteStat} ...${remote} />`}
     <${Stat} label="Partitions" detail=${replication} action=${replicate}>
       ${integer(topic.partitions)}
     <//>
@@ -99,6 +112,7 @@ const Actions = ({ topic, denied }) => html`
 export default function Topic({ topic: name, tab }) {
   const resource = useApi("topic", { topic: name }, { everyMs: 5000 });
   const props = resource.data && tabProps(resource.data);
+  const remote = resource.data?.remote;
   const status =
     props && html`<${Health} topic=${props.topic} />${props.topic.is_internal && html`<${Badge}>internal<//>`}`;
   return html`
@@ -106,7 +120,8 @@ export default function Topic({ topic: name, tab }) {
       ${props && html`<${Actions} ...${props} />`}
     <//>
     <${Loaded} resource=${resource}>${() => html`
-      <${Figures} ...${props} />
+      ${remote?.error && html`<${Notice} tone="bad" title="Tiered storage fails.">${remote.error}<//>`}
+      <${Figures} ...${props} remote=${remote} />
       <${Tabs} label="Topic" tabs=${topicTabs} base=${["topics", name]} current=${tab} props=${props} />`}
     <//>`;
 }

@@ -1,0 +1,45 @@
+//! Fuzzes the formats of tiered storage: metadata records, manifests, chunks and indexes. Nothing panics.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+use ottla_tier::Catalog;
+use ottla_tier::format::chunks::{ChunkDecoder, Transform};
+use ottla_tier::format::indexes::{decode_aborted, decode_epochs};
+use ottla_tier::format::manifest::{ChunkIndex, Manifest};
+use ottla_tier::format::records::ObjectName;
+
+fuzz_target!(|input: (u32, u32, Option<String>, Vec<&[u8]>)| {
+    let (original_chunk_size, original_file_size, sizes, objects) = input;
+    let transform = Transform {
+        is_compressed: sizes.is_some(),
+        cipher: None,
+    };
+    let index = match sizes {
+        Some(transformed_chunks) => ChunkIndex::Variable {
+            original_chunk_size,
+            original_file_size,
+            transformed_chunks,
+        },
+        None => ChunkIndex::Fixed {
+            original_chunk_size,
+            original_file_size,
+            transformed_chunk_size: 0,
+            final_transformed_chunk_size: 0,
+        },
+    };
+    let (decoder, mut catalog) = (ChunkDecoder::new(&index, transform), Catalog::default());
+    for bytes in objects {
+        catalog.apply(bytes);
+        let _ = ObjectName {
+            prefix: String::new(),
+            path: String::new(),
+        }
+        .apply(bytes);
+        let _ = serde_json::from_slice::<Manifest>(bytes).map(|manifest| manifest.segment_record());
+        let _ = (decode_epochs(bytes), decode_aborted(bytes, 0..i64::MAX));
+        if let Ok(decoder) = &decoder {
+            let all = 0..decoder.file_bytes;
+            let _ = (decoder.stored_range(&all), decoder.decode(&all, bytes, |_| {}));
+        }
+    }
+});
