@@ -503,6 +503,11 @@ impl Consumer {
                 );
                 return Err(ApiError::new(ErrorCode::CorruptMessage, Some(&why)).into());
             }
+            Err(error) if error.code() == Some(ErrorCode::UnknownServerError) => {
+                let offset = assigned.fetch_offset;
+                let why = format!("broker {leader} failed to read {partition} at offset {offset}; see its server log");
+                return Err(ApiError::new(ErrorCode::UnknownServerError, Some(&why)).into());
+            }
             Err(error) if error.is_temporary() => {
                 tracing::debug!(%partition, %error, "fetch failed; searching for the leader");
                 assigned.lose_leader();
