@@ -6,7 +6,7 @@ import shutil
 import _records
 import _stores
 import pytest
-from _cluster import TransactionalProducer, ottla
+from _cluster import TransactionalProducer, ottla, stays
 from _records import numbered
 from _tiered import (
     EARLIEST_LOCAL,
@@ -130,12 +130,14 @@ def test_interrupted_restore(ctx):
     old, values = three_segments(ctx, store=settings)
     destroy(old)
     new = tiered_cluster(ctx, 3, settings)
-    proxy.fault = lambda method, path: 403 if method == "PUT" and "06-" in path else None
+    proxy.fault = lambda method, path: 403 if method == "PUT" and "00000000000000000000-" in path else None
     code, output = tier(new, "restore", "t", "-r", 2, "--concurrency", 1)
     expect(code == 1 and "is incomplete" in output, output)
     leader = new.leader("t")
     expect_eq(leader.produce("t", _records.encode(["early"]), 0)["ErrorCode"], MESSAGE_TOO_LARGE)
     expect_eq(new.offsets("t"), (0, 0))
+    expect_in("rejects all records", tier(new, "status")[1])
+    expect_in("interrupted restore", tier(new, "restore")[1])
     leader.kill9()
     leader.start()
     proxy.fault = lambda method, path: None
@@ -145,14 +147,30 @@ def test_interrupted_restore(ctx):
     expect(all(row["orphaned"] == [] for row in json.loads(tier(new, "check", "-o", "json")[1]) if row["is_in_cluster"]), "objects are left over")
 
 
+def test_source_expires_during_the_restore(ctx):
+    """The oldest segment is deleted before it is copied. The new topic starts after it."""
+    proxy = _stores.Proxy(ctx, _stores.s3(ctx).port)
+    cluster, values = three_segments(ctx, store=_stores.s3_settings(proxy.port))
+
+    def expire(method, path):
+        if method == "PUT" and path.endswith("incomplete"):
+            delete_records(cluster, "t", 3)
+            eventually(lambda: " 0 to" not in tier(cluster, "restore", "t", "--dry-run")[1], "the first segment is deleted")
+
+    proxy.fault = expire
+    expect_in("Restored a part of r", tier(cluster, "restore", "t", "--as", "r")[1])
+    expect_eq(cluster.offsets("r"), (3, 9))
+    expect_values(cluster, "r", values[3:], 3)
+
+
 def test_lost_segment(ctx):
-    """A restore names the missing offsets, and restores the others. Consumers do not skip the gap."""
+    """A restore names the offsets of a truncated object, and restores the others. Consumers do not skip the gap."""
     cluster, values = three_segments(ctx)
     for path in objects(cluster, "log"):
         if 3 <= int(path.name[:20]) < 6:
-            path.unlink()
+            path.write_bytes(path.read_bytes()[:-1])
     code, output = tier(cluster, "restore", "t", "--as", "r")
-    expect(code == 1 and "0 to 2, 6 to 8" in output and "lacks segments before offset 6" in output and "Restored r" in output, output)
+    expect(code == 1 and "0 to 2, 6 to 8" in output and "lacks segments before offset 6" in output and "Restored a part of r" in output, output)
     eventually(lambda: cluster.leader("r").fetch("r", 3)["ErrorCode"] == -1, "the fetch fails")
     eventually(lambda: "has no segment with offset 3" in tier(cluster, "status", "r")[1], "the status has the gap")
     expect_values(cluster, "r", values[6:], 6)
@@ -174,6 +192,11 @@ def test_unclean_election_in_the_source(ctx):
     restore(cluster, "t", "--as", "r", "-r", 2)
     cluster.write("r", "next")
     expect_values(cluster, "r", [*values, "next"])
+    expect_in(" 0 to 1\n", tier(cluster, "restore", "t", "--dry-run")[1])
+    cluster.alter("r", local_retention_ms=1)
+    wait_until_remote(cluster, "r")
+    delete_records(cluster, "r", 2)
+    stays(lambda: cluster.offsets("r") == (2, 3), "the log does not continue after another segment", 1)
     cluster.delete("r")
     cluster.alter("t", retention_ms=1)
     eventually(lambda: not objects(cluster), "retention also deletes the discarded segments")
@@ -191,8 +214,23 @@ def test_check(ctx):
     path.unlink()
     code, output = tier(cluster, "check")
     expect(code == 1 and f"missing: {path.relative_to(cluster.root)} (offsets 0 to" in output, output)
-    shutil.rmtree(path.parents[1])
-    expect_in("missing: ", tier(cluster, "check")[1])
+    cluster.delete(METADATA_TOPIC)
+    eventually(lambda: "has no segment" in tier(cluster, "status")[1], "the metadata is lost")
+    code, output = tier(cluster, "check")
+    expect(code == 1 and "metadata is missing" in output and "orphaned" not in output, output)
+    code, output = tier(cluster, "check", "--override", f"ottla.tiered.url=file://{cluster.root}-typo")
+    expect(code == 2 and not cluster.root.with_name("store-typo").exists(), output)
+
+
+def test_restore_into_the_wrong_store(ctx):
+    """A restore whose objects the brokers cannot find fails, and continues with their store. It leaves no file after the topic's deletion."""
+    cluster, values = three_segments(ctx)
+    before, backup = objects(cluster), shutil.copytree(cluster.root, ctx.work_dir / "backup")
+    expect_in("The brokers must use", tier(cluster, "restore", "t", "--as", "r", "--override", f"ottla.tiered.url=file://{backup}")[1])
+    restore(cluster, "t", "--as", "r")
+    expect_values(cluster, "r", values)
+    cluster.delete("r")
+    eventually(lambda: objects(cluster) == before, "only the source has objects")
 
 
 def test_check_during_copies_and_deletions(ctx):

@@ -415,6 +415,19 @@ def test_unmounted_store(ctx, has_mount_point, topic):
     expect_values(cluster, topic, [*values, "late"])
 
 
+def test_lost_file_system(ctx):
+    """After the loss of all objects, the steps in the error messages resume the copies."""
+    cluster, _ = three_segments(ctx)
+    shutil.rmtree(next(cluster.root.iterdir()))
+    cluster.write("t", "late")
+    eventually(lambda: "delete the records before offset 9" in tier(cluster, "status")[1], "the status has the first step")
+    delete_records(cluster, "t", 9)
+    eventually(lambda: "create any file" in tier(cluster, "status")[1], "the status has the second step")
+    (cluster.root / "file").touch()
+    wait_until_remote(cluster, "t")
+    expect_values(cluster, "t", ["late"], 9)
+
+
 def test_commands_that_lose_remote_records(ctx):
     """Disabling tiered storage needs a confirmation, and a pattern does not match the metadata topic."""
     cluster, values = three_segments(ctx)

@@ -130,6 +130,7 @@ fn remote_topics(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<RemoteTopi
             remote_bytes: stats.size_bytes,
             remote_segments: stats.segments,
             copy_lag_bytes: stats.copy_lag_bytes,
+            is_closed: partition.log().config().max_message_bytes == 0,
             error: stats.failure().map(|error| format!("{name}: {error}")),
         })
     });

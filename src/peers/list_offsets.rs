@@ -21,7 +21,7 @@ const CONSUMER: BrokerId = BrokerId(-1);
 /// The offset to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// Log end offset of the leader, including uncommitted records. Only replicas receive it; clients do not.
+    /// Log end offset of the leader, including uncommitted records. Clients receive the high watermark instead.
     Latest,
     Earliest,
     /// First offset on the disk of the leader (KIP-405).

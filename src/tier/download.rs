@@ -10,7 +10,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use bytes::Bytes;
 use ottla_base::{TopicIdPartition, Uuid};
 use ottla_config::{Settings, keys};
 use ottla_replica::Partition;
@@ -24,7 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::cache::{Cache, Entry, Weighted};
 use crate::error::{Result, TierError};
 use crate::format::chunks::{ChunkDecoder, Transform};
-use crate::format::indexes::{self, CHECKSUMS_BYTES, decode_aborted, offset_entries};
+use crate::format::indexes::{decode_aborted, offset_entries};
 use crate::format::manifest::{IndexKind, IndexRanges, Manifest};
 use crate::format::records::ObjectName;
 use crate::limits::{Budget, Pacer};
@@ -38,7 +37,6 @@ pub const EXTENT_BYTES: u64 = 4 << 20;
 const EXTENT_WEIGHT_MIN: u64 = 1 << 20;
 /// Distance between the batches whose positions an extent keeps in memory.
 const MARK_INTERVAL_BYTES: u64 = 4 << 10;
-const INDEX_BYTES_MAX: u32 = 256 << 20;
 
 /// A segment and the number of one of its extents.
 pub type ExtentKey = (Uuid, usize);
@@ -262,38 +260,14 @@ impl Tier {
         })
     }
 
-    /// Downloads, verifies and decrypts an index. It is not cached.
+    /// Downloads an index. It is not cached.
     pub(crate) async fn index(&self, layout: &Layout, kind: IndexKind) -> Result<Vec<u8>> {
-        let (key, range) = (layout.name.key(INDEXES), layout.indexes.of(kind));
-        if range.size > INDEX_BYTES_MAX {
-            return Err(TierError::damaged(&layout.name.key(MANIFEST))(
-                "an index is too large",
-            ));
-        }
-        let _memory = self.downloads.memory.acquire(2 * u64::from(range.size)).await;
-        let checksums = async {
-            match kind {
-                // Reads verify it against the batches, so its damage need not fail them.
-                IndexKind::Offset => Ok(Bytes::new()),
-                _ => {
-                    self.store
-                        .get_after(&key, layout.indexes.end(), CHECKSUMS_BYTES as u64)
-                        .await
-                }
-            }
-        };
-        let (stored, checksums) = tokio::try_join!(self.store.get_range(&key, range.bytes()), checksums)?;
-        indexes::verify(kind, &stored, &checksums).map_err(TierError::damaged(&key))?;
-        match layout
-            .decoder
-            .transform
-            .cipher
-            .as_ref()
-            .filter(|_| !stored.is_empty())
-        {
-            Some(cipher) => cipher.decrypt(&stored).map_err(TierError::damaged(&key)),
-            None => Ok(stored.into()),
-        }
+        let size_bytes = layout.indexes.of(kind).size;
+        let _memory = self.downloads.memory.acquire(2 * u64::from(size_bytes)).await;
+        let cipher = layout.decoder.transform.cipher.as_ref();
+        self.store
+            .index(&layout.name.key(INDEXES), &layout.indexes, cipher, kind)
+            .await
     }
 
     async fn load_layout(

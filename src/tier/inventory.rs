@@ -1,6 +1,7 @@
 //! The contents of the store, and their comparison with `__remote_log_metadata`. These functions run in `ottla tier`, outside of a broker.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ottla_base::ids::{uuid_from_string, uuid_to_string};
@@ -15,6 +16,8 @@ use crate::store::{RemoteStore, SUFFIXES};
 /// Length of an id in base64.
 const ID_CHARS: usize = 22;
 pub(crate) const REQUESTS_IN_FLIGHT: usize = 16;
+/// An object in the directory of a topic, while a restore copies its segments.
+pub(crate) const INCOMPLETE: &str = "/ottla-restore-incomplete";
 
 /// A topic that has a directory in the store. Topics that had the same name at different times have different ids.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +50,46 @@ pub(crate) struct SegmentKey {
 /// The sizes of the objects of a segment that exist, in the order of [`SUFFIXES`].
 pub(crate) type ObjectSizes = [Option<u64>; 3];
 
+/// The objects of a topic.
+#[derive(Default)]
+pub struct Listing {
+    pub(crate) segments: BTreeMap<SegmentKey, ObjectSizes>,
+    /// The time at which the newest object was written.
+    pub modified_ms: i64,
+    /// Whether the topic is the target of a restore that has not copied all segments.
+    pub is_incomplete: bool,
+}
+
+impl Listing {
+    pub fn segments(&self) -> usize {
+        self.segments.len()
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.segments.values().flatten().flatten().sum()
+    }
+
+    /// Returns the number of partitions up to the last one with a segment.
+    pub fn partitions(&self) -> i32 {
+        self.segments
+            .keys()
+            .last()
+            .map_or(0, |last| last.partition.saturating_add(1))
+    }
+}
+
+/// Joins ranges that overlap or touch. They must be sorted by their start.
+pub(crate) fn merged(ranges: impl Iterator<Item = Range<i64>>) -> Vec<Range<i64>> {
+    let mut merged: Vec<Range<i64>> = Vec::new();
+    for range in ranges {
+        match merged.last_mut() {
+            Some(last) if range.start <= last.end => last.end = last.end.max(range.end),
+            _ => merged.push(range),
+        }
+    }
+    merged
+}
+
 /// The replay of `__remote_log_metadata`.
 #[derive(Default)]
 pub struct Catalog {
@@ -75,6 +118,17 @@ impl Catalog {
                 id: id.topic_id,
             })
             .collect()
+    }
+
+    /// Returns the ranges of offsets that the readable segments of a partition cover.
+    pub fn offsets(&self, topic_id: Uuid, partition: i32) -> Vec<Range<i64>> {
+        let segments = self.partitions.get(&TopicIdPartition { topic_id, partition });
+        merged(
+            segments
+                .into_iter()
+                .flat_map(PartitionSegments::finished)
+                .map(|segment| segment.offsets.clone()),
+        )
     }
 
     pub(crate) fn state(&self, topic_id: Uuid, partition: i32, segment: Uuid) -> Option<State> {
@@ -131,17 +185,20 @@ impl RemoteStore {
     }
 
     /// Lists the segments of a topic. Ignores other objects.
-    pub(crate) async fn segments_of(&self, topic: &StoredTopic) -> Result<BTreeMap<SegmentKey, ObjectSizes>> {
-        let (directory, mut segments) = (self.directory_of(topic), BTreeMap::<_, ObjectSizes>::new());
+    pub async fn listing(&self, topic: &StoredTopic) -> Result<Listing> {
+        let (directory, mut listing) = (self.directory_of(topic), Listing::default());
         let mut objects = self.list(&directory)?;
-        while let Some((key, size_bytes)) = objects.try_next().await? {
-            if let Some((segment, suffix)) = key.strip_prefix(&directory).and_then(parse_key)
-                && let Some(size) = segments.entry(segment).or_default().get_mut(suffix)
+        while let Some(object) = objects.try_next().await? {
+            let key = object.location.as_ref().strip_prefix(&directory);
+            listing.is_incomplete |= key == Some(INCOMPLETE);
+            if let Some((segment, suffix)) = key.and_then(parse_key)
+                && let Some(size) = listing.segments.entry(segment).or_default().get_mut(suffix)
             {
-                *size = Some(size_bytes);
+                *size = Some(object.size);
+                listing.modified_ms = listing.modified_ms.max(object.last_modified.timestamp_millis());
             }
         }
-        Ok(segments)
+        Ok(listing)
     }
 
     pub(crate) fn key_of(&self, topic: &StoredTopic, segment: SegmentKey, suffix: &str) -> String {
@@ -155,7 +212,8 @@ impl RemoteStore {
     /// Compares the objects of a topic with `catalog`. Brokers may copy and delete segments meanwhile, so the caller must then read the
     /// new metadata records, and call [`Comparison::ignore`].
     pub async fn compare(&self, topic: &StoredTopic, catalog: &Catalog) -> Result<Comparison> {
-        let stored = self.segments_of(topic).await?;
+        let listing = self.listing(topic).await?;
+        let stored = &listing.segments;
         let finding = |key, segment: SegmentKey, end_offset| Finding {
             key,
             partition: segment.partition,
@@ -164,7 +222,7 @@ impl RemoteStore {
             segment: segment.id,
         };
         let mut orphaned = Vec::new();
-        for (segment, sizes) in &stored {
+        for (segment, sizes) in stored {
             if catalog.state(topic.id, segment.partition, segment.id).is_none() {
                 let found = SUFFIXES.iter().zip(sizes).filter(|(_, size)| size.is_some());
                 orphaned.extend(
@@ -197,7 +255,7 @@ impl RemoteStore {
         unlisted.sort_by_key(|finding| (finding.partition, finding.start_offset));
         Ok(Comparison {
             segments: stored.len(),
-            size_bytes: stored.values().flatten().flatten().sum(),
+            size_bytes: listing.size_bytes(),
             missing: self.confirm_missing(unlisted).await?,
             orphaned,
         })

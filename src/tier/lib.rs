@@ -38,7 +38,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 pub use error::TierError;
-pub use inventory::{Catalog, Comparison, Finding, StoredTopic};
+pub use inventory::{Catalog, Comparison, Finding, Listing, StoredTopic};
 pub use metadata::check_metadata_topic;
 pub use restore::{RestorePlan, SourceSegment};
 pub use store::RemoteStore;

@@ -6,14 +6,14 @@
 
 use std::sync::Arc;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{TryStreamExt as _, stream};
 use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_replica::Partition;
 use ottla_storage::LogConfig;
 
 use crate::copy::{Attempt, due_segments, segment_id};
 use crate::error::{Result, TierError};
-use crate::format::records::{MetadataRecord, State, UpdateRecord};
+use crate::format::records::{MetadataRecord, ObjectName, State, UpdateRecord};
 use crate::segments::{Lineage, PartitionSegments, RemoteSegment, Retention};
 use crate::store::{MANIFEST, SUFFIXES};
 use crate::{Tier, blocking};
@@ -183,7 +183,7 @@ impl Tier {
             };
             if ids.iter().any(has_segments) && self.store.is_empty_directory().await? {
                 return Err(TierError::Local(format!(
-                    "{} is empty, but the cluster has remote segments. Mount the file system that all brokers share",
+                    "{} is empty, but the cluster has remote segments. Mount the file system that all brokers share. If the objects are lost, create any file in the directory",
                     self.store
                 )));
             }
@@ -202,7 +202,6 @@ impl Tier {
             // The log start offset may never pass the records that an unclean election has discarded.
             let is_discarded_and_old = |segment: &RemoteSegment| {
                 segment.max_timestamp_ms < oldest_timestamp_ms
-                    && !segment.is_restored
                     && lineage.common_end(segment) <= log_start.max(segment.offsets.start)
             };
             Ok(tier.metadata.with(id, |segments| {
@@ -292,12 +291,13 @@ impl Tier {
         }
         self.store.check_root().await?;
         let names = started.iter().map(|segment| self.store.name(id, &name, segment));
-        let keys: Vec<_> = names
-            .flat_map(|name| SUFFIXES.map(|suffix| name.key(suffix)))
-            .collect();
-        let delete = |key: String| async move { self.store.delete(&key).await };
-        stream::iter(keys)
-            .map(Ok)
+        let delete = |name: ObjectName| async move {
+            for suffix in SUFFIXES {
+                self.store.delete(&name.key(suffix)).await?;
+            }
+            Ok::<_, TierError>(())
+        };
+        stream::iter(names.map(Ok).collect::<Vec<_>>())
             .try_for_each_concurrent(DELETES_IN_FLIGHT, delete)
             .await?;
         self.set_state(id, &started, State::DeleteFinished).await?;

@@ -173,7 +173,7 @@ impl RemoteMetadata {
             return result.clone();
         }
         let started_at = Instant::now();
-        let is_current = self.check_high_watermark(index).await;
+        let committed_end = self.committed_end(index).await;
         let result = loop {
             let (batches, high_watermark) = match self.next_batches(index, partition, &mut position).await {
                 Ok(Some(found)) => found,
@@ -194,25 +194,32 @@ impl RemoteMetadata {
                 )));
             }
         };
-        let result = result.and(is_current);
+        let result = result.and(committed_end).and_then(|end| {
+            (position.offset >= end)
+                .then_some(())
+                .ok_or_else(|| TierError::metadata(ErrorCode::OffsetNotAvailable))
+        });
         position.last = Some((started_at, result.clone()));
         result
     }
 
-    /// Fails while the high watermark of a new leader is below that of the previous one. A fetch would not show this.
-    async fn check_high_watermark(&self, index: i32) -> Result<()> {
+    /// Returns the high watermark. Unlike a fetch, fails while that of a new leader may be below that of the previous one.
+    async fn committed_end(&self, index: i32) -> Result<i64> {
         self.topic_id().await?;
         match self.leader(index, &self.readers)? {
-            Leader::Local(partition) => partition.check_offsets_available().map_err(TierError::metadata),
+            Leader::Local(partition) => {
+                partition.check_offsets_available().map_err(TierError::metadata)?;
+                Ok(partition.log().high_watermark())
+            }
             Leader::Remote(peer) => {
                 let name = TopicPartition::new(TOPIC, index);
                 let latest = peer
                     .list_offset(CONSUMER, &name, NO_EPOCH, OffsetSpec::Latest, REQUEST_TIMEOUT)
                     .await;
-                latest
+                Ok(latest
                     .map_err(TierError::metadata)?
-                    .map(drop)
-                    .map_err(TierError::metadata)
+                    .map_err(TierError::metadata)?
+                    .0)
             }
         }
     }

@@ -3,7 +3,7 @@
 //! `ottla tier restore` copies the objects to the directory of the new topic, and writes their metadata. These segments have no broker id.
 //! A leader whose log is empty continues after them, like a new follower.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -14,11 +14,15 @@ use ottla_replica::Partition;
 
 use crate::copy::segment_id;
 use crate::error::{Result, TierError};
-use crate::format::manifest::{Description, Manifest};
+use crate::format::chunks::stored_bytes;
+use crate::format::indexes::decode_epochs;
+use crate::format::manifest::{Description, IndexKind, Manifest};
 use crate::format::records::{MetadataRecord, SegmentRecord, State, UpdateRecord, metadata_partition};
-use crate::inventory::{Catalog, ObjectSizes, REQUESTS_IN_FLIGHT, SegmentKey, StoredTopic};
-use crate::segments::{Lineage, RESTORED_BROKER_ID};
-use crate::store::{INDEXES, LOG, MANIFEST, RemoteStore};
+use crate::inventory::{
+    Catalog, INCOMPLETE, Listing, ObjectSizes, REQUESTS_IN_FLIGHT, SegmentKey, StoredTopic, merged,
+};
+use crate::segments::{Lineage, PartitionSegments, RESTORED_BROKER_ID};
+use crate::store::{INDEXES, LOG, MANIFEST, RemoteStore, SUFFIXES};
 use crate::{Tier, blocking};
 
 /// The segments of a topic in the store.
@@ -34,8 +38,10 @@ pub struct RestorePlan {
 #[derive(Debug)]
 pub struct SourceSegment {
     key: SegmentKey,
-    /// Has no id.
+    /// Has no topic.
     record: SegmentRecord,
+    /// The end of the records that an unclean election has not discarded.
+    end_offset: i64,
     pub size_bytes: u64,
 }
 
@@ -52,15 +58,8 @@ impl RestorePlan {
 
     /// Returns the ranges of offsets that the segments of a partition cover. There are several if segments are missing.
     pub fn offsets(&self, partition: i32) -> Vec<Range<i64>> {
-        let mut ranges: Vec<Range<i64>> = Vec::new();
-        for SourceSegment { record, .. } in self.partitions.get(&partition).into_iter().flatten() {
-            let end = record.end_offset + 1;
-            match ranges.last_mut() {
-                Some(last) if record.start_offset <= last.end => last.end = last.end.max(end),
-                _ => ranges.push(record.start_offset..end),
-            }
-        }
-        ranges
+        let segments = self.partitions.get(&partition).into_iter().flatten();
+        merged(segments.map(|segment| segment.key.start_offset..segment.end_offset))
     }
 
     /// Returns whether the segments of `target`, if it has any, come from this plan.
@@ -77,6 +76,12 @@ impl SourceSegment {
         self.state_in(target, catalog) == Some(State::CopyFinished)
     }
 
+    /// Returns whether the directory of the topic `target` has all objects of the copy.
+    pub fn is_stored(&self, target: Uuid, listing: &Listing) -> bool {
+        let sizes = listing.segments.get(&self.key_in(target));
+        sizes.is_some_and(|sizes| sizes.iter().all(Option::is_some))
+    }
+
     /// Returns the partition of the metadata topic, which has `partitions`, and the value of the record that starts or finishes the copy.
     pub fn metadata_record(
         &self,
@@ -87,18 +92,12 @@ impl SourceSegment {
     ) -> Result<(i32, Bytes)> {
         let started = self.record_in(target, now_ms);
         let index = metadata_partition(started.id.partition.id(), partitions);
-        let record = if is_finished {
-            MetadataRecord::Update(UpdateRecord {
-                id: started.id,
-                broker_id: RESTORED_BROKER_ID,
-                event_timestamp_ms: now_ms,
-                custom_metadata: None,
-                state: State::CopyFinished as i8,
-            })
-        } else {
-            MetadataRecord::Segment(started)
-        };
-        Ok((index, record.encode().map_err(TierError::local)?))
+        Ok((
+            index,
+            in_state(started, is_finished)
+                .encode()
+                .map_err(TierError::local)?,
+        ))
     }
 
     /// The id is new, because brokers cache segments by id. It is the same in each attempt.
@@ -120,11 +119,24 @@ impl SourceSegment {
                 &name,
                 self.key_in(topic_id).id,
             ),
-            broker_id: RESTORED_BROKER_ID,
             event_timestamp_ms: now_ms,
             ..self.record.clone()
         }
     }
+}
+
+/// Returns the record that starts or finishes the copy of a segment.
+fn in_state(segment: SegmentRecord, is_finished: bool) -> MetadataRecord {
+    if !is_finished {
+        return MetadataRecord::Segment(segment);
+    }
+    MetadataRecord::Update(UpdateRecord {
+        id: segment.id,
+        broker_id: segment.broker_id,
+        event_timestamp_ms: segment.event_timestamp_ms,
+        custom_metadata: None,
+        state: State::CopyFinished as i8,
+    })
 }
 
 impl Catalog {
@@ -137,8 +149,8 @@ impl Catalog {
 
 impl RemoteStore {
     /// Reads the manifests of a topic. A segment without one was not uploaded completely, or is being deleted.
-    pub async fn plan_restore(&self, topic: &StoredTopic) -> Result<RestorePlan> {
-        let stored = self.segments_of(topic).await?.into_iter();
+    pub async fn plan_restore(&self, topic: &StoredTopic, listing: Listing) -> Result<RestorePlan> {
+        let stored = listing.segments.into_iter();
         let stored = stored.filter(|(_, [manifest, ..])| manifest.is_some());
         let segments = stream::iter(stored).map(|(key, sizes)| self.source_segment(topic, key, sizes));
         let (mut segments, mut plan) = (segments.buffered(REQUESTS_IN_FLIGHT), RestorePlan::default());
@@ -155,7 +167,66 @@ impl RemoteStore {
                 Err(error) => return Err(error),
             }
         }
+        for segments in plan.partitions.values_mut() {
+            self.retain_lineage(topic, segments).await?;
+        }
         Ok(plan)
+    }
+
+    /// Keeps the segments of the log that ends with the newest records, except those that add nothing to the others.
+    async fn retain_lineage(&self, topic: &StoredTopic, segments: &mut Vec<SourceSegment>) -> Result<()> {
+        let mut all = PartitionSegments::new(TopicPartition::new("", 0));
+        for segment in segments.iter() {
+            [false, true]
+                .into_iter()
+                .for_each(|is_finished| all.apply(in_state(segment.record.clone(), is_finished)));
+        }
+        let last = all
+            .last_restored()
+            .and_then(|last| segments.iter().find(|segment| segment.key.id == last.id));
+        let Some(last) = last else {
+            return Ok(());
+        };
+        let [manifest_key, key] = [MANIFEST, INDEXES].map(|suffix| self.key_of(topic, last.key, suffix));
+        let manifest = self.read_manifest(&manifest_key).await?;
+        let cipher = manifest
+            .encryption
+            .map(|wrapped| self.keys.open(&wrapped))
+            .transpose();
+        let cipher = cipher.map_err(TierError::damaged(&manifest_key))?;
+        let epochs = self
+            .index(
+                &key,
+                &manifest.segment_indexes,
+                cipher.as_ref(),
+                IndexKind::LeaderEpoch,
+            )
+            .await?;
+        let lineage = Lineage {
+            epochs: decode_epochs(&epochs).map_err(TierError::damaged(&key))?,
+            end_offset: last.end_offset,
+        };
+        let located = all.of_log(0..lineage.end_offset, &lineage).into_iter();
+        let ends: HashMap<_, _> = located
+            .map(|(segment, end)| (segment.id, end))
+            .chain([(last.key.id, last.end_offset)])
+            .collect();
+        segments.retain_mut(|segment| {
+            ends.get(&segment.key.id)
+                .map(|end| segment.end_offset = *end)
+                .is_some()
+        });
+        Ok(())
+    }
+
+    /// Creates or deletes the object that shows a later restore that `target` lacks segments.
+    pub async fn set_incomplete(&self, target: &StoredTopic, is_incomplete: bool) -> Result<()> {
+        let key = self.directory_of(target) + INCOMPLETE;
+        if is_incomplete {
+            self.put(&key, Bytes::new()).await
+        } else {
+            self.delete(&key).await
+        }
     }
 
     async fn source_segment(
@@ -164,20 +235,34 @@ impl RemoteStore {
         key: SegmentKey,
         sizes: ObjectSizes,
     ) -> Result<SourceSegment> {
+        let [manifest_key, indexes_key, log_key] = SUFFIXES.map(|suffix| self.key_of(topic, key, suffix));
+        let manifest = self.read_manifest(&manifest_key).await?;
+        let log_bytes = stored_bytes(&manifest.chunk_index).map_err(TierError::damaged(&manifest_key))?;
         let [_, indexes, log] = sizes;
-        for (suffix, size) in [(INDEXES, indexes), (LOG, log)] {
-            size.ok_or_else(|| TierError::NotFound {
-                key: self.key_of(topic, key, suffix),
-            })?;
+        for (key, size, expected) in [
+            (indexes_key, indexes, manifest.segment_indexes.end()),
+            (log_key, log, log_bytes),
+        ] {
+            match size {
+                None => return Err(TierError::NotFound { key }),
+                Some(size) if size < expected => {
+                    return Err(TierError::damaged(&key)(format!(
+                        "it ends before byte {expected}"
+                    )));
+                }
+                Some(_) => {}
+            }
         }
-        let manifest_key = self.key_of(topic, key, MANIFEST);
-        let record = self.read_manifest(&manifest_key).await?.segment_record();
-        let record = record.filter(|record| record.start_offset == key.start_offset);
+        let record = manifest
+            .segment_record()
+            .filter(|record| record.start_offset == key.start_offset);
+        let mut record = record
+            .ok_or_else(|| TierError::damaged(&manifest_key)("it has no valid offsets and leader epochs"))?;
+        (record.id.id, record.broker_id) = (key.id, RESTORED_BROKER_ID);
         Ok(SourceSegment {
             key,
-            record: record.ok_or_else(|| {
-                TierError::damaged(&manifest_key)("it has no valid offsets and leader epochs")
-            })?,
+            end_offset: record.end_offset + 1,
+            record,
             size_bytes: sizes.iter().flatten().sum(),
         })
     }

@@ -183,9 +183,12 @@ impl PartitionSegments {
         self.finished.values()
     }
 
-    /// Returns the restored segment with the newest records. A segment with higher offsets was discarded by an unclean election.
+    /// Returns the restored segment with the newest records. A segment with higher offsets was discarded by an unclean election, so the
+    /// result is `None` once any segment is deleted.
     pub fn last_restored(&self) -> Option<&Arc<RemoteSegment>> {
-        let restored = self.finished().take_while(|segment| segment.is_restored);
+        let restored = self
+            .finished()
+            .take_while(|segment| segment.is_restored && self.deleted_end == 0);
         restored.max_by_key(|segment| (segment.epochs.last().map(|last| last.epoch), segment.offsets.end))
     }
 
@@ -454,6 +457,18 @@ mod tests {
             [0, 14, 15, 20].map(|log_start| segments.redundant_copies(log_start, &log).count()),
             [0, 0, 1, 1]
         );
+    }
+
+    #[test]
+    fn discarded_records_never_end_a_restored_log() {
+        let mut segments = finished(&[(&[(0, 0)], 20), (&[(0, 5), (1, 8)], 10)]);
+        segments
+            .finished
+            .values_mut()
+            .for_each(|segment| Arc::make_mut(segment).is_restored = true);
+        assert_eq!(segments.last_restored().unwrap().offsets.end, 10);
+        update(&mut segments, 1, State::DeleteStarted);
+        assert_eq!(segments.last_restored(), None);
     }
 
     #[test]

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use object_store::path::Path;
 use object_store::{
-    Attribute, Attributes, ObjectStore, ObjectStoreExt as _, PutMultipartOptions, PutOptions, WriteMultipart,
+    Attribute, Attributes, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMultipartOptions, PutOptions,
+    WriteMultipart,
 };
 use ottla_base::ids::{random_id, uuid_to_string};
 use ottla_base::{TopicIdPartition, TopicPartition};
@@ -23,7 +24,9 @@ use tokio::time::timeout;
 
 use crate::backend;
 use crate::error::{Result, TierError};
-use crate::format::encryption::KeyRing;
+use crate::format::encryption::{Cipher, KeyRing};
+use crate::format::indexes::{self, CHECKSUMS_BYTES};
+use crate::format::manifest::{IndexKind, IndexRanges};
 use crate::format::records::ObjectName;
 use crate::segments::RemoteSegment;
 
@@ -38,6 +41,7 @@ pub const PART_BYTES: usize = 8 << 20;
 pub const PARTS_IN_FLIGHT: usize = 2;
 /// The chunk sizes take up to 10 MiB before they are compressed.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
+const INDEX_BYTES_MAX: u32 = 256 << 20;
 const MESSAGE_CHARS_MAX: usize = 600;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of the operations on a whole segment: the end of an upload, and a copy inside the store.
@@ -70,17 +74,26 @@ impl fmt::Display for RemoteStore {
 impl RemoteStore {
     /// Returns `None` if tiered storage is disabled. Sends no request, so that a broker also starts during an outage. Blocks.
     pub fn open(config: &BrokerConfig) -> Result<Option<Self>, SettingError> {
-        Self::open_with(config, REQUEST_TIMEOUT)
+        Self::open_with(config, true)
     }
 
-    /// Like [`Self::open`], with a timeout that permits [`Self::restore_segment`].
-    pub fn open_for_restore(config: &BrokerConfig) -> Result<Option<Self>, SettingError> {
-        Self::open_with(config, SEGMENT_TIMEOUT)
+    /// Like [`Self::open`], but does not create the directory of a file system.
+    pub fn open_for_tool(config: &BrokerConfig) -> Result<Option<Self>, SettingError> {
+        Self::open_with(config, false)
     }
 
-    fn open_with(config: &BrokerConfig, timeout: Duration) -> Result<Option<Self>, SettingError> {
-        let Some(settings) = TieredSettings::of(config)? else {
+    fn open_with(config: &BrokerConfig, is_broker: bool) -> Result<Option<Self>, SettingError> {
+        let Some(mut settings) = TieredSettings::of(config)? else {
             return Ok(None);
+        };
+        if let Backend::FileSystem { creates_root, .. } = &mut settings.backend {
+            *creates_root &= is_broker;
+        }
+        // A copy inside the store is a single request.
+        let timeout = if is_broker {
+            REQUEST_TIMEOUT
+        } else {
+            SEGMENT_TIMEOUT
         };
         let plugin = PluginSettings::of_storage(config);
         let invalid = |key: &str, why: String| match config.raw_value(keys::OTTLA_TIERED_URL.name()) {
@@ -216,7 +229,7 @@ impl RemoteStore {
     }
 
     /// Returns up to `len` bytes from `position` on, which may be the end of the object.
-    pub(crate) async fn get_after(&self, key: &str, position: u64, len: u64) -> Result<Bytes> {
+    async fn get_after(&self, key: &str, position: u64, len: u64) -> Result<Bytes> {
         // A range must start inside the object.
         let bytes = self
             .get_at_most(key, position.saturating_sub(1)..position + len)
@@ -229,6 +242,35 @@ impl RemoteStore {
             objects.get_range(&path, range).await
         })
         .await
+    }
+
+    /// Downloads, verifies and decrypts an index.
+    pub(crate) async fn index(
+        &self,
+        key: &str,
+        ranges: &IndexRanges,
+        cipher: Option<&Cipher>,
+        kind: IndexKind,
+    ) -> Result<Vec<u8>> {
+        let range = ranges.of(kind);
+        if range.size > INDEX_BYTES_MAX {
+            return Err(TierError::damaged(key)(
+                "its manifest has an index that is too large",
+            ));
+        }
+        let checksums = async {
+            match kind {
+                // Reads verify it against the batches, so its damage need not fail them.
+                IndexKind::Offset => Ok(Bytes::new()),
+                _ => self.get_after(key, ranges.end(), CHECKSUMS_BYTES as u64).await,
+            }
+        };
+        let (stored, checksums) = tokio::try_join!(self.get_range(key, range.bytes()), checksums)?;
+        indexes::verify(kind, &stored, &checksums).map_err(TierError::damaged(key))?;
+        match cipher.filter(|_| !stored.is_empty()) {
+            Some(cipher) => cipher.decrypt(&stored).map_err(TierError::damaged(key)),
+            None => Ok(stored.into()),
+        }
     }
 
     pub(crate) async fn size_bytes(&self, key: &str) -> Result<u64> {
@@ -245,19 +287,17 @@ impl RemoteStore {
         Ok(listed.common_prefixes.into_iter().map(String::from).collect())
     }
 
-    /// Returns the keys and the sizes of the objects below a directory.
-    pub(crate) fn list(&self, directory: &str) -> Result<impl Stream<Item = Result<(String, u64)>>> {
+    /// Returns the objects below a directory.
+    pub(crate) fn list(&self, directory: &str) -> Result<impl Stream<Item = Result<ObjectMeta>>> {
         let objects = self.objects.list(Some(&path(directory)?));
-        Ok(objects.map(move |found| {
-            found
-                .map(|found| (found.location.into(), found.size))
-                .map_err(failed(directory))
-        }))
+        Ok(objects.map(move |found| found.map_err(failed(directory))))
     }
 
     /// Copies an object inside the store.
     pub(crate) async fn copy(&self, from: &str, to: &str) -> Result<()> {
         let target = path(to)?;
+        // A file system would keep the temporary link if the target is a link to the same file.
+        self.delete(to).await?;
         self.request(
             from,
             |objects, path| async move { objects.copy(&path, &target).await },
@@ -304,9 +344,11 @@ impl RemoteStore {
             // A crash during an upload leaves a temporary file. The client numbers them, and can neither list nor delete them.
             let file = root.join(key).display().to_string();
             let removed = self.on_file_system(async move {
-                let mut number = 1;
-                while tokio::fs::remove_file(format!("{file}#{number}")).await.is_ok() {
-                    number += 1;
+                for number in 0.. {
+                    // Copies count from 0, and uploads from 1.
+                    if tokio::fs::remove_file(format!("{file}#{number}")).await.is_err() && number > 0 {
+                        break;
+                    }
                 }
             });
             removed.await.map_err(|error| store_error(key, &error))?;

@@ -78,6 +78,8 @@ pub struct RemoteTopic {
     pub copy_lag_bytes: u64,
     /// Why the copies, the deletions or the reads of a partition fail repeatedly.
     pub error: Option<String>,
+    /// Whether the topic has `max.message.bytes=0`, as it does during a restore.
+    pub is_closed: bool,
 }
 
 impl RemoteTopic {
@@ -94,6 +96,7 @@ impl RemoteTopic {
                 remote_segments: total.remote_segments.saturating_add(part.remote_segments),
                 copy_lag_bytes: total.copy_lag_bytes.saturating_add(part.copy_lag_bytes),
                 error: total.error.take().or(part.error),
+                is_closed: total.is_closed || part.is_closed,
             };
         }
         topics.into_values().collect()

@@ -53,6 +53,18 @@ const READ_AHEAD_BYTES: usize = 32 << 20;
 const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
+const READ_FAILURES: [ErrorCode; 2] = [ErrorCode::CorruptMessage, ErrorCode::UnknownServerError];
+
+fn read_failure(code: ErrorCode, partition: &TopicPartition, offset: i64, leader: i32) -> ApiError {
+    let state = if code == ErrorCode::CorruptMessage {
+        "is damaged"
+    } else {
+        "cannot be read"
+    };
+    let why = format!("{partition} {state} at offset {offset}; see the server log of broker {leader}");
+    ApiError::new(code, Some(&why))
+}
+
 /// A record with its partition and the header of its batch.
 #[derive(Clone, Debug)]
 pub struct ConsumedRecord {
@@ -496,17 +508,8 @@ impl Consumer {
                 assigned.seek = Some(self.settings.reset.ok_or(error)?);
                 return Ok(());
             }
-            Err(error) if error.code() == Some(ErrorCode::CorruptMessage) => {
-                let offset = assigned.fetch_offset;
-                let why = format!(
-                    "{partition} is damaged at offset {offset}; see the server log of broker {leader}"
-                );
-                return Err(ApiError::new(ErrorCode::CorruptMessage, Some(&why)).into());
-            }
-            Err(error) if error.code() == Some(ErrorCode::UnknownServerError) => {
-                let offset = assigned.fetch_offset;
-                let why = format!("broker {leader} failed to read {partition} at offset {offset}; see its server log");
-                return Err(ApiError::new(ErrorCode::UnknownServerError, Some(&why)).into());
+            Err(ClientError::Api(ApiError { code, .. })) if READ_FAILURES.contains(&code) => {
+                return Err(read_failure(code, &partition, assigned.fetch_offset, leader).into());
             }
             Err(error) if error.is_temporary() => {
                 tracing::debug!(%partition, %error, "fetch failed; searching for the leader");

@@ -1,11 +1,10 @@
 //! `ottla tier check`: compares the objects in the store with `__remote_log_metadata`.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use clap::Args;
 use ottla_base::ids::uuid_to_string;
-use ottla_client::{Client, count, println};
+use ottla_client::{Client, Isolation, OffsetSpec, Topic, count, println};
 use ottla_client_commands::{CommandError, Output, Table, fail_if_any};
 use ottla_tier::{Comparison, RemoteStore};
 use serde::Serialize;
@@ -31,25 +30,35 @@ struct Row {
     directory: String,
     /// False if the topic is deleted, belongs to another cluster, or is hidden by ACLs.
     is_in_cluster: bool,
+    /// The partitions that have offsets in neither the logs nor the metadata.
+    without_metadata: Vec<i32>,
     #[serde(flatten)]
     comparison: Comparison,
 }
 
 impl Check {
     pub async fn run(self, client: Arc<Client>, output: Output) -> Result<(), CommandError> {
-        let store = self.store.open(RemoteStore::open)?;
+        let store = self.store.open()?;
         let mut metadata = MetadataReader::load(client.clone()).await?;
         let mut topics = store.topics().await.map_err(failed)?;
         topics.extend(metadata.catalog.topics());
         topics.retain(|topic| self.topics.is_empty() || self.topics.contains(&topic.name));
-        let existing: HashSet<_> = client.all_topics().await?.iter().map(|topic| topic.id).collect();
+        let existing = client.all_topics().await?;
         let mut rows = Vec::new();
         for topic in &topics {
             let mut comparison = store.compare(topic, &metadata.catalog).await.map_err(failed)?;
             comparison.ignore(&metadata.changes().await?);
-            let is_in_cluster = existing.contains(&topic.id);
-            if !is_in_cluster {
-                comparison.missing.clear();
+            let live = existing.iter().find(|live| live.id == topic.id);
+            let (is_in_cluster, mut without_metadata) = (live.is_some(), Vec::new());
+            match live {
+                Some(live) => {
+                    without_metadata = partitions_without_metadata(&client, live, &mut metadata).await?
+                }
+                None => comparison.missing.clear(),
+            }
+            if !without_metadata.is_empty() {
+                // These objects may be the only copy of the records.
+                comparison.orphaned.clear();
             }
             if is_in_cluster || comparison.segments > 0 {
                 rows.push(Row {
@@ -57,6 +66,7 @@ impl Check {
                     topic_id: uuid_to_string(topic.id),
                     directory: store.directory_of(topic),
                     is_in_cluster,
+                    without_metadata,
                     comparison,
                 });
             }
@@ -69,13 +79,54 @@ impl Check {
         let mut errors: Vec<_> = unknown
             .map(|name| format!("{name} has no remote segments"))
             .collect();
-        if rows.iter().any(|row| !row.comparison.missing.is_empty()) {
+        for row in rows.iter().filter(|row| !row.without_metadata.is_empty()) {
+            errors.push(format!(
+                "__remote_log_metadata lacks segments of {0}. Keep its objects, and recover them with: ottla tier restore {0} --as NAME",
+                row.topic
+            ));
+        }
+        if !rows.is_empty() && rows.iter().all(|row| row.comparison.segments == 0) {
+            errors.push(format!(
+                "found no objects in {store}. Check that the brokers use this store"
+            ));
+        } else if rows.iter().any(|row| !row.comparison.missing.is_empty()) {
             errors.push(format!(
                 "objects are missing in {store}. Consumers cannot read these offsets. Restore the objects, or give up their records with 'ottla topic trim'"
             ));
         }
         fail_if_any(&errors)
     }
+}
+
+async fn partitions_without_metadata(
+    client: &Client,
+    topic: &Topic,
+    metadata: &mut MetadataReader,
+) -> Result<Vec<i32>, CommandError> {
+    let offsets = async |spec| {
+        let specs = topic
+            .topic_partitions()
+            .map(|partition| (partition, spec))
+            .collect();
+        client.lookup_offsets(&specs, Isolation::ReadUncommitted).await
+    };
+    // In this order, neither a copy nor a deletion in the meantime looks like a gap.
+    let local_starts = offsets(OffsetSpec::EarliestLocal).await;
+    let catalog = metadata.current().await?;
+    let mut partitions = Vec::new();
+    for ((name, start), (_, local_start)) in offsets(OffsetSpec::Earliest).await.into_iter().zip(local_starts)
+    {
+        let (start, end) = (start?.offset.unwrap_or(0), local_start?.offset.unwrap_or(0));
+        if start < end
+            && !catalog
+                .offsets(topic.id, name.partition)
+                .iter()
+                .any(|range| range.start <= start && end <= range.end)
+        {
+            partitions.push(name.partition);
+        }
+    }
+    Ok(partitions)
 }
 
 fn print(rows: &[Row], store: &RemoteStore) {
@@ -113,7 +164,7 @@ fn print(rows: &[Row], store: &RemoteStore) {
     }
     if rows.iter().any(|row| !row.is_in_cluster) {
         println!(
-            "Such a topic is deleted, belongs to another cluster, or is hidden by ACLs. Keep its objects if they may be needed for a restore."
+            "Such a topic is deleted, belongs to another cluster, or is hidden by ACLs. 'ottla tier restore' can recover it while its objects exist."
         );
     }
 }
@@ -121,6 +172,7 @@ fn print(rows: &[Row], store: &RemoteStore) {
 fn state(row: &Row) -> String {
     match (row.comparison.missing.len(), row.comparison.orphaned.len()) {
         _ if !row.is_in_cluster => "not in this cluster".to_owned(),
+        _ if !row.without_metadata.is_empty() => "metadata is missing".to_owned(),
         (0, 0) => "ok".to_owned(),
         (missing, 0) => count(missing, "missing object"),
         (0, orphaned) => count(orphaned, "orphaned object"),

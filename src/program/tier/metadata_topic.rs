@@ -39,6 +39,12 @@ impl MetadataReader {
         self.ends.len()
     }
 
+    /// Reads the new records.
+    pub async fn current(&mut self) -> Result<&Catalog, CommandError> {
+        self.catch_up(drop).await?;
+        Ok(&self.catalog)
+    }
+
     /// Reads the new records, and returns the ids of their segments.
     pub async fn changes(&mut self) -> Result<HashSet<Uuid>, CommandError> {
         let mut changed = HashSet::new();
@@ -48,7 +54,11 @@ impl MetadataReader {
 
     async fn catch_up(&mut self, mut on_change: impl FnMut(Uuid)) -> Result<(), CommandError> {
         let topic = match self.client.topic(TOPIC).await {
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(()),
+            Err(error)
+                if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && self.ends.is_empty() =>
+            {
+                return Ok(());
+            }
             topic => topic?,
         };
         let latest = topic

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use ottla_client::{Client, println};
 use ottla_client_commands::{CommandError, Connection, Output, Table, block_on, fail_if_any};
 use ottla_client_operations::tiering::{self, TierStatus};
-use ottla_config::{BrokerConfig, SettingError};
+
 use ottla_tier::{RemoteStore, TierError};
 
 use super::config;
@@ -62,16 +62,14 @@ struct StoreOptions {
 }
 
 impl StoreOptions {
-    fn open(
-        &self,
-        open: fn(&BrokerConfig) -> Result<Option<RemoteStore>, SettingError>,
-    ) -> Result<RemoteStore, CommandError> {
+    fn open(&self) -> Result<RemoteStore, CommandError> {
         let container = (self.server_config.is_none() && Container::is_image()).then(Container::of_process);
         let container = container.unwrap_or_default();
         let file = self.server_config.as_deref().or(container.file.as_deref());
         let config = config::load_with(file, &self.overrides, &container.settings);
         let config = config.map_err(|error| CommandError::Usage(error.to_string()))?;
-        let store = open(&config).map_err(|error| CommandError::Usage(error.to_string()))?;
+        let store =
+            RemoteStore::open_for_tool(&config).map_err(|error| CommandError::Usage(error.to_string()))?;
         store.ok_or_else(|| {
             CommandError::Usage("select the store with --server-config FILE of a broker, or with --override ottla.tiered.url=URL".to_owned())
         })
@@ -117,6 +115,13 @@ async fn status(client: &Client, topics: &[String], output: Output) -> Result<()
         output.print(&status, || print_status(&status))?;
     }
     errors.extend(status.topics.iter().filter_map(|topic| topic.error.clone()));
+    let closed = status.topics.iter().filter(|topic| topic.is_closed);
+    errors.extend(closed.map(|found| {
+        format!(
+            "{} rejects all records. If its restore was interrupted, run 'ottla tier restore' again",
+            found.topic
+        )
+    }));
     let unchecked = status.unchecked.iter();
     errors.extend(
         unchecked.map(|(broker, why)| format!("the partitions of broker {broker} are missing: {why}")),
@@ -137,7 +142,11 @@ fn print_status(status: &TierStatus) {
         .column("REMOTE", |row| size(row.remote_bytes))
         .column("REMOTE SEGMENTS", |row| row.remote_segments)
         .column("COPY LAG", |row| size(row.copy_lag_bytes))
-        .column("STATE", |row| if row.error.is_some() { "failing" } else { "ok" })
+        .column("STATE", |row| match row.error {
+            Some(_) => "failing",
+            None if row.is_closed => "closed",
+            None => "ok",
+        })
         .print();
 }
 

@@ -8,21 +8,22 @@
 //! 4. The open transactions are aborted, and [`CLOSED`] is removed.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use futures::{StreamExt as _, stream};
 use ottla_base::ids::uuid_to_string;
-use ottla_base::{ErrorCode, TopicPartition};
+use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_client::configs::{ConfigResource, ConfigSource, ResourceKind};
 use ottla_client::time::now_ms;
 use ottla_client::transactions::AbortTarget;
-use ottla_client::{Client, ClientError, NewTopic, OffsetSpec, Topic, count, eprintln, join, println};
-use ottla_client_commands::{CommandError, Connection, Output, Table, fail_if_any};
+use ottla_client::{Client, ClientError, NewTopic, OffsetSpec, Topic, count, eprintln, join};
+use ottla_client_commands::{CommandError, Connection, Output, date, fail_if_any};
 use ottla_client_operations::tiering;
 use ottla_config::tiered::INITIAL_LEADER_EPOCH;
-use ottla_tier::{RemoteStore, RestorePlan, SourceSegment, StoredTopic};
+use ottla_tier::{Listing, RemoteStore, RestorePlan, SourceSegment, StoredTopic, TierError};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -44,6 +45,8 @@ const CONFIGS: [(&str, &str); 6] = [
 ];
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// Time after which an error that a broker reports is no longer one from before the last step.
+const BROKER_ERROR_DELAY: Duration = Duration::from_secs(10);
 /// Time for which the command waits for a step of the brokers.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -77,6 +80,13 @@ pub struct Restore {
 struct Listed {
     topic: String,
     topic_id: String,
+    /// Up to the last one that has a segment.
+    partitions: i32,
+    segments: usize,
+    size_bytes: u64,
+    last_copy_ms: i64,
+    /// The topic is the result of an interrupted restore.
+    is_incomplete: bool,
 }
 
 #[derive(Serialize)]
@@ -90,18 +100,9 @@ struct Row {
 
 impl Restore {
     pub async fn run(self, connection: &Connection, output: Output) -> Result<(), CommandError> {
-        let store = self.store.open(RemoteStore::open_for_restore)?;
-        let topics = store.topics().await.map_err(failed)?;
+        let store = self.store.open()?;
         let Some(name) = &self.topic else {
-            let listed = topics.into_iter().map(|topic| Listed {
-                topic_id: uuid_to_string(topic.id),
-                topic: topic.name,
-            });
-            return output.list(&listed.collect::<Vec<_>>(), |table| {
-                table
-                    .column("TOPIC", |row| &row.topic)
-                    .column("ID", |row| &row.topic_id)
-            });
+            return print_topics(&self.sources(&store, None).await?, output);
         };
         let new_name = self.new_name.as_ref().unwrap_or(name);
         let (mut client, mut unfinished) = (None, None);
@@ -109,37 +110,84 @@ impl Restore {
             let client = client.insert(Arc::new(connection.connect().await?));
             unfinished = unfinished_restore(client, new_name).await?;
         }
-        let is_candidate = |topic: &StoredTopic| {
-            topic.name == *name
-                && self.id.as_ref().is_none_or(|id| *id == uuid_to_string(topic.id))
-                && unfinished
-                    .as_ref()
-                    .is_none_or(|(target, _)| target.id != topic.id)
+        let sources = self
+            .sources(&store, unfinished.as_ref().map(|(target, _)| target.id))
+            .await?;
+        let [(source, listing)] = sources.try_into().or_else(|several: Vec<_>| {
+            print_topics(&several, output)?;
+            Err(CommandError::Usage(format!(
+                "{store} has several topics named {name}. Select one with --id"
+            )))
+        })?;
+        let mut problems = Vec::from_iter(
+            listing
+                .is_incomplete
+                .then(|| "the source lacks segments, because its own restore was interrupted".to_owned()),
+        );
+        let plan = store.plan_restore(&source, listing).await.map_err(failed)?;
+        problems.extend(
+            plan.unusable
+                .iter()
+                .map(|error| format!("skipped a segment: {error}")),
+        );
+        print_plan(&plan, output)?;
+        let Some(client) = client else {
+            problems.extend(gaps(&plan, |partition| plan.offsets(partition)));
+            return fail_if_any(&problems);
         };
-        let source = only(topics.into_iter().filter(is_candidate).collect(), name, &store)?;
-        let plan = store.plan_restore(&source).await.map_err(failed)?;
-        let (rows, problems) = summarize(&plan);
-        output.print(&rows, || print_plan(&rows))?;
-        if let Some(client) = client {
-            let (topic, is_copying) = match unfinished {
-                Some(unfinished) => unfinished,
-                None => (self.create(&client, new_name, &plan).await?, true),
-            };
-            let job = Job {
-                client,
-                store,
-                source,
-                plan,
-                topic,
-            };
-            job.run(is_copying, self.concurrency.into()).await.inspect_err(|_| {
-                eprintln!("The restore of {new_name} is incomplete. Run the command again to continue it, or delete that topic.");
-            })?;
-            eprintln!(
-                "Restored {new_name}. It keeps all records, also on the disks, until you set retention.ms and local.retention.ms."
-            );
-        }
+        let (topic, is_copying) = match unfinished {
+            Some(unfinished) => unfinished,
+            None => (self.create(&client, new_name, &plan).await?, true),
+        };
+        eprintln!(
+            "{new_name} rejects records until the restore is complete. After an interruption, run this command again."
+        );
+        let target = StoredTopic {
+            name: topic.name.clone(),
+            id: topic.id,
+        };
+        let job = Job {
+            client,
+            store,
+            source,
+            target,
+            plan,
+            topic,
+        };
+        let restored = job.run(is_copying, self.concurrency.into()).await;
+        problems.extend(restored.inspect_err(|_| eprintln!("The restore of {new_name} is incomplete."))?);
+        let extent = if problems.is_empty() { "" } else { "a part of " };
+        eprintln!(
+            "Restored {extent}{new_name}. It keeps all records, also on the disks, until you set retention.ms and local.retention.ms."
+        );
         fail_if_any(&problems)
+    }
+
+    /// Returns the selected topics that have segments, except `target`. Fails if there is none.
+    async fn sources(
+        &self,
+        store: &RemoteStore,
+        target: Option<Uuid>,
+    ) -> Result<Vec<(StoredTopic, Listing)>, CommandError> {
+        let mut sources = Vec::new();
+        for topic in store.topics().await.map_err(failed)? {
+            if self.topic.as_ref().is_none_or(|name| *name == topic.name)
+                && self.id.as_ref().is_none_or(|id| *id == uuid_to_string(topic.id))
+                && target != Some(topic.id)
+            {
+                let listing = store.listing(&topic).await.map_err(failed)?;
+                sources.extend((listing.segments() > 0).then_some((topic, listing)));
+            }
+        }
+        match &self.topic {
+            _ if !sources.is_empty() => Ok(sources),
+            Some(_) => Err(CommandError::Failed(format!(
+                "{store} has no such topic. Run the command without a topic for a list"
+            ))),
+            None => Err(CommandError::Failed(format!(
+                "{store} has no topics. Check the bucket and the key prefix"
+            ))),
+        }
     }
 
     async fn create(&self, client: &Client, name: &str, plan: &RestorePlan) -> Result<Topic, CommandError> {
@@ -151,6 +199,12 @@ impl Restore {
             return Err(CommandError::Usage(format!(
                 "the topic had at least {needed} partitions"
             )));
+        }
+        if self.partitions.is_none() {
+            eprintln!(
+                "Assuming that the topic had {}. If it had more, keys move to other partitions: use --partitions.",
+                count(needed as usize, "partition")
+            );
         }
         let configs = CONFIGS.into_iter().chain([CLOSED, COPYING]);
         let mut configs: BTreeMap<_, _> = configs
@@ -197,30 +251,39 @@ async fn unfinished_restore(client: &Client, name: &str) -> Result<Option<(Topic
         return Ok(Some((topic, has(COPYING))));
     }
     Err(CommandError::Failed(format!(
-        "topic {name} exists already. Choose another name with --as"
+        "topic {name} exists already. If a client has created it, stop the clients and delete it. For another copy, choose a name with --as"
     )))
 }
 
-fn only(
-    mut candidates: Vec<StoredTopic>,
-    name: &str,
-    store: &RemoteStore,
-) -> Result<StoredTopic, CommandError> {
-    if candidates.len() > 1 {
-        let ids = join(candidates.iter().map(|topic| uuid_to_string(topic.id)), ", ");
-        return Err(CommandError::Usage(format!(
-            "{store} has several topics named {name}. Select one with --id: {ids}"
-        )));
-    }
-    candidates.pop().ok_or_else(|| {
-        CommandError::Failed(format!(
-            "{store} has no such topic. Run the command without a topic for a list"
-        ))
+fn print_topics(topics: &[(StoredTopic, Listing)], output: Output) -> Result<(), CommandError> {
+    let rows = topics.iter().map(|(topic, listing)| Listed {
+        topic: topic.name.clone(),
+        topic_id: uuid_to_string(topic.id),
+        partitions: listing.partitions(),
+        segments: listing.segments(),
+        size_bytes: listing.size_bytes(),
+        last_copy_ms: listing.modified_ms,
+        is_incomplete: listing.is_incomplete,
+    });
+    output.list(&rows.collect::<Vec<_>>(), |table| {
+        table
+            .column("TOPIC", |row| &row.topic)
+            .column("ID", |row| &row.topic_id)
+            .column("PARTITIONS", |row| row.partitions)
+            .column("SEGMENTS", |row| row.segments)
+            .column("STORED", |row| size(row.size_bytes))
+            .column("LAST COPY", |row| date(row.last_copy_ms))
+            .column("NOTE", |row| {
+                if row.is_incomplete {
+                    "interrupted restore"
+                } else {
+                    ""
+                }
+            })
     })
 }
 
-/// Returns a row for each partition, and the reasons why the result is incomplete.
-fn summarize(plan: &RestorePlan) -> (Vec<Row>, Vec<String>) {
+fn print_plan(plan: &RestorePlan, output: Output) -> Result<(), CommandError> {
     let rows = plan.partitions.iter().map(|(&partition, segments)| Row {
         partition,
         segments: segments.len(),
@@ -231,39 +294,33 @@ fn summarize(plan: &RestorePlan) -> (Vec<Row>, Vec<String>) {
             .map(|range| (range.start, range.end - 1))
             .collect(),
     });
-    let rows: Vec<_> = rows.collect();
-    let mut problems: Vec<_> = plan
-        .unusable
-        .iter()
-        .map(|error| format!("skipped a segment: {error}"))
-        .collect();
-    for row in &rows {
-        if let [.., _, (last_start, _)] = row.offsets[..] {
-            problems.push(format!(
-                "partition {} lacks segments before offset {last_start}. Consumers stop at the missing offsets until they seek past them, or \
-                 until 'ottla topic trim' deletes the earlier records",
-                row.partition
-            ));
-        }
-    }
-    (rows, problems)
+    output.list(&rows.collect::<Vec<_>>(), |table| {
+        table
+            .column("PARTITION", |row| row.partition)
+            .column("SEGMENTS", |row| row.segments)
+            .column("STORED", |row| size(row.size_bytes))
+            .column("OFFSETS", |row| {
+                join(
+                    row.offsets
+                        .iter()
+                        .map(|(first, last)| format!("{first} to {last}")),
+                    ", ",
+                )
+            })
+    })
 }
 
-fn print_plan(rows: &[Row]) {
-    Table::new(rows)
-        .column("PARTITION", |row| row.partition)
-        .column("SEGMENTS", |row| row.segments)
-        .column("STORED", |row| size(row.size_bytes))
-        .column("OFFSETS", |row| {
-            join(
-                row.offsets
-                    .iter()
-                    .map(|(first, last)| format!("{first} to {last}")),
-                ", ",
-            )
-        })
-        .print();
-    println!("The store has neither the later records nor the partitions without a segment.");
+/// Describes the partitions whose `offsets` have a gap.
+fn gaps(plan: &RestorePlan, offsets: impl Fn(i32) -> Vec<Range<i64>>) -> Vec<String> {
+    let describe = |partition: &i32| match offsets(*partition).as_slice() {
+        [.., _, last] => Some(format!(
+            "partition {partition} lacks segments before offset {}. Consumers stop at the missing offsets until they seek past them, or \
+             until 'ottla topic trim' deletes the earlier records",
+            last.start
+        )),
+        _ => None,
+    };
+    plan.partitions.keys().filter_map(describe).collect()
 }
 
 /// The steps after the creation of the topic.
@@ -271,18 +328,22 @@ struct Job {
     client: Arc<Client>,
     store: RemoteStore,
     source: StoredTopic,
+    target: StoredTopic,
     plan: RestorePlan,
     topic: Topic,
 }
 
 impl Job {
-    async fn run(&self, is_copying: bool, concurrency: usize) -> Result<(), CommandError> {
+    /// Returns the reasons why the result lacks records.
+    async fn run(&self, is_copying: bool, concurrency: usize) -> Result<Vec<String>, CommandError> {
         let mut metadata = MetadataReader::load(self.client.clone()).await?;
         // The leaders of the new topic create the metadata topic.
         let is_created = async || {
-            self.check_brokers().await?;
-            metadata.changes().await?;
-            Ok((metadata.partitions() > 0).then_some(()))
+            metadata.current().await?;
+            if metadata.partitions() > 0 {
+                return Ok(Some(()));
+            }
+            self.check_brokers().await.map(|()| None)
         };
         wait_for("__remote_log_metadata is created", is_created).await?;
         let fits = |index: &i32| {
@@ -293,69 +354,98 @@ impl Job {
         if !(self.plan.partitions.keys().all(fits)
             && self.plan.is_source_of(self.topic.id, &metadata.catalog))
         {
-            return Err(CommandError::Failed(format!(
-                "{} was created for other segments, and must be deleted",
-                self.topic.name
-            )));
+            return Err(self.other_segments());
         }
-        if is_copying {
-            self.copy(&metadata, concurrency).await?;
-            metadata.changes().await?;
-            self.remove_config(COPYING).await?;
-        }
-        for partition in self.topic.topic_partitions() {
-            if let Some(end) = metadata.catalog.restored_end(self.topic.id, partition.partition) {
-                self.wait_for_replicas(&partition, end).await?;
-                if self.abort_transactions(&partition).await? {
-                    self.wait_for_replicas(&partition, end).await?;
-                }
+        let mut problems = self.copy(&metadata, is_copying, concurrency).await?;
+        let catalog = metadata.current().await?;
+        let gaps = gaps(&self.plan, |partition| catalog.offsets(self.topic.id, partition));
+        self.remove_config(COPYING).await?;
+        for index in self.plan.partitions.keys() {
+            let partition = TopicPartition::new(&*self.topic.name, *index);
+            let end = catalog
+                .restored_end(self.topic.id, *index)
+                .ok_or_else(|| self.other_segments())?;
+            self.wait_for_replicas(&partition, end, gaps.is_empty()).await?;
+            if self.abort_transactions(&partition).await? {
+                self.wait_for_replicas(&partition, end, gaps.is_empty()).await?;
             }
         }
-        self.remove_config(CLOSED).await
+        problems.extend(gaps);
+        self.remove_config(CLOSED).await.map(|()| problems)
     }
 
-    async fn copy(&self, metadata: &MetadataReader, concurrency: usize) -> Result<(), CommandError> {
-        let target = StoredTopic {
-            name: self.topic.name.clone(),
-            id: self.topic.id,
-        };
+    fn other_segments(&self) -> CommandError {
+        CommandError::Failed(format!(
+            "{} was created for other segments, and must be deleted",
+            self.topic.name
+        ))
+    }
+
+    /// Returns the segments that the source has deleted meanwhile. The newest ones are copied first, so that its retention causes no gap.
+    ///
+    /// Without `is_copying`, adds no segment. An earlier attempt may still have written its objects to a store that the brokers do not use.
+    async fn copy(
+        &self,
+        metadata: &MetadataReader,
+        is_copying: bool,
+        concurrency: usize,
+    ) -> Result<Vec<String>, CommandError> {
+        let target = &self.target;
+        self.store.set_incomplete(target, true).await.map_err(failed)?;
+        let listing = self.store.listing(target).await.map_err(failed)?;
         let writer = MetadataWriter::open(self.client.clone()).await?;
         let copy = async |segment: &SourceSegment| {
             let record = |is_finished| {
                 segment
-                    .metadata_record(&target, metadata.partitions(), is_finished, now_ms())
+                    .metadata_record(target, metadata.partitions(), is_finished, now_ms())
                     .map_err(failed)
             };
             writer.write(record(false)?).await?;
-            self.store
-                .restore_segment(&self.source, segment, &target, now_ms())
+            match self
+                .store
+                .restore_segment(&self.source, segment, target, now_ms())
                 .await
-                .map_err(failed)?;
-            writer.write(record(true)?).await
+            {
+                Ok(()) => writer.write(record(true)?).await.map(|()| None),
+                Err(error @ TierError::NotFound { .. }) => Ok(Some(format!("skipped a segment: {error}"))),
+                Err(error) => Err(failed(error)),
+            }
         };
-        let segments = self.plan.partitions.values().flatten();
+        let segments = self.plan.partitions.values().flatten().rev();
         let segments: Vec<_> = segments
-            .filter(|segment| !segment.is_restored(target.id, &metadata.catalog))
+            .filter(|segment| {
+                if segment.is_restored(target.id, &metadata.catalog) {
+                    !segment.is_stored(target.id, &listing)
+                } else {
+                    is_copying
+                }
+            })
             .collect();
-        let (mut remaining, mut reported_at) = (segments.len(), Instant::now());
+        let (mut remaining, mut reported_at, mut skipped) = (segments.len(), Instant::now(), Vec::new());
         let mut copies = stream::iter(segments).map(copy).buffer_unordered(concurrency);
         while let Some(copied) = copies.next().await {
-            copied?;
+            skipped.extend(copied?);
             remaining -= 1;
             if reported_at.elapsed() > PROGRESS_INTERVAL {
                 eprintln!("{} left to copy.", count(remaining, "segment"));
                 reported_at = Instant::now();
             }
         }
-        Ok(())
+        self.store.set_incomplete(target, false).await.map_err(failed)?;
+        Ok(skipped)
     }
 
     /// Waits until each replica has moved to `end`, and has the leader's markers. One that has not could become the leader,
-    /// and assign the restored offsets again.
-    async fn wait_for_replicas(&self, partition: &TopicPartition, end: i64) -> Result<(), CommandError> {
+    /// and assign the restored offsets again. A gap is an error for the brokers, so their errors count only if the topic `is_complete`.
+    async fn wait_for_replicas(
+        &self,
+        partition: &TopicPartition,
+        end: i64,
+        is_complete: bool,
+    ) -> Result<(), CommandError> {
         let mut checked_at = Instant::now();
         let has_moved = async || {
-            if checked_at.elapsed() > 10 * POLL_INTERVAL {
+            if is_complete && checked_at.elapsed() > BROKER_ERROR_DELAY {
                 self.check_brokers().await?;
                 checked_at = Instant::now();
             }
@@ -415,19 +505,18 @@ impl Job {
         Ok(!producers.is_empty())
     }
 
-    /// Fails if a leader of the topic cannot use the store or the metadata topic. Missing segments are reported by the plan.
+    /// Fails if a leader of the topic cannot use the store or the metadata topic.
     async fn check_brokers(&self) -> Result<(), CommandError> {
         let topics = tiering::status(&self.client).await?.topics;
         let error = topics
             .into_iter()
             .find(|found| found.topic == self.topic.name)
             .and_then(|found| found.error);
-        let is_complete = self
-            .plan
-            .partitions
-            .keys()
-            .all(|partition| self.plan.offsets(*partition).len() == 1);
-        fail_if_any(error.filter(|_| is_complete).as_slice())
+        fail_if_any(
+            error
+                .map(|error| format!("{error}\nThe brokers must use {}, with the same keys", self.store))
+                .as_slice(),
+        )
     }
 
     async fn remove_config(&self, (key, _): (&str, &str)) -> Result<(), CommandError> {

@@ -188,6 +188,23 @@ impl ChunkDecoder {
     }
 }
 
+/// Returns the size of the object that `index` describes.
+pub fn stored_bytes(index: &ChunkIndex) -> Result<u64> {
+    let (chunk_bytes, file_bytes) = index.sizes();
+    let count = u64::from(file_bytes.div_ceil(chunk_bytes.max(1)));
+    match index {
+        _ if count == 0 => Ok(0),
+        ChunkIndex::Fixed {
+            transformed_chunk_size,
+            final_transformed_chunk_size,
+            ..
+        } => Ok((count - 1) * u64::from(*transformed_chunk_size) + u64::from(*final_transformed_chunk_size)),
+        ChunkIndex::Variable {
+            transformed_chunks, ..
+        } => Ok(decode_sizes(transformed_chunks, count)?.iter().sum()),
+    }
+}
+
 /// Returns a frame that states its content size, which the plugin requires.
 fn compress(plain: &[u8]) -> Result<Vec<u8>> {
     zstd::bulk::compress(plain, COMPRESSION_LEVEL).map_err(|error| error.to_string())
