@@ -242,7 +242,15 @@ impl BrokerRole {
 /// Starts the log cleaner. Its settings are dynamic, so it gets a function that returns their current values.
 fn start_cleaner(node: &Arc<Node>, log_dirs: &LogDirSet, clock: Arc<dyn Clock>) -> LogCleaner {
     let replicas = node.replicas.clone();
-    let settings = Arc::new(move || CleanerSettings::of(replicas.config().as_ref()));
+    // Kafka's default for the buffer would exceed the memory limit of a small container.
+    let buffer_bytes_max = crate::machine::memory_bytes().map_or(usize::MAX, |bytes| bytes / 4);
+    let settings = Arc::new(move || {
+        let settings = CleanerSettings::of(replicas.config().as_ref());
+        CleanerSettings {
+            dedupe_buffer_bytes: settings.dedupe_buffer_bytes.min(buffer_bytes_max),
+            ..settings
+        }
+    });
     LogCleaner::spawn(log_dirs.data.clone(), clock, settings)
 }
 

@@ -28,6 +28,7 @@ mod metadata;
 mod net_limits;
 mod peer_settings;
 mod preflight;
+mod readiness;
 mod test_controls;
 mod tiering;
 
@@ -45,6 +46,7 @@ use ottla_base::ids::is_internal_topic;
 use ottla_base::{Clock, Uuid};
 use ottla_config::{BrokerConfig, EffectiveConfig, Key, Listener, SettingError, Settings, keys};
 use ottla_console::Console;
+pub use ottla_console::Probes;
 use ottla_credentials::TlsListeners;
 use ottla_kraft::controller_loop;
 use ottla_kraft::lifecycle::Identity;

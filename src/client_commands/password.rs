@@ -1,6 +1,7 @@
 //! Passwords, read from the terminal without showing them, or from standard input.
 
 use std::io::{IsTerminal as _, stdin};
+use std::path::Path;
 
 use super::CommandError;
 
@@ -17,6 +18,13 @@ pub fn read_new(user: &str) -> Result<String, CommandError> {
             "the passwords differ; nothing was changed".to_owned(),
         ))
     }
+}
+
+pub fn read_file(path: &Path) -> Result<String, CommandError> {
+    let text = std::fs::read_to_string(path);
+    let text =
+        text.map_err(|error| CommandError::Usage(format!("cannot read {}: {error}", path.display())))?;
+    not_empty(text.lines().next().unwrap_or_default())
 }
 
 fn ask(prompt: &str) -> Result<String, CommandError> {

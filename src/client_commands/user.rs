@@ -1,5 +1,7 @@
 //! `ottla user`: users that log in with SCRAM, and their passwords.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 use ottla_client::scram::ScramCredentials;
 use ottla_client::{Client, join};
@@ -34,8 +36,11 @@ pub enum Verb {
         /// SCRAM-SHA-256 or SCRAM-SHA-512. Default: both.
         #[arg(short, long, value_parser = mechanism)]
         mechanism: Option<Mechanism>,
+        /// Set the password also if the user exists.
+        #[arg(long)]
+        replace: bool,
         #[command(flatten)]
-        strength: Strength,
+        options: PasswordOptions,
     },
     /// Change the password of a user.
     #[command(after_help = EXAMPLES)]
@@ -43,7 +48,7 @@ pub enum Verb {
         /// Name of the user.
         name: String,
         #[command(flatten)]
-        strength: Strength,
+        options: PasswordOptions,
     },
     /// Delete a user.
     #[command(visible_alias = "rm")]
@@ -56,11 +61,14 @@ pub enum Verb {
 }
 
 #[derive(Args)]
-pub struct Strength {
+pub struct PasswordOptions {
     /// Rounds of hashing. More rounds make a stolen hash harder to guess, and logins slower.
     #[arg(long, default_value_t = ITERATIONS_MIN, value_parser = clap::value_parser!(u32)
         .range(i64::from(ITERATIONS_MIN)..=i64::from(ITERATIONS_MAX)))]
     iterations: u32,
+    /// Read the password from the first line of this file.
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
 }
 
 #[derive(Serialize)]
@@ -81,22 +89,23 @@ impl Verbs for Verb {
             Self::Create {
                 name,
                 mechanism,
-                strength,
+                replace,
+                options,
             } => {
-                if find(client, &name).await?.is_some() {
+                if !replace && find(client, &name).await?.is_some() {
                     return Err(CommandError::Failed(format!(
                         "user {name} already exists. Change the password with: ottla user passwd {name}"
                     )));
                 }
                 let mechanisms = mechanism.map_or(users::MECHANISMS.to_vec(), |one| vec![one]);
-                set_password(client, &name, &mechanisms, strength.iterations).await?;
+                set_password(client, &name, &mechanisms, &options).await?;
                 output.print(&row(&name, &mechanisms), || {
                     println!("created user {name} for {}", names(&mechanisms));
                 })?;
             }
-            Self::Passwd { name, strength } => {
+            Self::Passwd { name, options } => {
                 let mechanisms = existing(client, &name).await?;
-                set_password(client, &name, &mechanisms, strength.iterations).await?;
+                set_password(client, &name, &mechanisms, &options).await?;
                 output.print(&row(&name, &mechanisms), || {
                     println!("changed the password of {name}");
                 })?;
@@ -155,10 +164,13 @@ async fn set_password(
     client: &Client,
     name: &str,
     mechanisms: &[Mechanism],
-    iterations: u32,
+    options: &PasswordOptions,
 ) -> Result<(), CommandError> {
-    let password = password::read_new(name)?;
-    Ok(users::set_password(client, name, mechanisms, iterations, &password).await?)
+    let password = match &options.password_file {
+        Some(path) => password::read_file(path)?,
+        None => password::read_new(name)?,
+    };
+    Ok(users::set_password(client, name, mechanisms, options.iterations, &password).await?)
 }
 
 fn names(mechanisms: &[Mechanism]) -> String {

@@ -37,7 +37,7 @@ pub mod keys;
 mod listeners;
 mod peer_connections;
 pub mod properties;
-mod providers;
+pub mod providers;
 pub mod sasl;
 mod settings;
 mod startup_warnings;

@@ -1,13 +1,15 @@
 //! Config providers: replaces `${provider:path:key}` in the values of `server.properties` before they are parsed
 //! (KIP-297).
 //!
-//! Three of Kafka's providers are supported: environment variables, a properties file, and a directory of files. They
+//! Three of Kafka's providers are supported: environment variables, a properties file, and a directory of files. So are
+//! Strimzi's providers for Secrets and ConfigMaps, and `ottla.KubernetesNodeConfigProvider` for the labels of a node. They
 //! are only used if `config.providers` in the file names them. Of the dynamic values, only the secrets of TLS may refer to them.
 //! Other values appear in responses and errors, so a client could read any file of the node.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Component, Path, PathBuf};
+use std::sync::OnceLock;
 
 use ottla_pattern::{JavaPattern, Limits};
 
@@ -21,6 +23,24 @@ use super::value::split_list;
 /// Lookup of environment variables, passed as a parameter.
 pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
+/// The kinds of objects that the providers read from the Kubernetes API.
+#[derive(Clone, Copy, Debug)]
+pub enum KubernetesObject {
+    Secret,
+    ConfigMap,
+    Node,
+}
+
+/// Returns the entries of the object at `[NAMESPACE/]NAME`. Blocks.
+pub type KubernetesReader = fn(KubernetesObject, &str) -> Result<BTreeMap<String, String>, String>;
+
+static KUBERNETES: OnceLock<KubernetesReader> = OnceLock::new();
+
+/// Enables the providers for Kubernetes in this process. This crate has no HTTP client.
+pub fn set_kubernetes_reader(reader: KubernetesReader) {
+    KUBERNETES.get_or_init(|| reader);
+}
+
 pub(super) struct Providers<'a> {
     by_name: BTreeMap<String, Provider>,
     environment: Environment<'a>,
@@ -30,6 +50,7 @@ enum Provider {
     Environment { allowed: Option<JavaPattern> },
     File { allowed: Option<Vec<PathBuf>> },
     Directory { allowed: Option<Vec<PathBuf>> },
+    Kubernetes(KubernetesObject),
 }
 
 /// Reason why a reference cannot be resolved, worded as in Kafka.
@@ -41,6 +62,13 @@ pub(super) enum ReferenceError {
     Properties { path: PathBuf, source: io::Error },
     #[error("Could not read file {}: {source}", .path.display())]
     File { path: PathBuf, source: io::Error },
+    #[error("Could not read {key} of the {kind:?} {path}: {why}")]
+    Kubernetes {
+        kind: KubernetesObject,
+        path: String,
+        key: String,
+        why: String,
+    },
 }
 
 impl<'a> Providers<'a> {
@@ -95,6 +123,16 @@ impl<'a> Providers<'a> {
                     .is_none_or(|pattern| pattern.is_match(key) == Ok(true));
                 Ok(may_read.then(|| (self.environment)(key)).flatten())
             }
+            Provider::Kubernetes(kind) => {
+                entry_of(*kind, path, key)
+                    .map(Some)
+                    .map_err(|why| ReferenceError::Kubernetes {
+                        kind: *kind,
+                        path: path.to_owned(),
+                        key: key.to_owned(),
+                        why,
+                    })
+            }
             Provider::File { allowed } => match permitted(path, allowed.as_deref()) {
                 Some(path) => property_of(&path, key),
                 None => Ok(None),
@@ -130,9 +168,12 @@ impl Provider {
             }
             "FileConfigProvider" => Ok(Self::File { allowed: paths()? }),
             "DirectoryConfigProvider" => Ok(Self::Directory { allowed: paths()? }),
+            "KubernetesSecretConfigProvider" => Ok(Self::Kubernetes(KubernetesObject::Secret)),
+            "KubernetesConfigMapConfigProvider" => Ok(Self::Kubernetes(KubernetesObject::ConfigMap)),
+            "KubernetesNodeConfigProvider" => Ok(Self::Kubernetes(KubernetesObject::Node)),
             _ => {
                 let why = format!(
-                    "unsupported provider '{class}'; Ottla supports EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider"
+                    "unsupported provider '{class}'; Ottla supports EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider, and those for Kubernetes"
                 );
                 Err(SettingError::new(key("class"), why))
             }
@@ -222,6 +263,22 @@ fn property_of(path: &Path, key: &str) -> Result<Option<String>, ReferenceError>
         .rev()
         .find(|entry| entry.key == key)
         .map(|entry| entry.value))
+}
+
+/// Returns an entry of an object. A key with `*`, such as `*.crt`, selects all matching entries, one after the other.
+fn entry_of(kind: KubernetesObject, path: &str, key: &str) -> Result<String, String> {
+    let read = KUBERNETES.get().ok_or("this program cannot access Kubernetes")?;
+    let is_selected = |name: &str| match key.split_once('*') {
+        Some((start, end)) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => name == key,
+    };
+    let entries = read(kind, path)?
+        .into_iter()
+        .filter(|(name, _)| is_selected(name));
+    let joined = entries
+        .map(|(_, value)| value)
+        .reduce(|all, value| all + "\n" + &value);
+    joined.ok_or_else(|| "it has no such entry".to_owned())
 }
 
 fn content_of(directory: &Path, key: &str) -> Result<Option<String>, ReferenceError> {

@@ -41,17 +41,15 @@ pub enum TlsVersion {
 #[derive(Clone, PartialEq, Eq)]
 pub enum StoreLocation {
     /// JKS or PKCS12. As in Java, the format is detected from the file.
-    Java {
-        path: PathBuf,
-        password: Option<String>,
-    },
+    Java { path: PathBuf, password: Option<String> },
+    /// A file, or for a key store also a directory with [`PEM_DIRECTORY_FILES`].
     Pem(PathBuf),
     /// PEM in the configuration itself. A trust store has no private key.
-    Text {
-        certificates: String,
-        key: String,
-    },
+    Text { certificates: String, key: String },
 }
+
+/// The certificate chain and the key in the volume of a Kubernetes Secret of the type `kubernetes.io/tls`.
+pub const PEM_DIRECTORY_FILES: [&str; 2] = ["tls.crt", "tls.key"];
 
 impl StoreLocation {
     pub fn path(&self) -> Option<&Path> {
@@ -63,8 +61,16 @@ impl StoreLocation {
 
     /// Returns the modification time and size of the store's file, to detect changes. Blocks on disk I/O.
     pub fn stamp(&self) -> Option<(SystemTime, u64)> {
-        let metadata = fs::metadata(self.path()?).ok()?;
-        Some((metadata.modified().ok()?, metadata.len()))
+        let of_file = |path: &Path| {
+            let metadata = fs::metadata(path).ok()?;
+            Some((metadata.modified().ok()?, metadata.len()))
+        };
+        let path = self.path()?;
+        if !path.is_dir() {
+            return of_file(path);
+        }
+        let [chain, key] = PEM_DIRECTORY_FILES.map(|name| of_file(&path.join(name)));
+        Some((chain?.0.max(key?.0), chain?.1 + key?.1))
     }
 }
 

@@ -17,6 +17,7 @@ mod error;
 mod json;
 mod login;
 pub mod metrics;
+mod probes;
 mod protobuf_types;
 mod router;
 mod scan_threads;
@@ -33,6 +34,7 @@ use ottla_config::{Listener, SettingError};
 use ottla_peers::PeerSettings;
 use ottla_wire::service::Service;
 
+pub use probes::Probes;
 pub use router::openapi;
 pub use server::Console;
 

@@ -26,6 +26,7 @@ use super::api::remove_expired_subscriptions;
 use super::caller::Socket;
 use super::connections::{Connection, Connections};
 use super::error::Error;
+use super::probes::Readiness;
 use super::router::{Routes, Scope, Streaming};
 use super::write_timeout::WriteTimeout;
 
@@ -73,37 +74,19 @@ impl Console {
             warn!("web console disabled: the operating system provides no random numbers");
             return console;
         };
-        console.addresses = console.listen(&settings.listeners, Scope::Console, &routes).await;
-        console
-            .listen(&settings.metrics_listeners, Scope::Metrics, &routes)
-            .await;
-        console
-    }
-
-    /// Serves the listeners of one scope, which share a connection limit. Returns the bound addresses.
-    async fn listen(&mut self, listeners: &[Address], scope: Scope, routes: &Arc<Routes>) -> Vec<SocketAddr> {
-        let connections = Arc::new(Connections::new(CONNECTIONS_MAX));
-        let mut addresses = Vec::new();
-        for listener in listeners {
-            match (bind(listener).await, scope) {
-                (Ok(sockets), _) => {
-                    for (address, socket) in sockets {
-                        addresses.push(address);
-                        self.tasks.spawn(critical(
-                            "console acceptor",
-                            accept(socket, scope, routes.clone(), connections.clone()),
-                        ));
-                    }
-                }
-                (Err(error), Scope::Console) => {
-                    warn!(%listener, %error, "web console disabled: cannot listen on an address of ottla.console.listeners");
-                }
-                (Err(error), Scope::Metrics) => {
-                    warn!(%listener, %error, "cannot listen on an address of ottla.metrics.listeners");
-                }
-            }
+        let site = Site::Routes(Scope::Console, routes.clone());
+        let (addresses, failures) = listen(&settings.listeners, &site, &mut console.tasks).await;
+        for (listener, error) in failures {
+            warn!(%listener, %error, "web console disabled: cannot listen on an address of ottla.console.listeners");
         }
-        addresses
+        let site = Site::Routes(Scope::Metrics, routes);
+        for (listener, error) in listen(&settings.metrics_listeners, &site, &mut console.tasks)
+            .await
+            .1
+        {
+            warn!(%listener, %error, "cannot listen on an address of ottla.metrics.listeners");
+        }
+        Self { addresses, ..console }
     }
 
     /// Returns the addresses on which the console listens.
@@ -115,6 +98,38 @@ impl Console {
     pub async fn close(mut self) {
         self.tasks.shutdown().await;
     }
+}
+
+/// What a listener serves.
+#[derive(Clone)]
+pub(crate) enum Site {
+    Routes(Scope, Arc<Routes>),
+    Probes(Arc<Readiness>),
+}
+
+/// Serves the listeners of one site, which share a connection limit. Returns the bound addresses, and the listeners that have failed.
+pub(crate) async fn listen(
+    listeners: &[Address],
+    site: &Site,
+    tasks: &mut JoinSet<()>,
+) -> (Vec<SocketAddr>, Vec<(Address, io::Error)>) {
+    let connections = Arc::new(Connections::new(CONNECTIONS_MAX));
+    let (mut addresses, mut failures) = (Vec::new(), Vec::new());
+    for listener in listeners {
+        match bind(listener).await {
+            Ok(sockets) => {
+                for (address, socket) in sockets {
+                    addresses.push(address);
+                    tasks.spawn(critical(
+                        "console acceptor",
+                        accept(socket, site.clone(), connections.clone()),
+                    ));
+                }
+            }
+            Err(error) => failures.push((listener.clone(), error)),
+        }
+    }
+    (addresses, failures)
 }
 
 /// Binds all addresses of the host. For "localhost" there may be an IPv4 and an IPv6 address.
@@ -148,7 +163,7 @@ async fn bind(listener: &Address) -> io::Result<Vec<(SocketAddr, TcpListener)>> 
     }
 }
 
-async fn accept(listener: TcpListener, scope: Scope, routes: Arc<Routes>, connections: Arc<Connections>) {
+async fn accept(listener: TcpListener, site: Site, connections: Arc<Connections>) {
     let is_loopback_listener = listener.local_addr().is_ok_and(|bound| bound.ip().is_loopback());
     let mut tasks = JoinSet::new();
     loop {
@@ -163,7 +178,7 @@ async fn accept(listener: TcpListener, scope: Scope, routes: Arc<Routes>, connec
                     certified: None,
                 };
                 let connection = connections.admit().await;
-                tasks.spawn(serve(stream, socket, scope, routes.clone(), connection));
+                tasks.spawn(serve(stream, socket, site.clone(), connection));
             }
             Err(error) => {
                 debug!(%error, "web console failed to accept a connection");
@@ -174,10 +189,10 @@ async fn accept(listener: TcpListener, scope: Scope, routes: Arc<Routes>, connec
     }
 }
 
-async fn serve(stream: TcpStream, socket: Socket, scope: Scope, routes: Arc<Routes>, connection: Connection) {
+async fn serve(stream: TcpStream, socket: Socket, site: Site, connection: Connection) {
     let peer = socket.peer;
     tokio::select! {
-        served = serve_socket(stream, socket, scope, &routes, &connection) => {
+        served = serve_socket(stream, socket, &site, &connection) => {
             if let Err(error) = served {
                 debug!(%peer, %error, "web console connection closed");
             }
@@ -193,15 +208,17 @@ async fn serve(stream: TcpStream, socket: Socket, scope: Scope, routes: Arc<Rout
 async fn serve_socket(
     stream: TcpStream,
     mut socket: Socket,
-    scope: Scope,
-    routes: &Routes,
+    site: &Site,
     connection: &Connection,
 ) -> io::Result<()> {
     // Without this, a line of a stream could wait for the acknowledgement of the previous one.
     stream.set_nodelay(true)?;
     let stream = WriteTimeout::new(stream, RESPONSE_TIME_MAX);
-    let (Scope::Console, Some(listener)) = (scope, &routes.state.settings.tls_listener) else {
-        return serve_http(stream, &socket, scope, routes, connection).await;
+    let Site::Routes(Scope::Console, routes) = site else {
+        return serve_http(stream, &socket, site, connection).await;
+    };
+    let Some(listener) = &routes.state.settings.tls_listener else {
+        return serve_http(stream, &socket, site, connection).await;
     };
     // Each connection loads the identity, because the listener replaces it when its key store changes.
     let identity = routes.state.node.tls.identity(&listener.name);
@@ -217,18 +234,17 @@ async fn serve_socket(
         let user = identity.user(certificate).map_err(io::Error::other)?;
         socket.certified = Some(format!("User:{user}"));
     }
-    serve_http(stream, &socket, scope, routes, connection).await
+    serve_http(stream, &socket, site, connection).await
 }
 
 async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     socket: &Socket,
-    scope: Scope,
-    routes: &Routes,
+    site: &Site,
     connection: &Connection,
 ) -> io::Result<()> {
     let service = service_fn(move |request: Request<Incoming>| async move {
-        Ok::<_, std::convert::Infallible>(respond(request, socket, scope, routes, connection).await)
+        Ok::<_, std::convert::Infallible>(respond(request, socket, site, connection).await)
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
@@ -249,11 +265,14 @@ async fn serve_http(
 async fn respond(
     request: Request<Incoming>,
     socket: &Socket,
-    scope: Scope,
-    routes: &Routes,
+    site: &Site,
     connection: &Connection,
 ) -> Response {
     connection.record_headers();
+    let (scope, routes) = match site {
+        Site::Routes(scope, routes) => (*scope, routes),
+        Site::Probes(readiness) => return readiness.respond(request.uri().path()).into_response(),
+    };
     // The body arrives before the connection counts as busy, so that slow senders can be displaced.
     let (parts, body) = request.into_parts();
     let Ok(Ok(body)) = timeout(BODY_WAIT_MAX, to_bytes(Body::new(body), BODY_BYTES_MAX)).await else {

@@ -65,7 +65,16 @@ pub(super) async fn connect_tcp(
     port: u16,
     previous: Option<SocketAddr>,
 ) -> io::Result<TcpStream> {
-    let resolved = lookup_host((host, port)).await?.collect();
+    let resolved = lookup_host((host, port)).await.map_err(|error| {
+        match error
+            .to_string()
+            .strip_prefix("failed to lookup address information: ")
+        {
+            Some(cause) => io::Error::new(error.kind(), format!("host name not found ({cause})")),
+            None => error,
+        }
+    });
+    let resolved = resolved?.collect();
     first_connected(attempt_order(resolved, previous), TcpStream::connect).await
 }
 

@@ -18,6 +18,8 @@ pub(super) struct Banner<'a> {
     pub console: &'a [SocketAddr],
     /// Whether clients have created topics.
     pub has_topics: bool,
+    /// Whether the text has hints for a user on this machine.
+    pub has_hints: bool,
 }
 
 impl Banner<'_> {
@@ -47,8 +49,10 @@ impl Banner<'_> {
                 "this debug build is several times slower than `cargo run --release`",
             ));
         }
-        lines.extend(self.first_commands());
-        lines.push(line("stop", "Ctrl-C, or SIGTERM: everything is flushed first"));
+        if self.has_hints {
+            lines.extend(self.first_commands());
+            lines.push(line("stop", "Ctrl-C, or SIGTERM: everything is flushed first"));
+        }
         lines.join("\n")
     }
 
@@ -83,6 +87,9 @@ impl Banner<'_> {
         } else {
             "http"
         };
+        if !self.has_hints {
+            return Some(line("console", &format!("{scheme} on {at}")));
+        }
         let url = format!("{scheme}://{}", local_name(at));
         let text = if settings.principal.is_some() && !settings.is_principal_configured {
             format!("{url} for people, {url}/metrics for Prometheus")
@@ -168,6 +175,7 @@ mod tests {
             ],
             console,
             has_topics,
+            has_hints: true,
         };
         banner.text()
     }

@@ -77,7 +77,16 @@ impl Container {
             file: Some(PathBuf::from(MOUNTED_FILE)).filter(|file| exists(file)),
             ..Self::default()
         };
-        for (name, value) in variables {
+        let variables: Vec<_> = variables.collect();
+        let services: Vec<_> = variables
+            .iter()
+            .filter_map(|(name, _)| name.strip_suffix("_SERVICE_HOST"))
+            .map(str::to_owned)
+            .collect();
+        for (name, value) in variables
+            .into_iter()
+            .filter(|(name, _)| !is_service_link(name, &services))
+        {
             if CLUSTER_IDS.contains(&name.as_str()) {
                 container.cluster_id = Some(value).filter(|id| !id.is_empty());
             } else if let Some(key) = setting(&name) {
@@ -106,6 +115,14 @@ impl Container {
     }
 }
 
+/// Returns whether Kubernetes has set the variable for one of these services, such as `KAFKA_PORT` for a service named `kafka`.
+fn is_service_link(variable: &str, services: &[String]) -> bool {
+    let mut rests = services
+        .iter()
+        .filter_map(|service| variable.strip_prefix(service));
+    rests.any(|rest| rest == "_PORT" || rest.starts_with("_PORT_") || rest.starts_with("_SERVICE_"))
+}
+
 /// Returns the configuration key for a variable.
 fn setting(variable: &str) -> Option<String> {
     let name = variable
@@ -119,6 +136,30 @@ fn setting(variable: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn service_links_are_not_settings() {
+        let names = [
+            "KAFKA_SERVICE_HOST",
+            "KAFKA_SERVICE_PORT",
+            "KAFKA_PORT",
+            "KAFKA_PORT_9092_TCP",
+            "KAFKA_0_SERVICE_HOST",
+            "KAFKA_0_PORT",
+            "KAFKA_NODE_ID",
+        ];
+        let container = Container::of(
+            names.into_iter().map(|name| (name.to_owned(), "1".to_owned())),
+            &|_| false,
+        );
+        let keys: Vec<_> = container
+            .settings
+            .variables
+            .iter()
+            .map(|(_, key, _)| key)
+            .collect();
+        assert_eq!(keys, ["node.id"]);
+    }
 
     fn container(variables: &[(&str, &str)], there: &[&str]) -> Container {
         let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());

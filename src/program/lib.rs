@@ -16,6 +16,7 @@ mod full_disk;
 mod guesses;
 mod info;
 mod kafka_names;
+mod kubernetes;
 mod log_rate_limit;
 mod logging;
 mod man;
@@ -55,6 +56,7 @@ pub fn main() -> ExitCode {
             return ExitCode::from(EXIT_INVALID_ARGUMENTS);
         }
     };
+    ottla_config::providers::set_kubernetes_reader(kubernetes::read);
     let arguments = match kafka_names::run(arguments) {
         Called::Tool(code) => return code,
         Called::Command(arguments) => arguments,

@@ -1,7 +1,8 @@
 //! `ottla ready`: checks that a broker serves clients, for scripts and containers that wait for one.
 //!
 //! The check sends an ApiVersions request, which needs no authentication. Any valid response means that the broker is
-//! ready, because it opens its ports only after the controller has unfenced it.
+//! ready, because it opens its ports only after the controller has unfenced it. If the configuration has `ottla.probe.listeners`, the
+//! check uses the stricter probe `/ready` instead.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
@@ -56,7 +57,7 @@ pub(super) fn run(arguments: &Ready) -> ExitCode {
         }
         (None, false) => Ok(Endpoint {
             server: ottla_client_commands::with_default_port(&arguments.bootstrap_server),
-            has_tls: false,
+            protocol: Protocol::Kafka,
         }),
     };
     let endpoint = match endpoint {
@@ -69,7 +70,10 @@ pub(super) fn run(arguments: &Ready) -> ExitCode {
     match check(&endpoint) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("no broker responds at {}: {error}", endpoint.server);
+            match endpoint.protocol {
+                Protocol::Probe => eprintln!("the node at {} is not ready: {error}", endpoint.server),
+                _ => eprintln!("no broker responds at {}: {error}", endpoint.server),
+            }
             ExitCode::from(EXIT_UNREACHABLE)
         }
     }
@@ -77,13 +81,25 @@ pub(super) fn run(arguments: &Ready) -> ExitCode {
 
 struct Endpoint {
     server: String,
-    /// With TLS, the check sends no request and only waits for the node to close the connection; see `check_tls`.
-    has_tls: bool,
+    protocol: Protocol,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Protocol {
+    Kafka,
+    Tls,
+    Probe,
 }
 
 /// Selects the listener to check, preferably one for clients and without TLS.
 fn select_listener(file: Option<&Path>, settings: &ContainerSettings) -> Result<Endpoint> {
     let config = config::load_with(file, &[], settings)?;
+    if let Some(probe) = config.probe_listeners().first() {
+        return Ok(Endpoint {
+            server: format!("{}:{}", config::local_host(&probe.host), probe.port),
+            protocol: Protocol::Probe,
+        });
+    }
     let listeners = &config.listeners.all;
     let listener = listeners
         .iter()
@@ -91,7 +107,11 @@ fn select_listener(file: Option<&Path>, settings: &ContainerSettings) -> Result<
     let listener = listener.context("the node has no listeners")?;
     Ok(Endpoint {
         server: format!("{}:{}", config::local_host(&listener.host), listener.port),
-        has_tls: listener.protocol.has_tls(),
+        protocol: if listener.protocol.has_tls() {
+            Protocol::Tls
+        } else {
+            Protocol::Kafka
+        },
     })
 }
 
@@ -99,12 +119,10 @@ fn check(endpoint: &Endpoint) -> io::Result<()> {
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in endpoint.server.to_socket_addrs()? {
         let stream = TcpStream::connect_timeout(&address, WAIT_MAX);
-        let result = stream.and_then(|stream| {
-            if endpoint.has_tls {
-                check_tls(stream)
-            } else {
-                check_api_versions(stream)
-            }
+        let result = stream.and_then(|stream| match endpoint.protocol {
+            Protocol::Kafka => check_api_versions(stream),
+            Protocol::Tls => check_tls(stream),
+            Protocol::Probe => check_probe(stream),
         });
         match result {
             Ok(()) => return Ok(()),
@@ -122,6 +140,17 @@ fn check_tls(mut stream: TcpStream) -> io::Result<()> {
     match stream.read(&mut [0]) {
         Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
         _ => Ok(()),
+    }
+}
+
+fn check_probe(mut stream: TcpStream) -> io::Result<()> {
+    stream.set_read_timeout(Some(WAIT_MAX))?;
+    stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n")?;
+    let mut response = String::new();
+    stream.take(4096).read_to_string(&mut response)?;
+    match response.split(' ').nth(1) {
+        Some("200") => Ok(()),
+        _ => Err(io::Error::other(response.lines().last().unwrap_or("no response"))),
     }
 }
 
@@ -154,7 +183,7 @@ mod tests {
         });
         Endpoint {
             server: address,
-            has_tls: false,
+            protocol: Protocol::Kafka,
         }
     }
 
@@ -170,7 +199,7 @@ mod tests {
         let served = TcpListener::bind("127.0.0.1:0").expect("a port");
         let endpoint = Endpoint {
             server: served.local_addr().expect("an address").to_string(),
-            has_tls: true,
+            protocol: Protocol::Tls,
         };
         std::thread::spawn(move || {
             let (mut stream, _) = served.accept().expect("a client");
@@ -193,8 +222,8 @@ mod tests {
         let endpoint = select_listener(None, &container.settings);
         let endpoint = endpoint.expect("an endpoint");
         assert_eq!(
-            (endpoint.server.as_str(), endpoint.has_tls),
-            ("localhost:19092", false)
+            (endpoint.server.as_str(), endpoint.protocol),
+            ("localhost:19092", Protocol::Kafka)
         );
         let lone = select_listener(None, &ContainerSettings::default()).expect("an endpoint");
         assert_eq!(lone.server, "localhost:9092");

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail, ensure};
-use ottla_broker::{Broker, Environment, Listening};
-use ottla_config::{BrokerConfig, Settings as _, StartError, keys};
+use ottla_broker::{Broker, Environment, Listening, Probes};
+use ottla_config::{BrokerConfig, SettingError, Settings as _, StartError, keys};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
@@ -23,7 +23,7 @@ use super::container::Container;
 use super::directories::{ConfigSource, prepare_directories};
 use super::logging::{self, LogFormat};
 use super::system_error::explain;
-use super::{config, full_disk, open_file_limit, systemd};
+use super::{config, full_disk, kubernetes, open_file_limit, systemd};
 
 #[derive(clap::Args, Default)]
 pub(super) struct Serve {
@@ -101,6 +101,7 @@ pub(super) fn run(arguments: &Serve) -> ExitCode {
                 // In JSON format, the error is a log line as well, so programs that parse the log can read it.
                 LogFormat::Json => error!("{why}"),
             }
+            kubernetes::write_termination_message(&why.to_string());
             ExitCode::FAILURE
         }
     }
@@ -136,6 +137,17 @@ async fn open(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<Bro
 async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()> {
     let mut stop =
         StopSignals::listen().map_err(|error| anyhow!("failed to register signal handlers: {error}"))?;
+    let probes = Probes::open(
+        &config.probe_listeners(),
+        "loading the metadata, which needs a quorum, and the logs",
+    )
+    .await;
+    let probes = probes.map_err(|(address, error)| {
+        config.locate(SettingError::new(
+            keys::OTTLA_PROBE_LISTENERS,
+            format!("cannot listen on {address}: {error}"),
+        ))
+    })?;
     let limit_ms = config.get(keys::SERVER_MAX_STARTUP_TIME_MS).unsigned_abs();
     let mut startup_limit = pin!(sleep(Duration::from_millis(limit_ms)));
     let too_slow = || anyhow!("the node was not ready within {limit_ms} ms (server.max.startup.time.ms)");
@@ -149,6 +161,7 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
         }
     };
     // The logs are open from here on, so a signal must trigger a clean shutdown that closes them.
+    probes.set_not_ready("waiting until the controller unfences this broker");
     let ready = tokio::select! {
         ready = broker.serve_clients() => ready.map_err(explain),
         () = startup_limit => Err(too_slow()),
@@ -162,28 +175,19 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
         close(broker, &mut stop).await;
         bail!("{why}{}", full_disks(&config));
     }
-    let banner = Banner {
-        config: &config,
-        cluster_id: broker.cluster_id(),
-        bound: &broker.bound(),
-        console: broker.console(),
-        has_topics: broker.has_topics(),
-    };
-    // Avoid `println!`, which panics if standard output is a file on a full disk or a closed pipe.
-    if let Err(error) = writeln!(stdout(), "{}", banner.text()) {
-        warn!(%error, "failed to print the addresses of the node");
-    }
+    print_banner(&config, &broker);
     systemd::notify(systemd::READY);
     let failed = tokio::select! {
         name = stop.next() => {
             info!(signal = name, "shutting down; a further SIGINT stops immediately");
             false
         }
-        () = broker.failed() => {
+        () = run_until_failure(&broker, &probes) => {
             error!("fatal error; shutting down");
             true
         }
     };
+    probes.set_not_ready("shutting down");
     close(broker, &mut stop).await;
     ensure!(
         !failed,
@@ -191,6 +195,28 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
         full_disks(&config)
     );
     Ok(())
+}
+
+fn print_banner(config: &BrokerConfig, broker: &Broker) {
+    let banner = Banner {
+        config,
+        cluster_id: broker.cluster_id(),
+        bound: &broker.bound(),
+        console: broker.console(),
+        has_topics: broker.has_topics(),
+        has_hints: !kubernetes::is_pod(),
+    };
+    // Avoid `println!`, which panics if standard output is a file on a full disk or a closed pipe.
+    if let Err(error) = writeln!(stdout(), "{}", banner.text()) {
+        warn!(%error, "failed to print the addresses of the node");
+    }
+}
+
+async fn run_until_failure(broker: &Broker, probes: &Probes) {
+    tokio::select! {
+        () = broker.failed() => {}
+        () = broker.report_readiness(probes) => broker.failed().await,
+    }
 }
 
 /// Closes the node cleanly. A further SIGINT ends the process immediately.

@@ -27,11 +27,14 @@ pub struct Decommission {
     /// Ids of the brokers.
     #[arg(
         id = "broker_ids",
-        required = true,
+        required_unless_present = "from_id",
         value_name = "ID,...",
         value_delimiter = ','
     )]
     brokers: Vec<i32>,
+    /// Select all registered brokers with this id or a higher one. Succeeds if there is none.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["broker_ids", "log_dir"])]
+    from_id: Option<i32>,
     /// Empty only this log directory, and keep the broker. 'ottla log-dirs' lists the paths.
     #[arg(long, value_name = "PATH")]
     log_dir: Option<String>,
@@ -59,6 +62,16 @@ struct Outcome<'a> {
 
 impl Decommission {
     pub async fn run(mut self, client: &Client, output: Output) -> Result<(), CommandError> {
+        if let Some(first) = self.from_id {
+            let registered = client.describe_nodes(true).await?.into_iter();
+            self.brokers = registered
+                .map(|(node, _)| node.id)
+                .filter(|id| *id >= first)
+                .collect();
+            if self.brokers.is_empty() {
+                return output.print(&self.brokers, || println!("No broker has an id from {first} on."));
+            }
+        }
         self.brokers.sort_unstable();
         self.brokers.dedup();
         let request = Request {

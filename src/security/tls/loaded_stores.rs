@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_config::SettingError;
+use ottla_config::tls::PEM_DIRECTORY_FILES;
 use ottla_config::tls::{StoreLocation, TlsVersion};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::sign::any_supported_type;
@@ -87,8 +88,16 @@ pub(super) fn keystore(
             )
         }
         StoreLocation::Pem(path) => {
-            let text = String::from_utf8_lossy(&file(LOCATION, path, read)?).into_owned();
-            (Store::from_pem(&text, &text, key_password), LOCATION)
+            let text = |path: &Path| {
+                file(LOCATION, path, read).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+            };
+            let [chain, key] = if path.is_dir() {
+                PEM_DIRECTORY_FILES.map(|name| text(&path.join(name)))
+            } else {
+                let text = text(path)?;
+                [Ok(text.clone()), Ok(text)]
+            };
+            (Store::from_pem(&chain?, &key?, key_password), LOCATION)
         }
         StoreLocation::Text { certificates, key } => (
             Store::from_pem(certificates, key, key_password),

@@ -1,0 +1,20 @@
+"""Fixtures of the checks on Kubernetes."""
+
+from contextlib import closing
+
+import pytest
+from _kubernetes import Kubernetes, Release
+
+
+@pytest.fixture(scope="package")
+def kubernetes(suite):
+    with closing(Kubernetes()) as cluster:
+        cluster.start()
+        yield cluster
+
+
+@pytest.fixture
+def release(ctx, kubernetes):
+    """A release that is not installed yet, in a namespace of its own with the Pod Security level `restricted`."""
+    with closing(Release(ctx, kubernetes)) as created:
+        yield created

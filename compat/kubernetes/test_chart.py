@@ -1,0 +1,213 @@
+"""The Helm chart on a real Kubernetes. The checks print the longest write of each step; `-s` shows it."""
+
+import json
+import re
+
+import pytest
+from _kubernetes import CHART, NODE_IP
+
+from harness import eventually, expect, expect_eq, expect_in
+
+pytestmark = [pytest.mark.ottla, pytest.mark.containers, pytest.mark.alone, pytest.mark.timeout(1800)]
+# Shows that no step waits for a session timeout or for DNS. It is not a benchmark.
+GAP_S_MAX = 8
+
+
+def install(release, **values):
+    release.deploy(**values)
+    release.ottla("topic", "create", "load", "-p", 30)
+
+
+def replicas_by_broker(release):
+    metadata = release.ottla("topic", "describe", "load", "-o", "json")
+    replicas = [broker for found in re.findall(r'"replicas": (\[[^\]]*\])', metadata) for broker in json.loads(found)]
+    return {broker: replicas.count(broker) for broker in set(replicas)}
+
+
+def replace_pod(release, pod, remove):
+    before = release.pods()[pod]
+    remove()
+    eventually(lambda: release.pods()[pod] != before and release.probe(pod, "/ready")[0] == 200, f"{pod} is replaced", 120, interval_s=1)
+    release.wait_until_ready()
+
+
+def evict(release, pod, rc=0):
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod, "namespace": release.namespace}}
+    return release.kubectl("create", "--raw", f"/api/v1/namespaces/{release.namespace}/pods/{pod}/eviction", "-f", "-", input=json.dumps(eviction), rc=rc)
+
+
+def test_default_values(release):
+    """The commands of the notes work, the logs have no misleading hint, and an upgrade without a change restarts no pod."""
+    notes = release.deploy().out
+    results = [release.run(*line.split()).out for line in notes.splitlines() if " exec " in line]
+    expect_eq(results[-1], "world\n")
+    release.helm("test", "ottla")
+    log = release.kubectl("logs", "ottla-0").out
+    expect("is ready" in log and not re.search("Ctrl-C|localhost|KAFKA_|failed to lookup", log), log)
+    expect_in("kafka_server_", release.http(f"ottla-0.ottla-nodes.{release.domain}", 9404, "/metrics")[1])
+    expect_eq(release.http(f"ottla-console.{release.domain}", 9644, "/")[0], 200)
+    release.ottla("ready", "--container")
+    pods = release.pods()
+    release.deploy()
+    expect_eq(release.pods(), pods)
+    expect_eq(*(release.helm("template", "ottla", CHART).out for _ in range(2)))
+
+
+@pytest.mark.parametrize("is_dedicated", [False, True])
+def test_restarts(release, is_dedicated):
+    """An upgrade, the deletion of a pod, an eviction and the loss of a volume lose no record."""
+    install(release, controllers={"dedicated": is_dedicated})
+    pods = release.pods()
+    with release.load("upgrade", GAP_S_MAX):
+        release.deploy(config={"log.retention.bytes": 10_000_000_000})
+    expect(not set(pods.values()) & set(release.pods().values()), "a pod has not restarted")
+    expect(not any("recover" in release.kubectl("logs", pod).out for pod in pods), "a node has recovered its logs")
+    with release.load("deletion of a pod", GAP_S_MAX):
+        replace_pod(release, "ottla-1", lambda: release.kubectl("delete", "pod", "ottla-1"))
+    with release.load("eviction", GAP_S_MAX):
+        replace_pod(release, "ottla-2", lambda: (evict(release, "ottla-2"), expect_in("disruption budget", evict(release, "ottla-1", rc=1).err)))
+    for pod in ("ottla-0", "ottla-controller-0")[: 1 + is_dedicated]:
+        with release.load(f"lost volume of {pod}"):
+            replace_pod(release, pod, lambda pod=pod: release.kubectl("delete", f"pvc/data-{pod}", f"pod/{pod}"))
+    release.helm("test", "ottla")
+
+
+def test_readiness(release):
+    """A node without a quorum is live and not ready. A broker is not ready while a replica is outside the ISR."""
+    install(release)
+    release.kubectl("scale", "statefulset/ottla", "--replicas", 0)
+    eventually(lambda: not release.pods(), "all pods have stopped", 120, interval_s=1)
+    release.kubectl("scale", "statefulset/ottla", "--replicas", 1)
+    eventually(lambda: release.probe("ottla-0", "/live")[0] == 200, "the node is live", 60, interval_s=1)
+    expect_in("quorum", release.probe("ottla-0", "/ready")[1])
+    release.kubectl("scale", "statefulset/ottla", "--replicas", 3)
+    release.wait_until_ready()
+    for partition in range(3):
+        release.client("produce", "load", "-p", partition, "-b", release.bootstrap, input=("x" * 500_000 + "\n") * 10)
+    release.ottla("config", "set", "topic/load", "follower.replication.throttled.replicas=*")
+    release.ottla("config", "set", "broker/2", "follower.replication.throttled.rate=1")
+    release.kubectl("delete", "pvc/data-ottla-2", "pod/ottla-2")
+    eventually(lambda: "outside the ISR" in release.probe("ottla-2", "/ready")[1], "the broker reports its lag", 120, interval_s=1)
+    expect_in("disruption budget", evict(release, "ottla-1", rc=1).err)
+    release.ottla("config", "set", "broker/2", "follower.replication.throttled.rate=1000000000")
+    release.wait_until_ready()
+
+
+def test_scaling(release):
+    """From 3 to 5 brokers and back: the new ones are filled and drained, and the others do not restart."""
+    install(release)
+    pods = release.pods()
+    with release.load("3 to 5 brokers", GAP_S_MAX):
+        release.deploy(brokers=5)
+        # The balancer waits for five minutes.
+        eventually(lambda: len(found := replicas_by_broker(release)) == 5 and max(found.values()) < 24, "the new brokers are filled", 480, interval_s=10)
+    with release.load("5 to 3 brokers", GAP_S_MAX):
+        release.deploy(brokers=3)
+    expect_eq(replicas_by_broker(release), {0: 30, 1: 30, 2: 30})
+    expect_eq(release.pods(), pods)
+    release.helm("test", "ottla")
+
+
+def test_one_node(release):
+    """One node works, also with 128 MiB during a compaction and large requests. More voters are refused."""
+    config = {"log.cleaner.backoff.ms": 100, "message.max.bytes": 9_000_000}
+    release.deploy(brokers=1, resources={"limits": {"memory": "128Mi"}}, config=config)
+    pods, address = release.pods(), ("-b", release.bootstrap)
+    release.client("topic", "create", "keys", "-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=0", *address)
+    release.client("topic", "create", "large", "-p", 8, *address)
+    keys = "".join(f"{number}:\n" for number in range(6_000_000))
+    release.client("produce", "keys", "--key-separator", ":", *address, input="0:old\n" + keys, timeout=600)
+    release.client("topic", "alter", "keys", "-c", "segment.ms=1", *address)
+    release.client("produce", "keys", "--key-separator", ":", *address, input="last:\n")
+    burst = 'for i in $(seq 24); do head -c 40000000 /dev/zero | tr "\\0" x | fold -w 8000000 | "$OTTLA_BIN" produce large -X max.request.size=9000000 "$@" & done; wait'
+    release.run("bash", "-c", burst, "burst", *address, timeout=600)
+    eventually(lambda: "old" not in release.client("consume", "keys", "-c", 1, *address).out, "the topic is compacted", 600, interval_s=5)
+    expect_eq(release.pods(), pods)
+    expect_in('controllers.count: cannot change after the installation. Set it to "1"', release.deploy(brokers=3, rc=1).err)
+    release.deploy(brokers=3, controllers={"count": 1})
+
+
+class Authority:
+    def __init__(self, ctx, name):
+        self.ctx, self.key, self.certificate = ctx, ctx.work_dir / f"{name}.key", ctx.work_dir / f"{name}.crt"
+        ctx.sh("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", "-keyout", self.key, "-out", self.certificate)
+
+    def secret(self, release, serial, trusted):
+        """Writes the Secret as cert-manager does."""
+        self.ctx.sh("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=ottla", "-keyout", "tls.key", "-out", "tls.crt", "-days", 90,
+                    "-CA", self.certificate, "-CAkey", self.key, "-set_serial", serial, "-addext", f"subjectAltName=DNS:*.{release.domain}",
+                    "-addext", "basicConstraints=CA:FALSE", "-addext", "extendedKeyUsage=serverAuth,clientAuth")
+        entries = {name: (self.ctx.work_dir / name).read_text() for name in ("tls.crt", "tls.key")}
+        release.secret("ottla-tls", {**entries, "ca.crt": "".join(authority.certificate.read_text() for authority in trusted)})
+        # The kubelet would otherwise update the volumes only after a minute.
+        release.kubectl("annotate", "pods", "--all", "--overwrite", f"serial={serial}")
+
+
+def wait_for_serial(release, serial):
+    def served(pod, port):
+        return release.run("bash", "-c", f"openssl s_client -connect {pod}.{release.domain}:{port} </dev/null | openssl x509 -noout -serial", rc=None).out
+    eventually(lambda: all(served(pod, port) == f"serial={serial:02}\n" for pod in release.pods() for port in (9090, 9091, 9092)),
+               f"all listeners serve certificate {serial}", 120, interval_s=2)
+
+
+def test_tls_and_users(ctx, release):
+    """Users have only their ACLs. The certificate and its authority are replaced under load, without a restart."""
+    old, new = Authority(ctx, "old"), Authority(ctx, "new")
+    old.secret(release, 1, [old])
+    release.secret("app", {"password": "secret"})
+    users = [{"name": "app", "passwordSecret": {"name": "app"}, "allow": ["produce topic:load", "consume topic:load group:*"]}]
+    install(release, tls={"enabled": True}, auth={"enabled": True, "users": users})
+    bundle, pods = ctx.work_dir / "bundle.crt", release.pods()
+    bundle.write_text(old.certificate.read_text() + new.certificate.read_text())
+    login = {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "app", "sasl.password": "secret"}
+    trust = ("-X", "ssl.truststore.type=PEM", "-X", f"ssl.truststore.location={bundle}")
+    options = [part for key, value in login.items() for part in ("-X", f"{key}={value}")]
+    expect_in("uthorization failed", release.client("topic", "create", "other", "-b", release.bootstrap, *options, *trust, rc=1).err)
+    expect(release.client("topic", "list", "-b", f"ottla.{release.domain}:9091", "-X", "security.protocol=SSL", *trust, rc=None).rc, "no certificate is needed")
+    expect_eq(release.http(f"ottla-console.{release.domain}", 9644, "/api/v1/topics")[0], 401)
+    with release.load("new certificate authority", GAP_S_MAX, **login, **{"ssl.ca.location": str(bundle)}):
+        for serial, (authority, trusted) in enumerate(((old, [old, new]), (new, [old, new]), (new, [new])), 2):
+            authority.secret(release, serial, trusted)
+            wait_for_serial(release, serial)
+        expect_eq(release.pods(), pods)
+        replace_pod(release, "ottla-1", lambda: release.kubectl("delete", "pod", "ottla-1"))
+    release.deploy()
+    release.helm("test", "ottla")
+
+
+def test_external_access_and_racks(release):
+    """A client uses only the node ports. The brokers have the zone of their Kubernetes node, and run with the user ids of OpenShift."""
+    ids = {"runAsUser": 1000680000, "runAsGroup": 0, "fsGroup": 1000680000}
+    install(release, external={"type": "NodePort"}, rack={"enabled": True}, podSecurityContext=ids, networkPolicy={"enabled": True},
+            console={"ingress": {"host": "console.example.com"}})
+    info = release.client("cluster", "brokers", "-b", f"{NODE_IP}:30092").out
+    for broker in range(3):
+        expect(re.search(rf"{NODE_IP}\W+{30093 + broker}.*zone-a", info), info)
+    with release.load("node ports", GAP_S_MAX, **{"bootstrap.servers": f"{NODE_IP}:30092"}):
+        replace_pod(release, "ottla-1", lambda: release.kubectl("delete", "pod", "ottla-1"))
+    expect_eq(release.http(f"ottla-console.{release.domain}", 9644, "/", "-H", "Host: console.example.com")[0], 200)
+
+
+def test_secret_provider(release):
+    """Strimzi's provider reads a Secret with the service account. Without the permission, the pod's status has the reason."""
+    release.secret("settings", {"rack": "from-secret"})
+    release.deploy(brokers=1, rack={"enabled": True})
+    variables = {"KAFKA_CONFIG_PROVIDERS": "s", "KAFKA_CONFIG_PROVIDERS_S_CLASS": "io.strimzi.kafka.KubernetesSecretConfigProvider",
+                 "KAFKA_BROKER_RACK": f"${{s:{release.namespace}/settings:r*}}"}
+    release.kubectl("set", "env", "statefulset/ottla", *(f"{name}={value}" for name, value in variables.items()))
+    eventually(lambda: "403 Forbidden" in json.dumps(release.get("pod", "ottla-0")["status"]), "the status has the error", 60, interval_s=1)
+    release.kubectl("create", "role", "read", "--verb", "get", "--resource", "secrets")
+    release.kubectl("create", "rolebinding", "read", "--role", "read", "--serviceaccount", f"{release.namespace}:ottla")
+    release.wait_until_ready()
+    eventually(lambda: "from-secret" in release.ottla("cluster", "brokers"), "the broker has the rack", interval_s=1)
+
+
+@pytest.mark.parametrize(("values", "name"), [
+    ({"brokers": 0}, "brokers"), ({"broker": 3}, "broker"), ({"storage": {"size": "20GB"}}, "size"), ({"controllers": {"count": 2}}, "count"),
+    ({"brokers": 2, "controllers": {"count": 3}}, "brokers"), ({"auth": {"enabled": True}}, "tls.enabled"), ({"config": {"log.dirs": "/x"}}, "log.dirs"),
+    ({"external": {"type": "LoadBalancer"}}, "external.host"), ({"tiered": {"url": "bucket"}}, "url"),
+])
+def test_wrong_value(release, values, name):
+    """The installation fails with the name of the value, and creates nothing."""
+    expect_in(name, release.deploy(rc=1, **values).err.partition("Error")[2])
+    expect_eq(release.get("statefulsets")["items"], [])

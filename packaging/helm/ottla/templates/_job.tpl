@@ -1,0 +1,55 @@
+{{/* A hook that runs `.commands` one after the other. The image has no shell, so each command is a container. A command is a dict with
+a name, the arguments of ottla, and optionally a Secret that is mounted at /secret. */}}
+{{- define "ottla.job" -}}
+{{- $root := .root }}{{ $commands := .commands }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "ottla.name" $root }}-{{ .name }}
+  labels: {{- include "ottla.labels" $root | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ .events }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: {{ .retries }}
+  template:
+    metadata:
+      labels:
+        {{- include "ottla.selector" $root | nindent 8 }}
+        app.kubernetes.io/component: {{ .name }}
+    spec:
+      {{- include "ottla.pod" $root | nindent 6 }}
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      {{- range $field, $part := dict "initContainers" (initial $commands) "containers" (list (last $commands)) }}
+      {{- if $part }}
+      {{ $field }}:
+        {{- range $part }}
+        - name: {{ .name }}
+          {{- include "ottla.container" $root | nindent 10 }}
+          args: {{ toJson .args }}
+          env:
+            - {name: OTTLA_CONFIG, value: /config/client.properties}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+          volumeMounts:
+            - {name: config, mountPath: /config}
+            {{- if $root.Values.tls.enabled }}
+            - {name: tls, mountPath: /tls}
+            {{- end }}
+            {{- if .secret }}
+            - {name: {{ .name }}, mountPath: /secret}
+            {{- end }}
+        {{- end }}
+      {{- end }}
+      {{- end }}
+      volumes:
+        - {name: config, configMap: {name: {{ include "ottla.name" $root }}}}
+        {{- if $root.Values.tls.enabled }}
+        - {name: tls, secret: {secretName: {{ include "ottla.tlsSecret" $root }}}}
+        {{- end }}
+        {{- range $commands }}{{ if .secret }}
+        - {name: {{ .name }}, secret: {secretName: {{ .secret }}}}
+        {{- end }}{{ end }}
+{{- end }}

@@ -1,0 +1,72 @@
+{{- $name := include "ottla.name" . }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  labels: {{- include "ottla.labels" . | nindent 4 }}
+  annotations: {{ toJson .Values.serviceAccount.annotations }}
+{{- if .Values.rack.enabled }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ .Release.Namespace }}.{{ $name }}
+  labels: {{- include "ottla.labels" . | nindent 4 }}
+rules:
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ .Release.Namespace }}.{{ $name }}
+  labels: {{- include "ottla.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ .Release.Namespace }}.{{ $name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+{{- end }}
+{{- if .Values.tls.issuerRef }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ $name }}
+  labels: {{- include "ottla.labels" . | nindent 4 }}
+spec:
+  secretName: {{ include "ottla.tlsSecret" . }}
+  issuerRef: {{ toJson .Values.tls.issuerRef }}
+  commonName: {{ $name }}
+  usages: [digital signature, key encipherment, server auth, client auth]
+  dnsNames:
+    - {{ $name }}
+    - {{ $name }}.{{ .Release.Namespace }}
+    - {{ $name }}.{{ .Release.Namespace }}.svc
+    - {{ $name }}.{{ include "ottla.domain" . }}
+    {{- range include "ottla.nodes" . | fromJsonArray }}
+    - {{ .pod }}.{{ include "ottla.domain" $ }}
+    {{- end }}
+    {{- if ne .Values.external.type "None" }}
+    {{- $hosts := list (replace "{id}" "bootstrap" .Values.external.host) }}
+    {{- range until (int .Values.brokers) }}{{ $hosts = append $hosts (replace "{id}" (toString .) $.Values.external.host) }}{{ end }}
+    {{- uniq $hosts | toYaml | nindent 4 }}
+    {{- end }}
+{{- end }}
+{{- if .Values.networkPolicy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+  labels: {{- include "ottla.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "ottla.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - from: [{podSelector: {matchLabels: {{ include "ottla.selector" . | fromYaml | toJson }}}}]
+    - {ports: [{port: client}], from: {{ toJson .Values.networkPolicy.clients }}}
+    - {ports: [{port: console}], from: {{ toJson .Values.networkPolicy.console }}}
+    - {ports: [{port: metrics}], from: {{ toJson .Values.networkPolicy.metrics }}}
+    {{- if ne .Values.external.type "None" }}
+    - {ports: [{port: external}]}
+    {{- end }}
+{{- end }}

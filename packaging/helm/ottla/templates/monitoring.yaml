@@ -1,0 +1,35 @@
+{{- if .Values.monitoring.enabled }}
+{{- $name := include "ottla.name" . }}
+{{- $job := printf "%s/%s" .Release.Namespace $name }}
+{{- $labels := include "ottla.labels" . | fromYaml | merge (dict) .Values.monitoring.labels }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ $name }}
+  labels: {{ toJson $labels }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "ottla.selector" . | nindent 6 }}
+      app.kubernetes.io/component: metrics
+  endpoints:
+    - port: metrics
+      relabelings:
+        - {targetLabel: job, replacement: {{ $job }}}
+        - {targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ $name }}
+  labels: {{ toJson $labels }}
+spec: {{- .Files.Get "files/alerts.yml" | replace "job=\"kafka\"" (printf "job=%q" $job) | fromYaml | toYaml | nindent 2 }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-dashboard
+  labels: {{ merge (dict "grafana_dashboard" "1") $labels | toJson }}
+data:
+  {{ .Release.Namespace }}-{{ $name }}.json: {{ .Files.Get "files/dashboard.json" | quote }}
+{{- end }}
