@@ -53,7 +53,7 @@ pub struct Downloads {
     /// Disk space of the extents that were read ahead and are not used yet.
     pub read_ahead: Budget,
     memory: Budget,
-    /// Leaves half of the cores to the local traffic. There are at least two, because one may wait for the disk.
+    /// Leaves half of the cores to the local traffic.
     threads: Semaphore,
     pacer: Pacer,
 }
@@ -69,7 +69,7 @@ impl Downloads {
             lookups: Cache::new(0),
             read_ahead: Budget::new(cache_bytes / 2),
             memory: Budget::new(memory_bytes / 4 * 3),
-            threads: Semaphore::new(cores.div_ceil(2).max(2)),
+            threads: Semaphore::new(cores.div_ceil(2)),
             pacer: Pacer::default(),
         }
     }
