@@ -1,7 +1,8 @@
-# The images `ottla` (only the program) and `ottla:tools` (replaces other Kafka images). docs/containers.md describes both.
+# The images `ottla` (only the program), `ottla:tools` (replaces other Kafka images) and `ottla:strimzi`. See docs/containers.md.
 #
 #   docker build -f docker/Dockerfile -t ottla .
 #   docker build -f docker/Dockerfile -t ottla:tools --target tools .
+#   docker build -f docker/Dockerfile -t ottla:strimzi --target strimzi .
 #
 # With `--build-arg BINARY=FILE`, the images contain that file of the build context and nothing is compiled.
 
@@ -40,6 +41,15 @@ VOLUME /var/lib/kafka/data
 EXPOSE 9092
 # No ENTRYPOINT and no HEALTHCHECK, like Apache Kafka's image: Testcontainers replaces the command with a shell.
 CMD ["/etc/kafka/docker/run"]
+
+FROM $BASE AS strimzi
+COPY --from=build /image/ottla /usr/bin/ottla
+COPY docker/strimzi /
+RUN useradd --uid 1001 --gid 0 kafka && ottla install-tools /opt/kafka/bin
+USER 1001
+WORKDIR /opt/kafka
+# No ENTRYPOINT: the operator passes its script as the argument.
+CMD ["/opt/kafka/kafka_run.sh"]
 
 FROM scratch
 COPY --from=build /image /

@@ -17,6 +17,7 @@ from jvm import COMPAT, TARGET
 
 HERE, CHART, NODE_IP = Path(__file__).parent, COMPAT.parent / "packaging/helm/ottla", "10.244.0.1"
 IMAGE = {"repository": "localhost/ottla", "tag": "test", "pullPolicy": "Never"}
+STRIMZI_IMAGE = "localhost/ottla:strimzi"
 _numbers = itertools.count()
 
 
@@ -29,7 +30,7 @@ class Kubernetes:
         build.run([HERE / "cluster.sh", *arguments], env=self.env)
 
     def start(self):
-        """Starts the cluster, with an image like the one of docker/Dockerfile."""
+        """Starts the cluster, with images like those of docker/Dockerfile."""
         build.need("micromamba", "apt-get", "unshare", "nsenter", "ip", "openssl")
         build.once("kubernetes", [HERE / "cluster.sh"], lambda: self.script("install"))
         self.script("up")
@@ -39,6 +40,11 @@ class Kubernetes:
             build.run(["cp", "--dereference", "--parents", "-t", root, *re.findall(r"/\S+", subprocess.check_output(["ldd", binary], text=True))])
             config = {"User": "65532:65532", "Entrypoint": ["/ottla"], "Cmd": ["--container"], "Env": ["OTTLA_CONTAINER=true"]}
             self.script("image", f"{IMAGE['repository']}:{IMAGE['tag']}", root, json.dumps(config))
+            shutil.copytree(COMPAT.parent / "docker/strimzi", root, dirs_exist_ok=True)
+            shutil.copytree(TARGET / "kubernetes/state/pause", root, symlinks=True, dirs_exist_ok=True)
+            (Path(root) / "usr/bin").mkdir(parents=True, exist_ok=True)
+            binary.rename(Path(root) / "usr/bin/ottla")
+            self.script("image", STRIMZI_IMAGE, root, json.dumps({"User": "1001", "WorkingDir": "/opt/kafka"}))
 
     def close(self):
         self.script("down")

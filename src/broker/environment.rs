@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_base::{Clock, SystemClock};
+use ottla_console::NodeStatus;
 use ottla_storage::disk::{Disk, Faults};
 use ottla_wire::service::Service;
 
@@ -18,6 +19,8 @@ pub struct Environment {
     pub faults: Option<Arc<dyn Faults>>,
     /// Called once at startup.
     pub wrap_service: Option<ServiceWrapper>,
+    /// Receives the steps of the start.
+    pub status: NodeStatus,
 }
 
 impl Default for Environment {
@@ -26,6 +29,7 @@ impl Default for Environment {
             clock: Arc::new(SystemClock),
             faults: None,
             wrap_service: None,
+            status: NodeStatus::default(),
         }
     }
 }

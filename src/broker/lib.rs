@@ -46,7 +46,7 @@ use ottla_base::ids::is_internal_topic;
 use ottla_base::{Clock, Uuid};
 use ottla_config::{BrokerConfig, EffectiveConfig, Key, Listener, SettingError, Settings, keys};
 use ottla_console::Console;
-pub use ottla_console::Probes;
+pub use ottla_console::{NodeState, NodeStatus};
 use ottla_credentials::TlsListeners;
 use ottla_kraft::controller_loop;
 use ottla_kraft::lifecycle::Identity;
@@ -77,6 +77,7 @@ pub use self::listening::Listening;
 use self::listening::not_listening;
 use self::peer_settings::{PeerSettingsResult, to_controllers};
 pub use self::preflight::Preflight;
+pub use self::readiness::open_probes;
 use crate::assignments_manager::AssignmentsManager;
 
 /// Reason why a node does not start. The message tells the operator what to check.
@@ -191,7 +192,8 @@ impl Broker {
         let source = source.join(runtime.clone(), serve_controllers).await?;
         let (loading, image) = (node.clone(), source.image());
         let tier = tiering::start(&node, &image, &brokers).await?;
-        let previous_epoch = blocking(move || dir_identity::load_partitions(&loading, &image)).await?;
+        let load = move || dir_identity::load_partitions(&loading, &image);
+        let previous_epoch = environment.status.during_recovery(blocking(load)).await?;
         let replication = replicate(&node, &config, &controller, &brokers);
         let (known, is_known) = oneshot::channel();
         let membership = config.is_broker.then(|| Membership {

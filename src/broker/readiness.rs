@@ -1,33 +1,54 @@
-//! The readiness that paces a rolling update: the next node can stop without leaving a partition below its minimum ISR.
+//! The probes of a node, and the readiness that paces a rolling update: the next node can stop without leaving a partition below its minimum ISR.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_base::TopicIdPartition;
-use ottla_console::Probes;
+use ottla_config::tls::ClientAuth;
+use ottla_config::{Address, BrokerConfig, EffectiveConfig, SettingError, keys};
+use ottla_console::{NodeState, NodeStatus, Probes};
 use ottla_metadata::Image;
 use ottla_metadata::image::Partition;
+use ottla_security::tls::Identity;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::Broker;
+use super::{Broker, BrokerError, blocking};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Starts the probes of a node. At `agent`, also serves Strimzi's Kafka Agent to the clients that can connect as another node.
+pub async fn open_probes(config: &Arc<BrokerConfig>, agent: Option<Address>) -> Result<Probes, BrokerError> {
+    let mut probes = Probes::default();
+    let served = probes.serve(&config.probe_listeners()).await;
+    served.map_err(|error| config.locate(SettingError::new(keys::OTTLA_PROBE_LISTENERS, error)))?;
+    let listeners = &config.listeners;
+    let internal = listeners.all.iter().find(|listener| {
+        listener.protocol.has_tls() && (listener.is_controller || listener.name == listeners.inter_broker)
+    });
+    if let Some((address, listener)) = agent.zip(internal) {
+        let mut settings = EffectiveConfig::of_file(config.clone()).tls(listener)?;
+        settings.client_auth = ClientAuth::Required;
+        let identity = blocking(move || Ok(Identity::load(&settings, &|path| std::fs::read(path))?)).await?;
+        let served = probes.serve_agent(address, identity.server().clone()).await;
+        served.map_err(|error| BrokerError::Unsupported(error.to_string()))?;
+    }
+    Ok(probes)
+}
+
 impl Broker {
-    /// Makes `probes` report readiness once this broker has been in the ISR of each of its partitions. Must be called after
+    /// Sets `status` to ready once this broker has been in the ISR of each of its partitions. Must be called after
     /// [`Self::serve_clients`], by which a controller has also caught up with a leader.
-    pub async fn report_readiness(&self, probes: &Probes) {
+    pub async fn report_readiness(&self, status: &NodeStatus) {
         let (node_id, mut lagging) = (self.node.config.node_id, None);
         loop {
             let (image, previous) = (Arc::clone(&self.node.image.load()), lagging.take());
             let current = spawn_blocking(move || lagging_partitions(&image, node_id, previous));
             let Ok(current) = current.await else { return };
             if current.is_empty() {
-                return probes.set_ready();
+                return status.set(NodeState::Ready);
             }
-            // The probes need no authentication, so they name no topic.
-            probes.set_not_ready(format!("replicas outside the ISR: {}", current.len()));
+            status.set(NodeState::Lagging(current.len()));
             lagging = Some(current);
             sleep(CHECK_INTERVAL).await;
         }

@@ -34,7 +34,7 @@ use ottla_config::{Listener, SettingError};
 use ottla_peers::PeerSettings;
 use ottla_wire::service::Service;
 
-pub use probes::Probes;
+pub use probes::{NodeState, NodeStatus, Probes};
 pub use router::openapi;
 pub use server::Console;
 

@@ -19,6 +19,7 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 use tracing::{debug, warn};
 
 use super::Sources;
@@ -26,7 +27,7 @@ use super::api::remove_expired_subscriptions;
 use super::caller::Socket;
 use super::connections::{Connection, Connections};
 use super::error::Error;
-use super::probes::Readiness;
+use super::probes::NodeStatus;
 use super::router::{Routes, Scope, Streaming};
 use super::write_timeout::WriteTimeout;
 
@@ -104,7 +105,8 @@ impl Console {
 #[derive(Clone)]
 pub(crate) enum Site {
     Routes(Scope, Arc<Routes>),
-    Probes(Arc<Readiness>),
+    Probes(NodeStatus),
+    Agent(NodeStatus, Arc<ServerConfig>),
 }
 
 /// Serves the listeners of one site, which share a connection limit. Returns the bound addresses, and the listeners that have failed.
@@ -214,6 +216,10 @@ async fn serve_socket(
     // Without this, a line of a stream could wait for the acknowledgement of the previous one.
     stream.set_nodelay(true)?;
     let stream = WriteTimeout::new(stream, RESPONSE_TIME_MAX);
+    if let Site::Agent(_, tls) = site {
+        let stream = TlsAcceptor::from(tls.clone()).accept(stream).await?;
+        return serve_http(stream, &socket, site, connection).await;
+    }
     let Site::Routes(Scope::Console, routes) = site else {
         return serve_http(stream, &socket, site, connection).await;
     };
@@ -271,7 +277,8 @@ async fn respond(
     connection.record_headers();
     let (scope, routes) = match site {
         Site::Routes(scope, routes) => (*scope, routes),
-        Site::Probes(readiness) => return readiness.respond(request.uri().path()).into_response(),
+        Site::Probes(status) => return status.probe(request.uri().path()).into_response(),
+        Site::Agent(status, _) => return status.broker_state(request.uri().path()).into_response(),
     };
     // The body arrives before the connection counts as busy, so that slow senders can be displaced.
     let (parts, body) = request.into_parts();

@@ -71,6 +71,24 @@ pub(super) fn format_new(config: &BrokerConfig, cluster_id: String) -> Result<Fo
     })
 }
 
+/// Formats the directories that are not formatted yet, for a static quorum.
+pub(super) fn format_missing(
+    config: &BrokerConfig,
+    cluster_id: String,
+    release_version: String,
+) -> Result<()> {
+    meta_copy::restore(config).map_err(explain)?;
+    let options = FormatOptions {
+        release_version: Some(release_version),
+        ignore_formatted: true,
+        ..options(config, cluster_id)
+    };
+    for (directory, _) in format(&options).map_err(explain)?.directories {
+        tracing::info!(directory = %directory.display(), "formatted an empty log directory");
+    }
+    Ok(())
+}
+
 /// Returns the options that depend only on the configuration of the node.
 fn options(config: &BrokerConfig, cluster_id: String) -> FormatOptions {
     let controller_listener = config.listeners.controller_names.first();

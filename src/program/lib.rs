@@ -25,6 +25,7 @@ mod ready;
 mod repair_metadata;
 mod serve;
 mod server_stop;
+mod strimzi;
 mod system_error;
 mod systemd;
 mod test_cluster;
@@ -83,6 +84,7 @@ pub fn main() -> ExitCode {
         Command::InstallTools(arguments) => kafka_names::install(&arguments),
         Command::Completion(arguments) => completion::print_script(&arguments),
         Command::Complete(arguments) => completion::complete(arguments),
+        Command::Strimzi(command) => strimzi::run(&command),
         Command::Man(arguments) => man::run(&arguments),
         Command::Version => {
             let build = if cfg!(debug_assertions) {
@@ -212,6 +214,9 @@ enum Command {
     /// Complete a command. The scripts of `completion` call this.
     #[command(hide = true)]
     Complete(completion::Complete),
+    /// Run a node in a pod of Strimzi. The scripts of the image ottla:strimzi call this.
+    #[command(hide = true, subcommand)]
+    Strimzi(strimzi::Strimzi),
     /// Write the man pages into a directory.
     Man(man::Man),
     /// Print the version.

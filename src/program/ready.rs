@@ -122,7 +122,7 @@ fn check(endpoint: &Endpoint) -> io::Result<()> {
         let result = stream.and_then(|stream| match endpoint.protocol {
             Protocol::Kafka => check_api_versions(stream),
             Protocol::Tls => check_tls(stream),
-            Protocol::Probe => check_probe(stream),
+            Protocol::Probe => check_probe(stream, "/ready"),
         });
         match result {
             Ok(()) => return Ok(()),
@@ -143,9 +143,14 @@ fn check_tls(mut stream: TcpStream) -> io::Result<()> {
     }
 }
 
-fn check_probe(mut stream: TcpStream) -> io::Result<()> {
+/// Fails with the reason unless the probe at `path` passes.
+pub(super) fn get(server: &str, path: &str) -> io::Result<()> {
+    check_probe(TcpStream::connect(server)?, path)
+}
+
+fn check_probe(mut stream: TcpStream, path: &str) -> io::Result<()> {
     stream.set_read_timeout(Some(WAIT_MAX))?;
-    stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n")?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
     let mut response = String::new();
     stream.take(4096).read_to_string(&mut response)?;
     match response.split(' ').nth(1) {

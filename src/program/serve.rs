@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail, ensure};
-use ottla_broker::{Broker, Environment, Listening, Probes};
-use ottla_config::{BrokerConfig, SettingError, Settings as _, StartError, keys};
+use ottla_broker::{Broker, Environment, Listening, NodeState, NodeStatus, open_probes};
+use ottla_config::{Address, BrokerConfig, Settings as _, StartError, keys};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
@@ -91,12 +91,22 @@ impl Serve {
 }
 
 pub(super) fn run(arguments: &Serve) -> ExitCode {
-    logging::init(arguments.log_format);
+    run_with(arguments.log_format, || {
+        let container = arguments.container();
+        let config = arguments.load(&container)?;
+        let source = arguments.source(&config, &container);
+        run_node(config, source, None)
+    })
+}
+
+/// Prepares the process for a node, calls `start`, and reports its error.
+pub(super) fn run_with(log_format: LogFormat, start: impl FnOnce() -> Result<()>) -> ExitCode {
+    logging::init(log_format);
     open_file_limit::raise_open_files();
-    match try_run(arguments) {
+    match start() {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
-            match arguments.log_format {
+            match log_format {
                 LogFormat::Text => eprintln!("{why}"),
                 // In JSON format, the error is a log line as well, so programs that parse the log can read it.
                 LogFormat::Json => error!("{why}"),
@@ -107,18 +117,16 @@ pub(super) fn run(arguments: &Serve) -> ExitCode {
     }
 }
 
-fn try_run(arguments: &Serve) -> Result<()> {
-    let container = arguments.container();
-    let config = arguments.load(&container)?;
+/// Runs a node until it stops. `agent` is the address of Strimzi's Kafka Agent.
+pub(super) fn run_node(config: BrokerConfig, source: ConfigSource<'_>, agent: Option<Address>) -> Result<()> {
     for notice in config.notices() {
         warn!("{notice}");
     }
     if let Some(remark) = config.ignored_settings_note() {
         info!("{remark}");
     }
-    let source = arguments.source(&config, &container);
     let runtime = ottla_broker::threads().map_err(|error| anyhow!("failed to start threads: {error}"))?;
-    let ended = runtime.block_on(serve(Arc::new(config), source));
+    let ended = runtime.block_on(serve(Arc::new(config), source, agent));
     // The runtime is not dropped, because threads may still use it after an interrupted startup. It ends with the
     // process.
     std::mem::forget(runtime);
@@ -127,33 +135,31 @@ fn try_run(arguments: &Serve) -> Result<()> {
 
 /// Binds the ports before it formats new directories, so a start that fails because a port is in use leaves no
 /// directories behind.
-async fn open(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<Broker> {
+async fn open(config: Arc<BrokerConfig>, source: ConfigSource<'_>, status: NodeStatus) -> Result<Broker> {
     let listening = Listening::bind(&config).await.map_err(explain)?;
     prepare_directories(&config, source)?;
-    let opened = Broker::open_on(listening, config.clone(), Environment::default()).await;
+    let opened = Broker::open_on(
+        listening,
+        config.clone(),
+        Environment {
+            status,
+            ..Environment::default()
+        },
+    )
+    .await;
     opened.map_err(|error| anyhow!("{}{}", explain(error), full_disks(&config)))
 }
 
-async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()> {
+async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>, agent: Option<Address>) -> Result<()> {
     let mut stop =
         StopSignals::listen().map_err(|error| anyhow!("failed to register signal handlers: {error}"))?;
-    let probes = Probes::open(
-        &config.probe_listeners(),
-        "loading the metadata, which needs a quorum, and the logs",
-    )
-    .await;
-    let probes = probes.map_err(|(address, error)| {
-        config.locate(SettingError::new(
-            keys::OTTLA_PROBE_LISTENERS,
-            format!("cannot listen on {address}: {error}"),
-        ))
-    })?;
+    let probes = open_probes(&config, agent).await?;
     let limit_ms = config.get(keys::SERVER_MAX_STARTUP_TIME_MS).unsigned_abs();
     let mut startup_limit = pin!(sleep(Duration::from_millis(limit_ms)));
     let too_slow = || anyhow!("the node was not ready within {limit_ms} ms (server.max.startup.time.ms)");
     let mut broker = tokio::select! {
         () = &mut startup_limit => return Err(too_slow()),
-        opened = open(config.clone(), source) => opened?,
+        opened = open(config.clone(), source, probes.status.clone()) => opened?,
         name = stop.next() => {
             // Exit without dropping the runtime, because threads that wait for other nodes would panic.
             eprintln!("received {name} before the node was ready");
@@ -161,7 +167,7 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
         }
     };
     // The logs are open from here on, so a signal must trigger a clean shutdown that closes them.
-    probes.set_not_ready("waiting until the controller unfences this broker");
+
     let ready = tokio::select! {
         ready = broker.serve_clients() => ready.map_err(explain),
         () = startup_limit => Err(too_slow()),
@@ -182,12 +188,12 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>) -> Result<()
             info!(signal = name, "shutting down; a further SIGINT stops immediately");
             false
         }
-        () = run_until_failure(&broker, &probes) => {
+        () = run_until_failure(&broker, &probes.status) => {
             error!("fatal error; shutting down");
             true
         }
     };
-    probes.set_not_ready("shutting down");
+    probes.status.set(NodeState::ShuttingDown);
     close(broker, &mut stop).await;
     ensure!(
         !failed,
@@ -212,10 +218,10 @@ fn print_banner(config: &BrokerConfig, broker: &Broker) {
     }
 }
 
-async fn run_until_failure(broker: &Broker, probes: &Probes) {
+async fn run_until_failure(broker: &Broker, status: &NodeStatus) {
     tokio::select! {
         () = broker.failed() => {}
-        () = broker.report_readiness(probes) => broker.failed().await,
+        () = broker.report_readiness(status) => broker.failed().await,
     }
 }
 

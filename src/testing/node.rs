@@ -79,8 +79,8 @@ impl Node {
         let wrapper = FaultyService::wrapper(self.id(), self.faults.clone(), is_killed.clone());
         let environment = Environment {
             clock: self.clock.clone(),
-            faults: None,
             wrap_service: Some(wrapper),
+            ..Environment::default()
         };
         let runtime = NodeRuntime::new()?;
         let opening = Broker::open_in(self.config.clone(), environment);

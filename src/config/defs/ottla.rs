@@ -96,7 +96,9 @@ config_defs! { OTTLA for Broker:
     OTTLA_METRICS_LISTENERS "ottla.metrics.listeners" List = "", HostPorts, Medium ReadOnly Used,
         "Addresses that serve only `/metrics`, as `host:port`, for a Prometheus on another machine. If a port is in use, the \
          broker logs a warning and starts without it.";
+    OTTLA_METRICS_NAMES "ottla.metrics.names" String = "jmx_exporter", OneOf(&["jmx_exporter", "confluent", "strimzi_reporter"]), Low ReadOnly Used,
+        "Exporter whose names the metrics have, unless a scrape selects one with the parameter `names`.";
     OTTLA_PROBE_LISTENERS "ottla.probe.listeners" List = "", HostPorts, Medium ReadOnly Used,
-        "Addresses that serve the HTTP probes `/live` and `/ready` from the start of the process, as `host:port`. A broker is ready \
+        "Addresses that serve the HTTP probes `/live`, `/started` and `/ready` from the start of the process, as `host:port`. A broker is ready \
          once it has been in the ISR of each of its partitions, and a controller once it has caught up with the leader.";
 }

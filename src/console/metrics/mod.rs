@@ -45,8 +45,7 @@ const SCRAPES_MAX: usize = 2;
 /// The query parameters of a scrape.
 #[derive(Deserialize)]
 pub(crate) struct Options {
-    #[serde(default)]
-    names: Names,
+    names: Option<Names>,
     /// Splits the metrics of each principal by client id.
     #[serde(default)]
     client_ids: bool,
@@ -76,7 +75,11 @@ impl Scraper {
         let (sources, idle_share) = (self.sources.clone(), self.idle.share());
         let (groups, spaces) = tokio::join!(groups_with_lag(&self.sources.node), self.disks.read());
         let page = permit.run(move || {
-            let mut page = Page::new(options.names);
+            let mut page = Page::new(
+                options
+                    .names
+                    .unwrap_or_else(|| Names::configured(&sources.node.config)),
+            );
             server::write(&mut page, &sources, idle_share);
             failures::write(&mut page, &sources);
             disks::write(&mut page, &spaces);

@@ -1,5 +1,6 @@
 //! The names that other exporters give to the same metrics. A scrape selects one set, so that no series exists twice.
 
+use ottla_config::{BrokerConfig, Settings as _, keys};
 use serde::Deserialize;
 
 use super::families::*;
@@ -36,6 +37,10 @@ static METERS: [&Family; 15] = [
 ];
 
 impl Names {
+    pub fn configured(config: &BrokerConfig) -> Self {
+        serde_json::from_value(config.get(keys::OTTLA_METRICS_NAMES).into()).unwrap_or_default()
+    }
+
     pub fn of(self, family: &Family) -> String {
         let name = family.name;
         let is_meter = METERS.iter().any(|meter| meter.name == name);

@@ -1,0 +1,185 @@
+//! `ottla strimzi`: the start script and the probes of the image `ottla:strimzi` (docs/strimzi.md).
+//!
+//! The operator compares DescribeConfigs with `server.config`, and restarts the pod after any difference. So this module adds only
+//! settings that Apache Kafka does not have.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result, anyhow};
+use ottla_config::{Address, BrokerConfig, ContainerSettings, keys, properties};
+use tracing::{info, warn};
+
+use super::directories::ConfigSource;
+use super::logging::LogFormat;
+
+use super::{config, format, ready, serve};
+
+const CONFIG_DIR: &str = "/opt/kafka/custom-config";
+/// Strimzi reserves this port for the probes.
+const PROBES: &str = "localhost:8080";
+const AGENT_PORT: u16 = 8443;
+const METADATA_LOG: &str = "__cluster_metadata-0";
+
+/// Parts of the error messages, and the advice in the terms of the `Kafka` resource.
+const ADVICE: [(&str, &str); 5] = [
+    (
+        "client.quota.callback.class",
+        "spec.kafka.quotas must have the type kafka.",
+    ),
+    (
+        "authorizer.class.name",
+        "spec.kafka.authorization must have the type simple.",
+    ),
+    (
+        "sasl.server.callback.handler.class",
+        "The authentication in spec.kafka.listeners must be tls, scram-sha-512, or custom with Apache Kafka's own classes.",
+    ),
+    (
+        "principal.builder.class",
+        "Strimzi's OAuth library, which spec.kafka.listeners or spec.kafka.config selects, is not supported.",
+    ),
+    (
+        "remote.log.storage.manager.class.name",
+        "spec.kafka.tieredStorage must name Aiven's plugin.",
+    ),
+];
+
+#[derive(clap::Subcommand)]
+pub(super) enum Strimzi {
+    /// Format the volumes if they are new, and run the node.
+    Run,
+    /// Check whether Ottla supports the configuration of the pod. Writes nothing.
+    Check,
+    /// Check whether the node is ready, as Strimzi defines it.
+    Ready,
+}
+
+pub(super) fn run(command: &Strimzi) -> ExitCode {
+    match command {
+        Strimzi::Run => serve::run_with(LogFormat::Text, start),
+        Strimzi::Check => serve::run_with(LogFormat::Text, || {
+            load().map(|_| println!("Ottla supports this configuration."))
+        }),
+        Strimzi::Ready => match is_ready() {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => {
+                eprintln!("the node is not ready: {error}");
+                ExitCode::FAILURE
+            }
+        },
+    }
+}
+
+/// The operator checks the ISR and the quorum itself. A dedicated controller must be ready without a quorum, or it could not be repaired.
+fn is_ready() -> Result<()> {
+    let is_broker = settings()?
+        .get(keys::PROCESS_ROLES.name())
+        .is_some_and(|roles| roles.contains("broker"));
+    Ok(ready::get(PROBES, if is_broker { "/started" } else { "/live" })?)
+}
+
+fn start() -> Result<()> {
+    let config = load()?;
+    if std::env::var_os("STRIMZI_JMX_ENABLED").is_some_and(|value| value == "true") {
+        warn!("spec.kafka.jmxOptions has no effect, because Ottla has no JMX port");
+    }
+    let [cluster_id, version] = ["cluster.id", "metadata.version"].map(read);
+    format::format_missing(&config, cluster_id?, version?)?;
+    move_metadata_log(&config).context("failed to move the metadata log to metadata.log.dir")?;
+    let agent = Address {
+        host: String::new(),
+        port: AGENT_PORT,
+    };
+    serve::run_node(config, ConfigSource::File(&path("server.config")), Some(agent))
+}
+
+fn load() -> Result<BrokerConfig> {
+    let mut defaults = vec![
+        (keys::OTTLA_PROBE_LISTENERS.name(), PROBES.to_owned()),
+        // Strimzi formats each empty volume, also one that replaces the lost volume of a voter.
+        (
+            keys::OTTLA_FIRST_ELECTION_REQUIRES_ALL_VOTERS.name(),
+            "true".to_owned(),
+        ),
+    ];
+    let settings = settings()?;
+    let reporter = |key: &str| {
+        settings
+            .get(&format!("prometheus.metrics.reporter.{key}"))
+            .map(String::as_str)
+    };
+    if let (Some("true"), Some(listener)) = (reporter("listener.enable"), reporter("listener")) {
+        defaults.push((
+            keys::OTTLA_METRICS_LISTENERS.name(),
+            listener.trim_start_matches("http://").to_owned(),
+        ));
+        defaults.push((keys::OTTLA_METRICS_NAMES.name(), "strimzi_reporter".to_owned()));
+    } else if std::env::var_os("KAFKA_JMX_EXPORTER_ENABLED").is_some_and(|value| value == "true") {
+        defaults.push((keys::OTTLA_METRICS_LISTENERS.name(), ":9404".to_owned()));
+        info!(
+            "the metrics have the names of Strimzi's example rules; the rules of spec.kafka.metricsConfig are not applied"
+        );
+    }
+    let container = ContainerSettings {
+        defaults: defaults
+            .into_iter()
+            .map(|(key, value)| (key.to_owned(), value))
+            .collect(),
+        ..ContainerSettings::default()
+    };
+    config::load_with(Some(&path("server.config")), &[], &container).map_err(|error| {
+        let problems = error.to_string();
+        let advice = ADVICE.iter().filter(|(key, _)| problems.contains(key));
+        let advice: String = advice.map(|(_, advice)| format!("\n{advice}")).collect();
+        anyhow!("{problems}{advice}\nThe volumes are unchanged. To return to Apache Kafka, remove spec.kafka.image.")
+    })
+}
+
+fn path(name: &str) -> PathBuf {
+    Path::new(CONFIG_DIR).join(name)
+}
+
+fn read(name: &str) -> Result<String> {
+    let text = fs::read_to_string(path(name)).with_context(|| format!("cannot read {CONFIG_DIR}/{name}"))?;
+    Ok(text.trim().to_owned())
+}
+
+/// Returns the entries of `server.config`, without requests for the Secrets that they refer to.
+fn settings() -> Result<BTreeMap<String, String>> {
+    let entries = properties::parse(&read("server.config")?)?.into_iter();
+    Ok(entries.map(|entry| (entry.key, entry.value)).collect())
+}
+
+/// Follows a change of the volume that has `kraftMetadata`. Strimzi's script deletes the log instead, with the vote of this node.
+fn move_metadata_log(config: &BrokerConfig) -> std::io::Result<()> {
+    let target = config.metadata_log_dir.join(METADATA_LOG);
+    let others = config.log_dirs.iter().map(|dir| dir.join(METADATA_LOG));
+    let Some(source) = others
+        .into_iter()
+        .find(|other| *other != target && other.exists())
+    else {
+        return Ok(());
+    };
+    // The source is renamed last, so the next start repeats an interrupted move.
+    if target.exists() {
+        fs::remove_dir_all(&target)?;
+    }
+    fs::create_dir(&target)?;
+    for file in fs::read_dir(&source)? {
+        let name = file?.file_name();
+        fs::copy(source.join(&name), target.join(&name))?;
+        File::open(target.join(&name))?.sync_all()?;
+    }
+    let sync = |dir: &Path| File::open(dir)?.sync_all();
+    sync(&target).and_then(|()| sync(&config.metadata_log_dir))?;
+    // The parent of a log directory is the volume, where no node looks for logs.
+    let log_dir = source.parent().unwrap_or(&source);
+    let moved = log_dir.with_extension("moved-metadata");
+    let _ = fs::remove_dir_all(&moved);
+    fs::rename(&source, &moved).and_then(|()| sync(log_dir))?;
+    info!(from = %source.display(), to = %target.display(), "moved the metadata log");
+    fs::remove_dir_all(moved)
+}
