@@ -61,6 +61,7 @@ def test_restarts(release, is_dedicated):
     with release.load("upgrade", GAP_S_MAX):
         release.deploy(config={"log.retention.bytes": 10_000_000_000})
     expect(not set(pods.values()) & set(release.pods().values()), "a pod has not restarted")
+    expect_in("10000000000", release.ottla("config", "get", "broker/0"))
     expect(not any("recover" in release.kubectl("logs", pod).out for pod in pods), "a node has recovered its logs")
     with release.load("deletion of a pod", GAP_S_MAX):
         replace_pod(release, "ottla-1", lambda: release.kubectl("delete", "pod", "ottla-1"))
@@ -73,7 +74,7 @@ def test_restarts(release, is_dedicated):
 
 
 def test_readiness(release):
-    """A node without a quorum is live and not ready. A broker is not ready while a replica is outside the ISR."""
+    """A node without a quorum is live and not ready. A broker is not ready while a replica is outside the ISR, and no other one restarts."""
     install(release)
     release.kubectl("scale", "statefulset/ottla", "--replicas", 0)
     eventually(lambda: not release.pods(), "all pods have stopped", 120, interval_s=1)
@@ -89,6 +90,9 @@ def test_readiness(release):
     release.kubectl("delete", "pvc/data-ottla-2", "pod/ottla-2")
     eventually(lambda: "outside the ISR" in release.probe("ottla-2", "/ready")[1], "the broker reports its lag", 120, interval_s=1)
     expect_in("disruption budget", evict(release, "ottla-1", rc=1).err)
+    pods = release.pods()
+    expect_in("pre-upgrade", release.deploy(rc=1, config={"num.partitions": 2}).err)
+    expect_eq(release.pods(), pods)
     release.ottla("config", "set", "broker/2", "follower.replication.throttled.rate=1000000000")
     release.wait_until_ready()
 
@@ -109,7 +113,7 @@ def test_scaling(release):
 
 
 def test_one_node(release):
-    """One node works, also with 128 MiB during a compaction and large requests. More voters are refused."""
+    """One node works, also with 128 MiB during a compaction and large requests. More voters are refused, and so is a rollback that would remove replicas."""
     config = {"log.cleaner.backoff.ms": 100, "message.max.bytes": 9_000_000}
     release.deploy(brokers=1, resources={"limits": {"memory": "128Mi"}}, config=config)
     pods, address = release.pods(), ("-b", release.bootstrap)
@@ -125,6 +129,10 @@ def test_one_node(release):
     expect_eq(release.pods(), pods)
     expect_in('controllers.count: cannot change after the installation. Set it to "1"', release.deploy(brokers=3, rc=1).err)
     release.deploy(brokers=3, controllers={"count": 1})
+    expect(re.search(r"min.insync.replicas +2", release.ottla("config", "get", "broker/default")), "the minimum ISR is that of one node")
+    release.ottla("topic", "create", "replicated")
+    expect_in("pre-rollback", release.helm("rollback", "ottla", 1, rc=1).err)
+    expect_eq(len(release.pods()), 3)
 
 
 class Authority:
@@ -134,7 +142,7 @@ class Authority:
 
     def secret(self, release, serial, trusted):
         """Writes the Secret as cert-manager does."""
-        self.ctx.sh("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=ottla", "-keyout", "tls.key", "-out", "tls.crt", "-days", 90,
+        self.ctx.sh("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/O={release.namespace}/CN=ottla", "-keyout", "tls.key", "-out", "tls.crt", "-days", 90,
                     "-CA", self.certificate, "-CAkey", self.key, "-set_serial", serial, "-addext", f"subjectAltName=DNS:*.{release.domain}",
                     "-addext", "basicConstraints=CA:FALSE", "-addext", "extendedKeyUsage=serverAuth,clientAuth")
         entries = {name: (self.ctx.work_dir / name).read_text() for name in ("tls.crt", "tls.key")}
@@ -163,8 +171,11 @@ def test_tls_and_users(ctx, release):
     trust = ("-X", "ssl.truststore.type=PEM", "-X", f"ssl.truststore.location={bundle}")
     options = [part for key, value in login.items() for part in ("-X", f"{key}={value}")]
     expect_in("uthorization failed", release.client("topic", "create", "other", "-b", release.bootstrap, *options, *trust, rc=1).err)
-    expect(release.client("topic", "list", "-b", f"ottla.{release.domain}:9091", "-X", "security.protocol=SSL", *trust, rc=None).rc, "no certificate is needed")
-    expect_eq(release.http(f"ottla-console.{release.domain}", 9644, "/api/v1/topics")[0], 401)
+    expect_in("ertificate", release.client("topic", "list", "-b", f"ottla.{release.domain}:9091", "-X", "security.protocol=SSL", *trust, rc=None).err)
+    console = f"https://ottla-console.{release.domain}:9644"
+    curl = ("curl", "-s", "--cacert", bundle, "-o", "/dev/null", "-w", "%{http_code}")
+    expect_eq(release.run(*curl, f"{console}/api/v1/topics").out, "401")
+    expect_eq(release.run(*curl, "-H", f"Origin: {console}", "--json", '{"username": "app", "password": "secret"}', f"{console}/api/v1/login").out, "200")
     with release.load("new certificate authority", GAP_S_MAX, **login, **{"ssl.ca.location": str(bundle)}):
         for serial, (authority, trusted) in enumerate(((old, [old, new]), (new, [old, new]), (new, [new])), 2):
             authority.secret(release, serial, trusted)
@@ -205,7 +216,7 @@ def test_secret_provider(release):
 @pytest.mark.parametrize(("values", "name"), [
     ({"brokers": 0}, "brokers"), ({"broker": 3}, "broker"), ({"storage": {"size": "20GB"}}, "size"), ({"controllers": {"count": 2}}, "count"),
     ({"brokers": 2, "controllers": {"count": 3}}, "brokers"), ({"auth": {"enabled": True}}, "tls.enabled"), ({"config": {"log.dirs": "/x"}}, "log.dirs"),
-    ({"external": {"type": "LoadBalancer"}}, "external.host"), ({"tiered": {"url": "bucket"}}, "url"),
+    ({"external": {"type": "LoadBalancer"}}, "external.host"), ({"tiered": {"url": "bucket"}}, "url"), ({"config": {"log.roll.ms": 2**63 - 1}}, "log.roll.ms"),
 ])
 def test_wrong_value(release, values, name):
     """The installation fails with the name of the value, and creates nothing."""

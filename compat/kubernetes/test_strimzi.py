@@ -27,7 +27,7 @@ def test_operator_calls(ctx, release):
     cluster.start()
     for node, port in ((0, 9090), (1, 9091), (3, 9091)):
         address, config = f"{cluster.host(node)}:{port}", cluster.config(node)
-        described = admin(cluster, "kafka.admin.ConfigCommand", address, "--describe", "--all", "--entity-type", "brokers", "--entity-name", node)
+        described = admin(cluster, f"{TOOLS}.ConfigCommand", address, "--describe", "--all", "--entity-type", "brokers", "--entity-name", node)
         entries = re.findall(r"^  (\S+)=(.*) sensitive=false synonyms=\{(.*)\}$", described, re.MULTILINE)
         expect(len(entries) > 200, described)
         for key, value, synonyms in entries:
@@ -41,8 +41,8 @@ def test_operator_calls(ctx, release):
     controller, broker = f"{cluster.host(0)}:9090", f"{cluster.host(3)}:9091"
     expect_eq(len(re.findall("Leader|Follower", admin(cluster, f"{TOOLS}.MetadataQuorumCommand", controller, "describe", "--replication"))), 3)
     expect(re.search(r"metadata.version.*FinalizedVersionLevel: 4.3-IV0", admin(cluster, f"{TOOLS}.FeatureCommand", broker, "describe")), "the version differs")
-    admin(cluster, "kafka.admin.ConfigCommand", broker, "--alter", "--entity-type", "users", "--entity-default", "--add-config", "producer_byte_rate=1000000")
-    admin(cluster, "kafka.admin.ConfigCommand", broker, "--alter", "--entity-type", "brokers", "--entity-name", 3, "--add-config", "log.cleaner.threads=2")
+    admin(cluster, f"{TOOLS}.ConfigCommand", broker, "--alter", "--entity-type", "users", "--entity-default", "--add-config", "producer_byte_rate=1000000")
+    admin(cluster, f"{TOOLS}.ConfigCommand", broker, "--alter", "--entity-type", "brokers", "--entity-name", 3, "--add-config", "log.cleaner.threads=2")
     release.kubectl("delete", "pod", "c-pool-3")
     broker = f"{cluster.host(1)}:9091"
     expect(re.search(r"^3 .* fenced", admin(cluster, f"{TOOLS}.ClusterTool", broker, "list-endpoints", "--include-fenced-brokers"), re.MULTILINE), "broker 3 is missing")
@@ -60,6 +60,9 @@ def test_changes_of_one_node(ctx, release):
     cluster.start()
     expect_eq(cluster.ottla("consume", "t", "--exit").out, "value\n")
     expect_in("bytesinpersec_total", release.http(cluster.host(0), 9404, "/metrics")[1])
+    release.kubectl("exec", "c-pool-0", "--", "/bin/cp", "-r", "/var/lib/kafka/data-1/kafka-log0/__cluster_metadata-0", "/var/lib/kafka/data-0/kafka-log0")
+    cluster.launch(0)
+    eventually(lambda: "Delete the outdated one" in json.dumps(release.get("pod", "c-pool-0")["status"]), "two metadata logs are refused", 60, interval_s=1)
     cluster.settings = {"client.quota.callback.class": "io.strimzi.kafka.quotas.StaticQuotaCallback", "authorizer.class.name": "io.strimzi.KeycloakAuthorizer"}
     cluster.launch(0)
     eventually(lambda: re.search("spec.kafka.quotas.*spec.kafka.authorization", json.dumps(release.get("pod", "c-pool-0")["status"])), "the status has both fields", 60, interval_s=1)

@@ -15,7 +15,7 @@ use super::defs::{self, Scope};
 use super::error::SettingError;
 use super::java_options::JavaOptions;
 use super::keys;
-use super::listeners::{self, Address, ListenerSettings, Listeners};
+use super::listeners::{self, ListenerSettings, Listeners};
 use super::peer_connections;
 use super::properties;
 use super::providers::{Environment, Providers};
@@ -252,11 +252,6 @@ impl BrokerConfig {
     /// Returns a line that lists the settings of components that only Apache Kafka has.
     pub fn ignored_settings_note(&self) -> Option<&str> {
         self.notices.remark.as_deref()
-    }
-
-    pub fn probe_listeners(&self) -> Vec<Address> {
-        let entries = self.get(keys::OTTLA_PROBE_LISTENERS);
-        entries.iter().filter_map(|entry| entry.parse().ok()).collect()
     }
 
     /// Returns whether the Java options in the environment disable IPv6.

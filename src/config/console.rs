@@ -87,6 +87,13 @@ pub struct OidcSettings {
     pub rules: SignedRules,
 }
 
+impl BrokerConfig {
+    pub fn probe_listeners(&self) -> Vec<Address> {
+        let entries = self.get(keys::OTTLA_PROBE_LISTENERS);
+        entries.iter().filter_map(|entry| entry.parse().ok()).collect()
+    }
+}
+
 impl ConsoleSettings {
     /// Returns the settings of a configuration that has passed the startup checks.
     pub fn of(config: &BrokerConfig) -> Self {

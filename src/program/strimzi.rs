@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use ottla_config::{Address, BrokerConfig, ContainerSettings, keys, properties};
 use tracing::{info, warn};
 
@@ -88,7 +88,8 @@ fn start() -> Result<()> {
     }
     let [cluster_id, version] = ["cluster.id", "metadata.version"].map(read);
     format::format_missing(&config, cluster_id?, version?)?;
-    move_metadata_log(&config).context("failed to move the metadata log to metadata.log.dir")?;
+    move_metadata_log(&config)
+        .map_err(|error| anyhow!("failed to move the metadata log to metadata.log.dir: {error}"))?;
     let agent = Address {
         host: String::new(),
         port: AGENT_PORT,
@@ -143,7 +144,8 @@ fn path(name: &str) -> PathBuf {
 }
 
 fn read(name: &str) -> Result<String> {
-    let text = fs::read_to_string(path(name)).with_context(|| format!("cannot read {CONFIG_DIR}/{name}"))?;
+    let text = fs::read_to_string(path(name))
+        .map_err(|error| anyhow!("cannot read {CONFIG_DIR}/{name}: {error}"))?;
     Ok(text.trim().to_owned())
 }
 
@@ -154,7 +156,7 @@ fn settings() -> Result<BTreeMap<String, String>> {
 }
 
 /// Follows a change of the volume that has `kraftMetadata`. Strimzi's script deletes the log instead, with the vote of this node.
-fn move_metadata_log(config: &BrokerConfig) -> std::io::Result<()> {
+fn move_metadata_log(config: &BrokerConfig) -> Result<()> {
     let target = config.metadata_log_dir.join(METADATA_LOG);
     let others = config.log_dirs.iter().map(|dir| dir.join(METADATA_LOG));
     let Some(source) = others
@@ -163,23 +165,38 @@ fn move_metadata_log(config: &BrokerConfig) -> std::io::Result<()> {
     else {
         return Ok(());
     };
-    // The source is renamed last, so the next start repeats an interrupted move.
-    if target.exists() {
-        fs::remove_dir_all(&target)?;
-    }
-    fs::create_dir(&target)?;
-    for file in fs::read_dir(&source)? {
-        let name = file?.file_name();
-        fs::copy(source.join(&name), target.join(&name))?;
-        File::open(target.join(&name))?.sync_all()?;
-    }
-    let sync = |dir: &Path| File::open(dir)?.sync_all();
-    sync(&target).and_then(|()| sync(&config.metadata_log_dir))?;
+    ensure!(
+        !has_records(&target),
+        "both {} and {} exist. Delete the outdated one",
+        source.display(),
+        target.display()
+    );
     // The parent of a log directory is the volume, where no node looks for logs.
     let log_dir = source.parent().unwrap_or(&source);
-    let moved = log_dir.with_extension("moved-metadata");
-    let _ = fs::remove_dir_all(&moved);
+    let [copy, moved] = [&config.metadata_log_dir, log_dir].map(|dir| dir.with_extension("moved-metadata"));
+    for unused in [&copy, &moved, &target].into_iter().filter(|dir| dir.exists()) {
+        fs::remove_dir_all(unused)?;
+    }
+    let sync = |path: &Path| File::open(path)?.sync_all();
+    fs::create_dir(&copy)?;
+    for file in fs::read_dir(&source)? {
+        let name = file?.file_name();
+        fs::copy(source.join(&name), copy.join(&name))?;
+        sync(&copy.join(&name))?;
+    }
+    sync(&copy)?;
+    fs::rename(&copy, &target).and_then(|()| sync(&config.metadata_log_dir))?;
     fs::rename(&source, &moved).and_then(|()| sync(log_dir))?;
     info!(from = %source.display(), to = %target.display(), "moved the metadata log");
-    fs::remove_dir_all(moved)
+    Ok(fs::remove_dir_all(moved)?)
+}
+
+/// Returns false for a metadata log that is missing, or that was only formatted.
+fn has_records(metadata_log: &Path) -> bool {
+    let mut files = fs::read_dir(metadata_log).into_iter().flatten().flatten();
+    files.any(|file| {
+        file.path()
+            .extension()
+            .is_some_and(|extension| extension == "log")
+    })
 }

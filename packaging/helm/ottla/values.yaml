@@ -10,6 +10,9 @@ image:
 # Number of brokers. New ones are filled, and an upgrade first moves all replicas off those that it removes.
 brokers: 3
 
+# Whether an upgrade requires a healthy cluster, and drains the brokers that it removes. Disable it only to repair a cluster.
+preUpgradeChecks: true
+
 controllers:
   # Fixed. Default: 3, or 1 with fewer than three brokers.
   count: null
@@ -45,9 +48,9 @@ tls:
   enabled: false
   # A Secret with tls.crt, tls.key and ca.crt. Default: NAME-tls. README.md lists the requirements for the certificate.
   secretName: ""
-  # Subject of the certificate. Default: CN=NAME.
+  # Subject of the certificate. Default: CN=NAME,O=NAMESPACE.
   subject: ""
-  # Makes cert-manager issue the certificate, for example {kind: ClusterIssuer, name: ca}.
+  # Makes cert-manager issue the certificate, for example {kind: Issuer, name: ca}. Everyone who can use this issuer can become a super user.
   issuerRef: {}
 
 auth:

@@ -1,9 +1,23 @@
-{{/* Helm reads all numbers as floats, and would print large ones with an exponent. */}}
-{{- define "ottla.properties" -}}
-{{- range $key, $value := . }}
-{{- if and (kindIs "float64" $value) (eq (floor $value) $value) }}{{ $value = int64 $value }}{{ end }}
-{{ $key }}={{ toString $value | replace "\\" "\\\\" | replace "\n" "\\n" }}
+{{/* The value of a setting. Helm reads all numbers as floats, and would print large ones with an exponent. */}}
+{{- define "ottla.value" -}}
+{{- $value := .value }}
+{{- if and (kindIs "float64" $value) (eq (floor $value) $value) }}
+{{- if gt $value 9e15 }}{{ fail (printf "config: put the value of %s in quotes, because Helm rounds such large numbers" .key) }}{{ end }}
+{{- $value = int64 $value }}
 {{- end }}
+{{- toString $value | replace "\\" "\\\\" | replace "\n" "\\n" }}
+{{- end }}
+
+{{/* The value `config` as variables. Unlike the ConfigMap, they reach a pod only with its step of the rollout. */}}
+{{- define "ottla.configVariables" -}}
+{{- range $key, $value := .Values.config }}
+- name: KAFKA_{{ $key | replace "_" "__" | replace "-" "___" | replace "." "_" | upper }}
+  value: {{ include "ottla.value" (dict "key" $key "value" $value) | replace "$(" "$$(" | quote }}
+{{- end }}
+{{- end }}
+
+{{- define "ottla.minInSyncReplicas" -}}
+{{ ternary 2 1 (ge (int .Values.brokers) 3) }}
 {{- end }}
 
 {{/* The settings that the chart derives from other values, for the node `.node`. They must not depend on the number of brokers,
@@ -54,6 +68,12 @@ ottla.console.listeners: {{ ternary ":9644" "" (and $node.broker $values.console
 {{- $console := printf "%s-console" (include "ottla.name" $root) }}
 ottla.console.allowed.hosts: {{ list (printf "%s.%s" $console $domain) (printf "%s.%s.svc" $console $root.Release.Namespace) $values.console.ingress.host | compact | join "," }}
 ottla.console.trusted.proxies: {{ join "," $values.console.trustedProxies | quote }}
+{{- /* A login needs TLS, from the console or from a trusted proxy. */}}
+{{- if and $values.auth.enabled (not $values.console.trustedProxies) }}
+ottla.console.tls.listener: CLIENT
+{{- else if and $values.tls.enabled (not $values.auth.enabled) }}
+ottla.console.principal: User:ANONYMOUS
+{{- end }}
 {{- end }}
 {{- if $values.tls.enabled }}
 ssl.keystore.type: PEM
@@ -65,7 +85,7 @@ listener.name.internal.ssl.client.auth: required
 listener.name.controller.ssl.client.auth: required
 {{- end }}
 {{- if $values.auth.enabled }}
-{{- $superUsers := list (printf "User:%s" ($values.tls.subject | default (printf "CN=%s" (include "ottla.name" $root)))) }}
+{{- $superUsers := list (printf "User:%s" ($values.tls.subject | default (printf "CN=%s,O=%s" (include "ottla.name" $root) $root.Release.Namespace))) }}
 {{- range $values.auth.users }}{{ if .superUser }}{{ $superUsers = append $superUsers (printf "User:%s" .name) }}{{ end }}{{ end }}
 authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users: {{ join ";" $superUsers | quote }}
@@ -89,12 +109,15 @@ ottla.tiered.url: {{ $values.tiered.url | quote }}
 {{- fail (printf "config: the chart sets %s from its other values" .) }}
 {{- end }}{{ end }}
 {{- $replicas := min 3 .root.Values.brokers }}
-{{- $inSync := ternary 2 1 (eq $replicas 3) }}
+{{- $inSync := include "ottla.minInSyncReplicas" .root }}
 {{- $defaults := dict "min.insync.replicas" $inSync "transaction.state.log.min.isr" $inSync "share.coordinator.state.topic.min.isr" $inSync }}
 {{- range list "default" "offsets.topic" "transaction.state.log" "share.coordinator.state.topic" }}
 {{- $_ := set $defaults (printf "%s.replication.factor" .) $replicas }}
 {{- end }}
-{{- include "ottla.properties" (mustMergeOverwrite $defaults .root.Values.config $managed) }}
+{{- $_ := set $defaults "config.providers.env.param.allowlist.pattern" "HOST_IP" }}
+{{- range $key, $value := mustMergeOverwrite $defaults $managed }}
+{{ $key }}={{ include "ottla.value" (dict "key" $key "value" $value) }}
+{{- end }}
 {{- end }}
 
 {{/* The settings with which the commands connect as a node. */}}

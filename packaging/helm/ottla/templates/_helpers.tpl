@@ -8,7 +8,7 @@
 
 {{- define "ottla.selector" -}}
 app.kubernetes.io/name: ottla
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "ottla.labels" -}}

@@ -22,7 +22,7 @@ metadata:
   labels: {{- include "ottla.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ .Release.Namespace }}.{{ $name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}
 {{- end }}
 {{- if .Values.tls.issuerRef }}
 ---
@@ -35,6 +35,7 @@ spec:
   secretName: {{ include "ottla.tlsSecret" . }}
   issuerRef: {{ toJson .Values.tls.issuerRef }}
   commonName: {{ $name }}
+  subject: {organizations: [{{ .Release.Namespace | quote }}]}
   usages: [digital signature, key encipherment, server auth, client auth]
   dnsNames:
     - {{ $name }}

@@ -25,6 +25,9 @@
 {{- if and (ne .Values.external.type "None") .Values.tls.enabled (not .Values.external.host) }}
 {{- fail "external.host: is required with tls.enabled, because the certificate must have this name" }}
 {{- end }}
+{{- if and .Values.auth.enabled .Values.console.ingress.host (not .Values.console.trustedProxies) }}
+{{- fail "console.trustedProxies: is required for a login through the Ingress" }}
+{{- end }}
 {{- /* Without a cluster, as in `helm template`, this finds nothing. The API server then rejects the changed selector. */}}
 {{- with lookup "v1" "ConfigMap" .Release.Namespace $name }}
 {{- $installed := .data.fixed | fromYaml }}

@@ -1,9 +1,14 @@
+{{- /* A StatefulSet restarts its last pod also while an earlier one is down, and ignores the disruption budget. */}}
+{{- if .Values.preUpgradeChecks }}
+{{- $health := dict "name" "health" "args" (list "cluster" "health" "--wait" "30s") }}
 {{- $drain := dict "name" "drain" "args" (list "broker" "decommission" "--from-id" (toString (int .Values.brokers)) "--yes") }}
-{{- include "ottla.job" (dict "root" . "name" "drain" "events" "pre-upgrade,pre-rollback" "retries" 1 "commands" (list $drain)) }}
+{{- include "ottla.job" (dict "root" . "name" "pre-upgrade" "events" "pre-upgrade,pre-rollback" "retries" 0 "commands" (list $health $drain)) }}
+{{- end }}
 
-{{- /* The timeout lets the first command wait for a new cluster. */}}
+{{- /* The timeout lets the first command wait for a new cluster. A cluster reads min.insync.replicas from the file only at its creation. */}}
 {{- $balancing := printf "ottla.balancer.auto=%s" (join "," .Values.balancing.automatic) }}
-{{- $commands := list (dict "name" "balancing" "args" (list "config" "set" "broker/default" $balancing "--yes" "-X" "default.api.timeout.ms=300000")) }}
+{{- $inSync := printf "min.insync.replicas=%v" (get .Values.config "min.insync.replicas" | default (include "ottla.minInSyncReplicas" .)) }}
+{{- $commands := list (dict "name" "defaults" "args" (list "config" "set" "broker/default" $balancing $inSync "--yes" "-X" "default.api.timeout.ms=300000")) }}
 {{- range $index, $user := .Values.auth.users }}
 {{- $file := printf "/secret/%s" ($user.passwordSecret.key | default "password") }}
 {{- $commands = append $commands (dict "name" (printf "user-%d" $index) "secret" $user.passwordSecret.name "args" (list "user" "create" $user.name "--replace" "--password-file" $file)) }}

@@ -55,6 +55,7 @@ spec:
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
             - {name: KAFKA_BROKER_RACK, value: "${node:$(NODE_NAME):{{ .Values.rack.label }}}"}
             {{- end }}
+            {{- include "ottla.configVariables" . | trim | nindent 12 }}
             {{- range .Values.env }}
             - {{ toJson . }}
             {{- end }}
