@@ -175,7 +175,8 @@ def test_tls_and_users(ctx, release):
     console = f"https://ottla-console.{release.domain}:9644"
     curl = ("curl", "-s", "--cacert", bundle, "-o", "/dev/null", "-w", "%{http_code}")
     expect_eq(release.run(*curl, f"{console}/api/v1/topics").out, "401")
-    expect_eq(release.run(*curl, "-H", f"Origin: {console}", "--json", '{"username": "app", "password": "secret"}', f"{console}/api/v1/login").out, "200")
+    token = json.loads(release.run(*curl[:4], f"{console}/api/v1/session").out)["csrf_token"]
+    expect_eq(release.run(*curl, "-H", f"Origin: {console}", "-H", f"X-CSRF-Token: {token}", "--json", '{"username": "app", "password": "secret"}', f"{console}/api/v1/login").out, "200")
     with release.load("new certificate authority", GAP_S_MAX, **login, **{"ssl.ca.location": str(bundle)}):
         for serial, (authority, trusted) in enumerate(((old, [old, new]), (new, [old, new]), (new, [new])), 2):
             authority.secret(release, serial, trusted)
