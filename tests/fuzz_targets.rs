@@ -16,6 +16,8 @@ mod frame;
 mod gssapi;
 #[path = "../fuzz/fuzz_targets/record_batch.rs"]
 mod record_batch;
+#[path = "../fuzz/fuzz_targets/remote_segment.rs"]
+mod remote_segment;
 #[path = "../fuzz/fuzz_targets/request.rs"]
 mod request;
 #[path = "../fuzz/fuzz_targets/sasl.rs"]

@@ -115,7 +115,7 @@ def test_scaling(release):
 def test_one_node(release):
     """One node works, also with 128 MiB during a compaction and large requests. More voters are refused, and so is a rollback that would remove replicas."""
     config = {"log.cleaner.backoff.ms": 100, "message.max.bytes": 9_000_000}
-    release.deploy(brokers=1, resources={"limits": {"memory": "128Mi"}}, config=config)
+    release.deploy(brokers=1, resources={"limits": {"memory": "128Mi"}, "requests": {"memory": "128Mi"}}, config=config)
     pods, address = release.pods(), ("-b", release.bootstrap)
     release.client("topic", "create", "keys", "-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=0", *address)
     release.client("topic", "create", "large", "-p", 8, *address)

@@ -8,8 +8,15 @@ use ottla_tier::format::indexes::{decode_aborted, decode_epochs};
 use ottla_tier::format::manifest::{ChunkIndex, Manifest};
 use ottla_tier::format::records::ObjectName;
 
-fuzz_target!(|input: (u32, u32, Option<String>, Vec<&[u8]>)| {
-    let (original_chunk_size, original_file_size, sizes, objects) = input;
+fuzz_target!(|data: &[u8]| {
+    // The size of a chunk and of the file, and then the encoded sizes of the chunks and the objects, separated by the byte 0xfe.
+    let Some((&[a, b, c, d, e, f, g, h], rest)) = data.split_first_chunk() else {
+        return;
+    };
+    let [original_chunk_size, original_file_size] = [[a, b, c, d], [e, f, g, h]].map(u32::from_be_bytes);
+    let mut objects = rest.split(|byte| *byte == 0xfe);
+    let sizes = objects.next().filter(|sizes| !sizes.is_empty());
+    let sizes = sizes.map(|sizes| String::from_utf8_lossy(sizes).into_owned());
     let transform = Transform {
         is_compressed: sizes.is_some(),
         cipher: None,
