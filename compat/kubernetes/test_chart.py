@@ -131,7 +131,7 @@ def test_one_node(release):
     release.deploy(brokers=3, controllers={"count": 1})
     expect(re.search(r"min.insync.replicas +2", release.ottla("config", "get", "broker/default")), "the minimum ISR is that of one node")
     release.ottla("topic", "create", "replicated")
-    expect_in("pre-rollback", release.helm("rollback", "ottla", 1, rc=1).err)
+    expect_in("ottla-pre-upgrade", release.helm("rollback", "ottla", 1, rc=1).err)
     expect_eq(len(release.pods()), 3)
 
 
