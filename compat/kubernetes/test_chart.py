@@ -112,21 +112,29 @@ def test_scaling(release):
     release.helm("test", "ottla")
 
 
-def test_one_node(release):
-    """One node works, also with 128 MiB during a compaction and large requests. More voters are refused, and so is a rollback that would remove replicas."""
+@pytest.mark.parametrize("brokers", [1, 4])
+def test_memory_limit(release, brokers):
+    """Brokers with 128 MiB accept a burst of large requests, and compact more keys than fit into their offset map (decision 36)."""
     config = {"log.cleaner.backoff.ms": 100, "message.max.bytes": 9_000_000}
-    release.deploy(brokers=1, resources={"limits": {"memory": "128Mi"}, "requests": {"memory": "128Mi"}}, config=config)
+    release.deploy(brokers=brokers, resources={"limits": {"memory": "128Mi"}, "requests": {"memory": "128Mi"}}, config=config)
     pods, address = release.pods(), ("-b", release.bootstrap)
     release.client("topic", "create", "keys", "-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=0", *address)
     release.client("topic", "create", "large", "-p", 8, *address)
     keys = "".join(f"{number}:\n" for number in range(6_000_000))
-    release.client("produce", "keys", "--key-separator", ":", *address, input="0:old\n" + keys, timeout=600)
+    # Only the last pass of the cleaner sees the second value.
+    release.client("produce", "keys", "--key-separator", ":", *address, input=f"first:old\n{keys}first:new\n", timeout=600)
     release.client("topic", "alter", "keys", "-c", "segment.ms=1", *address)
     release.client("produce", "keys", "--key-separator", ":", *address, input="last:\n")
-    burst = 'for i in $(seq 24); do head -c 40000000 /dev/zero | tr "\\0" x | fold -w 8000000 | "$OTTLA_BIN" produce large -X max.request.size=9000000 "$@" & done; wait'
-    release.run("bash", "-c", burst, "burst", *address, timeout=600)
-    eventually(lambda: "old" not in release.client("consume", "keys", "-c", 1, *address).out, "the topic is compacted", 600, interval_s=5)
-    expect_eq(release.pods(), pods)
+    eventually(lambda: release.client("consume", "keys", "-c", 1, *address).out == "\n", "the first value is removed", 600, interval_s=5)
+    expect_eq(release.pods(), pods, "pods after the compaction")
+    produce = 'head -c 40000000 /dev/zero | tr "\\0" x | fold -w 8000000 | "$OTTLA_BIN" produce large -X max.request.size=9000000 "$@"'
+    release.run("bash", "-c", f'for i in $(seq 24); do {produce} & pids+=($!); done; for pid in "${{pids[@]}}"; do wait $pid || exit; done', "burst", *address, timeout=600)
+    expect_eq(release.pods(), pods, "pods after the large requests")
+
+
+def test_one_node(release):
+    """One node grows to three brokers. More voters are refused, and so is a rollback that would remove replicas."""
+    release.deploy(brokers=1)
     expect_in('controllers.count: cannot change after the installation. Set it to "1"', release.deploy(brokers=3, rc=1).err)
     release.deploy(brokers=3, controllers={"count": 1})
     expect(re.search(r"min.insync.replicas +2", release.ottla("config", "get", "broker/default")), "the minimum ISR is that of one node")
@@ -201,17 +209,19 @@ def test_external_access_and_racks(release):
 
 
 def test_secret_provider(release):
-    """Strimzi's provider reads a Secret with the service account. Without the permission, the pod's status has the reason."""
+    """Strimzi's providers read a Secret and a ConfigMap with the service account. Without the permission, the pod's status has the reason."""
     release.secret("settings", {"rack": "from-secret"})
     release.deploy(brokers=1, rack={"enabled": True})
-    variables = {"KAFKA_CONFIG_PROVIDERS": "s", "KAFKA_CONFIG_PROVIDERS_S_CLASS": "io.strimzi.kafka.KubernetesSecretConfigProvider",
-                 "KAFKA_BROKER_RACK": f"${{s:{release.namespace}/settings:r*}}"}
+    release.kubectl("create", "configmap", "settings", "--from-literal=rack=from-map")
+    variables = {"KAFKA_CONFIG_PROVIDERS": "s,m", "KAFKA_CONFIG_PROVIDERS_S_CLASS": "io.strimzi.kafka.KubernetesSecretConfigProvider",
+                 "KAFKA_CONFIG_PROVIDERS_M_CLASS": "io.strimzi.kafka.KubernetesConfigMapConfigProvider",
+                 "KAFKA_BROKER_RACK": f"${{s:{release.namespace}/settings:r*}}-${{m:settings:rack}}"}
     release.kubectl("set", "env", "statefulset/ottla", *(f"{name}={value}" for name, value in variables.items()))
     eventually(lambda: "403 Forbidden" in json.dumps(release.get("pod", "ottla-0")["status"]), "the status has the error", 60, interval_s=1)
-    release.kubectl("create", "role", "read", "--verb", "get", "--resource", "secrets")
+    release.kubectl("create", "role", "read", "--verb", "get", "--resource", "secrets,configmaps")
     release.kubectl("create", "rolebinding", "read", "--role", "read", "--serviceaccount", f"{release.namespace}:ottla")
     release.wait_until_ready()
-    eventually(lambda: "from-secret" in release.ottla("cluster", "brokers"), "the broker has the rack", interval_s=1)
+    eventually(lambda: "from-secret-from-map" in release.ottla("cluster", "brokers"), "the broker has the rack", interval_s=1)
 
 
 @pytest.mark.parametrize(("values", "name"), [

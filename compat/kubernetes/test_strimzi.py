@@ -53,6 +53,7 @@ def test_changes_of_one_node(ctx, release):
     """The metadata log follows its volume, the Metrics Reporter has its names, and a plugin is refused with Strimzi's field."""
     cluster = Cluster(ctx, release, [COMBINED])
     cluster.start()
+    expect_in("supports this configuration", release.kubectl("exec", "c-pool-0", "--", "/usr/bin/ottla", "strimzi", "check").out)
     cluster.ottla("topic", "create", "t")
     cluster.ottla("produce", "t", "value")
     cluster.settings = {"metadata.log.dir": "/var/lib/kafka/data-1/kafka-log0", "prometheus.metrics.reporter.listener.enable": "true",

@@ -65,6 +65,21 @@ def three_segments(ctx, brokers=3, replicas=(1, 2), **options):
     return cluster, write_segments(cluster, "t", *(_records.numbered(3, name) for name in "abc"))
 
 
+def after_unclean_election(ctx):
+    """Returns a cluster in which broker 2 leads `t` without its last three remote records, and the values that remain. Broker 1 is stopped."""
+    cluster = tiered_cluster(ctx, 4)
+    cluster.create("t", [1, 2], **TIERED)
+    values = write_segments(cluster, "t", ["common"])
+    for partition in range(2):
+        cluster.move(METADATA_TOPIC, [3, 4], partition)
+    cluster[2].stop()
+    write_segments(cluster, "t", ["lost0"], ["lost1", "lost2"])
+    cluster[1].stop()
+    cluster[2].start()
+    eventually(lambda: cluster.elect("t", is_unclean=True) in (0, 84), "the unclean election succeeds")
+    return cluster, values
+
+
 def tier(cluster, verb, *arguments):
     """Returns the exit code and the output of `ottla tier`."""
     store = () if verb == "status" else ("--server-config", cluster.any.properties_path)

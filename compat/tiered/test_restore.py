@@ -13,6 +13,7 @@ from _tiered import (
     LATEST,
     METADATA_TOPIC,
     TIERED,
+    after_unclean_election,
     consume,
     delete_records,
     expect_values,
@@ -178,16 +179,7 @@ def test_lost_segment(ctx):
 
 def test_unclean_election_in_the_source(ctx):
     """Records that an unclean election has discarded do not return, although they have the highest offsets."""
-    cluster = tiered_cluster(ctx, 4)
-    cluster.create("t", [1, 2], **TIERED)
-    values = write_segments(cluster, "t", ["common"])
-    for partition in range(2):
-        cluster.move(METADATA_TOPIC, [3, 4], partition)
-    cluster[2].stop()
-    write_segments(cluster, "t", ["lost0"], ["lost1", "lost2"])
-    cluster[1].stop()
-    cluster[2].start()
-    eventually(lambda: cluster.elect("t", is_unclean=True) in (0, 84), "the unclean election succeeds")
+    cluster, values = after_unclean_election(ctx)
     values += write_segments(cluster, "t", ["new"])
     restore(cluster, "t", "--as", "r", "-r", 2)
     cluster.write("r", "next")

@@ -18,6 +18,7 @@ from _tiered import (
     PENDING_UPLOAD,
     TIERED,
     UNKNOWN_SERVER_ERROR,
+    after_unclean_election,
     consume,
     delete_records,
     expect_values,
@@ -189,6 +190,20 @@ def test_inherited_compaction(ctx):
     eventually(lambda: not objects(cluster), "all objects are deleted")
 
 
+def test_fetch_quota(ctx):
+    """The quota delays downloads without an error, but not reads from the cache. A higher quota applies only to later downloads."""
+    cluster, _ = three_segments(ctx, store={"remote.log.manager.fetch.max.bytes.per.second": 1})
+
+    def is_delayed():
+        return not succeeded(cluster[1].fetch("t", 3))["Records"]
+
+    eventually(lambda: cluster[1].fetch("t", 0)["Records"], "the first download is free")
+    stays(lambda: is_delayed() and cluster[1].fetch("t", 0)["Records"], "only the second download waits", 2)
+    cluster.alter(None, remote_log_manager_fetch_max_bytes_per_second=1_000_000)
+    expect_values(cluster, "t", write_segments(cluster, "t", ["later"]), 9)
+    expect(is_delayed(), "the waiting download has ended")
+
+
 def test_copy_lag(ctx):
     """A segment is copied only when enough bytes follow it (KIP-1241)."""
     cluster = tiered_cluster(ctx)
@@ -255,16 +270,7 @@ def test_move_to_another_directory(ctx):
 
 def test_unclean_election(ctx):
     """Remote records that an unclean election has discarded are never served, and the previous leader follows the new history."""
-    cluster = tiered_cluster(ctx, 4)
-    cluster.create("t", [1, 2], **TIERED)
-    values = write_segments(cluster, "t", ["common"])
-    for partition in range(2):
-        cluster.move(METADATA_TOPIC, [3, 4], partition)
-    cluster[2].stop()
-    write_segments(cluster, "t", ["lost0"], ["lost1", "lost2"])
-    cluster[1].stop()
-    cluster[2].start()
-    eventually(lambda: cluster.elect("t", is_unclean=True) in (0, 84), "the unclean election succeeds")
+    cluster, values = after_unclean_election(ctx)
     values += write_segments(cluster, "t", ["new0", "new1"])
     expect_values(cluster, "t", values)
     cluster[1].start()

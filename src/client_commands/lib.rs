@@ -60,7 +60,7 @@ pub use error::{CommandError, fail_if_any};
 pub use log_dirs::size;
 pub use names::{NameKind, names};
 pub use output::{Output, Table};
-pub use record_format::date;
+pub use record_format::format_timestamp;
 
 /// Commands for clusters. The binary adds the commands that run and prepare a node.
 #[derive(Subcommand)]

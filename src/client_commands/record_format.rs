@@ -262,7 +262,7 @@ impl RecordFormat {
                     continue;
                 }
                 'd' => {
-                    out.extend(date(record.timestamp).bytes());
+                    out.extend(format_timestamp(record.timestamp).bytes());
                     continue;
                 }
                 'p' => i64::from(consumed.partition.partition),
@@ -312,7 +312,7 @@ fn write_headers(consumed: &ConsumedRecord, out: &mut Vec<u8>) {
 }
 
 /// Formats a timestamp in UTC, such as `2026-12-01T10:00:00.000Z`. An out-of-range timestamp is printed as a number.
-pub fn date(timestamp_ms: i64) -> String {
+pub fn format_timestamp(timestamp_ms: i64) -> String {
     Timestamp::from_millisecond(timestamp_ms)
         .map_or_else(|_| timestamp_ms.to_string(), |time| format!("{time:.3}"))
 }

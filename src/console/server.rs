@@ -101,7 +101,7 @@ impl Console {
     }
 }
 
-/// What a listener serves.
+/// The endpoints of an HTTP listener.
 #[derive(Clone)]
 pub(crate) enum Site {
     Routes(Scope, Arc<Routes>),

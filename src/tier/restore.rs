@@ -38,7 +38,7 @@ pub struct RestorePlan {
 #[derive(Debug)]
 pub struct SourceSegment {
     key: SegmentKey,
-    /// Has no topic.
+    /// The metadata from the manifest. Its topic and partition are not set.
     record: SegmentRecord,
     /// The end of the records that an unclean election has not discarded.
     end_offset: i64,
@@ -173,7 +173,7 @@ impl RemoteStore {
         Ok(plan)
     }
 
-    /// Keeps the segments of the log that ends with the newest records, except those that add nothing to the others.
+    /// Removes the segments that an unclean election has discarded, and those whose offsets other segments cover.
     async fn retain_lineage(&self, topic: &StoredTopic, segments: &mut Vec<SourceSegment>) -> Result<()> {
         let mut all = PartitionSegments::new(TopicPartition::new("", 0));
         for segment in segments.iter() {

@@ -296,7 +296,7 @@ impl RemoteStore {
     /// Copies an object inside the store.
     pub(crate) async fn copy(&self, from: &str, to: &str) -> Result<()> {
         let target = path(to)?;
-        // A file system would keep the temporary link if the target is a link to the same file.
+        // On a file system, a copy is a hard link and a rename. If the target is the same inode, the rename leaves the temporary link behind.
         self.delete(to).await?;
         self.request(
             from,

@@ -84,7 +84,7 @@ tiered:
   url: ""
 
 balancing:
-  # Work that starts without a command: new-brokers, dead-brokers, disks, racks, leaders, load. Each upgrade sets it again.
+  # Kinds of automatic balancing: new-brokers, dead-brokers, disks, racks, leaders, load. Each upgrade sets it again.
   automatic: [new-brokers]
 
 console:

@@ -11,7 +11,6 @@ use clap::{Args, Subcommand};
 use ottla_client::{Client, println};
 use ottla_client_commands::{CommandError, Connection, Output, Table, block_on, fail_if_any};
 use ottla_client_operations::tiering::{self, TierStatus};
-
 use ottla_tier::{RemoteStore, TierError};
 
 use super::config;

@@ -20,7 +20,7 @@ use ottla_client::configs::{ConfigResource, ConfigSource, ResourceKind};
 use ottla_client::time::now_ms;
 use ottla_client::transactions::AbortTarget;
 use ottla_client::{Client, ClientError, NewTopic, OffsetSpec, Topic, count, eprintln, join};
-use ottla_client_commands::{CommandError, Connection, Output, date, fail_if_any};
+use ottla_client_commands::{CommandError, Connection, Output, fail_if_any, format_timestamp};
 use ottla_client_operations::tiering;
 use ottla_config::tiered::INITIAL_LEADER_EPOCH;
 use ottla_tier::{Listing, RemoteStore, RestorePlan, SourceSegment, StoredTopic, TierError};
@@ -146,7 +146,7 @@ impl Restore {
             name: topic.name.clone(),
             id: topic.id,
         };
-        let job = Job {
+        let job = RestoreJob {
             client,
             store,
             source,
@@ -272,7 +272,7 @@ fn print_topics(topics: &[(StoredTopic, Listing)], output: Output) -> Result<(),
             .column("PARTITIONS", |row| row.partitions)
             .column("SEGMENTS", |row| row.segments)
             .column("STORED", |row| size(row.size_bytes))
-            .column("LAST COPY", |row| date(row.last_copy_ms))
+            .column("LAST COPY", |row| format_timestamp(row.last_copy_ms))
             .column("NOTE", |row| {
                 if row.is_incomplete {
                     "interrupted restore"
@@ -323,8 +323,8 @@ fn gaps(plan: &RestorePlan, offsets: impl Fn(i32) -> Vec<Range<i64>>) -> Vec<Str
     plan.partitions.keys().filter_map(describe).collect()
 }
 
-/// The steps after the creation of the topic.
-struct Job {
+/// A restore whose target topic exists: steps 2 to 4 of the module documentation.
+struct RestoreJob {
     client: Arc<Client>,
     store: RemoteStore,
     source: StoredTopic,
@@ -333,8 +333,8 @@ struct Job {
     topic: Topic,
 }
 
-impl Job {
-    /// Returns the reasons why the result lacks records.
+impl RestoreJob {
+    /// Completes the restore. Returns a message for each skipped segment and each gap.
     async fn run(&self, is_copying: bool, concurrency: usize) -> Result<Vec<String>, CommandError> {
         let mut metadata = MetadataReader::load(self.client.clone()).await?;
         // The leaders of the new topic create the metadata topic.
@@ -354,7 +354,7 @@ impl Job {
         if !(self.plan.partitions.keys().all(fits)
             && self.plan.is_source_of(self.topic.id, &metadata.catalog))
         {
-            return Err(self.other_segments());
+            return Err(self.source_mismatch());
         }
         let mut problems = self.copy(&metadata, is_copying, concurrency).await?;
         let catalog = metadata.current().await?;
@@ -364,7 +364,7 @@ impl Job {
             let partition = TopicPartition::new(&*self.topic.name, *index);
             let end = catalog
                 .restored_end(self.topic.id, *index)
-                .ok_or_else(|| self.other_segments())?;
+                .ok_or_else(|| self.source_mismatch())?;
             self.wait_for_replicas(&partition, end, gaps.is_empty()).await?;
             if self.abort_transactions(&partition).await? {
                 self.wait_for_replicas(&partition, end, gaps.is_empty()).await?;
@@ -374,16 +374,16 @@ impl Job {
         self.remove_config(CLOSED).await.map(|()| problems)
     }
 
-    fn other_segments(&self) -> CommandError {
+    fn source_mismatch(&self) -> CommandError {
         CommandError::Failed(format!(
-            "{} was created for other segments, and must be deleted",
+            "{} is an interrupted restore of a different source. Delete it, and run the command again",
             self.topic.name
         ))
     }
 
-    /// Returns the segments that the source has deleted meanwhile. The newest ones are copied first, so that its retention causes no gap.
+    /// Copies the segments, newest first, so that the retention of a live source causes no gap. Returns a message for each segment that was deleted first.
     ///
-    /// Without `is_copying`, adds no segment. An earlier attempt may still have written its objects to a store that the brokers do not use.
+    /// Without `is_copying`, only replaces missing objects of recorded segments. An earlier attempt may have written them to the wrong store.
     async fn copy(
         &self,
         metadata: &MetadataReader,
@@ -435,8 +435,8 @@ impl Job {
         Ok(skipped)
     }
 
-    /// Waits until each replica has moved to `end`, and has the leader's markers. One that has not could become the leader,
-    /// and assign the restored offsets again. A gap is an error for the brokers, so their errors count only if the topic `is_complete`.
+    /// Waits until all replicas have the same log end offset, at least `end`. A lagging replica could become the leader and assign the restored
+    /// offsets again. Brokers report a gap as an error, so their errors are ignored unless `is_complete`.
     async fn wait_for_replicas(
         &self,
         partition: &TopicPartition,

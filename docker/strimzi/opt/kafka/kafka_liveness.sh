@@ -1,3 +1,3 @@
 #!/bin/sh
-# The container ends with the node, and a restart during log recovery would repeat it.
+# Always succeeds: the container exits with the node, and a failed probe would interrupt log recovery.
 exit 0

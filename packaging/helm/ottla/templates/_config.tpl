@@ -8,7 +8,7 @@
 {{- toString $value | replace "\\" "\\\\" | replace "\n" "\\n" }}
 {{- end }}
 
-{{/* The value `config` as variables. Unlike the ConfigMap, they reach a pod only with its step of the rollout. */}}
+{{/* The value `config` as environment variables. They are part of the pod template, so a wrong setting reaches only the pods that the rollout has replaced. */}}
 {{- define "ottla.configVariables" -}}
 {{- range $key, $value := .Values.config }}
 - name: KAFKA_{{ $key | replace "_" "__" | replace "-" "___" | replace "." "_" | upper }}
