@@ -4,7 +4,7 @@
 //! If several processes or members are equally suitable, Kafka selects the first in the iteration order of its hash
 //! maps. Here, the one with the smallest id is selected.
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -93,6 +93,8 @@ type MemberIndex = usize;
 struct Assignment<'a> {
     members: Vec<MemberLoad<'a>>,
     processes: Vec<ProcessLoad>,
+    /// Load and index of each process.
+    by_load: BTreeSet<(u128, usize)>,
     previous_active: BTreeMap<&'a TaskId, MemberIndex>,
     /// Members with a standby or with local state of each task, in the order of [`members_with_state`].
     with_state: BTreeMap<&'a TaskId, Vec<MemberIndex>>,
@@ -116,9 +118,9 @@ struct ProcessLoad {
 }
 
 impl ProcessLoad {
-    /// Compares the number of tasks per member.
-    fn compare(&self, other: &Self) -> Ordering {
-        (self.count * other.members.len()).cmp(&(other.count * self.members.len()))
+    /// Returns the number of tasks per member, with 64 fractional bits.
+    fn load(&self) -> u128 {
+        ((self.count as u128) << 64) / self.members.len() as u128
     }
 }
 
@@ -165,10 +167,10 @@ impl<'a> Assignment<'a> {
             by_process.entry(member.process_id).or_default().push(index);
             previous_active.extend(member.current.active.iter().map(|task| (task, index)));
         }
-        let process_of = |spec: &MemberSpec<'_>| by_process.keys().position(|id| *id == spec.process_id);
+        let process_ids = Vec::from_iter(by_process.keys().copied());
         let members = specs.iter().map(|spec| MemberLoad {
             id: spec.id,
-            process: process_of(spec).unwrap_or_default(),
+            process: process_ids.binary_search(&spec.process_id).unwrap_or_default(),
             tasks: 0,
             assigned: TaskSets::default(),
         });
@@ -184,6 +186,7 @@ impl<'a> Assignment<'a> {
             active_quota: Quota::new(active, members.len()),
             total_quota: Quota::new(active + stateful * standby_replicas, members.len()),
             members,
+            by_load: (0..by_process.len()).map(|index| (0, index)).collect(),
             processes: by_process
                 .into_values()
                 .map(|members| ProcessLoad {
@@ -279,7 +282,7 @@ impl<'a> Assignment<'a> {
         });
         let best = with_load.reduce(|best, next| {
             let ((best_process, best_tasks, _), (process, tasks, _)) = (best, next);
-            if process.compare(best_process).is_lt() && tasks < best_tasks {
+            if process.load() < best_process.load() && tasks < best_tasks {
                 next
             } else {
                 best
@@ -299,19 +302,13 @@ impl<'a> Assignment<'a> {
     /// Returns the least loaded member of the least loaded process. With `task`, only processes that do not have this
     /// task are considered.
     fn least_loaded(&self, task: Option<&TaskId>) -> Option<MemberIndex> {
-        let members = 0..self.members.len();
-        let free = members.filter(|member| task.is_none_or(|task| self.has_no_copy_of(*member, task)));
-        let with_load = free.filter_map(|index| {
-            let member = self.members.get(index)?;
-            Some((self.processes.get(member.process)?, member, index))
-        });
-        let least = with_load.min_by(|(process, member, _), (other_process, other, _)| {
-            process
-                .compare(other_process)
-                .then(member.process.cmp(&other.process))
-                .then(member.tasks.cmp(&other.tasks))
-        });
-        least.map(|(_, _, index)| index)
+        let mut processes = self
+            .by_load
+            .iter()
+            .filter_map(|(_, index)| self.processes.get(*index));
+        let process = processes.find(|process| task.is_none_or(|task| !process.tasks.contains(task)))?;
+        let members = process.members.iter().copied();
+        members.min_by_key(|index| self.members.get(*index).map(|member| member.tasks))
     }
 
     fn assign(&mut self, index: MemberIndex, task: TaskId, is_active: bool) {
@@ -320,7 +317,9 @@ impl<'a> Assignment<'a> {
         };
         member.tasks += 1;
         if let Some(process) = self.processes.get_mut(member.process) {
+            self.by_load.remove(&(process.load(), member.process));
             process.count += 1;
+            self.by_load.insert((process.load(), member.process));
             process.tasks.insert(task.clone());
         }
         let role: &mut Tasks = if is_active {
