@@ -85,6 +85,11 @@ struct Change<'a> {
     config: Arc<LogConfig>,
 }
 
+struct Follower {
+    partition: Arc<Partition>,
+    leader_id: i32,
+}
+
 impl HostedTopic {
     fn online(&self) -> impl Iterator<Item = Arc<Partition>> {
         self.partitions.values().filter_map(|entry| match entry {
@@ -248,11 +253,13 @@ impl ReplicaManager {
     pub fn apply(&self, image: &Image, delta: &Delta) {
         let _one_at_a_time = self.changes.lock();
         self.cluster.update(image);
-        let deleted = delta.deleted_topics.values();
-        let deleted = deleted.flat_map(|topic| topic.partitions.keys().map(move |index| (topic, *index)));
-        parallel_io::for_each(&deleted.collect::<Vec<_>>(), |(topic, index)| {
-            self.remove(topic, *index);
+        let deleted = delta.deleted_topics.values().flat_map(|topic| {
+            topic
+                .partitions
+                .keys()
+                .filter_map(|index| self.remove(topic, *index))
         });
+        self.delete_logs(&Vec::from_iter(deleted));
         self.apply_configs(image, delta);
         tiered::log_hosted_topics(image, delta, self.config.load().node());
         let (with_log, without_log): (Vec<_>, Vec<_>) =
@@ -260,11 +267,28 @@ impl ReplicaManager {
                 let name = TopicPartition::new(change.topic.name.clone(), change.index);
                 self.dirs.get(&name).is_some()
             });
-        let apply = |change: &Change<'_>| self.apply_partition(change, image);
-        parallel_io::for_each(&with_log, apply);
+        parallel_io::for_each(&with_log, |change| {
+            self.follow(self.apply_partition(change, image))
+        });
+        let followers = Mutex::new(Vec::new());
         // Creating a log does not wait for a sync. More threads would only spin on the kernel's lock of the log directory.
-        parallel_io::for_each_on(self.dirs.dirs().len(), &without_log, apply);
+        parallel_io::for_each_on(self.dirs.dirs().len(), &without_log, |change| {
+            let follower = self.apply_partition(change, image);
+            followers.lock().extend(follower);
+        });
+        // The leaders create their logs at the same time, and reject fetches until then. As in Kafka, the followers start
+        // after the last creation. Otherwise, each would retry on its own schedule, with its own requests.
+        self.follow(followers.into_inner());
         self.dirs.deferred_io().start_dir_syncs();
+    }
+
+    fn follow(&self, followers: impl IntoIterator<Item = Follower>) {
+        let Some(fetchers) = self.fetchers.get() else {
+            return;
+        };
+        for Follower { partition, leader_id } in followers {
+            fetchers.follow(partition, leader_id);
+        }
     }
 
     /// Returns the partitions that are offline because disk space, file descriptors or memory were exhausted. Applying
@@ -314,7 +338,8 @@ impl ReplicaManager {
         }
     }
 
-    fn apply_partition(&self, change: &Change<'_>, image: &Image) {
+    /// Returns the partition if it follows a leader afterwards.
+    fn apply_partition(&self, change: &Change<'_>, image: &Image) -> Option<Follower> {
         let Change {
             topic,
             index,
@@ -323,8 +348,8 @@ impl ReplicaManager {
         } = change;
         let id = id_of(topic, *index);
         if !state.replicas.contains(&self.node_id()) {
-            self.remove(topic, *index);
-            return;
+            self.delete_logs(self.remove(topic, *index).as_slice());
+            return None;
         }
         let is_retry = self.retries.lock().remove(&id);
         let hosted = match self.hosted(&id) {
@@ -344,12 +369,7 @@ impl ReplicaManager {
             }
         });
         match applied {
-            Ok((Some(leader), partition)) => {
-                if let Some(fetchers) = self.fetchers.get() {
-                    fetchers.follow(partition, leader);
-                }
-            }
-            Ok((None, _)) => {}
+            Ok((leader, partition)) => leader.map(|leader_id| Follower { partition, leader_id }),
             Err(error) => {
                 if is_retry && error.is_transient() {
                     tracing::debug!(topic = &*topic.name, partition = index, %error, "partition still offline");
@@ -361,6 +381,7 @@ impl ReplicaManager {
                 if error.is_transient() {
                     self.retries.lock().insert(id);
                 }
+                None
             }
         }
     }
@@ -411,11 +432,14 @@ impl ReplicaManager {
             .create_log(partition, topic_id, directory, config.clone(), now_ms)?)
     }
 
-    fn remove(&self, topic: &Topic, index: i32) {
+    /// Stops hosting a partition, and returns its log for deletion.
+    fn remove(&self, topic: &Topic, index: i32) -> Option<Arc<Log>> {
         self.retries.lock().remove(&id_of(topic, index));
         self.move_throttle().remove(id_of(topic, index));
         let mut deleted = self.deleted.lock();
-        let log = match self.hosted.write().remove(&id_of(topic, index)) {
+        // Release `hosted` at once: every request needs it, and `retire` waits for an append whose disk may hang.
+        let entry = self.hosted.write().remove(&id_of(topic, index));
+        match entry {
             Some(Entry::Online(partition)) => {
                 *deleted += partition.traffic_counts();
                 drop(deleted);
@@ -429,11 +453,12 @@ impl ReplicaManager {
                 let name = TopicPartition::new(topic.name.clone(), index);
                 self.dirs.get(&name).filter(|log| log.topic_id() == topic.id)
             }
-        };
-        if let Some(log) = log
-            && let Err(error) = self.dirs.delete_log(&log, self.clock.now_ms())
-        {
-            tracing::error!(partition = %log.topic_partition(), %error, "failed to delete log of a deleted partition");
+        }
+    }
+
+    fn delete_logs(&self, logs: &[Arc<Log>]) {
+        if let Err(error) = self.dirs.delete_logs(logs, self.clock.now_ms()) {
+            tracing::error!(%error, "failed to delete the logs of deleted partitions");
         }
     }
 

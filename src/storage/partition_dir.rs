@@ -88,13 +88,15 @@ impl PartitionDir {
 
     /// Renames the directory. Open files remain open; other files are found under the new name.
     pub fn rename(&self, to: &Path) -> Result<()> {
-        let from = self.path();
-        self.disk.rename(&from, to)?;
+        self.rename_unsynced(to)?;
+        to.parent().map_or(Ok(()), |parent| self.disk.sync_dir(parent))
+    }
+
+    /// Like [`Self::rename`]. The caller must sync the log directory.
+    pub fn rename_unsynced(&self, to: &Path) -> Result<()> {
+        self.disk.rename(&self.path(), to)?;
         self.path.store(Arc::new(to.to_path_buf()));
-        match to.parent() {
-            Some(parent) => self.disk.sync_dir(parent),
-            None => Ok(()),
-        }
+        Ok(())
     }
 }
 

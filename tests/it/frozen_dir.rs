@@ -12,13 +12,15 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::{
-    DescribeLogDirsRequest, DescribeProducersRequest, FetchRequest, MetadataRequest, ProduceRequest,
+    DeleteTopicsRequest, DescribeLogDirsRequest, DescribeProducersRequest, FetchRequest, MetadataRequest,
+    ProduceRequest,
 };
 use ottla_broker::Environment;
 use ottla_storage::disk::{DiskOp, Faults};
 use parking_lot::{Condvar, Mutex};
 
 use crate::client::Client;
+use crate::cluster::until;
 use crate::node::Node;
 use crate::records::{Topic, batch, create_topic, fetch_request, produce_request, values};
 
@@ -109,15 +111,45 @@ fn a_disk_that_does_not_sync_holds_up_no_other() {
     );
 }
 
-fn check(ops: &'static [DiskOp], settings: &[(&str, &str)]) {
-    let freezer = Arc::new(Freezer::default());
+#[test]
+fn a_deletion_that_waits_for_a_disk_blocks_no_other_topic() {
     let folder = tempfile::tempdir().unwrap();
-    let dirs = ["a", "b"].map(|name| folder.path().join(name).to_string_lossy().into_owned());
+    let (node, freezer) = start(folder.path(), &[]);
+    let _thaw = Thaw(freezer.clone());
+    let (topics, mut client, mut admin) = (Topics::create(&node), node.client(), node.client());
+    let deleted = &topics.frozen[0];
+    freezer.freeze(
+        &node.log_dirs()[1].join(format!("{}-0", deleted.name.as_str())),
+        &[DiskOp::Write],
+    );
+    let _producer = Hanging::start(&node, 0, &topics.frozen);
+    until("the append hangs", || freezer.hanging() > 0);
+    admin.send(
+        5,
+        &DeleteTopicsRequest::default().with_topic_names(vec![deleted.name.clone()]),
+    );
+    until("the deletion has started", || {
+        let response = client.call(VERSION, &fetch_request(deleted, VERSION, 1, 0));
+        response.responses[0].partitions[0].error_code != 0
+    });
+    produce(&mut client, &topics.running[0], "second");
+}
+
+/// Starts a node with two log directories in `folder`.
+pub fn start(folder: &Path, settings: &[(&str, &str)]) -> (Node, Arc<Freezer>) {
+    let freezer = Arc::new(Freezer::default());
+    let dirs = ["a", "b"].map(|name| folder.join(name).to_string_lossy().into_owned());
     let mut node = Node::start_with(&[settings, &[("log.dirs", &dirs.join(","))]].concat());
     node.restart_in(Environment {
         faults: Some(freezer.clone()),
         ..Environment::default()
     });
+    (node, freezer)
+}
+
+fn check(ops: &'static [DiskOp], settings: &[(&str, &str)]) {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, freezer) = start(folder.path(), settings);
     let _thaw = Thaw(freezer.clone());
     let topics = Topics::create(&node);
     freezer.freeze(&node.log_dirs()[1], ops);

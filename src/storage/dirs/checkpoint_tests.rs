@@ -83,7 +83,7 @@ fn each_change_of_a_high_watermark_is_checkpointed() {
     assert_eq!(checkpoint().unwrap(), Some(2));
     log.truncate_fully_and_start_at(9).unwrap();
     assert_eq!(checkpoint().unwrap(), Some(9));
-    dirs.delete_log(&log, 0).unwrap();
+    dirs.delete_logs(std::slice::from_ref(&log), 0).unwrap();
     assert_eq!(checkpoint().unwrap(), None);
 }
 

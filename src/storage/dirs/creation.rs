@@ -302,6 +302,20 @@ mod tests {
     }
 
     #[test]
+    fn many_logs_are_deleted_with_one_sync() {
+        let (node, synced) = recording_syncs();
+        let dirs = node.start();
+        let logs = Vec::from_iter((0..40).map(|n| create(&dirs, n)));
+        synced();
+        dirs.delete_logs(&logs, 0).unwrap();
+        assert_eq!(synced(), ["dir0"]);
+        assert_eq!(
+            (dirs.logs().len(), files(&node.paths[0], "-delete").len()),
+            (0, 40)
+        );
+    }
+
+    #[test]
     fn many_logs_are_stopped_with_one_sync() {
         let (node, synced) = recording_syncs();
         let dirs = node.start();

@@ -139,7 +139,9 @@ fn a_failed_append_is_reverted_without_opening_files() {
 fn deletions_are_repeated() {
     let fixture = Fixture::new();
     let (dirs, log) = (&fixture.dirs, &fixture.log);
-    let deleted = fixture.while_failing(DiskOp::SyncDir, Errno::EMFILE, || dirs.delete_log(log, 0));
+    let deleted = fixture.while_failing(DiskOp::SyncDir, Errno::EMFILE, || {
+        dirs.delete_logs(std::slice::from_ref(log), 0)
+    });
     assert!(deleted.is_err());
     fixture.while_failing(DiskOp::Remove, Errno::EMFILE, || {
         dirs.deferred_io().run_due(log.disk(), 0)

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ottla_base::{TopicPartition, Uuid};
 
 use super::creation::make_durable_dir;
-use super::{LogDir, LogDirs, rename_with_suffix};
+use super::{LogDir, LogDirs, suffixed_path};
 use crate::error::{Result, StorageError};
 use crate::log::Log;
 use crate::log::load::Checkpointed;
@@ -119,7 +119,7 @@ impl LogDirs {
     /// Renames the directory of a replaced log to `-delete` and schedules its deletion.
     fn discard(&self, log: &Arc<Log>, now_ms: i64) -> Result<()> {
         log.close_for_appends();
-        rename_with_suffix(log, "delete")?;
+        log.partition_dir().rename(&suffixed_path(log, "delete"))?;
         let delay_ms = log.config().file_delete_delay_ms;
         self.deferred_io
             .unlink_later(log.disk(), vec![log.path()], now_ms, delay_ms);

@@ -216,35 +216,51 @@ impl LogDirs {
         disk
     }
 
-    /// Removes a log immediately and deletes its files after `file.delete.delay.ms`.
-    pub fn delete_log(&self, log: &Arc<Log>, now_ms: i64) -> Result<()> {
-        let before = log.path();
-        let retired = self.retire(log, "delete");
-        // The directory may be renamed despite an error, because the sync afterwards needs a file descriptor.
-        if log.path() != before {
+    /// Removes logs immediately, with one sync for each log directory, and deletes their files after `file.delete.delay.ms`. Continues
+    /// after an error, and returns the first one.
+    pub fn delete_logs(&self, logs: &[Arc<Log>], now_ms: i64) -> Result<()> {
+        let mut result = Ok(());
+        let mut renamed = Vec::new();
+        for log in logs {
+            self.retire(log);
+            let outcome = log.partition_dir().rename_unsynced(&suffixed_path(log, "delete"));
+            match &outcome {
+                Ok(()) => renamed.push(log),
+                Err(error) => {
+                    tracing::warn!(partition = %log.topic_partition(), %error, "log of a deleted partition remains")
+                }
+            }
+            result = result.and(outcome);
+        }
+        let disks = BTreeMap::from_iter(renamed.iter().map(|log| (log.disk().root(), log.disk())));
+        for (root, disk) in disks {
+            result = result.and(disk.sync_dir(root));
+        }
+        for log in renamed {
             let delay_ms = log.config().file_delete_delay_ms;
             self.deferred_io
                 .unlink_later(log.disk(), vec![log.path()], now_ms, delay_ms);
         }
-        retired
+        result
     }
 
     /// Renames the log of a partition that is not in the cluster metadata to `-stray`. It is never deleted
     /// automatically.
     pub fn set_stray(&self, log: &Arc<Log>) -> Result<()> {
-        self.retire(log, "stray")
+        self.retire(log);
+        log.partition_dir().rename(&suffixed_path(log, "stray"))
     }
 
-    fn retire(&self, log: &Arc<Log>, suffix: &str) -> Result<()> {
+    fn retire(&self, log: &Log) {
         log.close_for_appends();
         self.unregister(log.topic_partition());
-        rename_with_suffix(log, suffix)
     }
 }
 
-fn rename_with_suffix(log: &Log, suffix: &str) -> Result<()> {
-    let name = suffixed_dir_name(log.topic_partition(), Uuid::new_v4(), suffix);
-    log.partition_dir().rename(&log.path().with_file_name(name))
+/// Returns a new, unique path for the directory of a log.
+fn suffixed_path(log: &Log, suffix: &str) -> PathBuf {
+    log.path()
+        .with_file_name(suffixed_dir_name(log.topic_partition(), Uuid::new_v4(), suffix))
 }
 
 /// Runs `work` for all items on up to `threads` threads, and returns the first error. A thread stops at its first error.

@@ -81,7 +81,7 @@ mod tests {
             }));
             assert_eq!(counts(), (count, count));
         }
-        dirs.delete_log(&logs[0], 0).unwrap();
+        dirs.delete_logs(&logs[..1], 0).unwrap();
         assert_eq!(counts(), (1, 1));
         logs[1].set_config(Arc::default());
         assert_eq!(counts(), (0, 0));

@@ -159,7 +159,7 @@ fn a_deleted_partition_leaves_nothing_to_its_successor() {
     log.flush().unwrap();
     log.delete_records_before(5).unwrap();
     dirs.checkpoint(&dirs.dirs()[0]).unwrap();
-    dirs.delete_log(&log, 0).unwrap();
+    dirs.delete_logs(std::slice::from_ref(&log), 0).unwrap();
     assert!(produce(&log, batch_of(0, &["x"]), 0).is_err());
     let successor = dirs
         .create_log(&partition(0), Uuid::from_u128(78), None, Arc::default(), 0)
@@ -241,7 +241,7 @@ fn a_deleted_partition_leaves_nothing_to_its_successor_after_a_kill() {
     append(&log, 10);
     log.delete_records_before(5).unwrap();
     dirs.checkpoint(&dirs.dirs()[0]).unwrap();
-    dirs.delete_log(&log, 0).unwrap();
+    dirs.delete_logs(std::slice::from_ref(&log), 0).unwrap();
     drop((log, dirs));
 
     append(&create(&node.start(), 0), 2);
