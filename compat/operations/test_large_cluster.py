@@ -22,6 +22,7 @@ SECONDS = int(os.environ.get("CHECKER_SECONDS", "90"))
 PER_TOPIC = 100
 # The shorter intervals of the other scenarios would occupy the machine with 60,000 replicas.
 DEFAULT_INTERVALS = {"log.retention.check.interval.ms": 300_000, "replica.lag.time.max.ms": 30_000}
+POLICY_VIOLATION = 44
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
 
 
@@ -113,3 +114,39 @@ def test_connections_leave_files_for_segments(ctx):
             assert write_to_all(cluster, names) == {offset}
         assert all(map(responds, clients[-3000:]))
     assert re.findall("replica cannot write|metadata log is blocked|failed to sync", crowded.log_text()) == []
+
+
+def test_replica_limit(ctx):
+    """A broker at its limit gets no new partitions, also after a controller failover. It still serves and accepts reassignments (decision 39)."""
+    cluster = Cluster(ctx, 4, 3, start=False)
+    cluster[1].overrides["ottla.broker.max.replicas"] = str(PER_TOPIC)
+    cluster.start()
+
+    def create(name, replicas, count=1, **options):
+        assignments = [{"PartitionIndex": index, "BrokerIds": replicas} for index in range(count)]
+        topic = {"Name": name, "NumPartitions": -1, "ReplicationFactor": -1, "Assignments": assignments}
+        return cluster.any.call("CreateTopics", Topics=[topic], timeoutMs=25000, **options)["Topics"][0]
+
+    succeeded(create("full", [1, 2, 3], PER_TOPIC))
+    refused = create("more", [3, 2, 1])
+    assert refused["ErrorCode"] == POLICY_VIOLATION
+    assert "Broker 1 would have 101 replicas, but its limit is 100." in refused["ErrorMessage"]
+    cluster.wait_for_metadata()
+    assert write_to_all(cluster, ["full"]) == {0}
+
+    def create_placed():
+        return cluster.any.call("CreateTopics", Topics=[{"Name": "placed", "NumPartitions": 4, "ReplicationFactor": 3}], timeoutMs=25000)["Topics"][0]["ErrorCode"]
+
+    assert create_placed() == POLICY_VIOLATION
+    cluster[1].restart({"cordoned.log.dirs": "*"})
+    eventually(lambda: create_placed() == 0, "the placement avoids the cordoned broker")
+    cluster[1].restart({"cordoned.log.dirs": None})
+
+    succeeded(create("moved", [2, 3, 4]))
+    cluster.any.call("AlterPartitionReassignments", Topics=[{"Name": "moved", "Partitions": [{"PartitionIndex": 0, "Replicas": [1, 2, 3]}]}])
+    eventually(lambda: [sorted(state["IsrNodes"]) for _, state in partitions(cluster.any, ["moved"])] == [[1, 2, 3]], "the reassignment is complete")
+
+    cluster.active_controller().kill9()
+    eventually(lambda: create("more", [1], validateOnly=True)["ErrorCode"] == POLICY_VIOLATION, "the new controller knows the limit")
+    succeeded(cluster.any.call("DeleteTopics", Topics=[{"Name": "full"}], TimeoutMs=25000)["Responses"][0])
+    succeeded(create("more", [3, 2, 1]))

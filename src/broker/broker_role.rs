@@ -17,6 +17,7 @@ use ottla_kraft::ControllerLink;
 use ottla_kraft::failed_dirs::FailedDirs;
 use ottla_kraft::lifecycle::{BrokerLifecycle, Identity};
 use ottla_kraft::metadata_publisher::membership::Membership;
+use ottla_metadata::controller::ReplicaReport;
 use ottla_replica::log_cleaner::{CleanerSettings, CleanerStats, LogCleaner};
 use ottla_replica::log_manager::{Intervals, LogManager};
 use ottla_replica::replication::Replication;
@@ -33,6 +34,8 @@ use super::{BrokerError, LogDirSet, client_redirection};
 
 /// How long a shutdown waits until the controller has elected other leaders; the same limit as in Kafka.
 const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(5 * 60);
+/// Memory for each replica in the default of `ottla.broker.max.replicas`. An idle replica needs about a quarter of it.
+const REPLICA_BYTES: usize = 16 << 10;
 
 /// How long a shutdown waits for the response to a heartbeat in flight.
 const HEARTBEAT_MAX: Duration = Duration::from_secs(3);
@@ -114,12 +117,12 @@ impl BrokerRole {
         let (lifecycle, dir_failures) = (Arc::new(lifecycle), Arc::new(dir_failures));
         let heartbeats = tokio::spawn(critical("broker heartbeats", {
             let (lifecycle, dir_failures) = (lifecycle.clone(), dir_failures.clone());
-            let replicas = node.replicas.clone();
-            async move {
-                lifecycle
-                    .send_heartbeats(&dir_failures, || replicas.report())
-                    .await
-            }
+            let (replicas, replicas_max) = (node.replicas.clone(), replicas_max(config));
+            let report = move || ReplicaReport {
+                replicas_max,
+                ..replicas.report()
+            };
+            async move { lifecycle.send_heartbeats(&dir_failures, report).await }
         }));
         let log_manager = LogManager::spawn(log_dirs.data.clone(), clock.clone(), intervals(config));
         let log_cleaner = config
@@ -237,6 +240,14 @@ impl BrokerRole {
         self.log_manager.stop().await;
         self.lifecycle.epoch()
     }
+}
+
+fn replicas_max(config: &BrokerConfig) -> i32 {
+    let by_memory = || i32::try_from(crate::machine::memory_bytes()? / REPLICA_BYTES).ok();
+    config
+        .get(keys::OTTLA_BROKER_MAX_REPLICAS)
+        .or_else(by_memory)
+        .unwrap_or(i32::MAX)
 }
 
 /// Starts the log cleaner. Its settings are dynamic, so it gets a function that returns their current values.

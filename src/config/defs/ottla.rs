@@ -7,6 +7,9 @@ config_defs! { OTTLA for Broker:
     OTTLA_BROKER_EARLY_FENCING_ENABLE "ottla.broker.early.fencing.enable" Boolean = "true", Any, Medium ReadOnly Used,
         "Whether the active controller moves partitions away from a broker that refuses connections, before its session \
          expires. It only moves partitions that keep `min.insync.replicas` in-sync replicas. Set it on the controllers.";
+    OTTLA_BROKER_MAX_REPLICAS "ottla.broker.max.replicas" Int = null, AtLeast(1), Medium ReadOnly Used,
+        "Number of replicas on this broker beyond which an Ottla controller refuses new topics and partitions. Reassignments are not \
+         limited. The default is one for each 16 KiB of the memory of the machine or container.";
     OTTLA_CLIENT_TELEMETRY_ENABLE "ottla.client.telemetry.enable" Boolean = "false", Any, Low ReadOnly Used,
         "Whether clients can push their metrics (KIP-714). They push only the metrics of matching `client-metrics` \
          subscriptions, and `ottla client list` shows them.";

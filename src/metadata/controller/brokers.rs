@@ -199,7 +199,7 @@ impl Controller {
                 } => State::ShutdownNow,
                 _ => State::Unfenced,
             },
-            // The scan of all partitions comes last, because the broker repeats its heartbeat at short intervals.
+            // The search for its partitions comes last, because the broker repeats its heartbeat at short intervals.
             State::ControlledShutdown
                 if self.others_applied_shutdown(image, broker.id) && !leads_anything(image, broker.id) =>
             {
@@ -288,18 +288,13 @@ impl Controller {
 
     /// Elects leaders for partitions without one, where that is possible now.
     pub(super) fn partitions_without_leader(&self, image: &Image) -> Vec<Record> {
-        self.changes_in(
-            image,
-            image.topics.offline_or_reassigning(),
-            |partition| !partition.has_leader(),
-            |_| {},
-        )
+        self.pending_changes(image, |partition| !partition.has_leader())
     }
 
     /// Removes the broker from all ISRs and elects other leaders.
     pub(super) fn partitions_without(&self, image: &Image, broker_id: i32) -> Vec<Record> {
         let concerns = |partition: &Partition| partition.isr.contains(&broker_id);
-        self.changes(image, concerns, |change| {
+        self.changes_on(image, broker_id, concerns, |change| {
             change.leaving = Some(broker_id);
             change.isr.retain(|id| *id != broker_id);
         })
@@ -309,7 +304,7 @@ impl Controller {
     pub(super) fn partitions_after_unclean_shutdown(&self, image: &Image, broker_id: i32) -> Vec<Record> {
         let concerns =
             |partition: &Partition| partition.isr.contains(&broker_id) || partition.elr.contains(&broker_id);
-        self.changes(image, concerns, |change| {
+        self.changes_on(image, broker_id, concerns, |change| {
             change.leaving = Some(broker_id);
             change.unclean_shutdown = Some(broker_id);
             change.isr.retain(|id| *id != broker_id);
@@ -327,34 +322,54 @@ impl Controller {
             let directory = partition.directory_of(broker_id);
             partition.isr.contains(&broker_id) && directory.is_some_and(|id| is_affected(&id))
         };
-        self.changes(image, concerns, |change| {
+        self.changes_on(image, broker_id, concerns, |change| {
             change.leaving = Some(broker_id);
             change.isr.retain(|id| *id != broker_id);
         })
     }
 
-    /// Returns the records that apply `change` to the partitions that `concerns` selects. Reads all partitions of the cluster.
-    pub(super) fn changes(
+    /// Returns the records that apply `change` to those partitions of a broker that `concerns` selects.
+    pub(super) fn changes_on(
         &self,
         image: &Image,
+        broker_id: i32,
         concerns: impl Fn(&Partition) -> bool,
         change: impl Fn(&mut super::PartitionChange<'_>),
     ) -> Vec<Record> {
-        self.changes_in(image, image.topics.iter(), concerns, change)
+        let topics = image
+            .topics
+            .iter()
+            .map(|topic| (topic, topic.partitions_on(broker_id)));
+        self.changes_in(image, topics, concerns, change)
     }
 
-    /// Like [`Self::changes`], for the partitions of some topics.
-    pub(super) fn changes_in<'a>(
+    /// Returns the elections and completed reassignments that are possible now. `concerns` selects among the partitions that are offline
+    /// or being reassigned.
+    pub(super) fn pending_changes(
         &self,
         image: &Image,
-        topics: impl Iterator<Item = &'a Arc<Topic>>,
+        concerns: impl Fn(&Partition) -> bool,
+    ) -> Vec<Record> {
+        let topics = image.topics.offline_or_reassigning();
+        self.changes_in(
+            image,
+            topics.map(|topic| (topic, topic.partitions.iter())),
+            concerns,
+            |_| {},
+        )
+    }
+
+    fn changes_in<'a, Partitions: Iterator<Item = (&'a i32, &'a Arc<Partition>)>>(
+        &self,
+        image: &Image,
+        topics: impl Iterator<Item = (&'a Arc<Topic>, Partitions)>,
         concerns: impl Fn(&Partition) -> bool,
         change: impl Fn(&mut super::PartitionChange<'_>),
     ) -> Vec<Record> {
         let rules = self.rules(image);
         let mut records = Vec::new();
-        for topic in topics {
-            let mut concerned = topic.partitions.iter().filter(|(_, p)| concerns(p)).peekable();
+        for (topic, partitions) in topics {
+            let mut concerned = partitions.filter(|(_, p)| concerns(p)).peekable();
             if concerned.peek().is_none() {
                 continue;
             }
@@ -381,8 +396,10 @@ fn state_of(broker: &Broker) -> State {
 }
 
 fn leads_anything(image: &Image, broker_id: i32) -> bool {
-    let leads = |topic: &Topic| topic.partitions.values().any(|p| p.leader == broker_id);
-    image.topics.iter().any(|topic| leads(topic))
+    image
+        .topics
+        .partitions_on(broker_id)
+        .any(|partition| partition.leader == broker_id)
 }
 
 #[cfg(test)]

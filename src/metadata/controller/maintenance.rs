@@ -165,14 +165,13 @@ impl Controller {
     /// Elects another in-sync replica wherever the leader is in maintenance. The ISR stays the same.
     fn move_leaders_away(&self, image: &Image) -> Vec<Record> {
         let in_maintenance: BTreeSet<i32> = nodes(image).collect();
-        if in_maintenance.is_empty() {
-            return Vec::new();
-        }
         let can_take_over = |id: &i32| !in_maintenance.contains(id) && !self.is_suspected(*id);
-        let can_move = |partition: &Partition| {
-            in_maintenance.contains(&partition.leader) && partition.isr.iter().any(can_take_over)
-        };
-        let mut records = self.changes(image, can_move, |change| change.replace_leader());
+        let mut records = Vec::new();
+        for id in &in_maintenance {
+            let can_move =
+                |partition: &Partition| partition.leader == *id && partition.isr.iter().any(can_take_over);
+            records.extend(self.changes_on(image, *id, can_move, |change| change.replace_leader()));
+        }
         records.retain(|record| {
             matches!(record, Record::PartitionChange(change) if change.leader >= 0 && can_take_over(&change.leader))
         });

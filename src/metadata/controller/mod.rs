@@ -23,6 +23,7 @@ mod quotas;
 mod random;
 mod reassignments;
 mod registration;
+mod replica_limits;
 mod replica_reports;
 mod scram;
 mod stop_check;

@@ -4,7 +4,7 @@ use ottla_base::ErrorCode;
 use ottla_base::limits::PARTITIONS_PER_REQUEST_MAX;
 
 use super::topics::{check_assignment, new_partition};
-use super::{Controller, Outcome, Permit, Problem, placement};
+use super::{Controller, Draft, Outcome, Permit, Problem, placement};
 use crate::image::{Image, Topic};
 use crate::records::Record;
 
@@ -35,25 +35,24 @@ impl Controller {
             let refuse = |request: &CreatePartitions| (request.topic.clone(), Err(refusal.clone()));
             return Outcome::nothing(requests.iter().map(refuse).collect());
         }
-        let mut records = Vec::new();
+        let mut draft = Draft::new(image);
         let mut response = Vec::with_capacity(requests.len());
         for request in requests {
-            let result = self.add_partitions(image, request, &mut records, permit);
+            let result = self
+                .new_partitions(&draft.image, request, permit)
+                .and_then(|records| draft.extend(records));
             response.push((request.topic.clone(), result));
         }
-        if validate_only {
-            records.clear();
-        }
+        let records = if validate_only { Vec::new() } else { draft.records };
         Outcome { records, response }
     }
 
-    fn add_partitions(
+    fn new_partitions(
         &mut self,
         image: &Image,
         request: &CreatePartitions,
-        records: &mut Vec<Record>,
         permit: Permit<'_>,
-    ) -> Result<(), Problem> {
+    ) -> Result<Vec<Record>, Problem> {
         let topic = image
             .topics
             .by_name(&request.topic)
@@ -62,7 +61,6 @@ impl Controller {
         if let Some(assignments) = &request.assignments {
             check_count(additional, assignments)?;
         }
-        permit(additional)?;
         let replication_factor = topic
             .partitions
             .values()
@@ -76,10 +74,12 @@ impl Controller {
                 assignments.clone()
             }
         };
-        for (partition_id, replicas) in (first..).zip(placed) {
-            records.push(new_partition(image, topic.id, partition_id, replicas).into());
-        }
-        Ok(())
+        self.check_replica_limits(image, &placed)?;
+        permit(additional)?;
+        let records = (first..)
+            .zip(placed)
+            .map(|(index, replicas)| new_partition(image, topic.id, index, replicas).into());
+        Ok(records.collect())
     }
 }
 

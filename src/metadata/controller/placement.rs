@@ -14,7 +14,9 @@ use ottla_base::{ErrorCode, Uuid};
 use ottla_config::balancer::Marker;
 
 use super::{Problem, Random};
-use crate::image::Image;
+use crate::image::{ConfigResource, Image};
+
+const DRAIN_MARKER_PREFIX: &str = "ottla.balancer.drain.";
 
 /// Returns the log directory recorded for a new replica until the broker reports the actual one.
 pub fn directory_for(image: &Image, broker_id: i32) -> Uuid {
@@ -31,12 +33,16 @@ pub fn place(
     replication_factor: usize,
     random: &mut Random,
 ) -> Result<Vec<Vec<i32>>, Problem> {
+    let markers = image
+        .configs
+        .with_prefix(&ConfigResource::cluster_default(), DRAIN_MARKER_PREFIX);
+    let markers = Vec::from_iter(markers.filter_map(|(name, _)| Marker::parse(name)));
     // A broker is fenced when its controlled shutdown ends, but keeps the flag until it registers again.
     let (draining, usable): (Vec<_>, Vec<_>) = image
         .brokers
         .values()
         .filter(|broker| (broker.fenced || !broker.in_controlled_shutdown) && !broker.is_cordoned())
-        .partition(|broker| image.configs.has_marker(&Marker::Drain(broker.id)));
+        .partition(|broker| markers.contains(&Marker::Drain(broker.id)));
     let refuse = |mut message: String| {
         if let Some(broker) = draining.first() {
             message += &format!(" Broker {} is being decommissioned.", broker.id);

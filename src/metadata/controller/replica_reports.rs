@@ -19,12 +19,14 @@ use crate::image::{Broker, Image, Partition};
 use crate::records::Record;
 
 record_schema! {
-    /// State of the replicas of a broker. It is empty in a healthy cluster.
+    /// State of the replicas of a broker. The lists are empty in a healthy cluster.
     pub struct ReplicaReport: versions 0..=0, flexible 0.. {
         /// Logs of the replicated partitions whose ISR is empty, except those that cannot be read.
         leaderless: Vec<ReportedLog>;
         /// Replicas with damage that is not repaired yet.
         damaged: Vec<DamagedReplica>;
+        /// `ottla.broker.max.replicas`, or 0 if the broker has no limit.
+        replicas_max: i32, tag 0;
     }
 
     pub struct ReportedLog {
@@ -104,6 +106,7 @@ struct BrokerReport {
     is_pending: bool,
     logs: BTreeMap<TopicIdPartition, ReceivedLog>,
     damaged: BTreeSet<TopicIdPartition>,
+    replicas_max: Option<usize>,
 }
 
 #[derive(Clone, Debug)]
@@ -145,6 +148,11 @@ impl ReplicaReports {
     pub fn may_be_damaged(&self, broker_id: i32, id: TopicIdPartition) -> bool {
         let report = self.0.get(&broker_id);
         report.is_some_and(|report| report.is_pending || report.damaged.contains(&id))
+    }
+
+    /// Returns the maximum number of replicas of a broker, if it has reported one.
+    pub fn replicas_max(&self, broker_id: i32) -> Option<usize> {
+        self.0.get(&broker_id)?.replicas_max
     }
 
     fn log_state(&self, partition: &Leaderless<'_>, broker_id: i32) -> LogState<'_> {
@@ -240,6 +248,7 @@ impl Controller {
         let damaged = report.damaged.iter();
         let current = BrokerReport {
             is_pending: false,
+            replicas_max: usize::try_from(report.replicas_max).ok().filter(|max| *max > 0),
             logs: logs.collect(),
             damaged: damaged
                 .map(|replica| id_of(replica.topic_id, replica.partition))
@@ -255,7 +264,7 @@ impl Controller {
         let concerns = |partition: &Partition| {
             partition.lacks_eligible_replicas() || (partition.has_leader() && !partition.removing.is_empty())
         };
-        self.changes_in(image, image.topics.offline_or_reassigning(), concerns, |_| {})
+        self.pending_changes(image, concerns)
     }
 }
 

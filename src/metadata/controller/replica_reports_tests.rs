@@ -91,7 +91,14 @@ impl Cluster {
 
     fn report(&mut self, broker_id: i32, log: ReportedLog) -> i32 {
         let (leaderless, damaged) = (vec![log], Vec::new());
-        self.heartbeat(broker_id, Some(ReplicaReport { leaderless, damaged }))
+        self.heartbeat(
+            broker_id,
+            Some(ReplicaReport {
+                leaderless,
+                damaged,
+                replicas_max: 0,
+            }),
+        )
     }
 
     fn report_damage(&mut self, broker_id: i32, is_damaged: bool) {
@@ -100,7 +107,14 @@ impl Cluster {
             partition: 0,
         };
         let (leaderless, damaged) = (Vec::new(), Vec::from_iter(is_damaged.then_some(replica)));
-        self.heartbeat(broker_id, Some(ReplicaReport { leaderless, damaged }));
+        self.heartbeat(
+            broker_id,
+            Some(ReplicaReport {
+                leaderless,
+                damaged,
+                replicas_max: 0,
+            }),
+        );
     }
 
     fn fail_over(&mut self) {

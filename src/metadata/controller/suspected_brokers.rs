@@ -47,7 +47,7 @@ impl Controller {
         };
         let is_in_sync = |partition: &Partition| partition.has_leader() && partition.isr.contains(&broker_id);
         let mut draft = Draft::new(image);
-        draft.extend(self.changes(image, is_in_sync, leave))?;
+        draft.extend(self.changes_on(image, broker_id, is_in_sync, leave))?;
         let has_successor = image.brokers.keys().any(|id| can_take_over(*id));
         let response = if has_successor && !is_eligible_leader(&draft.image, broker_id) {
             self.enter(&mut draft, broker, State::Fenced)?;
@@ -72,7 +72,7 @@ impl Controller {
 /// Returns whether the broker is in an ISR or an ELR. A fenced member of an ELR cannot be elected, so the failure of the
 /// leader would leave the partition offline or cause an unclean election.
 fn is_eligible_leader(image: &Image, broker_id: i32) -> bool {
-    let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    let mut partitions = image.topics.partitions_on(broker_id);
     partitions.any(|partition| partition.isr.contains(&broker_id) || partition.elr.contains(&broker_id))
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_base::ids::METADATA_TOPIC;
+use ottla_base::ids::{METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, is_internal_topic};
 use ottla_base::limits::PARTITIONS_PER_REQUEST_MAX;
 use ottla_base::{ErrorCode, Uuid, topic_name};
 use ottla_config::alter::validate_topic;
@@ -112,6 +112,10 @@ impl Controller {
         };
         let (topic, leader_epoch) = &split_leader_epoch(topic)?;
         check_configs(topic, defaults)?;
+        // Existing applications may need a coordinator or tiered storage for the first time while a broker is at its limit.
+        if !is_internal_topic(&topic.name) && topic.name != REMOTE_LOG_METADATA_TOPIC {
+            self.check_replica_limits(&draft.image, &partitions)?;
+        }
         permit(partitions.len())?;
         let topic_id = self.unused_topic_id(&draft.image);
         let created = CreatedTopic {

@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod configs;
 pub mod features;
 pub mod quotas;
+mod replica_index;
 pub mod scram;
 pub mod topics;
 

@@ -8,6 +8,7 @@ use ottla_base::Uuid;
 use ottla_base::ids::DIRECTORY_MIGRATING;
 
 use super::ImageError;
+use super::replica_index::{ReplicaCounts, ReplicaIndex};
 use crate::delta::Delta;
 use crate::features::MetadataVersion;
 use crate::records::{
@@ -32,6 +33,7 @@ pub struct Topics {
     metric_names: OrdSet<MetricName>,
     /// Number of partitions that are offline or being reassigned, for each topic that has any.
     offline_or_reassigning: OrdMap<Arc<str>, usize>,
+    replica_counts: ReplicaCounts,
 }
 
 /// Topic name that is sorted by its metric name, in which `.` and `_` are the same character.
@@ -64,6 +66,15 @@ pub struct Topic {
     pub name: Arc<str>,
     pub id: Uuid,
     pub partitions: OrdMap<i32, Arc<Partition>>,
+    replicas: ReplicaIndex,
+}
+
+impl Topic {
+    /// Returns the partitions that have the broker in their replicas, their ISR or their ELR, in ascending order.
+    pub fn partitions_on(&self, broker_id: i32) -> impl Iterator<Item = (&i32, &Arc<Partition>)> {
+        let indexes = self.replicas.partitions_on(broker_id);
+        indexes.filter_map(|index| self.partitions.get_key_value(&index))
+    }
 }
 
 /// Replicas, ISR, ELR and leader of a partition.
@@ -125,6 +136,20 @@ impl Topics {
             .filter_map(|name| self.by_name(name))
     }
 
+    /// Like [`Topic::partitions_on`], for all topics and in no particular order.
+    pub fn partitions_on(&self, broker_id: i32) -> impl Iterator<Item = &Arc<Partition>> {
+        let partitions = self
+            .by_id
+            .values()
+            .flat_map(move |topic| topic.partitions_on(broker_id));
+        partitions.map(|(_, partition)| partition)
+    }
+
+    /// Returns the number of replicas on a broker.
+    pub fn replica_count(&self, broker_id: i32) -> usize {
+        self.replica_counts.get(broker_id)
+    }
+
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
@@ -142,6 +167,7 @@ impl Topics {
             name: Arc::clone(&name),
             id: record.topic_id,
             partitions: OrdMap::new(),
+            replicas: ReplicaIndex::default(),
         };
         if name.contains(['.', '_']) {
             self.metric_names.insert(MetricName(Arc::clone(&name)));
@@ -166,6 +192,7 @@ impl Topics {
                 topic_id: record.topic_id,
             })?;
         self.ids.remove(&topic.name);
+        self.replica_counts.remove_topic(&topic.replicas);
         self.offline_or_reassigning.remove(&topic.name);
         let name = Arc::clone(&topic.name);
         self.metric_names.remove(&MetricName(Arc::clone(&name)));
@@ -178,9 +205,12 @@ impl Topics {
         record: &PartitionRecord,
         delta: &mut Delta,
     ) -> Result<(), ImageError> {
-        let topic = self.topic_mut(record.topic_id, "PartitionRecord")?;
+        let topic = topic_mut(&mut self.by_id, record.topic_id, "PartitionRecord")?;
         let partition = Arc::new(Partition::from(record));
         let (name, is_counted) = (Arc::clone(&topic.name), partition.is_offline_or_reassigning());
+        topic
+            .replicas
+            .update(record.partition_id, &partition, &mut self.replica_counts);
         let replaced = topic.partitions.insert(record.partition_id, partition);
         let was_counted = replaced.is_some_and(|replaced| replaced.is_offline_or_reassigning());
         self.count_offline_or_reassigning(&name, was_counted, is_counted);
@@ -193,7 +223,7 @@ impl Topics {
         record: &PartitionChangeRecord,
         delta: &mut Delta,
     ) -> Result<(), ImageError> {
-        let topic = self.topic_mut(record.topic_id, "PartitionChangeRecord")?;
+        let topic = topic_mut(&mut self.by_id, record.topic_id, "PartitionChangeRecord")?;
         let name = Arc::clone(&topic.name);
         let partition =
             topic
@@ -206,6 +236,9 @@ impl Topics {
                 })?;
         let was_counted = partition.is_offline_or_reassigning();
         Arc::make_mut(partition).change(record);
+        topic
+            .replicas
+            .update(record.partition_id, partition, &mut self.replica_counts);
         let is_counted = partition.is_offline_or_reassigning();
         self.count_offline_or_reassigning(&name, was_counted, is_counted);
         delta.partition_changed(record.topic_id, record.partition_id);
@@ -239,7 +272,7 @@ impl Topics {
     }
 
     fn clear_elr_of(&mut self, id: Uuid, delta: &mut Delta) -> Result<(), ImageError> {
-        let topic = self.topic_mut(id, "ClearElrRecord")?;
+        let topic = topic_mut(&mut self.by_id, id, "ClearElrRecord")?;
         let with_elr: Vec<i32> = topic
             .partitions
             .iter()
@@ -254,18 +287,21 @@ impl Topics {
                     last_known_elr: Some(Vec::new()),
                     ..PartitionChangeRecord::default()
                 });
+                topic.replicas.update(index, partition, &mut self.replica_counts);
                 delta.partition_changed(id, index);
             }
         }
         Ok(())
     }
+}
 
-    fn topic_mut(&mut self, topic_id: Uuid, record: &'static str) -> Result<&mut Topic, ImageError> {
-        self.by_id
-            .get_mut(&topic_id)
-            .map(Arc::make_mut)
-            .ok_or(ImageError::UnknownTopic { record, topic_id })
-    }
+fn topic_mut<'a>(
+    topics: &'a mut OrdMap<Uuid, Arc<Topic>>,
+    topic_id: Uuid,
+    record: &'static str,
+) -> Result<&'a mut Topic, ImageError> {
+    let topic = topics.get_mut(&topic_id).map(Arc::make_mut);
+    topic.ok_or(ImageError::UnknownTopic { record, topic_id })
 }
 
 impl Partition {

@@ -1,0 +1,138 @@
+//! Index of the replicas of a topic, with which the controller finds the partitions of one broker.
+//!
+//! A search still reads all entries of the topic, but they are contiguous, whereas the state of a partition costs two cache misses. A map
+//! from brokers to partitions would need several times the memory on every node.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use super::Partition;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Replica {
+    partition: i32,
+    broker_id: i32,
+}
+
+/// Sorted and without duplicates. Images share the entries until an assignment changes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct ReplicaIndex(Arc<Vec<Replica>>);
+
+impl ReplicaIndex {
+    /// Returns the partitions of a broker in ascending order.
+    pub fn partitions_on(&self, broker_id: i32) -> impl Iterator<Item = i32> {
+        let replicas = self
+            .0
+            .iter()
+            .filter(move |replica| replica.broker_id == broker_id);
+        replicas.map(|replica| replica.partition)
+    }
+
+    /// Replaces the entries of a partition. A change of their number moves the later entries: up to 240 KB with 10,000 partitions.
+    pub fn update(&mut self, partition: i32, state: &Partition, counts: &mut ReplicaCounts) {
+        // The records do not guarantee that the members of the ISR and the ELR are replicas.
+        let brokers = state.replicas.iter().chain(&state.isr).chain(&state.elr);
+        let mut new = Vec::from_iter(brokers.map(|&broker_id| Replica { partition, broker_id }));
+        new.sort_unstable();
+        new.dedup();
+        let start = self.0.partition_point(|replica| replica.partition < partition);
+        let end = self.0.partition_point(|replica| replica.partition <= partition);
+        let old = self.0.get(start..end).unwrap_or_default();
+        if old != new {
+            counts.add(old, -1);
+            counts.add(&new, 1);
+            Arc::make_mut(&mut self.0).splice(start..end, new);
+        }
+    }
+}
+
+/// Number of replicas of all topics, for each broker that has any.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct ReplicaCounts(OrdMap<i32, usize>);
+
+impl ReplicaCounts {
+    pub fn get(&self, broker_id: i32) -> usize {
+        self.0.get(&broker_id).copied().unwrap_or(0)
+    }
+
+    pub fn remove_topic(&mut self, topic: &ReplicaIndex) {
+        self.add(&topic.0, -1);
+    }
+
+    fn add(&mut self, replicas: &[Replica], change: isize) {
+        for Replica { broker_id, .. } in replicas {
+            match self.get(*broker_id).saturating_add_signed(change) {
+                0 => self.0.remove(broker_id),
+                count => self.0.insert(*broker_id, count),
+            };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_base::Uuid;
+
+    use crate::controller::Random;
+    use crate::records::{
+        ClearElrRecord, PartitionChangeRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
+    };
+    use crate::{Delta, Image, Record};
+
+    const BROKERS: [i32; 6] = [0, 1, 2, 3, 4, 5];
+
+    fn random_record(random: &mut Random, step: usize) -> Record {
+        let mut ids = BROKERS;
+        random.shuffle(&mut ids);
+        let (topic, partition_id) = (ids[0].unsigned_abs() % 2, ids[1]);
+        let (name, topic_id) = (topic.to_string(), Uuid::from_u128(topic.into()));
+        random.shuffle(&mut ids);
+        let (replicas, isr, elr) = (ids[..3].to_vec(), ids[2..4].to_vec(), ids[5..].to_vec());
+        match step % 50 {
+            0 => RemoveTopicRecord { topic_id }.into(),
+            1..4 => TopicRecord { name, topic_id }.into(),
+            4..20 => PartitionRecord {
+                topic_id,
+                partition_id,
+                replicas,
+                isr,
+                ..PartitionRecord::default()
+            }
+            .into(),
+            20..49 => PartitionChangeRecord {
+                topic_id,
+                partition_id,
+                replicas: step.is_multiple_of(2).then_some(replicas),
+                eligible_leader_replicas: Some(elr),
+                ..PartitionChangeRecord::default()
+            }
+            .into(),
+            _ => ClearElrRecord::default().into(),
+        }
+    }
+
+    #[test]
+    fn the_index_and_the_counts_agree_with_a_scan() {
+        let (mut image, mut random, mut applied) = (Image::empty(), Random::new(1), 0);
+        for step in 0..1000 {
+            let record = random_record(&mut random, step);
+            applied += usize::from(image.apply(&record, 1, &mut Delta::default()).is_ok());
+            for id in BROKERS {
+                let mut count = 0;
+                for topic in image.topics.iter() {
+                    let mut scanned = Vec::from_iter(&topic.partitions);
+                    scanned.retain(|(_, state)| {
+                        [&state.replicas, &state.isr, &state.elr]
+                            .iter()
+                            .any(|ids| ids.contains(&id))
+                    });
+                    assert_eq!(Vec::from_iter(topic.partitions_on(id)), scanned, "{record:?}");
+                    count += scanned.len();
+                }
+                assert_eq!(image.topics.replica_count(id), count, "{record:?}");
+            }
+        }
+        assert!(applied > 500, "{applied}");
+    }
+}
