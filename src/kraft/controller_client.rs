@@ -182,7 +182,9 @@ impl ControllerLink {
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Outcome<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
         match self {
-            Self::Local(controller) | Self::InQuorum(controller, _) => controller.write(operation).await,
+            Self::Local(controller) | Self::InQuorum(controller, _) => {
+                controller.admin_write(operation).await
+            }
             Self::Remote(..) => Err(ErrorCode::NotController),
         }
     }
@@ -413,7 +415,7 @@ impl ControllerLink {
                 let create = move |c: &mut Controller, image: &Image, _| {
                     c.create_topics(image, &topics, false, &mut permit)
                 };
-                controller.write(create).await
+                controller.admin_write(create).await
             }
             ControllerRoute::Remote(controllers) => {
                 let results = controllers.create_topics(topics, client).await?;

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use super::clock_jumps::ClockJumps;
 use super::record_batches::cut;
-use super::{Command, Job, OpenError, Options, RespondAfter, Responder};
+use super::{Command, Job, OpenError, Options, QUEUED_MAX, RespondAfter, Responder};
 use crate::metadata_log::leading::LeaderLog;
 use crate::metadata_log::store::{MetadataLog, MetadataLogError, apply_control};
 use crate::metadata_publisher::thread::PendingResponses;
@@ -45,6 +45,8 @@ pub(super) struct Active {
     replay: Replay,
     /// Proposals that are not committed yet, oldest first.
     proposed: VecDeque<Proposed>,
+    /// Operations of clients that were taken from the command queue and have not run yet, oldest first.
+    admin_jobs: VecDeque<Job>,
     controller: Controller,
     epoch: i32,
     clock: Arc<dyn Clock>,
@@ -113,6 +115,7 @@ impl Active {
             durable_end: 0,
             replay,
             proposed: VecDeque::new(),
+            admin_jobs: VecDeque::new(),
             // Use a different random seed in each leader epoch: a repeated id would overwrite an existing ACL.
             controller: Controller::new(Arc::clone(config), options.seed ^ u64::from(epoch.unsigned_abs())),
             epoch,
@@ -232,6 +235,10 @@ impl Active {
                         RespondAfter::Committed => early_responses.push(self.write(job)?),
                     }
                 }
+                Command::AdminWrite(job, submitted) => {
+                    last_submitted = Some(submitted);
+                    self.admin_jobs.push_back(job);
+                }
                 Command::Stop(sender) => {
                     stop = Some(sender);
                     break;
@@ -239,6 +246,7 @@ impl Active {
             }
             next = match responses.len() + early_responses.len() {
                 COMMANDS_PER_ROUND_MAX.. => None,
+                _ if self.admin_jobs.len() >= QUEUED_MAX => None,
                 _ if self.clock.monotonic_ms() >= deadline_ms => None,
                 _ => commands.try_recv().ok(),
             };
@@ -247,6 +255,13 @@ impl Active {
             .filter(|_| !commands.is_empty())
             .map(|at| at.elapsed());
         self.run_periodic_tasks(queue_time.unwrap_or_default())?;
+        // These come after the check of the sessions, because heartbeats arrive meanwhile. Each round runs at least one.
+        while let Some(job) = self.admin_jobs.pop_front() {
+            responses.push(self.write(job)?);
+            if responses.len() >= COMMANDS_PER_ROUND_MAX || self.clock.monotonic_ms() >= deadline_ms {
+                break;
+            }
+        }
         self.write_no_op_if_idle()?;
         self.propose(early_responses, responses);
         Ok(stop)
@@ -436,8 +451,11 @@ impl Active {
         self.unsynced = Unsynced::Records;
     }
 
-    /// Returns the time until the next periodic task is due; 0 if one is due now.
+    /// Returns the time until the next round is due without a new command; 0 if it is due now.
     pub(super) fn wait_ms(&self) -> u64 {
+        if !self.admin_jobs.is_empty() {
+            return 0;
+        }
         let now_ms = self.clock.now_ms();
         let idle_due = (self.idle_ms > 0).then_some(self.last_append_ms + self.idle_ms);
         let due = self.periodic_tasks.iter().map(|task| task.due_ms).chain(idle_due);

@@ -108,6 +108,8 @@ type Job = Box<dyn FnOnce(&mut Controller, &Image, i64) -> (Vec<Record>, Respond
 enum Command {
     /// An operation, with the time at which it was submitted.
     Write(Job, RespondAfter, Instant),
+    /// An operation of a client. Those of brokers, such as heartbeats and ISR changes, overtake it.
+    AdminWrite(Job, Instant),
     Stop(oneshot::Sender<()>),
 }
 
@@ -172,12 +174,24 @@ impl ControllerHandle {
         &self,
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Outcome<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
-        self.ask(RespondAfter::Published, operation).await
+        self.ask(
+            |job, now| Command::Write(job, RespondAfter::Published, now),
+            operation,
+        )
+        .await
+    }
+
+    /// Like [`Self::write`], with a lower priority, for requests of clients.
+    pub(crate) async fn admin_write<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce(&mut Controller, &Image, i64) -> Outcome<T> + Send + 'static,
+    ) -> Result<T, ErrorCode> {
+        self.ask(Command::AdminWrite, operation).await
     }
 
     async fn ask<T: Send + 'static>(
         &self,
-        when: RespondAfter,
+        command: fn(Job, Instant) -> Command,
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Outcome<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
         let (sender, receiver) = oneshot::channel();
@@ -189,10 +203,7 @@ impl ControllerHandle {
             };
             (records, Box::new(respond))
         });
-        let sent = self
-            .commands
-            .send(Command::Write(job, when, Instant::now()))
-            .await;
+        let sent = self.commands.send(command(job, Instant::now())).await;
         sent.map_err(|_| ErrorCode::NotController)?;
         receiver.await.unwrap_or(Err(ErrorCode::NotController))
     }
@@ -211,7 +222,8 @@ impl ControllerHandle {
         &self,
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
-        flatten(self.ask(RespondAfter::Committed, refusable(operation)).await)
+        let command = |job, now| Command::Write(job, RespondAfter::Committed, now);
+        flatten(self.ask(command, refusable(operation)).await)
     }
 
     /// Returns whether this node is the only voter, and therefore the leader.

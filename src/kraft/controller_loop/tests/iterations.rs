@@ -175,3 +175,32 @@ async fn controllers_of_another_cluster_only_stop_new_nodes() {
     take(&mut member, ErrorCode::None, Some(batch())).unwrap();
     take(&mut member, ErrorCode::InconsistentClusterId, None).unwrap();
 }
+
+#[tokio::test]
+async fn commands_of_brokers_overtake_those_of_clients() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(0)));
+    let mut member = member_with_clock(dir.path(), &[], clock.clone());
+    let ((sender, mut commands), (ran, order)) = (mpsc::channel(QUEUED_MAX), std::sync::mpsc::channel());
+    let slow_job = |name: &'static str| -> Job {
+        let (clock, ran) = (clock.clone(), ran.clone());
+        Box::new(move |_, _, _| {
+            clock.advance(100);
+            ran.send(name).unwrap();
+            (Vec::new(), Box::new(|_| {}))
+        })
+    };
+    for name in ["first", "second"] {
+        assert!(
+            sender
+                .try_send(Command::AdminWrite(slow_job(name), Instant::now()))
+                .is_ok()
+        );
+    }
+    for (name, has_more) in [("first", true), ("second", false)] {
+        let heartbeat = Command::Write(slow_job("heartbeat"), RespondAfter::Committed, Instant::now());
+        assert!(sender.try_send(heartbeat).is_ok());
+        assert!(member.round(None, &mut commands).is_ok());
+        assert_eq!(Vec::from_iter(order.try_iter()), ["heartbeat", name]);
+        assert_eq!(member.active.as_ref().unwrap().wait_ms() == 0, has_more);
+    }
+}
