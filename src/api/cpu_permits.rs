@@ -12,7 +12,9 @@
 //! exhaust them.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
@@ -20,7 +22,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ottla_replica::scheduler::run_blocking;
 use ottla_storage::batch::{LongWork, WorkBudget};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -32,7 +34,8 @@ const QUICK_BYTES: usize = 256 << 10;
 /// takes almost a millisecond.
 const QUICK_STEPS_MAX: Duration = Duration::from_millis(1);
 
-const PERMIT_WAIT_MAX: Duration = Duration::from_secs(1);
+const PERMIT_WAIT: Duration = Duration::from_secs(1);
+const PERMIT_WAITS_MAX: usize = 5;
 
 /// Maximum memory of a task: the largest window of a zstd decoder.
 const TASK_BYTES_MAX: usize = 128 << 20;
@@ -48,44 +51,63 @@ pub(crate) enum Step {
     NeedsPermit,
 }
 
-/// Permits for long-running work: one per core, or fewer if the memory is small. More would not be faster.
+/// Kinds of work with separate permits, so that none waits behind another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pool {
+    /// Produce, Fetch and all other requests.
+    General,
+    /// Large Metadata responses. After a failover, all clients request one.
+    Metadata,
+    Admin,
+    /// Large requests of brokers to the controller, such as heartbeats and ISR changes after an outage.
+    Control,
+}
+
+/// Permits for long-running work: one per core for general work and half as many for each other kind, or fewer if the memory is small.
 pub struct CpuPermits {
     work: Arc<Semaphore>,
     /// Permits for responses that contain much of a coordinator's state. They are separate, because such a request
     /// holds its permit while it waits for the coordinators.
     responses: Semaphore,
-    /// Permits for large Metadata responses. After a failover, all clients request one, and producers must not wait behind them.
+    /// Number of these permits that have been granted.
+    responses_started: AtomicU64,
     metadata: Arc<Semaphore>,
+    admin: Arc<Semaphore>,
+    control: Arc<Semaphore>,
 }
 
 impl CpuPermits {
     /// `memory_bytes` is the memory that this process may use, if it is known.
     pub fn new(memory_bytes: Option<usize>) -> Self {
         let cores = available_parallelism().map_or(1, std::num::NonZero::get);
+        let half = || Arc::new(Semaphore::new(tasks_max(cores.div_ceil(2), memory_bytes)));
         Self {
             work: Arc::new(Semaphore::new(tasks_max(cores, memory_bytes))),
-            responses: Semaphore::new(cores),
-            metadata: Arc::new(Semaphore::new(tasks_max(cores.div_ceil(2), memory_bytes))),
+            responses: Semaphore::new(cores.div_ceil(2)),
+            responses_started: AtomicU64::new(0),
+            metadata: half(),
+            admin: half(),
+            control: half(),
         }
     }
 
     /// Runs `work` when a permit is available. Returns `None` if it panics.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        Self::run_with(self.work.clone(), work).await
+        self.run_in(Pool::General, work).await
     }
 
-    /// Like [`Self::run`], for large Metadata responses, which use at most half of the cores.
-    pub(crate) async fn run_metadata<T: Send + 'static>(
+    /// Like [`Self::run`], with a permit of `pool`.
+    pub(crate) async fn run_in<T: Send + 'static>(
         &self,
+        pool: Pool,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        Self::run_with(self.metadata.clone(), work).await
-    }
-
-    async fn run_with<T: Send + 'static>(
-        permits: Arc<Semaphore>,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
+        let permits = Arc::clone(match pool {
+            Pool::General => &self.work,
+            Pool::Metadata => &self.metadata,
+            Pool::Admin => &self.admin,
+            Pool::Control => &self.control,
+        });
         // Wait for the permit in a separate task, which uses it immediately. The task of a connection might hold a
         // permit without using it, because it may not be polled until its client has read the previous responses.
         let mut tasks = JoinSet::new();
@@ -122,11 +144,27 @@ impl CpuPermits {
         result == Step::Done
     }
 
-    /// Runs a future that builds a large response, when a permit is available. After one second it runs without a
-    /// permit, because a coordinator that does not respond could occupy all permits.
+    /// Runs a future that builds a large response, when a permit is available.
     pub async fn build_response<T>(&self, response: BoxFuture<'_, T>) -> T {
-        let _permit = timeout(PERMIT_WAIT_MAX, self.responses.acquire()).await;
+        let _permit = self.response_permit().await;
         poll_blocking(response).await
+    }
+
+    /// Returns `None` if no request has received a permit for a second, and after five seconds at the latest, because
+    /// a slow coordinator could occupy all permits.
+    async fn response_permit(&self) -> Option<SemaphorePermit<'_>> {
+        let mut acquire = pin!(self.responses.acquire());
+        for _ in 0..PERMIT_WAITS_MAX {
+            let started = self.responses_started.load(Ordering::Relaxed);
+            if let Ok(permit) = timeout(PERMIT_WAIT, &mut acquire).await {
+                self.responses_started.fetch_add(1, Ordering::Relaxed);
+                return permit.ok();
+            }
+            if self.responses_started.load(Ordering::Relaxed) == started {
+                break;
+            }
+        }
+        None
     }
 }
 
@@ -150,6 +188,46 @@ fn tasks_max(cores: usize, memory_bytes: Option<usize>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn responses_wait_for_a_permit_while_the_queue_advances() {
+        let permits = CpuPermits {
+            responses: Semaphore::new(1),
+            ..CpuPermits::new(None)
+        };
+        for (duration, expected) in [
+            (PERMIT_WAIT / 3, 10),
+            (PERMIT_WAIT * 9 / 10, 6),
+            (PERMIT_WAIT * 3, 1),
+        ] {
+            let responses = (0..10).map(|_| async {
+                let permit = permits.response_permit().await;
+                tokio::time::sleep(duration).await;
+                usize::from(permit.is_some())
+            });
+            let with_permit: usize = futures::future::join_all(responses).await.into_iter().sum();
+            assert_eq!(with_permit, expected, "{duration:?}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn admin_requests_delay_no_other_work() {
+        let permits = CpuPermits::new(Some(0));
+        let (started, mut has_started) = tokio::sync::mpsc::unbounded_channel();
+        let (finish, may_finish) = std::sync::mpsc::channel();
+        let admin = permits.run_in(Pool::Admin, move || {
+            started.send(()).unwrap();
+            may_finish.recv_timeout(Duration::from_secs(60))
+        });
+        let others = async {
+            has_started.recv().await;
+            for pool in [Pool::General, Pool::Metadata, Pool::Control] {
+                permits.run_in(pool, || ()).await;
+            }
+            finish.send(())
+        };
+        assert_eq!(tokio::join!(admin, others), (Some(Ok(())), Ok(())));
+    }
 
     /// Without this limit, a small container with many cores runs out of memory when one client per core sends batches
     /// whose zstd frames have the largest window.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
 use ottla_activity::{Cause, RefusedClient};
 use ottla_base::ErrorCode;
@@ -13,7 +14,7 @@ use ottla_wire::{IntoResponse, MaybeReady, RequestBody, Response, WireError, rep
 use tracing::error;
 
 use super::authorizer::Operation;
-use super::cpu_permits::poll_blocking;
+use super::cpu_permits::{Pool, poll_blocking};
 use super::ctx::{Ctx, Node};
 use super::request_log::LoggedRequest;
 use super::table::{Class, Forwarding, Handler, Row};
@@ -209,15 +210,19 @@ fn context(
 
 /// Calls the handler without blocking the other tasks of this thread.
 fn handle_blocking(row: &'static Row, handler: Handler, ctx: &Ctx, body: Bytes) -> MaybeReady<Response> {
+    let pool = match row.class {
+        Class::Admin => Pool::Admin,
+        Class::Peer if row.key == ApiKey::Envelope as i16 => Pool::Admin,
+        Class::Peer if ctx.connection.listener.is_controller => Pool::Control,
+        _ => Pool::General,
+    };
     let (node, ctx) = (ctx.node.clone(), ctx.clone());
     MaybeReady::exclusive(async move {
         let work = move || ctx.time(|| handler(&ctx, body));
-        match node.cpu_permits.run(work).await {
+        match node.cpu_permits.run_in(pool, work).await {
             // The controller's response to an admin request can be very large, so the response is also processed
             // without blocking other tasks.
-            Some(MaybeReady::Later { future, .. }) if row.class == Class::Admin => {
-                poll_blocking(future).await
-            }
+            Some(MaybeReady::Later { future, .. }) if pool == Pool::Admin => poll_blocking(future).await,
             Some(response) => response.ready().await,
             None => Response::close("request handler was cancelled"),
         }

@@ -3,7 +3,9 @@
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
+use super::header::is_flexible;
 use super::messages::{request_encoded_as, response_encoded_as};
+use super::writer::ResponseWriter;
 use super::{Body, WireError, schema};
 
 /// Type of a decoded request body. Implemented by all requests of kafka-protocol and by those in `wire::messages`.
@@ -75,6 +77,35 @@ pub fn decode<R: RequestBody>(key: i16, version: i16, mut body: Bytes) -> Result
 /// Encodes the body of a response.
 pub fn encode<R: ResponseBody>(key: i16, version: i16, response: R) -> Result<Body, WireError> {
     response.encode_body(key, version)
+}
+
+/// Encodes a response that consists of the throttle time and an array of `count` results. Only one result is in memory at a time: with
+/// the configs of a topic, it takes ten times its encoded size.
+pub fn encode_results(
+    key: i16,
+    version: i16,
+    count: usize,
+    results: impl Iterator<Item: Encodable>,
+) -> Result<Body, WireError> {
+    let mut writer = ResponseWriter::new(is_flexible(key, version));
+    let (mut encoded, mut size) = (BytesMut::new(), 0);
+    writer.i32(0);
+    writer.length(count);
+    for result in results {
+        encoded.clear();
+        result
+            .encode(&mut encoded, response_encoded_as(key, version))
+            .map_err(|error| WireError::Unencodable(error.to_string()))?;
+        size += encoded.len();
+        if size > RESPONSE_BYTES_MAX {
+            return Err(WireError::Unencodable(format!(
+                "it would have at least {size} bytes"
+            )));
+        }
+        writer.bytes(&encoded);
+    }
+    writer.tags(0);
+    Ok(writer.finish())
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ pub const PRIVATE_APIS: [(i32, i16, i16); 3] = [
 ];
 
 pub use body::{Body, Chunk};
-pub use codec::{EncodedResponse, RequestBody, ResponseBody, decode, encode};
+pub use codec::{EncodedResponse, RequestBody, ResponseBody, decode, encode, encode_results};
 pub use error::WireError;
 pub use node_api_versions::NodeApiVersions;
 pub use peer_call::PeerRequest;

@@ -54,6 +54,13 @@ fn metadata_of_a_topic_that_is_named_twice() {
         let names: Vec<&str> = topics.iter().map(|t| t.name.as_ref().unwrap().as_str()).collect();
         assert_eq!(names, ["b", "a"], "version {version}");
     }
+    let renamed = asked.map(|topic| topic.with_topic_id(id));
+    let request = MetadataRequest::default().with_topics(Some(renamed.into()));
+    assert_eq!(
+        client.call(12, &request).topics.len(),
+        1,
+        "one id with several names"
+    );
     // Metadata requests have topic ids since version 10, but can look up topics by id only since version 12.
     let by_id = MetadataRequestTopic::default().with_name(None).with_topic_id(id);
     let request = MetadataRequest::default().with_topics(Some(vec![by_id]));

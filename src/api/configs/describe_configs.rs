@@ -12,17 +12,18 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashSet};
 
+use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, topic_name};
 use ottla_config::describe::{self, Entry};
 use ottla_config::{ConfigError, EffectiveConfig, Kind};
 use ottla_metadata::Image;
 use ottla_metadata::image::{ConfigKind, ConfigResource};
+use ottla_wire::{EncodedResponse, encode_results};
 
 use super::{BROKER_LOGGER, authorize, dynamic_configs, effective, loggers};
 use crate::authorizer::Operation;
@@ -33,45 +34,33 @@ use crate::{Ctx, MaybeReady};
 const KEYS_MAX: usize = 100_000;
 const KEYS_OF_TOPIC: usize = 40;
 
-pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> MaybeReady<DescribeConfigsResponse> {
+pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> MaybeReady<EncodedResponse> {
     let is_unknown = |resource: &&DescribeConfigsResource| {
         ConfigKind::from_code(resource.resource_type).is_none() && resource.resource_type != BROKER_LOGGER
     };
-    let results = match request.resources.iter().find(is_unknown) {
-        Some(unknown) => refuse_all(&request, unknown),
-        None => describe_all(ctx, &request),
-    };
-    MaybeReady::Now(DescribeConfigsResponse::default().with_results(results))
-}
-
-/// As in Kafka, an unknown resource type fails the whole request.
-fn refuse_all(
-    request: &DescribeConfigsRequest,
-    unknown: &DescribeConfigsResource,
-) -> Vec<DescribeConfigsResult> {
-    let name = &unknown.resource_name;
-    let error = ConfigError::bad_request(format!("Unexpected resource type UNKNOWN for resource {name}"));
-    request
-        .resources
-        .iter()
-        .map(|resource| refused(resource, &error))
-        .collect()
-}
-
-fn describe_all(ctx: &Ctx, request: &DescribeConfigsRequest) -> Vec<DescribeConfigsResult> {
+    // As in Kafka, an unknown resource type fails the whole request.
+    let error = request.resources.iter().find(is_unknown).map(|unknown| {
+        let name = &unknown.resource_name;
+        ConfigError::bad_request(format!("Unexpected resource type UNKNOWN for resource {name}"))
+    });
     let image = ctx.image();
     let context = DescribeContext {
         ctx,
         image: &image,
         effective: effective(ctx, &image),
-        request,
+        request: &request,
         keys_left: Cell::new(KEYS_MAX + KEYS_OF_TOPIC * image.topics.len()),
     };
-    request
-        .resources
-        .iter()
-        .map(|resource| context.resource(resource))
-        .collect()
+    let results = request.resources.iter().map(|resource| match &error {
+        Some(error) => refused(resource, error),
+        None => context.resource(resource),
+    });
+    MaybeReady::Now(EncodedResponse(encode_results(
+        ctx.api_key,
+        ctx.api_version,
+        results.len(),
+        results,
+    )))
 }
 
 /// Context for handling one request.

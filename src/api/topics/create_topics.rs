@@ -14,11 +14,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
-use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
+use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use ottla_base::ErrorCode;
 use ottla_base::ids::METADATA_TOPIC;
 use ottla_config::{EffectiveConfig, describe};
 use ottla_metadata::controller::{CreateTopic, CreatedTopic, Problem};
+use ottla_wire::{EncodedResponse, encode_results};
 
 use crate::authorizer::{Operation, Resource};
 use crate::configs::effective;
@@ -27,13 +28,18 @@ use crate::{Ctx, MaybeReady};
 
 const STRICT_QUOTA_FROM: i16 = 6;
 
-pub fn handle(ctx: &Ctx, request: CreateTopicsRequest) -> MaybeReady<CreateTopicsResponse> {
+pub fn handle(ctx: &Ctx, request: CreateTopicsRequest) -> MaybeReady<EncodedResponse> {
     let (refused, accepted) = split_request(ctx, &request.topics);
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let mut topics = refused;
-        topics.extend(create(&ctx, accepted, request.validate_only).await);
-        CreateTopicsResponse::default().with_topics(topics)
+        let results = create(&ctx, accepted.clone(), request.validate_only).await;
+        let defaults = effective(&ctx, &ctx.image());
+        let results = accepted.iter().zip(results).map(|(topic, result)| match result {
+            Ok(created) => made(&ctx, topic, &created, &defaults),
+            Err(problem) => failed(&topic_name(&topic.name), &problem),
+        });
+        let (count, results) = (refused.len() + results.len(), refused.into_iter().chain(results));
+        EncodedResponse(encode_results(ctx.api_key, ctx.api_version, count, results))
     })
 }
 
@@ -98,11 +104,15 @@ fn topic_to_create(topic: &CreatableTopic) -> CreateTopic {
     }
 }
 
-async fn create(ctx: &Ctx, topics: Vec<CreateTopic>, validate_only: bool) -> Vec<CreatableTopicResult> {
+async fn create(
+    ctx: &Ctx,
+    topics: Vec<CreateTopic>,
+    validate_only: bool,
+) -> Vec<Result<CreatedTopic, Problem>> {
     if topics.is_empty() {
         return Vec::new();
     }
-    let requested = topics.clone();
+    let count = topics.len();
     let (controller, quota) = (&ctx.node.controller, ctx.partition_changes(STRICT_QUOTA_FROM));
     let written = controller
         .write(move |c, image, _now_ms| {
@@ -112,24 +122,8 @@ async fn create(ctx: &Ctx, topics: Vec<CreateTopic>, validate_only: bool) -> Vec
         })
         .await;
     match written {
-        Ok(results) => {
-            let defaults = effective(ctx, &ctx.image());
-            let results = requested
-                .iter()
-                .zip(results)
-                .map(|(topic, (_, result))| match result {
-                    Ok(created) => made(ctx, topic, &created, &defaults),
-                    Err(problem) => failed(&topic_name(&topic.name), &problem),
-                });
-            results.collect()
-        }
-        Err(error) => {
-            let problem = Problem::new(error, "");
-            requested
-                .iter()
-                .map(|topic| failed(&topic_name(&topic.name), &problem))
-                .collect()
-        }
+        Ok(results) => results.into_iter().map(|(_, result)| result).collect(),
+        Err(error) => vec![Err(Problem::new(error, "")); count],
     }
 }
 

@@ -31,6 +31,7 @@ use super::auto_create;
 use super::partition_view::view;
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{broker_ids, topic_name};
+use crate::cpu_permits::Pool;
 use crate::{Ctx, MaybeReady, client_failover, endpoints, operations};
 
 /// Maximum number of partitions in a response that is built on a reactor thread. Building it takes about a quarter of a millisecond.
@@ -71,7 +72,13 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
     }
     if let Some(topics) = &mut request.topics {
         let mut seen = HashSet::new();
-        topics.retain(|topic| seen.insert((topic.name.clone(), topic.topic_id)));
+        // The name of a topic with an id is ignored, so it must not make the entries distinct.
+        topics.retain(|topic| {
+            seen.insert((
+                topic.name.clone().filter(|_| topic.topic_id.is_nil()),
+                topic.topic_id,
+            ))
+        });
     }
     let hidden = remove_unauthorized(ctx, &mut request);
     let (missing, errors) = missing_topics(ctx, &request);
@@ -101,7 +108,7 @@ fn describe(
     MaybeReady::later(async move {
         let built = node
             .cpu_permits
-            .run_metadata(move || ctx.time(|| build(&ctx)))
+            .run_in(Pool::Metadata, move || ctx.time(|| build(&ctx)))
             .await;
         built.unwrap_or_else(|| Response::close("request handler was cancelled"))
     })
