@@ -75,7 +75,7 @@ def verdict(figures, row, figure):
     """The target, and whether it is met."""
     miss = miss_of(figures, row, figure)
     target = figure.target.words(figure.unit) if figure.target else "-"
-    return target, "-" if miss is None else "yes" if miss <= 1 else f"no, {miss:.2f} x"
+    return target, "-" if miss is None else "yes" if miss <= 1 else "no" if figure.target.bound == 0 else f"no, {miss:.2f} x"
 
 
 def title(row, figure):

@@ -26,6 +26,8 @@ class Target:
         base = others.get(self.of) if self.of else 1
         if ottla is None or not base:
             return None
+        if self.bound == 0:
+            return math.inf if ottla else 0
         share = ottla / (self.bound * base)
         return (1 / share if share else float("inf")) if self.at_least else share
 

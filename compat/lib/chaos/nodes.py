@@ -102,7 +102,7 @@ class Cluster:
         self.tools = ToolJvm(directory)
         self.schemas = Schemas(KAFKA_HOME / "libs")
         has_java = plan.is_rolling or "kafka" in plan.kinds
-        self.settings = {**SETTINGS, **(WITH_JAVA if has_java else {})}
+        self.settings = {**SETTINGS, **(WITH_JAVA if has_java else {}), **plan.overrides}
         self.recovery_timeout_s = RECOVERY_WITH_JAVA_TIMEOUT_S if has_java else RECOVERY_TIMEOUT_S
         if plan.is_durable:
             self.settings["log.flush.interval.messages"] = "1"

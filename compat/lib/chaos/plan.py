@@ -33,6 +33,8 @@ class Plan(_Stored):
     longest_fault_s: float = 12
     # Limit of the bandwidth from the clients to the nodes, which limits the CPU time of the run. 0 means no limit.
     client_kbit: int = 0
+    # Settings of all nodes, which replace those of the suite.
+    overrides: dict = field(default_factory=dict)
 
 
 @dataclass
