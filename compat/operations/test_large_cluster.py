@@ -131,7 +131,7 @@ def test_replica_limit(ctx):
     refused = create("more", [3, 2, 1])
     assert refused["ErrorCode"] == POLICY_VIOLATION
     assert "Broker 1 would have 101 replicas, but its limit is 100." in refused["ErrorMessage"]
-    cluster.wait_for_metadata()
+    eventually(lambda: all(partitions(node, ["full"]) for node in cluster.brokers), "all brokers know the topic")
     assert write_to_all(cluster, ["full"]) == {0}
 
     def create_placed():
@@ -148,5 +148,5 @@ def test_replica_limit(ctx):
 
     cluster.active_controller().kill9()
     eventually(lambda: create("more", [1], validateOnly=True)["ErrorCode"] == POLICY_VIOLATION, "the new controller knows the limit")
-    succeeded(cluster.any.call("DeleteTopics", Topics=[{"Name": "full"}], TimeoutMs=25000)["Responses"][0])
+    succeeded(cluster.any.call("DeleteTopics", TopicNames=["full"], TimeoutMs=25000)["Responses"][0])
     succeeded(create("more", [3, 2, 1]))

@@ -148,6 +148,8 @@ def test_incomplete_requests(ctx):
 
 
 @pytest.mark.timeout(900)
+# On a saturated machine, the client with its low priority can miss the deadline of 10 s for the first request.
+@pytest.mark.alone
 def test_idle_connections(ctx):
     """Idle connections take little memory."""
     count = min(IDLE, _raise_open_files() // OPEN_FILES_PART - CONNECTIONS)
