@@ -54,6 +54,7 @@ fn metadata_of_a_topic_that_is_named_twice() {
         let names: Vec<&str> = topics.iter().map(|t| t.name.as_ref().unwrap().as_str()).collect();
         assert_eq!(names, ["b", "a"], "version {version}");
     }
+    // This case was not sent to Apache Kafka.
     let renamed = asked.map(|topic| topic.with_topic_id(id));
     let request = MetadataRequest::default().with_topics(Some(renamed.into()));
     assert_eq!(

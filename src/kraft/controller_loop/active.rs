@@ -255,7 +255,8 @@ impl Active {
             .filter(|_| !commands.is_empty())
             .map(|at| at.elapsed());
         self.run_periodic_tasks(queue_time.unwrap_or_default())?;
-        // These come after the check of the sessions, because heartbeats arrive meanwhile. Each round runs at least one.
+        // Admin operations run after the check for expired sessions, which would miss the heartbeats that arrive during them.
+        // Each round runs at least one.
         while let Some(job) = self.admin_jobs.pop_front() {
             responses.push(self.write(job)?);
             if responses.len() >= COMMANDS_PER_ROUND_MAX || self.clock.monotonic_ms() >= deadline_ms {
