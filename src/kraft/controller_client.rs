@@ -69,6 +69,8 @@ pub struct Controllers {
     /// requests.
     heartbeats: ActiveController,
     requests: ActiveController,
+    /// Connection for registrations, producer ids and directory assignments, which must not wait behind forwarded requests.
+    own_requests: ActiveController,
     /// Number of topic creations that have been in flight for longer than [`CLIENT_WAIT_MAX`].
     overdue_creations: AtomicUsize,
     settings: PeerSettings,
@@ -89,6 +91,7 @@ impl Controllers {
         Self {
             heartbeats: connection(),
             requests: connection(),
+            own_requests: connection(),
             overdue_creations: AtomicUsize::new(0),
             request_timeout,
             leader,
@@ -195,7 +198,9 @@ impl ControllerLink {
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         match self {
-            Self::Local(controller) | Self::InQuorum(controller, _) => controller.try_write(operation).await,
+            Self::Local(controller) | Self::InQuorum(controller, _) => {
+                controller.try_admin_write(operation).await
+            }
             Self::Remote(..) => Err(Problem::new(
                 ErrorCode::NotController,
                 "no response from the active controller",
@@ -311,7 +316,7 @@ impl ControllerLink {
                 Ok(epoch)
             }
             ControllerRoute::Remote(controllers) => {
-                let (requests, cluster_id) = (&controllers.requests, &controllers.cluster_id);
+                let (requests, cluster_id) = (&controllers.own_requests, &controllers.cluster_id);
                 let registered = requests.register_broker(cluster_id, &request, RESPONSE_WAIT_MAX);
                 let epoch = registered.await?;
                 controllers.epoch.send_replace(epoch);
@@ -356,7 +361,7 @@ impl ControllerLink {
                 controller.try_write(allocate).await
             }
             ControllerRoute::Remote(controllers) => {
-                let (requests, epoch) = (&controllers.requests, controllers.broker_epoch().await);
+                let (requests, epoch) = (&controllers.own_requests, controllers.broker_epoch().await);
                 requests
                     .allocate_producer_ids(broker_id, epoch, RESPONSE_WAIT_MAX)
                     .await
@@ -389,7 +394,7 @@ impl ControllerLink {
                 let epoch = controllers.broker_epoch().await;
                 // Only the connection for heartbeats is always open.
                 let connection = if has_spare_descriptors() {
-                    &controllers.requests
+                    &controllers.own_requests
                 } else {
                     &controllers.heartbeats
                 };

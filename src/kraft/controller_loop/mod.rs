@@ -189,6 +189,14 @@ impl ControllerHandle {
         self.ask(Command::AdminWrite, operation).await
     }
 
+    /// Like [`Self::admin_write`], for an operation that can fail as a whole.
+    pub(crate) async fn try_admin_write<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        flatten(self.admin_write(refusable(operation)).await)
+    }
+
     async fn ask<T: Send + 'static>(
         &self,
         command: fn(Job, Instant) -> Command,

@@ -199,8 +199,8 @@ impl QuorumMember {
         }
     }
 
-    /// Processes one event and its consequences.
-    fn process(
+    /// Waits for an event, a command or a timer, and processes it. A leader then processes all queued events.
+    pub(super) fn process(
         &mut self,
         commands: &mut mpsc::Receiver<Command>,
         events: &mut mpsc::Receiver<Event>,
@@ -228,6 +228,15 @@ impl QuorumMember {
             Wakeup::Command(command) => self.round(command, commands)?,
             Wakeup::Nothing => self.round(None, commands)?,
         };
+        // Each fetch of another node is an event. With one event per round, a busy leader would commit late, and would resign because
+        // it had not seen the fetches of the voters.
+        for _ in 0..events.len() {
+            if self.active.is_some()
+                && let Ok(event) = events.try_recv()
+            {
+                self.handle_event(event)?;
+            }
+        }
         let actions = self.quorum.tick(self.now());
         self.perform(actions)?;
         if self.is_repairing && self.quorum.lost_end().is_none() {

@@ -204,3 +204,21 @@ async fn commands_of_brokers_overtake_those_of_clients() {
         assert_eq!(member.active.as_ref().unwrap().wait_ms() == 0, has_more);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_processes_all_queued_events_between_two_rounds() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = member(dir.path(), &[]);
+    let (_handle, mut commands) = mpsc::channel(QUEUED_MAX);
+    let (sender, mut events) = mpsc::channel(QUEUED_MAX);
+    for id in 2..100 {
+        let observer = ReplicaKey {
+            id,
+            directory_id: Uuid::nil(),
+        };
+        let fetch = Event::Confirmed(member.quorum.leader().0, observer, Some(0));
+        assert!(sender.try_send(fetch).is_ok());
+    }
+    assert!(tokio::task::block_in_place(|| member.process(&mut commands, &mut events)).is_ok());
+    assert!(events.is_empty());
+}
