@@ -1,11 +1,11 @@
 //! Creates and deletes ACLs. Each ACL has an id that is used only in metadata records.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use ottla_base::ErrorCode;
 use ottla_base::address::AddressRange;
-use ottla_base::{ErrorCode, Uuid};
 
 use super::{Controller, Outcome, Problem};
 use crate::features::MetadataVersion;
@@ -26,6 +26,9 @@ const RESOURCE_TYPES: RangeInclusive<i8> = 2..=7;
 const PATTERN_TYPES: RangeInclusive<i8> = 3..=4;
 const OPERATIONS: RangeInclusive<i8> = 2..=15;
 const PERMISSION_TYPES: RangeInclusive<i8> = 2..=3;
+
+/// The ACLs that a filter has deleted.
+type FilterResult = Result<Vec<Arc<Acl>>, Problem>;
 
 impl Controller {
     /// Creating an ACL that already exists succeeds without a new record.
@@ -53,95 +56,65 @@ impl Controller {
     }
 
     /// Deletes the ACLs that match any of the filters. The response lists the matches of each filter.
-    pub fn delete_acls(
-        &self,
-        image: &Image,
-        filters: &[AclFilter],
-    ) -> Outcome<Vec<Result<Vec<Arc<Acl>>, Problem>>> {
-        let refuse = |message: String| {
+    pub fn delete_acls(&self, image: &Image, filters: &[AclFilter]) -> Outcome<Vec<FilterResult>> {
+        delete_matching(&image.acls, filters).unwrap_or_else(|message| {
             let refused = Err(Problem::new(ErrorCode::PolicyViolation, message));
             Outcome::nothing(vec![refused; filters.len()])
-        };
-        let candidates = Candidates::of(&image.acls);
-        let comparisons = filters.iter().map(|filter| candidates.of_filter(filter).len());
-        if comparisons.sum::<usize>() > COMPARISONS_MAX {
-            let count = image.acls.len();
-            return refuse(format!(
-                "{} filters are too many for {count} ACLs.",
-                filters.len()
+        })
+    }
+}
+
+/// Reads each ACL once, and compares it with the filters that allow its resource name and its principal. The ACLs are scattered in
+/// memory, so a pass for each filter would miss the cache in each comparison. The error names the exceeded limit.
+fn delete_matching(acls: &Acls, filters: &[AclFilter]) -> Result<Outcome<Vec<FilterResult>>, String> {
+    let mut response = Vec::from_iter(
+        filters
+            .iter()
+            .map(|filter| check_filter(filter).map(|()| Vec::new())),
+    );
+    let mut by_name_and_principal: HashMap<_, Vec<_>> = HashMap::new();
+    for (filter, result) in filters.iter().zip(&mut response) {
+        if let Ok(deleted) = result {
+            let key = (filter.exact_name(), filter.principal.as_deref());
+            by_name_and_principal
+                .entry(key)
+                .or_default()
+                .push((filter, deleted));
+        }
+    }
+    let (mut records, mut comparisons, mut matches) = (Vec::new(), 0, 0);
+    for (&id, acl) in acls {
+        let (name, principal) = (Some(&*acl.resource_name), Some(&*acl.principal));
+        let earlier_matches = matches;
+        for key in [(name, principal), (name, None), (None, principal), (None, None)] {
+            for (filter, deleted) in by_name_and_principal.get_mut(&key).into_iter().flatten() {
+                comparisons += 1;
+                if filter.matches(acl) {
+                    deleted.push(Arc::clone(acl));
+                    matches += 1;
+                }
+            }
+        }
+        if matches > earlier_matches {
+            records.push(Record::from(RemoveAccessControlEntryRecord { id }));
+        }
+        if comparisons > COMPARISONS_MAX {
+            return Err(format!(
+                "{} filters are too many for {} ACLs.",
+                filters.len(),
+                acls.len()
             ));
         }
-        let mut deleted: BTreeSet<Uuid> = BTreeSet::new();
-        let mut matches = 0;
-        let mut response = Vec::with_capacity(filters.len());
-        for filter in filters {
-            let matching = candidates
-                .of_filter(filter)
-                .iter()
-                .filter(|(_, acl)| filter.matches(acl));
-            let matching = check_filter(filter).map(|()| matching.copied().collect::<Vec<_>>());
-            for (id, _) in matching.iter().flatten() {
-                deleted.insert(**id);
-                matches += 1;
-            }
-            if deleted.len() > RECORDS_MAX {
-                return refuse(format!("One request can delete at most {RECORDS_MAX} ACLs."));
-            }
-            if matches > MATCHES_MAX {
-                return refuse(format!(
-                    "The filters have more than {MATCHES_MAX} matches in total."
-                ));
-            }
-            response.push(matching.map(|acls| acls.into_iter().map(|(_, acl)| acl.clone()).collect()));
+        if records.len() > RECORDS_MAX {
+            return Err(format!("One request can delete at most {RECORDS_MAX} ACLs."));
         }
-        let records = deleted
-            .into_iter()
-            .map(|id| Record::from(RemoveAccessControlEntryRecord { id }));
-        Outcome {
-            records: records.collect(),
-            response,
+        if matches > MATCHES_MAX {
+            return Err(format!(
+                "The filters have more than {MATCHES_MAX} matches in total."
+            ));
         }
     }
-}
-
-/// The ACLs that filters are compared with, in the order of their ids.
-#[derive(Default)]
-struct Candidates<'a> {
-    all: Vec<(&'a Uuid, &'a Arc<Acl>)>,
-    by_name: HashMap<&'a str, Vec<(&'a Uuid, &'a Arc<Acl>)>>,
-    by_principal: HashMap<&'a str, Vec<(&'a Uuid, &'a Arc<Acl>)>>,
-}
-
-impl<'a> Candidates<'a> {
-    fn of(acls: &'a Acls) -> Self {
-        let mut candidates = Self::default();
-        for entry @ (_, acl) in acls {
-            candidates.all.push(entry);
-            candidates
-                .by_name
-                .entry(&acl.resource_name)
-                .or_default()
-                .push(entry);
-            candidates
-                .by_principal
-                .entry(&acl.principal)
-                .or_default()
-                .push(entry);
-        }
-        candidates
-    }
-
-    /// Returns the ACLs that the filter can match.
-    fn of_filter(&self, filter: &AclFilter) -> &[(&'a Uuid, &'a Arc<Acl>)] {
-        let indexes = [
-            (&self.by_name, filter.exact_name()),
-            (&self.by_principal, filter.principal.as_deref()),
-        ];
-        let lists = indexes
-            .into_iter()
-            .filter_map(|(index, key)| Some(index.get(key?).map(Vec::as_slice).unwrap_or_default()));
-        lists.min_by_key(|list| list.len()).unwrap_or(&self.all)
-    }
+    Ok(Outcome { records, response })
 }
 
 fn check(acl: &Acl) -> Result<(), Problem> {
@@ -212,6 +185,8 @@ fn invalid(message: String) -> Problem {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::super::tests::{TestController, image_of};
     use super::*;
 
