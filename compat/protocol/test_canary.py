@@ -145,6 +145,31 @@ def test_tasks_of_a_streams_group(ctx):
     canary.attack("33 heartbeats of 400,000 tasks", attack, cpu_max_s=CPU_MAX_S)
 
 
+def test_assignment_of_a_large_streams_group(ctx):
+    """The assignment of 10,000 stateful tasks with standby replicas to 200 members does not delay other clients."""
+    canary = Canary(ctx, ctx.new_broker({"group.streams.num.standby.replicas": 2, "group.streams.initial.rebalance.delay.ms": 0}))
+    topics = [f"wide-{number}" for number in range(10)]
+    canary.create(topics, partitions=1000)
+    canary.coordinator("application")
+    subtopologies = [{"SubtopologyId": name, "SourceTopics": [name], "StateChangelogTopics": [{"Name": name}]} for name in topics]
+
+    def attack():
+        group, times_s, tasks = _member_id(), [], []
+        for number in range(200):
+            start = time.monotonic()
+            response = canary.call_coordinator("StreamsGroupHeartbeat", 0, {
+                "GroupId": group, "MemberId": _member_id(), "RebalanceTimeoutMs": 60_000, "Topology": {"Subtopologies": subtopologies},
+                "ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": [], "ProcessId": f"process-{number}", "ClientTags": []})
+            times_s.append(time.monotonic() - start)
+            expect(response["ErrorCode"] == 0, f"the member has not joined: {response}")
+            tasks.append(sum(len(ids["Partitions"]) for ids in response["ActiveTasks"] or []))
+            # A group computes at most one assignment per second.
+            time.sleep(1.1 if number == 198 else 0.02)
+        expect(tasks[0] == 10_000, f"the first member has {tasks[0]} tasks")
+        print(f"longest heartbeat: {1000 * max(times_s):.0f} ms", flush=True)
+    canary.attack("200 members of a group with 10,000 tasks", attack)
+
+
 def _pipeline(canary, api, version, request, count, connections=4):
     """Sends the request `count` times on each connection at once, and reads all responses."""
     clients = [canary.connect() for _ in range(connections)]

@@ -39,7 +39,7 @@ const PERMIT_WAITS_MAX: usize = 5;
 
 /// Maximum memory of a task: the largest window of a zstd decoder.
 const TASK_BYTES_MAX: usize = 128 << 20;
-/// All tasks together use at most the available memory divided by this number.
+/// The tasks of one pool use at most the available memory divided by this number.
 const TASKS_PART: usize = 4;
 
 /// Result of one step of [`CpuPermits::try_run_steps`].

@@ -167,7 +167,7 @@ impl GroupShard {
             }
         };
         let Some(topics) = request.topics else {
-            return self.fetch_all_offsets(group, fetch);
+            return self.fetch_all_offsets(group, is_unstable);
         };
         let fetch_topic = |topic: FetchTopic| FetchedTopic {
             topic_id: topic.topic_id,
@@ -181,11 +181,7 @@ impl GroupShard {
         topics.into_iter().map(fetch_topic).collect()
     }
 
-    fn fetch_all_offsets(
-        &self,
-        group: &str,
-        fetch: impl Fn(&str, Uuid, i32) -> FetchedOffset,
-    ) -> Vec<FetchedTopic> {
+    fn fetch_all_offsets(&self, group: &str, is_unstable: impl Fn(&str, i32) -> bool) -> Vec<FetchedTopic> {
         if !self.has_group(group) {
             return Vec::new();
         }
@@ -194,8 +190,14 @@ impl GroupShard {
             topic_id: Uuid::nil(),
             name: name.clone(),
             partitions: partitions
-                .keys()
-                .map(|partition| fetch(name, Uuid::nil(), *partition))
+                .iter()
+                .map(|(&partition, committed)| {
+                    if is_unstable(name, partition) {
+                        no_offset(partition, ErrorCode::UnstableOffsetCommit)
+                    } else {
+                        fetched(partition, committed)
+                    }
+                })
                 .collect(),
         };
         topics.map(fetch_topic).collect()

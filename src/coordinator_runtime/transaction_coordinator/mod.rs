@@ -241,6 +241,7 @@ impl TransactionCoordinator {
             codec: Codec::None,
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
+            long_commands: None,
         };
         let state = self.image.load();
         let state = state.partition(TRANSACTION_STATE, partition.name().partition);

@@ -247,7 +247,8 @@ fn a_panic_affects_only_its_own_job() {
 
 #[test]
 fn lookups_are_limited_in_each_directory() {
-    let world = TestDirs::new(3);
+    assert_eq!(TestDirs::new(3).dir_io.queues[0].lookups.available_permits(), 1);
+    let world = TestDirs::new(3 * LOOKUPS_MAX);
     let (started, starts) = mpsc::channel();
     let (gates, lookups): (Vec<_>, Vec<_>) = (0..3 * LOOKUPS_MAX)
         .map(|_| {
