@@ -9,7 +9,7 @@ from pathlib import Path
 
 import toolchains
 from ports import free_ports
-from side_by_side import BenchBroker
+from side_by_side import BenchBroker, Unfinished
 
 SETTLE_S = 120
 VOTERS = 3
@@ -28,6 +28,8 @@ class Node(BenchBroker):
         properties["controller.quorum.voters"] = ",".join(f"{node.node_id}@{node.controller}" for node in self.nodes[:VOTERS])
         if self.node_id > VOTERS:
             properties |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{self.bootstrap}"}
+        if "metadata.log.dir" in properties:
+            properties["metadata.log.dir"] += f"/node-{self.node_id}"
         if "ssl.keystore.location" in properties:
             properties["listeners"] += f",SSL://{self.tls_bootstrap}"
             properties["listener.security.protocol.map"] += ",SSL:SSL"
@@ -134,7 +136,7 @@ def wait_until(condition):
         if found := condition():
             return found
         time.sleep(0.1)
-    raise SystemExit("the cluster did not settle")
+    raise Unfinished("the cluster did not settle")
 
 
 def run_with_librdkafka(program):

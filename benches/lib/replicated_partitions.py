@@ -8,7 +8,7 @@ from contextlib import closing
 
 import rows
 from combined_nodes import SETTLE_S, Cluster, wait_until
-from side_by_side import cpu, drive
+from side_by_side import Unfinished, cpu, drive, optional_for_kafka
 
 TOPICS, PER_TOPIC = [f"many-{number}" for number in range(40)], 100
 RATE = 500
@@ -28,7 +28,7 @@ ROWS = (REST, ONE_BUSY, FAILOVER, START)
 
 def measure(figures, kind, options, work_dir, tools):
     from confluent_kafka import Producer
-    with closing(Cluster(kind, work_dir, tools)) as cluster:
+    with optional_for_kafka(kind, "4,000 partitions"), closing(Cluster(kind, work_dir, tools)) as cluster:
         for topic in TOPICS:
             cluster.create_topic(topic, PER_TOPIC)
         producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "log_level": 0})
@@ -59,7 +59,7 @@ def write_to_all(producer):
         for partition in range(PER_TOPIC):
             producer.produce(topic, b"x" * 100, partition=partition, on_delivery=lambda error, _: errors.append(error))
     if unacknowledged := producer.flush(SETTLE_S):
-        raise SystemExit(f"{unacknowledged} records were not acknowledged within {SETTLE_S} s")
+        raise Unfinished(f"{unacknowledged} records were not acknowledged within {SETTLE_S} s")
     if any(errors):
         raise SystemExit(f"a record was lost: {next(filter(None, errors))}")
 

@@ -7,6 +7,7 @@ import statistics
 import subprocess
 import sys
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 from broker import Broker
@@ -17,6 +18,21 @@ KINDS = ("kafka", "ottla")
 DRIVER_TIMEOUT_S = 900
 # The checks in compat/ lower these settings to save time. Benchmarks use the default values.
 PRODUCTION_SETTINGS = {"broker.session.timeout.ms": "9000", "broker.heartbeat.interval.ms": "2000", "log.cleaner.dedupe.buffer.size": str(128 << 20)}
+
+
+class Unfinished(SystemExit):
+    """A broker has not completed a workload."""
+
+
+@contextmanager
+def optional_for_kafka(kind, name):
+    """Continues without the remaining figures of Apache Kafka, for workloads that can be too large for it on this machine."""
+    try:
+        yield
+    except Unfinished as reason:
+        if kind != "kafka":
+            raise
+        print(f"{name}: Apache Kafka did not finish: {reason}", flush=True)
 
 
 class BenchBroker(Broker):
@@ -95,7 +111,7 @@ def drive(command, broker=None, **options):
         words += [f"--{name.replace('_', '-')}", *([] if value is True else [str(value)])]
     done = subprocess.run(words, capture_output=True, text=True, timeout=DRIVER_TIMEOUT_S, check=False)
     if done.returncode != 0:
-        raise SystemExit(f"{' '.join(words)} failed\n{done.stdout}{done.stderr}")
+        raise Unfinished(f"{' '.join(words)} failed\n{done.stdout}{done.stderr}")
     phases = [json.loads(line) for line in done.stdout.splitlines()]
     return {phase["phase"]: phase for phase in phases}
 
