@@ -7,6 +7,7 @@ import resource
 import socket
 import struct
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
@@ -22,6 +23,7 @@ SECONDS = int(os.environ.get("CHECKER_SECONDS", "90"))
 PER_TOPIC = 100
 # The shorter intervals of the other scenarios would occupy the machine with 60,000 replicas.
 DEFAULT_INTERVALS = {"log.retention.check.interval.ms": 300_000, "replica.lag.time.max.ms": 30_000}
+SHORT_SESSIONS = {"broker.session.timeout.ms": 1000, "broker.heartbeat.interval.ms": 200}
 POLICY_VIOLATION = 44
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
 
@@ -150,3 +152,59 @@ def test_replica_limit(ctx):
     eventually(lambda: create("more", [1], validateOnly=True)["ErrorCode"] == POLICY_VIOLATION, "the new controller knows the limit")
     succeeded(cluster.any.call("DeleteTopics", TopicNames=["full"], TimeoutMs=25000)["Responses"][0])
     succeeded(create("more", [3, 2, 1]))
+
+
+def fenced_brokers(cluster):
+    return [int(found) for node in cluster.voters for found in re.findall(r"session expired; fencing broker broker_id=(\d+)", node.log_text())]
+
+
+@pytest.mark.alone
+def test_short_sessions_with_a_hanging_controller(ctx):
+    """The next controller fences a broker that hangs too, but none of those that still wait for its predecessor (decision 40)."""
+    # The election begins shortly after the brokers have repeated their first request to the hanging controller.
+    cluster = Cluster(ctx, 4, 3, settings={**SHORT_SESSIONS, "controller.quorum.fetch.timeout.ms": 3000})
+    cluster.create("orders", [4, 1, 2])
+    cluster.write("orders", *numbered(1))
+    cluster.active_controller().pause()
+    cluster[4].pause()
+    cluster.wait_for("orders", isr=[1, 2])
+    assert fenced_brokers(cluster) == [4]
+    assert cluster.offsets("orders") == (0, 1)
+
+
+@pytest.mark.alone
+def test_flood_of_admin_requests(ctx):
+    """Slow admin requests neither end the sessions of healthy brokers nor prevent a failover, and each one gets a response (decision 40)."""
+    cluster = Cluster(ctx, 4, 3, settings={"broker.session.timeout.ms": 2000})
+    cluster.create("orders", [4, 1, 2])
+    controller, epoch = cluster.active_controller(), cluster.quorum()["LeaderEpoch"]
+    acl = {"ResourceType": 2, "ResourcePatternType": 3, "Principal": "User:alice", "Host": "*", "Operation": 3, "PermissionType": 3}
+    for first in range(0, 100_000, 10_000):
+        created = controller.call_controller("CreateAcls", Creations=[{**acl, "ResourceName": f"topic-{first + number}"} for number in range(10_000)])
+        succeeded(created["Results"][0])
+    # The controller compares each of these filters with all ACLs, which is the most that it allows for one request.
+    filters = [{"ResourceTypeFilter": 1, "ResourceNameFilter": None, "PatternTypeFilter": 1, "PrincipalFilter": None, "HostFilter": f"10.0.0.{number}",
+                "Operation": 1, "PermissionType": 1} for number in range(200)]
+
+    def flood(until):
+        """Returns the longest response time in seconds."""
+        longest_s = 0
+        while (start := time.monotonic()) < until:
+            succeeded(controller.call_controller("DeleteAcls", Filters=filters)["FilterResults"][0])
+            longest_s = max(longest_s, time.monotonic() - start)
+        return longest_s
+
+    with ThreadPoolExecutor(40) as pool:
+        until = time.monotonic() + 15
+        times_s = pool.map(flood, [until] * 40)
+        time.sleep(5)
+        # The broker requests its first block of producer ids from the controller.
+        start = time.monotonic()
+        eventually(lambda: cluster[2].call("InitProducerId", TransactionalId=None)["ErrorCode"] == 0, "the broker has producer ids", 60)
+        broker_s = time.monotonic() - start
+        cluster[4].pause()
+        cluster.wait_for("orders", leader=1)
+    admin_s = max(times_s)
+    print(f"request of a broker: {broker_s:.2f} s; 40 concurrent admin requests: {admin_s:.1f} s at most")
+    assert broker_s < admin_s / 3
+    assert (fenced_brokers(cluster), cluster.quorum()["LeaderEpoch"]) == ([4], epoch)

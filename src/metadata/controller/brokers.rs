@@ -9,6 +9,10 @@ use super::{Controller, Draft, Outcome, Problem, ReplicaReport};
 use crate::image::{Broker, Image, Partition, Topic};
 use crate::records::{BrokerRegistrationChangeRecord, Record};
 
+/// Time that a broker needs to reach a new controller besides the request timeout: the wait of a fetch (500 ms), a request to another
+/// voter, and new connections.
+const DISCOVERY_MS: i64 = 2_000;
+
 /// Broker state that is not stored in the metadata log.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
@@ -19,6 +23,8 @@ pub(super) struct Session {
     shutdown_offset: Option<i64>,
     /// The broker has refused a connection since its last heartbeat.
     pub(super) is_suspected: bool,
+    /// The session began with the election of this controller, and the broker has not reached it yet.
+    is_inherited: bool,
 }
 
 impl Session {
@@ -28,6 +34,15 @@ impl Session {
             metadata_offset: -1,
             shutdown_offset: None,
             is_suspected: false,
+            is_inherited: false,
+        }
+    }
+
+    /// Returns the session of a broker that was unfenced when this controller was elected.
+    pub(super) fn inherited(now_ms: i64) -> Self {
+        Self {
+            is_inherited: true,
+            ..Self::new(now_ms)
         }
     }
 
@@ -123,6 +138,7 @@ impl Controller {
         } else if let Some(session) = self.sessions.get_mut(&broker.id) {
             session.last_contact_ms = now_ms;
             session.is_suspected = false;
+            session.is_inherited = false;
             session.metadata_offset = request.current_metadata_offset;
         }
         let response = HeartbeatResponse {
@@ -141,18 +157,26 @@ impl Controller {
     /// The broker of this process is fenced too: it may need minutes to recover its logs, and other brokers can lead
     /// its partitions meanwhile. If it is the only broker, it is not fenced, because no other broker could take over.
     pub fn fence_stale(&mut self, image: &Image, now_ms: i64) -> Result<Outcome<Option<i32>>, Problem> {
-        let timeout_ms = self.config.get(keys::BROKER_SESSION_TIMEOUT_MS).into();
         let spared = self.local_broker().filter(|_| image.brokers.len() == 1);
         let stale = image.brokers.values().find(|broker| {
             let session = self.sessions.get(&broker.id);
             !broker.fenced
                 && Some(broker.id) != spared
-                && session.is_none_or(|s| !s.is_valid(now_ms, timeout_ms))
+                && session.is_none_or(|s| !s.is_valid(now_ms, self.fencing_timeout_ms(s)))
         });
         let Some(broker) = stale else {
             return Ok(Outcome::nothing(None));
         };
         Ok(self.fence(image, broker)?.map(|()| Some(broker.id)))
+    }
+
+    /// If the previous controller hangs, a broker finds this one only after a request has timed out (decision 40).
+    fn fencing_timeout_ms(&self, session: &Session) -> i64 {
+        let timeout_ms = i64::from(self.config.get(keys::BROKER_SESSION_TIMEOUT_MS));
+        if !session.is_inherited {
+            return timeout_ms;
+        }
+        timeout_ms.max(i64::from(self.config.get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS)) + DISCOVERY_MS)
     }
 
     /// Fences a broker and ends its session, even if partitions go offline as a result.
@@ -411,19 +435,35 @@ mod tests {
     use super::*;
     use crate::controller::tests::cluster;
 
-    /// Returns the default configuration, which is that of broker 1.
-    fn config() -> Arc<BrokerConfig> {
+    /// Returns the configuration of broker 1.
+    fn config(session_timeout_ms: i32) -> Arc<BrokerConfig> {
         let source = Source {
             file: None,
-            overrides: &[],
+            overrides: &[("broker.session.timeout.ms".into(), session_timeout_ms.to_string())],
             environment: &|_| None,
         };
         Arc::new(BrokerConfig::load(&source).expect("a configuration"))
     }
 
     #[test]
+    fn a_short_session_starts_when_the_broker_has_found_the_new_controller() {
+        let image = cluster(&[(2, false), (3, false)]);
+        let mut controller = Controller::new(config(1_000), 1);
+        controller.activate(&image, 0);
+        let heartbeat = Heartbeat {
+            broker_id: 3,
+            broker_epoch: image.brokers[&3].epoch,
+            ..Heartbeat::default()
+        };
+        controller.heartbeat(&image, &heartbeat, 2_500).unwrap();
+        for (now_ms, fenced) in [(3_499, None), (3_500, Some(3)), (4_000, Some(2))] {
+            assert_eq!(controller.fence_stale(&image, now_ms).unwrap().response, fenced);
+        }
+    }
+
+    #[test]
     fn the_broker_of_this_process_is_fenced_where_others_can_lead() {
-        let config = config();
+        let config = config(9_000);
         for (brokers, fenced) in [(&[(1, false)][..], None), (&[(1, false), (2, false)], Some(1))] {
             let image = cluster(brokers);
             let mut controller = Controller::new(config.clone(), 1);
