@@ -123,6 +123,7 @@ def test_replica_limit(ctx):
     cluster = Cluster(ctx, 4, 3, start=False)
     cluster[1].overrides["ottla.broker.max.replicas"] = str(PER_TOPIC)
     cluster.start()
+    assert "limits new partitions limit=100" in cluster[1].log_text()
 
     def create(name, replicas, count=1, **options):
         assignments = [{"PartitionIndex": index, "BrokerIds": replicas} for index in range(count)]

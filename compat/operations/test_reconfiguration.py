@@ -280,3 +280,12 @@ def test_preferred_leader(ctx):
     link.heal()
     cluster.wait_for("t", leader=1)
     cluster.expect_values("t", ["v"])
+
+
+@pytest.mark.ottla
+def test_min_isr_of_the_controller_overrides_that_of_a_broker(ctx):
+    """A broker warns if its min.insync.replicas has no effect."""
+    cluster = Cluster(ctx, 2, start=False)
+    cluster[1].overrides["min.insync.replicas"] = "2"
+    cluster.start()
+    assert ["lowers min.insync.replicas" in node.log_text() for node in cluster.brokers] == [True, False]

@@ -26,7 +26,7 @@ use ottla_supervisor::critical;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use super::assignments_manager::AssignmentsManager;
 use super::peer_settings::PeerSettingsResult;
@@ -61,6 +61,7 @@ impl Joining {
         let lifecycle = BrokerLifecycle::register(node.controller.clone(), self.identity.clone()).await?;
         self.identity.previous_broker_epoch = lifecycle.epoch();
         (&mut self.is_known).await.map_err(io::Error::other)?;
+        warn_about_lower_min_isr(node);
         let membership = Membership {
             broker_id: self.identity.broker_id,
             incarnation_id: self.identity.incarnation_id,
@@ -118,6 +119,10 @@ impl BrokerRole {
         let heartbeats = tokio::spawn(critical("broker heartbeats", {
             let (lifecycle, dir_failures) = (lifecycle.clone(), dir_failures.clone());
             let (replicas, replicas_max) = (node.replicas.clone(), replicas_max(config));
+            info!(
+                limit = replicas_max,
+                "ottla.broker.max.replicas limits new partitions"
+            );
             let report = move || ReplicaReport {
                 replicas_max,
                 ..replicas.report()
@@ -239,6 +244,20 @@ impl BrokerRole {
         }
         self.log_manager.stop().await;
         self.lifecycle.epoch()
+    }
+}
+
+/// With eligible leader replicas (KIP-966), the controller stores its own value as the default of the cluster, which overrides the files
+/// of the brokers.
+fn warn_about_lower_min_isr(node: &Node) {
+    let configured = node.config.get(keys::MIN_INSYNC_REPLICAS);
+    let effective = node.replicas.config().get(keys::MIN_INSYNC_REPLICAS);
+    if effective < configured {
+        warn!(
+            configured,
+            effective,
+            "a dynamic config lowers min.insync.replicas; change it with `ottla config set broker/default`"
+        );
     }
 }
 
