@@ -16,7 +16,7 @@ use crate::records::{Record, RemoveAccessControlEntryRecord};
 const RECORDS_MAX: usize = 10_000;
 /// Maximum number of ACLs in a DeleteAcls response, which lists an ACL for each filter that matches it.
 const MATCHES_MAX: usize = 100_000;
-/// Maximum number of comparisons between filters and ACLs per request. They take about 100 ms of the controller thread.
+/// Maximum number of comparisons between filters and ACLs per request. They take about 250 ms of the controller thread.
 const COMPARISONS_MAX: usize = 20_000_000;
 
 const CLUSTER_TYPE: i8 = 4;
