@@ -9,6 +9,7 @@ import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 from _cluster import Cluster, succeeded
@@ -187,25 +188,27 @@ def test_flood_of_admin_requests(ctx):
     filters = [{"ResourceTypeFilter": 1, "ResourceNameFilter": None, "PatternTypeFilter": 1, "PrincipalFilter": None, "HostFilter": f"10.0.0.{number}",
                 "Operation": 1, "PermissionType": 1} for number in range(200)]
 
-    def flood(until):
+    def flood(call):
         """Returns the longest response time in seconds."""
         longest_s = 0
         while (start := time.monotonic()) < until:
-            succeeded(controller.call_controller("DeleteAcls", Filters=filters)["FilterResults"][0])
+            succeeded(call("DeleteAcls", Filters=filters)["FilterResults"][0])
             longest_s = max(longest_s, time.monotonic() - start)
         return longest_s
 
-    with ThreadPoolExecutor(40) as pool:
-        until = time.monotonic() + 15
-        times_s = pool.map(flood, [until] * 40)
+    until = time.monotonic() + 15
+    with ThreadPoolExecutor(42) as pool:
+        times_s = pool.map(flood, [controller.call_controller] * 40)
+        forwarded_times_s = pool.map(flood, [partial(cluster[2].call, wait_s=90)] * 2)
         time.sleep(5)
-        # The broker requests its first block of producer ids from the controller.
+        # The broker requests its first block of producer ids from the controller, while it forwards admin requests.
         start = time.monotonic()
         eventually(lambda: cluster[2].call("InitProducerId", TransactionalId=None)["ErrorCode"] == 0, "the broker has producer ids", 60)
         broker_s = time.monotonic() - start
         cluster[4].pause()
         cluster.wait_for("orders", leader=1)
+        assert time.monotonic() < until, "the failover does not wait for the end of the flood"
     admin_s = max(times_s)
-    print(f"request of a broker: {broker_s:.2f} s; 40 concurrent admin requests: {admin_s:.1f} s at most")
+    print(f"request of a broker: {broker_s:.2f} s; 40 concurrent admin requests: {admin_s:.1f} s at most, forwarded ones {max(forwarded_times_s):.1f} s")
     assert broker_s < admin_s / 3
     assert (fenced_brokers(cluster), cluster.quorum()["LeaderEpoch"]) == ([4], epoch)

@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 
 import _records
 import pytest
-from _cluster import NOT_ENOUGH_REPLICAS, Cluster, TransactionalProducer, stays, succeeded
+from _cluster import NOT_ENOUGH_REPLICAS, TOPIC_RESOURCE, Cluster, TransactionalProducer, stays, succeeded
 from _nodes import BROKER
 from _records import numbered
 
@@ -282,10 +282,12 @@ def test_preferred_leader(ctx):
     cluster.expect_values("t", ["v"])
 
 
-@pytest.mark.ottla
 def test_min_isr_of_the_controller_overrides_that_of_a_broker(ctx):
-    """A broker warns if its min.insync.replicas has no effect."""
+    """min.insync.replicas in the file of a broker has no effect under a dedicated controller. Ottla logs a warning."""
     cluster = Cluster(ctx, 2, start=False)
     cluster[1].overrides["min.insync.replicas"] = "2"
     cluster.start()
-    assert ["lowers min.insync.replicas" in node.log_text() for node in cluster.brokers] == [True, False]
+    cluster.create("t", [1, 2])
+    resource = {"ResourceType": TOPIC_RESOURCE, "ResourceName": "t", "ConfigurationKeys": ["min.insync.replicas"]}
+    assert cluster[1].call("DescribeConfigs", Resources=[resource])["Results"][0]["Configs"][0]["Value"] == "1"
+    assert ["lowers min.insync.replicas" in node.log_text() for node in cluster.brokers] == [cluster[1].kind == "ottla", False]

@@ -167,6 +167,9 @@ def test_assignment_of_a_large_streams_group(ctx):
             time.sleep(1.1 if number == 198 else 0.02)
         expect(tasks[0] == 10_000, f"the first member has {tasks[0]} tasks")
         print(f"longest heartbeat: {1000 * max(times_s):.0f} ms", flush=True)
+    # The sync of the new partitions would raise the latency before the attack, and thus the limit.
+    time.sleep(10)
+    os.sync()
     canary.attack("200 members of a group with 10,000 tasks", attack)
 
 

@@ -247,8 +247,8 @@ impl BrokerRole {
     }
 }
 
-/// With eligible leader replicas (KIP-966), the controller stores its own value as the default of the cluster, which overrides the files
-/// of the brokers.
+/// Warns if a dynamic config overrides `min.insync.replicas` with a lower value. With eligible leader replicas (KIP-966), the controller
+/// stores its own value as the cluster-wide default, which takes precedence over the `server.properties` of a broker.
 fn warn_about_lower_min_isr(node: &Node) {
     let configured = node.config.get(keys::MIN_INSYNC_REPLICAS);
     let effective = node.replicas.config().get(keys::MIN_INSYNC_REPLICAS);

@@ -68,9 +68,10 @@ pub struct Controllers {
     /// Separate connection for heartbeats, so that they arrive in time even if the controller is busy with other
     /// requests.
     heartbeats: ActiveController,
+    /// Connection for forwarded requests and automatic topic creation.
     requests: ActiveController,
     /// Connection for registrations, producer ids and directory assignments, which must not wait behind forwarded requests.
-    own_requests: ActiveController,
+    broker_requests: ActiveController,
     /// Number of topic creations that have been in flight for longer than [`CLIENT_WAIT_MAX`].
     overdue_creations: AtomicUsize,
     settings: PeerSettings,
@@ -91,7 +92,7 @@ impl Controllers {
         Self {
             heartbeats: connection(),
             requests: connection(),
-            own_requests: connection(),
+            broker_requests: connection(),
             overdue_creations: AtomicUsize::new(0),
             request_timeout,
             leader,
@@ -316,7 +317,7 @@ impl ControllerLink {
                 Ok(epoch)
             }
             ControllerRoute::Remote(controllers) => {
-                let (requests, cluster_id) = (&controllers.own_requests, &controllers.cluster_id);
+                let (requests, cluster_id) = (&controllers.broker_requests, &controllers.cluster_id);
                 let registered = requests.register_broker(cluster_id, &request, RESPONSE_WAIT_MAX);
                 let epoch = registered.await?;
                 controllers.epoch.send_replace(epoch);
@@ -361,7 +362,7 @@ impl ControllerLink {
                 controller.try_write(allocate).await
             }
             ControllerRoute::Remote(controllers) => {
-                let (requests, epoch) = (&controllers.own_requests, controllers.broker_epoch().await);
+                let (requests, epoch) = (&controllers.broker_requests, controllers.broker_epoch().await);
                 requests
                     .allocate_producer_ids(broker_id, epoch, RESPONSE_WAIT_MAX)
                     .await
@@ -394,7 +395,7 @@ impl ControllerLink {
                 let epoch = controllers.broker_epoch().await;
                 // Only the connection for heartbeats is always open.
                 let connection = if has_spare_descriptors() {
-                    &controllers.own_requests
+                    &controllers.broker_requests
                 } else {
                     &controllers.heartbeats
                 };

@@ -91,7 +91,6 @@ impl Loaded {
             codec: Codec::None,
             commit_timeout: Duration::from_secs(5),
             load_buffer_bytes: 1 << 20,
-            long_commands: None,
         };
         let new_machine = || GroupShard::new(Arc::new(GroupConfig::default()));
         let (mut machine, _) = load(new_machine, log, log.end_offset(), &options).unwrap();

@@ -44,7 +44,7 @@ use ottla_coordinator::{Machine, Now, Token};
 use ottla_storage::batch::Codec;
 use ottla_supervisor::critical;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::{error, info, warn};
 
 use super::local_markers::TxnMarker;
@@ -63,9 +63,6 @@ pub struct LoopOptions {
     /// How long a response waits for its records to be committed.
     pub commit_timeout: Duration,
     pub load_buffer_bytes: usize,
-    /// Permits for long-running commands, shared by all partitions, if the machine has such commands. Without a limit, one request
-    /// for many groups would occupy a thread for each partition. Later commands of a partition wait too.
-    pub long_commands: Option<Arc<Semaphore>>,
 }
 
 /// Handle to the state machine of one partition.

@@ -258,15 +258,11 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 if let Some(sender) = sender {
                     self.waiting.insert(token, sender);
                 }
+                let now = self.now();
                 let outcome = if self.machine.is_long_running(&command) {
-                    let _permit = match &self.options.long_commands {
-                        Some(permits) => permits.acquire().await.ok(),
-                        None => None,
-                    };
-                    let now = self.now();
                     run_blocking(|| self.machine.handle(command, token, now))
                 } else {
-                    self.machine.handle(command, token, self.now())
+                    self.machine.handle(command, token, now)
                 };
                 self.apply_outcome_in(transaction, outcome);
             }

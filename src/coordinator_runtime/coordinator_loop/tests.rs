@@ -14,7 +14,7 @@ use ottla_coordinator::{Command, GroupConfig, GroupShard, Response};
 use ottla_storage::AppendOrigin;
 use ottla_storage::batch::{AnyBatch, Codec, ValidBatch, records};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 use super::partition_log::CoordinatorLogError;
 use super::{CoordinatorLog, LoopOptions, ShardHandle};
@@ -124,10 +124,6 @@ impl CoordinatorLog for MemoryLog {
 type Shard = ShardHandle<GroupShard>;
 
 fn open(log: &MemoryLog) -> Shard {
-    open_with(log, None)
-}
-
-fn open_with(log: &MemoryLog, long_commands: Option<Arc<Semaphore>>) -> Shard {
     let config = GroupConfig {
         initial_rebalance_delay_ms: 100,
         ..GroupConfig::default()
@@ -138,7 +134,6 @@ fn open_with(log: &MemoryLog, long_commands: Option<Arc<Semaphore>>) -> Shard {
         codec: Codec::None,
         commit_timeout: Duration::from_secs(5),
         load_buffer_bytes: 1 << 20,
-        long_commands,
     };
     let new_machine = move || GroupShard::new(Arc::new(config.clone()));
     ShardHandle::open(
@@ -242,29 +237,6 @@ async fn a_response_waits_until_its_record_is_committed() {
     log.set(|inner| inner.is_lagging = false);
     assert!(is_committed(&response.await));
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(5));
-}
-
-#[tokio::test(start_paused = true)]
-async fn only_long_commands_need_a_permit() {
-    let permits = Arc::new(Semaphore::new(0));
-    let shard = open_with(&MemoryLog::default(), Some(permits.clone()));
-    while shard.is_loading() {
-        tokio::task::yield_now().await;
-    }
-    for partition in 0..1000 {
-        let mut command = commit("large", 5, "");
-        if let Command::CommitOffsets(commit) = &mut command {
-            commit.topics[0].partitions[0].partition = partition;
-        }
-        shard.submit(command).await;
-    }
-    assert_eq!(offset_in(&shard.submit(fetch("small")).await), None);
-    let mut response = Box::pin(shard.submit(fetch("large")));
-    let waited = tokio::time::timeout(Duration::from_secs(1), &mut response).await;
-    assert!(waited.is_err());
-    permits.add_permits(1);
-    assert_eq!(offset_in(&response.await), Some(5));
-    assert_eq!(permits.available_permits(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -42,8 +42,6 @@ pub struct GroupCoordinator {
     known: Mutex<MetadataView>,
     /// Permits for the threads that resolve regular expressions.
     regex_threads: Arc<Semaphore>,
-    /// See [`LoopOptions::long_commands`]. They use at most half of the cores.
-    long_commands: Arc<Semaphore>,
 }
 
 impl GroupCoordinator {
@@ -53,7 +51,6 @@ impl GroupCoordinator {
         let coordinator = Arc::new(Self {
             shards: Shards::new(CONSUMER_OFFSETS, options.node_id, options.partitions),
             regex_threads: Arc::new(Semaphore::new(options.background_threads)),
-            long_commands: Arc::new(Semaphore::new((runtime.metrics().num_workers() / 2).max(1))),
             options,
             clock,
             runtime,
@@ -167,7 +164,6 @@ impl GroupCoordinator {
             codec: self.options.codec,
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
-            long_commands: Some(self.long_commands.clone()),
         };
         let coordinator = Arc::downgrade(self);
         let reload = move || {

@@ -173,7 +173,6 @@ impl ShareCoordinator {
             codec: self.options.codec,
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
-            long_commands: None,
         };
         let index = partition.name().partition;
         let coordinator = Arc::downgrade(self);

@@ -241,7 +241,6 @@ impl TransactionCoordinator {
             codec: Codec::None,
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
-            long_commands: None,
         };
         let state = self.image.load();
         let state = state.partition(TRANSACTION_STATE, partition.name().partition);

@@ -64,7 +64,7 @@ impl Controller {
     }
 }
 
-/// Reads each ACL once, and compares it with the filters that allow its resource name and its principal. The ACLs are scattered in
+/// Reads each ACL once, and compares it with the filters that can match its resource name and its principal. The ACLs are scattered in
 /// memory, so a pass for each filter would miss the cache in each comparison. The error names the exceeded limit.
 fn delete_matching(acls: &Acls, filters: &[AclFilter]) -> Result<Outcome<Vec<FilterResult>>, String> {
     let mut response = Vec::from_iter(

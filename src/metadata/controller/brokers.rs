@@ -11,7 +11,7 @@ use crate::records::{BrokerRegistrationChangeRecord, Record};
 
 /// Time that a broker needs to reach a new controller besides the request timeout: the wait of a fetch (500 ms), a request to another
 /// voter, and new connections.
-const DISCOVERY_MS: i64 = 2_000;
+const CONTROLLER_DISCOVERY_MS: i64 = 2_000;
 
 /// Broker state that is not stored in the metadata log.
 #[derive(Clone, Debug)]
@@ -170,13 +170,16 @@ impl Controller {
         Ok(self.fence(image, broker)?.map(|()| Some(broker.id)))
     }
 
-    /// If the previous controller hangs, a broker finds this one only after a request has timed out (decision 40).
+    /// Returns the time without a heartbeat after which the broker is fenced. It can be longer after an election: if the previous
+    /// controller hangs, a broker finds this one only after a request has timed out (decision 40).
     fn fencing_timeout_ms(&self, session: &Session) -> i64 {
         let timeout_ms = i64::from(self.config.get(keys::BROKER_SESSION_TIMEOUT_MS));
         if !session.is_inherited {
             return timeout_ms;
         }
-        timeout_ms.max(i64::from(self.config.get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS)) + DISCOVERY_MS)
+        timeout_ms.max(
+            i64::from(self.config.get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS)) + CONTROLLER_DISCOVERY_MS,
+        )
     }
 
     /// Fences a broker and ends its session, even if partitions go offline as a result.

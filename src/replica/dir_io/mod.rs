@@ -105,8 +105,7 @@ impl DirIo {
             dir: *dir,
             inline_writers: AtomicUsize::new(0),
             queue: Queue::new(format!("log-dir-{number}")),
-            // Lookups may decompress, so those of a directory get half of the cores. On a small machine, they also read one at a time.
-            lookups: Arc::new(Semaphore::new((threads / 2).clamp(1, LOOKUPS_MAX))),
+            lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
         });
         Self {
             queues: queues.collect(),

@@ -247,8 +247,7 @@ fn a_panic_affects_only_its_own_job() {
 
 #[test]
 fn lookups_are_limited_in_each_directory() {
-    assert_eq!(TestDirs::new(3).dir_io.queues[0].lookups.available_permits(), 1);
-    let world = TestDirs::new(3 * LOOKUPS_MAX);
+    let world = TestDirs::new(3);
     let (started, starts) = mpsc::channel();
     let (gates, lookups): (Vec<_>, Vec<_>) = (0..3 * LOOKUPS_MAX)
         .map(|_| {

@@ -39,7 +39,6 @@ fn options() -> LoopOptions {
         codec: Codec::None,
         commit_timeout: Duration::from_secs(5),
         load_buffer_bytes: 1 << 20,
-        long_commands: None,
     }
 }
 
