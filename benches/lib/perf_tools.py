@@ -4,6 +4,7 @@ The tools need more CPU than either broker, so throughput mostly describes the t
 
 import time
 
+from hot import touch_memory
 from side_by_side import create_topic
 
 KINDS = SMOKE_KINDS = ("kafka", "ottla")
@@ -53,6 +54,7 @@ def measure(bench, kind):
 
 
 def add(bench, row, kind, broker, run, size_bytes):
+    touch_memory(bench.part_dir, size_bytes)
     user_before, system_before = broker.cpu()
     begun = time.monotonic()
     done_bytes = run(broker, row.key, size_bytes)
