@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::consumer::{Assignor, MigrationPolicy};
+use crate::modern_group::AssignorExecutor;
 
 /// Group coordinator settings with Kafka's defaults.
 #[derive(Clone, Debug)]
@@ -28,6 +29,8 @@ pub struct GroupConfig {
     pub consumer_migration: MigrationPolicy,
     /// Settings for groups without their own settings.
     pub managed: Arc<ManagedConfig>,
+    /// Runs the assignors of large groups.
+    pub executor: AssignorExecutor,
 }
 
 /// Settings of groups with coordinator-side assignment, by protocol. Each group can override them.
@@ -148,6 +151,7 @@ impl Default for GroupConfig {
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1000,
             consumer_migration: MigrationPolicy::default(),
             managed: Arc::default(),
+            executor: AssignorExecutor::default(),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! The member's new subscription determines the group epoch, the group epoch determines the target assignment, and the
 //! member then moves towards its target. The state only changes when the resulting records are replayed.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use ottla_base::{ErrorCode, Uuid};
@@ -16,14 +16,15 @@ use super::reconcile::Reconciliation;
 use super::regex::regex_key;
 use crate::config::ConsumerGroupConfig;
 use crate::modern_group::assignment::Partitions;
-use crate::modern_group::metadata_hash;
 use crate::modern_group::topics::Topics;
+use crate::modern_group::{AssignorExecutor, metadata_hash};
 use crate::records::Record;
 
 pub(super) struct MemberUpdate<'a> {
     pub group: &'a ConsumerGroup,
     pub topics: &'a Topics,
     pub config: &'a ConsumerGroupConfig,
+    pub executor: AssignorExecutor,
     pub now_ms: i64,
     /// The last target assignment was too large to be written, so the previous one stays in use for now.
     pub is_oversized: bool,
@@ -176,19 +177,32 @@ impl MemberUpdate<'_> {
         let assignor = Assignor::by_name(self.assignor_name(Some(updated)));
         let assignor = assignor.ok_or(ErrorCode::UnknownServerError)?;
         let mut subscriptions = Subscriptions::new(group, self.topics);
-        let mut members: Members = group
-            .other_members(updated)
-            .map(|member| {
-                let spec = subscriptions.spec(member, group.target(&member.id));
-                (member.id.clone(), spec)
-            })
-            .collect();
-        let spec = subscriptions.spec(updated, group.inherited_target(updated));
-        members.insert(updated.id.clone(), spec);
-        let assignment = assignor.assign(&members, self.topics);
-        self.records
-            .extend(group.assignment_records(&assignment, epoch, self.now_ms));
-        Ok((epoch, assignment.get(&updated.id).cloned().unwrap_or_default()))
+        Ok(self.executor.run(self.assignment_size(updated), || {
+            let mut members: Members = group
+                .other_members(updated)
+                .map(|member| {
+                    let spec = subscriptions.spec(member, group.target(&member.id));
+                    (member.id.clone(), spec)
+                })
+                .collect();
+            let spec = subscriptions.spec(updated, group.inherited_target(updated));
+            members.insert(updated.id.clone(), spec);
+            let assignment = assignor.assign(&members, self.topics);
+            self.records
+                .extend(group.assignment_records(&assignment, epoch, self.now_ms));
+            (epoch, assignment.get(&updated.id).cloned().unwrap_or_default())
+        }))
+    }
+
+    /// Estimates the number of members plus partitions, without reading the subscriptions of all members.
+    fn assignment_size(&self, updated: &Member) -> usize {
+        let topics = self
+            .group
+            .subscribed_names(updated)
+            .filter_map(|name| self.topics.by_name(name));
+        let subscribed: usize = topics.map(|topic| topic.partition_racks.len()).sum();
+        let assigned = self.group.members().flat_map(|member| member.assigned.values());
+        self.group.members().count() + subscribed.max(assigned.map(BTreeMap::len).sum())
     }
 }
 

@@ -10,9 +10,11 @@
 //! - `static_members`: members with an instance id, in consumer and streams groups.
 //! - `groups`: the groups of one type, and the replay of their records.
 //! - `timers`: session and rebalance timeouts; `pending_write`: writes the changes of a group; `shard`: settings and topics of groups.
+//! - `executor`: keeps large assignments off the reactor threads.
 //! - [`topics`]: topic metadata; `metadata_hash`: detects changes of the subscribed topics; [`assignment`]: sets of partitions.
 
 pub mod assignment;
+mod executor;
 pub(crate) mod group;
 mod groups;
 pub(crate) mod member;
@@ -23,6 +25,7 @@ mod static_members;
 mod timers;
 pub mod topics;
 
+pub use executor::AssignorExecutor;
 pub(crate) use group::{GroupState, GroupType, ModernGroup};
 pub(crate) use groups::ModernGroups;
 pub(crate) use member::{LEAVE_EPOCH, Member, MemberState, member_key};

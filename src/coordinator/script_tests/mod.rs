@@ -16,9 +16,11 @@ mod streams;
 
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use scripted_coordinator::ScriptedCoordinator;
 
+use crate::modern_group::AssignorExecutor;
 use crate::{Machine, Now};
 
 /// Test environment of a script: executes a line and returns the results.
@@ -54,6 +56,28 @@ fn classic_groups() {
 #[test]
 fn static_members() {
     run::<ScriptedCoordinator>("static.txt");
+}
+
+#[test]
+fn only_large_assignments_use_the_executor() {
+    static IS_USED: AtomicBool = AtomicBool::new(false);
+    let recording = AssignorExecutor(|assign| {
+        IS_USED.store(true, Ordering::Relaxed);
+        assign();
+    });
+    for (partitions, is_large) in [(10, false), (1000, true)] {
+        let states: Vec<String> = (0..partitions).map(|index| format!("1:{index}")).collect();
+        let share = format!("share a topics=t\nmade {}\nshare-beat a", states.join("/"));
+        for steps in ["enter a", "stream a\nwait 3000", &share] {
+            let mut coordinator = ScriptedCoordinator::new();
+            coordinator.config.executor = recording;
+            let script = format!("config share_interval=0\ntopics t:{partitions} c:{partitions}\n{steps}");
+            for line in script.lines() {
+                coordinator.run(line);
+            }
+            assert_eq!(IS_USED.swap(false, Ordering::Relaxed), is_large, "{script}");
+        }
+    }
 }
 
 #[test]

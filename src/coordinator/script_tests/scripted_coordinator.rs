@@ -19,7 +19,7 @@ use crate::{AfterCommit, GroupShard, Machine, Now, Outcome, Token};
 
 pub struct ScriptedCoordinator {
     shard: GroupShard,
-    config: GroupConfig,
+    pub(super) config: GroupConfig,
     now: Now,
     /// Offset, producer id and record. Transaction markers are separate entries.
     log: Vec<Logged>,

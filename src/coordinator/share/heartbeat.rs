@@ -15,14 +15,15 @@ use super::states::all_of;
 use crate::command::{NewStates, ShareHeartbeat, ShareHeartbeatResponse};
 use crate::config::ShareGroupConfig;
 use crate::modern_group::assignment::Partitions;
-use crate::modern_group::metadata_hash;
 use crate::modern_group::topics::Topics;
+use crate::modern_group::{AssignorExecutor, metadata_hash};
 use crate::records::Record;
 
 pub(super) struct MemberUpdate<'a> {
     pub group: &'a ShareGroup,
     pub topics: &'a Topics,
     pub config: &'a ShareGroupConfig,
+    pub executor: AssignorExecutor,
     pub now_ms: i64,
     pub records: Vec<Record>,
 }
@@ -122,16 +123,20 @@ impl MemberUpdate<'_> {
             subscribed: self.topics.ids(member.topics.iter().map(String::as_str)),
             target: group.target(&member.id),
         };
-        let mut members: Members = group
-            .members()
-            .map(|member| (member.id.clone(), spec(member)))
-            .collect();
-        members.insert(updated.id.clone(), spec(updated));
         let assignable = group.details.states.as_ref().map(|states| states.assignable());
-        let mut assignment = assignor::assign(&members, &assignable.unwrap_or_default());
-        self.records
-            .extend(group.assignment_records(&assignment, epoch, self.now_ms));
-        (epoch, assignment.remove(&updated.id).unwrap_or_default())
+        let assignable = assignable.unwrap_or_default();
+        let size = group.members().count() + assignable.values().map(BTreeSet::len).sum::<usize>();
+        self.executor.run(size, || {
+            let mut members: Members = group
+                .members()
+                .map(|member| (member.id.clone(), spec(member)))
+                .collect();
+            members.insert(updated.id.clone(), spec(updated));
+            let mut assignment = assignor::assign(&members, &assignable);
+            self.records
+                .extend(group.assignment_records(&assignment, epoch, self.now_ms));
+            (epoch, assignment.remove(&updated.id).unwrap_or_default())
+        })
     }
 
     /// Assigns the target partitions to the member. This takes effect with a single heartbeat, because several members

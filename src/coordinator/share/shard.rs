@@ -76,6 +76,7 @@ impl GroupShard {
             group: group.ok_or(ErrorCode::GroupIdNotFound)?,
             topics: &self.topics,
             config,
+            executor: self.config.executor,
             now_ms: now.wall_ms,
             records: Vec::new(),
         };

@@ -23,7 +23,7 @@ use crate::command::{
 };
 use crate::config::StreamsGroupConfig;
 use crate::modern_group::topics::Topics;
-use crate::modern_group::{LEAVE_STATIC_EPOCH, metadata_hash};
+use crate::modern_group::{AssignorExecutor, LEAVE_STATIC_EPOCH, metadata_hash};
 use crate::records::Record;
 
 // The settings that cause a new assignment when they change, as named in the group's record.
@@ -36,6 +36,7 @@ pub(super) struct MemberUpdate<'a> {
     pub is_new_group: bool,
     pub topics: &'a Topics,
     pub config: &'a StreamsGroupConfig,
+    pub executor: AssignorExecutor,
     pub now_ms: i64,
     /// The first assignment is delayed to wait for more members.
     pub is_delayed: bool,
@@ -183,13 +184,15 @@ impl MemberUpdate<'_> {
         if let Some(topology) = &group.details.topology {
             let standbys = group.details.assignment_configs.get(STANDBY_REPLICAS);
             let standbys = standbys.and_then(|count| count.parse().ok());
-            self.assign(
-                group.epoch,
-                None,
-                topology,
-                configured,
-                standbys.unwrap_or_default(),
-            );
+            self.executor.run(self.assignment_size(configured), || {
+                self.assign(
+                    group.epoch,
+                    None,
+                    topology,
+                    configured,
+                    standbys.unwrap_or_default(),
+                );
+            });
         }
         self.records
     }
@@ -334,8 +337,19 @@ impl MemberUpdate<'_> {
             return (group.assignment_epoch, group.inherited_target(member));
         }
         let standbys = usize::try_from(self.config.num_standby_replicas).unwrap_or_default();
-        let mut assignment = self.assign(epoch, Some(member), topology, configured, standbys);
-        (epoch, assignment.remove(&member.id).unwrap_or_default())
+        self.executor.run(self.assignment_size(configured), || {
+            let mut assignment = self.assign(epoch, Some(member), topology, configured, standbys);
+            (epoch, assignment.remove(&member.id).unwrap_or_default())
+        })
+    }
+
+    /// Returns the number of members plus tasks.
+    fn assignment_size(&self, configured: &Configured) -> usize {
+        let tasks = configured
+            .tasks
+            .values()
+            .filter_map(|count| usize::try_from(*count).ok());
+        self.group.members().count() + tasks.sum::<usize>()
     }
 
     fn delay(&mut self, why: &str) {

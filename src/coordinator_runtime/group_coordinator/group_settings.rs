@@ -8,6 +8,8 @@ use ottla_config::{EffectiveConfig, GroupSettings, Key, Settings, keys};
 use ottla_coordinator::GroupConfig;
 use ottla_coordinator::config::{ConsumerGroupConfig, ManagedConfig, ShareGroupConfig, StreamsGroupConfig};
 use ottla_coordinator::consumer::{Assignor, MigrationPolicy};
+use ottla_coordinator::modern_group::AssignorExecutor;
+use ottla_replica::scheduler::run_blocking;
 use ottla_storage::batch::Codec;
 
 /// Settings of the broker. Only the assignment intervals can change at runtime; see `managed_config`.
@@ -51,6 +53,7 @@ impl GroupOptions {
                 )
                 .unwrap_or_default(),
                 managed: Arc::new(managed_config(config)),
+                executor: AssignorExecutor(|assign| run_blocking(assign)),
                 ..GroupConfig::default()
             }),
             allows_consumer_protocol: allows("consumer"),

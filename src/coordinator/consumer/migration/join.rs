@@ -89,6 +89,7 @@ impl GroupShard {
             group,
             topics: &self.topics,
             config,
+            executor: self.config.executor,
             now_ms: now.wall_ms,
             is_oversized: self.is_oversized(id, now),
             records: Vec::new(),
