@@ -4,12 +4,17 @@
 
 use std::collections::BTreeMap;
 
+use kafka_protocol::messages::ApiKey;
 use ottla_base::ErrorCode;
+use ottla_replica::scheduler::run_blocking;
 use ottla_wire::schema::error_codes;
 use parking_lot::Mutex;
 
 use super::Response;
 use super::table::{self, Row};
+
+/// Maximum size of a response whose error codes are read on a reactor thread. This takes about a third of a millisecond.
+const QUICK_BYTES: usize = 64 << 10;
 
 /// Counters since the start of the node.
 #[derive(Default)]
@@ -36,18 +41,29 @@ impl RequestFailures {
         *self.errors.lock().entry((api_key, error.code())).or_default() += 1;
     }
 
-    /// Counts the error codes in an encoded response. The handlers of Produce and Fetch call [`Self::record_error`] instead,
-    /// so that their successful requests do not pay for this.
+    /// Counts the error codes other than NONE.
+    pub(super) fn record_codes(&self, api_key: i16, codes: impl IntoIterator<Item = i16>) {
+        let failed = codes.into_iter().filter(|code| *code != ErrorCode::None.code());
+        for error in failed.filter_map(ErrorCode::from_code) {
+            self.record_error(api_key, error);
+        }
+    }
+
+    /// Counts the error codes in an encoded response. Parsing it is too expensive for Produce, Fetch, Metadata and OffsetFetch,
+    /// so their handlers count the errors.
     pub(super) fn record_response(&self, row: &Row, version: i16, response: &Response) {
-        let chunk = response
-            .body
-            .as_ref()
-            .and_then(|body| body.chunks().first()?.memory());
-        let codes = chunk.map(|body| error_codes(row.key, version, body));
-        for code in codes.into_iter().flatten() {
-            if let Some(error) = ErrorCode::from_code(code) {
-                self.record_error(row.key, error);
-            }
+        if row.class.is_data() || [ApiKey::Metadata as i16, ApiKey::OffsetFetch as i16].contains(&row.key) {
+            return;
+        }
+        let body = response.body.as_ref();
+        let Some(body) = body.and_then(|body| body.chunks().first()?.memory()) else {
+            return;
+        };
+        let record = || self.record_codes(row.key, error_codes(row.key, version, body));
+        if body.len() > QUICK_BYTES {
+            run_blocking(record);
+        } else {
+            record();
         }
     }
 

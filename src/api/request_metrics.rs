@@ -207,7 +207,7 @@ fn is_for_replica(row: &Row, connection: &ConnectionInfo) -> bool {
         && (connection.listener.is_controller || connection.is_replica.load(Ordering::Relaxed))
 }
 
-/// Records the duration of a request when its response is ready, and the errors of requests other than Produce and Fetch.
+/// Records the duration of a request when its response is ready, and the errors that its handler has not counted.
 pub(super) fn time(
     node: &Arc<Node>,
     row: &'static Row,
@@ -235,9 +235,7 @@ pub(super) fn time(
         if let Some(counters) = counters {
             counters.record_produce_time((local + remote).as_micros() as u64);
         }
-        if !row.class.is_data() {
-            node.meters.failures.record_response(row, version, &response);
-        }
+        node.meters.failures.record_response(row, version, &response);
         response
     })
 }

@@ -2,8 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use kafka_protocol::messages::{ApiVersionsRequest, GroupId, HeartbeatRequest, SaslAuthenticateRequest};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::{
+    ApiVersionsRequest, DeleteGroupsRequest, GroupId, HeartbeatRequest, MetadataRequest, OffsetFetchRequest,
+    SaslAuthenticateRequest,
+};
 use kafka_protocol::protocol::StrBytes;
+use ottla_base::Uuid;
 use ottla_console::metrics::families::ALL;
 
 use crate::acls::AUTHORIZER;
@@ -69,6 +75,14 @@ fn errors_are_counted_by_request_and_code() {
     let node = Node::start_with(&ONE_COORDINATOR);
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
+    // There is no coordinator yet. Version 1 returns the error for each partition, and version 2 for the group.
+    let partitions = OffsetFetchRequestTopic::default().with_partition_indexes(vec![0, 1]);
+    let offsets = OffsetFetchRequest::default()
+        .with_group_id(GroupId("readers".into()))
+        .with_topics(Some(vec![partitions]));
+    for version in [1, 2] {
+        client.call(version, &offsets);
+    }
     commit(&mut client, "t", 0);
     for acks in [1, 5, 5] {
         client.call(12, &produce_request(&topic, 12, acks, batch(&["a"])));
@@ -76,6 +90,14 @@ fn errors_are_counted_by_request_and_code() {
     client.call(13, &fetch_request(&topic, 13, 99, 0));
     let heartbeat = HeartbeatRequest::default().with_group_id(GroupId(StrBytes::from_static_str("readers")));
     client.call(4, &heartbeat.with_member_id(StrBytes::from_static_str("unknown")));
+    let unknown = MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(7));
+    client.call(12, &MetadataRequest::default().with_topics(Some(vec![unknown])));
+    // A response of 100 KB.
+    let groups = (0..1000).map(|number| GroupId(format!("{number:0100}").into()));
+    client.call(
+        2,
+        &DeleteGroupsRequest::default().with_groups_names(groups.collect()),
+    );
     let samples = metrics(&node);
     let count = |request: &str, error: &str| {
         let name =
@@ -86,6 +108,9 @@ fn errors_are_counted_by_request_and_code() {
     assert_eq!(count("Produce", "NONE"), None);
     assert_eq!(count("Fetch", "OFFSET_OUT_OF_RANGE"), Some(1.0));
     assert_eq!(count("Heartbeat", "UNKNOWN_MEMBER_ID"), Some(1.0));
+    assert_eq!(count("Metadata", "UNKNOWN_TOPIC_ID"), Some(1.0));
+    assert_eq!(count("OffsetFetch", "NOT_COORDINATOR"), Some(3.0));
+    assert_eq!(count("DeleteGroups", "GROUP_ID_NOT_FOUND"), Some(1000.0));
 }
 
 #[test]

@@ -42,11 +42,13 @@ fn respond(
     groups: Vec<RequestedGroup>,
     require_stable: bool,
 ) -> impl Future<Output = EncodedResponse> + Send + use<> {
-    let (key, version) = (ctx.api_key, ctx.api_version);
+    let (node, key, version) = (ctx.node.clone(), ctx.api_key, ctx.api_version);
     let groups = groups.into_iter().map(|group| fetch(ctx, group, require_stable));
     let fetched = join_all(groups.collect::<Vec<_>>());
     async move {
         let mut groups = fetched.await;
+        let codes = groups.iter().flat_map(|group| group.error_codes(version));
+        node.meters.failures.record_codes(key, codes);
         let response = match version {
             8.. => {
                 OffsetFetchResponse::default().with_groups(groups.into_iter().map(group_response).collect())
@@ -72,6 +74,15 @@ struct Fetched {
     group_id: String,
     error: ErrorCode,
     topics: Vec<FetchedTopic>,
+}
+
+impl Fetched {
+    /// Returns the error codes that a response of this version contains.
+    fn error_codes(&self, version: i16) -> impl Iterator<Item = i16> {
+        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
+        let of_group = (version >= 2).then_some(self.error.code());
+        partitions.map(|offset| offset.error.code()).chain(of_group)
+    }
 }
 
 fn requested_groups(request: &OffsetFetchRequest, version: i16) -> Vec<RequestedGroup> {

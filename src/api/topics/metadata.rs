@@ -130,6 +130,13 @@ fn is_large(image: &Image, request: &MetadataRequest) -> bool {
 }
 
 fn encoded(ctx: &Ctx, response: MetadataResponse) -> Response<EncodedResponse> {
+    for topic in &response.topics {
+        let codes = topic.partitions.iter().map(|partition| partition.error_code);
+        ctx.node
+            .meters
+            .failures
+            .record_codes(ctx.api_key, codes.chain([topic.error_code]));
+    }
     EncodedResponse(ottla_wire::encode(ctx.api_key, ctx.api_version, response)).into()
 }
 
