@@ -31,7 +31,7 @@ def svg(figures, rows):
     shapes = [*frame(better, bottom, "times better than Apache Kafka"), *frame(used, bottom, "share of what the target allows (left of 1: met)")]
     for number, (row, figure) in enumerate(lines):
         y = TOP_PX + ROW_PX * (number + 0.5)
-        shapes.append(text(NAMES_PX - 8, y + 4, f"{report.title(row, figure)} [{figure.unit}]", "end"))
+        shapes.append(text(NAMES_PX - 8, y + 4, report.title(row, figure) + (f" [{figure.unit}]" if figure.unit else ""), "end"))
         shapes += [*advantage(better, y, report.advantage(figures, row, figure)), *share(used, y, report.miss_of(figures, row, figure))]
     width, height = NAMES_PX + 2 * PANEL_PX + 2 * GAP_PX, bottom + BOTTOM_PX
     head = f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" font-family="sans-serif" font-size="11">'
