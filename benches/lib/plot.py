@@ -6,7 +6,7 @@ from html import escape
 import report
 
 ROW_PX, TOP_PX, BOTTOM_PX = 20, 56, 24
-NAMES_PX, PANEL_PX, GAP_PX = 460, 340, 40
+NAMES_PX, PANEL_PX, GAP_PX = 540, 340, 40
 BETTER, MET, MISSED, GRID = "#2b6cb0", "#2f855a", "#c53030", "#d8dee6"
 
 
@@ -25,7 +25,7 @@ class Axis:
 
 
 def svg(figures, rows):
-    lines = [(row, figure) for row in rows for figure in row.figures]
+    lines = [(row, figure) for row in rows for figure in row.figures if figure.target or report.advantage(figures, row, figure)]
     bottom = TOP_PX + ROW_PX * len(lines)
     better, used = Axis(NAMES_PX, 0.1, 1000), Axis(NAMES_PX + PANEL_PX + GAP_PX, 0.01, 100)
     shapes = [*frame(better, bottom, "times better than Apache Kafka"), *frame(used, bottom, "share of what the target allows (left of 1: met)")]

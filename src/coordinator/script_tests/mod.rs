@@ -68,7 +68,12 @@ fn only_large_assignments_use_the_executor() {
     for (partitions, is_large) in [(10, false), (1000, true)] {
         let states: Vec<String> = (0..partitions).map(|index| format!("1:{index}")).collect();
         let share = format!("share a topics=t\nmade {}\nshare-beat a", states.join("/"));
-        for steps in ["enter a", "stream a\nwait 3000", &share] {
+        for steps in [
+            "enter a",
+            "stream a\nstream b\nwait 3000",
+            "stream a\nwait 3000\nstream b",
+            &share,
+        ] {
             let mut coordinator = ScriptedCoordinator::new();
             coordinator.config.executor = recording;
             let script = format!("config share_interval=0\ntopics t:{partitions} c:{partitions}\n{steps}");
