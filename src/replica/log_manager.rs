@@ -1,9 +1,15 @@
-//! Periodic log maintenance, with one task per log directory that sleeps until its next job is due.
+//! Log maintenance, with three tasks per log directory that sleep until they have work.
 //!
-//! The jobs are retention, checkpoints, `flush.ms`, producer id expiration, and the deferred work of the logs (syncing
-//! a rolled segment, unlinking deleted files). All of them block on the disk, so each round runs on a blocking thread.
-//! A round of one job ends before the next begins. An idle broker writes nothing, because unchanged checkpoints are not
-//! written again. A directory whose disk hangs blocks only its own task.
+//! - The periodic jobs are retention, checkpoints, `flush.ms` and producer id expiration. They run one at a time, so that
+//!   a checkpoint does not describe a removal of segments that is not durable yet.
+//! - The second task syncs rolled segments and new directories.
+//! - The third task unlinks deleted files.
+//!
+//! Syncs and unlinks take time in proportion to the written bytes. If retention waited for them on a saturated disk, each
+//! round would be longer than the previous one, and expired segments would fill the disk.
+//!
+//! Each round runs on a blocking thread. An idle broker writes nothing, because unchanged checkpoints are not written
+//! again. A directory whose disk hangs blocks only its own tasks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +18,7 @@ use ottla_base::Clock;
 use ottla_storage::dirs::LogDir;
 use ottla_storage::{Log, LogDirs, StorageError};
 use ottla_supervisor::{critical, critical_blocking};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// Interval of each job, named after Kafka's broker settings.
@@ -50,22 +56,17 @@ impl LogManager {
     /// Starts the tasks. `dirs` must already be loaded.
     pub fn spawn(dirs: Arc<LogDirs>, clock: Arc<dyn Clock>, intervals: Intervals) -> Self {
         let (stop, stopped) = watch::channel(false);
-        let deferred_io_due: Vec<_> = dirs.dirs().iter().map(|_| Arc::new(Notify::new())).collect();
-        let wake = deferred_io_due.clone();
-        let wake = move || wake.iter().for_each(|dir| dir.notify_one());
-        dirs.deferred_io().set_wake(Arc::new(wake));
-        let tasks = dirs
-            .dirs()
-            .iter()
-            .zip(deferred_io_due)
-            .map(|(dir, deferred_io_due)| {
+        let (wake, woken) = watch::channel(());
+        dirs.deferred_io()
+            .set_wake(Arc::new(move || wake.send_replace(())));
+        let mut tasks = Vec::new();
+        for dir in dirs.dirs() {
+            for task in [Task::Periodic, Task::Syncs, Task::Unlinks] {
                 let rounds = JobSchedule::new(dirs.clone(), dir.clone(), clock.clone(), intervals);
-                tokio::spawn(critical(
-                    "log manager",
-                    run(rounds, deferred_io_due, stopped.clone()),
-                ))
-            });
-        let tasks = tasks.collect();
+                let rounds = run(task, rounds, woken.clone(), stopped.clone());
+                tasks.push(tokio::spawn(critical("log manager", rounds)));
+            }
+        }
         Self { stop, tasks }
     }
 
@@ -81,16 +82,28 @@ impl LogManager {
     }
 }
 
-async fn run(mut rounds: JobSchedule, deferred_io_due: Arc<Notify>, mut stopped: watch::Receiver<bool>) {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Task {
+    Periodic,
+    Syncs,
+    Unlinks,
+}
+
+async fn run(
+    task: Task,
+    mut rounds: JobSchedule,
+    mut woken: watch::Receiver<()>,
+    mut stopped: watch::Receiver<bool>,
+) {
     loop {
-        let sleep = Duration::from_millis(u64::try_from(rounds.idle_ms()).unwrap_or(0));
+        let sleep = Duration::from_millis(u64::try_from(rounds.idle_ms(task)).unwrap_or(0));
         tokio::select! {
             () = tokio::time::sleep(sleep) => {}
-            () = deferred_io_due.notified() => {}
+            Ok(()) = woken.changed(), if task != Task::Periodic => {}
             _ = stopped.changed() => return,
         }
         let round = tokio::task::spawn_blocking(critical_blocking("log manager", move || {
-            rounds.run_due_jobs();
+            rounds.run_round(task);
             rounds
         }));
         match round.await {
@@ -166,19 +179,35 @@ impl JobSchedule {
         i64::try_from(self.start.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Returns the time until the next job is due.
-    fn idle_ms(&self) -> i64 {
-        let next_job_ms = self.due.iter().map(|(_, due_ms)| *due_ms).min();
-        let next_job_ms = next_job_ms.map(|due_ms| due_ms.saturating_sub(self.elapsed_ms()));
-        let next_unlink_ms = self.dirs.deferred_io().next_unlink_ms(self.dir.disk());
-        let next_unlink_ms = next_unlink_ms.map(|due_ms| due_ms.saturating_sub(self.clock.now_ms()));
-        let next = next_job_ms.into_iter().chain(next_unlink_ms).min();
-        next.unwrap_or(i64::MAX).max(0)
+    /// Returns the time until the next round of a task is due.
+    fn idle_ms(&self, task: Task) -> i64 {
+        let (deferred_io, disk) = (self.dirs.deferred_io(), self.dir.disk());
+        let idle_ms = match task {
+            Task::Periodic => {
+                let next_ms = self.due.iter().map(|(_, due_ms)| *due_ms).min();
+                next_ms.map(|due_ms| due_ms.saturating_sub(self.elapsed_ms()))
+            }
+            Task::Syncs => Some(DEFERRED_IO_INTERVAL_MS),
+            Task::Unlinks => deferred_io.next_unlink_ms(disk).map(|due_ms| {
+                due_ms
+                    .saturating_sub(self.clock.now_ms())
+                    .min(DEFERRED_IO_INTERVAL_MS)
+            }),
+        };
+        idle_ms.unwrap_or(i64::MAX).max(0)
+    }
+
+    fn run_round(&mut self, task: Task) {
+        let (deferred_io, disk) = (self.dirs.deferred_io(), self.dir.disk());
+        match task {
+            Task::Periodic => self.run_due_jobs(),
+            Task::Syncs => deferred_io.run_syncs(disk),
+            Task::Unlinks => deferred_io.run_unlinks(disk, self.clock.now_ms()),
+        }
     }
 
     fn run_due_jobs(&mut self) {
         let (elapsed_ms, now_ms) = (self.elapsed_ms(), self.clock.now_ms());
-        self.dirs.deferred_io().run_due(self.dir.disk(), now_ms);
         for (job, due_ms) in std::mem::take(&mut self.due) {
             if due_ms > elapsed_ms {
                 self.due.push((job, due_ms));
@@ -261,6 +290,9 @@ impl JobSchedule {
         }
     }
 }
+
+/// Maximum time until deferred I/O repeats a failed sync of a directory, or notices a change of the system clock.
+const DEFERRED_IO_INTERVAL_MS: i64 = 5_000;
 
 /// Time without use after which the file descriptors of a segment are closed and its indexes are unmapped.
 const RELEASE_COLD_INTERVAL_MS: i64 = 120_000;
@@ -447,5 +479,70 @@ mod tests {
         stuck.0.store(false, Ordering::Release);
         until("flush.ms of the other", || bad.recovery_point() == 3).await;
         log_manager.stop().await;
+    }
+
+    /// A disk on which an operation on the first segment of a log blocks until the sender is dropped.
+    struct SlowSegment {
+        op: DiskOp,
+        is_reached: AtomicBool,
+        released: watch::Receiver<()>,
+    }
+
+    impl Faults for SlowSegment {
+        fn before(&self, op: DiskOp, path: &Path) -> io::Result<()> {
+            let is_slow = op == self.op && path.to_string_lossy().contains("00000000000000000000.log");
+            while is_slow && self.released.has_changed().is_ok() {
+                self.is_reached.store(true, Ordering::Release);
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            Ok(())
+        }
+    }
+
+    #[tokio::test]
+    async fn retention_syncs_and_unlinks_do_not_wait_for_each_other() {
+        for op in [DiskOp::Sync, DiskOp::Remove] {
+            let dir = tempfile::tempdir().unwrap();
+            let (release, released) = watch::channel(());
+            let slow = Arc::new(SlowSegment {
+                op,
+                is_reached: AtomicBool::new(false),
+                released,
+            });
+            let dirs = test_dirs::open_on(&[dir.path()], |path| Disk::with_faults(path, slow.clone()));
+            // Each segment holds one batch.
+            let config = Arc::new(LogConfig {
+                segment_bytes: 500,
+                retention_ms: -1,
+                file_delete_delay_ms: 0,
+                ..LogConfig::default()
+            });
+            let partition = TopicPartition::new("t", 0);
+            let log = dirs
+                .create_log(&partition, Uuid::from_u128(5), None, config, 0)
+                .unwrap();
+            let intervals = Intervals {
+                log_retention_check_interval_ms: 20,
+                log_initial_task_delay_ms: 0,
+                ..Intervals::default()
+            };
+            let log_manager = LogManager::spawn(Arc::clone(&dirs), Arc::new(SystemClock), intervals);
+            (0..3).for_each(|_| append(&log, 0));
+            if op == DiskOp::Remove {
+                log.delete_records_before(1).unwrap();
+            }
+            until("the slow operation", || slow.is_reached.load(Ordering::Acquire)).await;
+
+            append(&log, 0);
+            log.delete_records_before(3).unwrap();
+            let exists = |suffix| log.path().join(format!("00000000000000000002.{suffix}")).exists();
+            let (is_synced, is_unlinked) = (|| log.recovery_point() == 3, || !exists("log.deleted"));
+            until("retention", || !exists("log")).await;
+            until("the other operation", || is_synced() || is_unlinked()).await;
+            drop(release);
+            until("both operations", || is_synced() && is_unlinked()).await;
+            log_manager.stop().await;
+            assert!(!dirs.dirs()[0].is_offline());
+        }
     }
 }

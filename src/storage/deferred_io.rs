@@ -4,6 +4,7 @@
 //! This crate has no threads. `replica/log_manager.rs` is notified of new entries and processes them per disk, so
 //! a disk that hangs does not delay the others.
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
@@ -93,18 +94,12 @@ impl DeferredIo {
         unlinks.map(|unlink| unlink.due_ms).min()
     }
 
-    /// Performs all deferred I/O that is due for a disk. Blocks.
-    pub fn run_due(&self, disk: &Arc<Disk>, now_ms: i64) {
+    /// Syncs the new directories and rolled segments of a disk, and lowers its checkpoints. Blocks.
+    pub fn run_syncs(&self, disk: &Arc<Disk>) {
         let mut lists = self.lists.lock();
         let truncated = take_for_disk(&mut lists.truncated, disk);
         let dirs_to_sync = take_for_disk(&mut lists.dirs_to_sync, disk);
-        let flushes = take_for_disk(&mut lists.flushes, disk);
-        let is_due = |unlink: &mut Unlink| {
-            // If the clock was set back, deletion times may be far in the future. Limit them to the normal delay from now on.
-            unlink.due_ms = unlink.due_ms.min(now_ms.saturating_add(unlink.delay_ms));
-            unlink.due_ms <= now_ms && Arc::ptr_eq(&unlink.disk, disk)
-        };
-        let unlinks: Vec<_> = lists.unlinks.extract_if(.., is_due).collect();
+        let mut flushes = take_for_disk(&mut lists.flushes, disk);
         drop(lists);
         truncated.iter().for_each(|log| log.try_lower_checkpoints());
         if let Err(error) = sync_dirs(dirs_to_sync.clone()) {
@@ -113,12 +108,27 @@ impl DeferredIo {
                 dirs_to_sync.iter().for_each(|log| self.sync_dir_later(log));
             }
         }
+        // A flush covers all rolled segments of its log. Repeating it for each roll would delay the other logs.
+        let mut seen = HashSet::new();
+        flushes.retain(|log| seen.insert(Arc::as_ptr(log)));
         for log in flushes {
-            if let Err(error) = log.flush_rolled() {
+            if let Err(error) = log.flush_rolled()
+                && !(error.is_not_found() && log.is_deleted())
+            {
                 tracing::error!(partition = %log.topic_partition(), %error, "failed to sync rolled segment");
             }
             log.release_rolled();
         }
+    }
+
+    /// Deletes the files of a disk whose delay has expired. Blocks.
+    pub fn run_unlinks(&self, disk: &Arc<Disk>, now_ms: i64) {
+        let is_due = |unlink: &mut Unlink| {
+            // If the clock was set back, deletion times may be far in the future. Limit them to the normal delay from now on.
+            unlink.due_ms = unlink.due_ms.min(now_ms.saturating_add(unlink.delay_ms));
+            unlink.due_ms <= now_ms && Arc::ptr_eq(&unlink.disk, disk)
+        };
+        let unlinks: Vec<_> = self.lists.lock().unlinks.extract_if(.., is_due).collect();
         for unlink in unlinks {
             let removed = if unlink.path.is_dir() {
                 unlink.disk.remove_dir_all(&unlink.path)
@@ -127,7 +137,7 @@ impl DeferredIo {
             };
             if let Err(error) = removed {
                 tracing::warn!(path = %unlink.path.display(), %error, "failed to delete file");
-                if error.is_transient() {
+                if error.is_transient() || error.is_removal_interrupted() {
                     self.unlink_later(disk, vec![unlink.path], now_ms, UNLINK_RETRY_MS);
                 }
             }

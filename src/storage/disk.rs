@@ -319,7 +319,10 @@ impl Disk {
         let error = StorageError::io(action, path)(source);
         // A failure to create or open a file does not affect existing data. After any other error, data may be lost, so
         // the directory goes offline.
-        let is_harmless = matches!(op, DiskOp::Create) || error.is_not_found() || is_exhausted;
+        let is_harmless = matches!(op, DiskOp::Create)
+            || error.is_not_found()
+            || error.is_removal_interrupted()
+            || is_exhausted;
         if !is_harmless || is_dead {
             self.go_offline(&error);
         }

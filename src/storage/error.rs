@@ -79,6 +79,12 @@ impl StorageError {
         }
     }
 
+    /// Returns whether a directory was not removed because a file was created in it meanwhile. A sync that began before its log
+    /// was deleted can do that.
+    pub(crate) fn is_removal_interrupted(&self) -> bool {
+        matches!(self, Self::Io { action: "remove", source, .. } if source.kind() == io::ErrorKind::DirectoryNotEmpty)
+    }
+
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }

@@ -290,14 +290,14 @@ mod tests {
                 "{name} among {names:?}"
             );
         }
-        dirs.deferred_io().run_due(dirs.dirs()[0].disk(), 0);
+        dirs.deferred_io().run_syncs(dirs.dirs()[0].disk());
         assert!(synced().is_empty(), "the directory is already synced");
 
         create(&dirs, 1);
-        dirs.deferred_io().run_due(dirs.dirs()[0].disk(), 0);
+        dirs.deferred_io().run_syncs(dirs.dirs()[0].disk());
         assert_eq!(synced(), ["partition.metadata", "t-1", "dir0"]);
         (2..100).for_each(|n| drop(create(&dirs, n)));
-        dirs.deferred_io().run_due(dirs.dirs()[0].disk(), 0);
+        dirs.deferred_io().run_syncs(dirs.dirs()[0].disk());
         assert_eq!(synced(), ["all"]);
     }
 

@@ -143,11 +143,13 @@ fn deletions_are_repeated() {
         dirs.delete_logs(std::slice::from_ref(log), 0)
     });
     assert!(deleted.is_err());
-    fixture.while_failing(DiskOp::Remove, Errno::EMFILE, || {
-        dirs.deferred_io().run_due(log.disk(), 0)
-    });
-    assert!(log.path().exists());
-    dirs.deferred_io().run_due(log.disk(), 10_000);
+    for (errno, now_ms) in [(Errno::EMFILE, 0), (Errno::ENOTEMPTY, 5_000)] {
+        fixture.while_failing(DiskOp::Remove, errno, || {
+            dirs.deferred_io().run_unlinks(log.disk(), now_ms)
+        });
+        assert!(log.path().exists());
+    }
+    dirs.deferred_io().run_unlinks(log.disk(), 10_000);
     assert!(!log.path().exists());
 }
 
@@ -179,7 +181,7 @@ fn new_directories_share_one_round_and_a_failed_sync_is_repeated() {
     deferred_io.start_dir_syncs();
     assert_eq!(*rounds.lock(), 1);
     let run_round = || {
-        deferred_io.run_due(fixture.log.disk(), 0);
+        deferred_io.run_syncs(fixture.log.disk());
         logs.each_ref().map(|log| log.partition_dir().is_synced())
     };
     assert_eq!(

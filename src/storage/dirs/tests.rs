@@ -171,14 +171,14 @@ fn a_deleted_partition_leaves_nothing_to_its_successor() {
     let count = || files(&node.paths[0], "-delete").len();
     assert_eq!(count(), 1);
     let disk = dirs.dirs()[0].disk();
-    dirs.deferred_io().run_due(disk, 59_999);
+    dirs.deferred_io().run_unlinks(disk, 59_999);
     assert_eq!(count(), 1);
     assert_eq!(dirs.deferred_io().next_unlink_ms(disk), Some(60_000));
     // If the clock is set back by an hour, files must still be deleted after the normal delay, not an hour later.
     const HOUR_MS: i64 = 3_600_000;
-    dirs.deferred_io().run_due(disk, 59_999 - HOUR_MS);
+    dirs.deferred_io().run_unlinks(disk, 59_999 - HOUR_MS);
     assert_eq!(dirs.deferred_io().next_unlink_ms(disk), Some(119_999 - HOUR_MS));
-    dirs.deferred_io().run_due(disk, 119_999 - HOUR_MS);
+    dirs.deferred_io().run_unlinks(disk, 119_999 - HOUR_MS);
     assert_eq!(count(), 0);
 }
 

@@ -250,7 +250,7 @@ impl Log {
         Ok(())
     }
 
-    pub(super) fn is_deleted(&self) -> bool {
+    pub(crate) fn is_deleted(&self) -> bool {
         self.dir
             .path()
             .to_str()
