@@ -82,6 +82,7 @@ impl LogManager {
     }
 }
 
+/// The concurrent tasks of a log directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Task {
     Periodic,

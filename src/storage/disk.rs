@@ -317,8 +317,8 @@ impl Disk {
     fn failed(&self, op: DiskOp, action: &'static str, path: &Path, source: io::Error) -> StorageError {
         let (is_exhausted, is_dead) = (is_out_of_descriptors(&source), is_dead(&source));
         let error = StorageError::io(action, path)(source);
-        // A failure to create or open a file does not affect existing data. After any other error, data may be lost, so
-        // the directory goes offline.
+        // A failure to create or open a file, or an interrupted removal, does not affect existing data. After any other
+        // error, data may be lost, so the directory goes offline.
         let is_harmless = matches!(op, DiskOp::Create)
             || error.is_not_found()
             || error.is_removal_interrupted()
