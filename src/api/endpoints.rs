@@ -3,13 +3,12 @@
 //! Every broker registers one endpoint per advertised listener in the metadata log. Clients get the endpoints for the
 //! listener that they are connected to.
 //!
-//! If a listener has no `advertised.listeners`, this node makes an exception for its own endpoint: clients get the
-//! address that they have connected to, so that localhost, container networks and LANs work without configuration. With
-//! TLS and GSSAPI they get the registered endpoint, as in Kafka, because certificates and tickets are issued for host
-//! names.
+//! All nodes of a cluster return the same endpoint for a broker, because librdkafka closes a connection, with its requests in flight,
+//! when the address of its broker changes. Only a [single node](answers_with_own_address) deviates from Kafka.
 
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::protocol::StrBytes;
+use ottla_config::BrokerConfig;
 use ottla_metadata::Image;
 
 use super::{Ctx, client_failover};
@@ -37,7 +36,7 @@ pub fn brokers(ctx: &Ctx, image: &Image) -> Vec<Endpoint> {
 pub fn broker(ctx: &Ctx, image: &Image, id: i32) -> Option<Endpoint> {
     let broker = image.brokers.get(&id)?;
     let listener = &ctx.connection.listener;
-    let (host, port) = if id == ctx.node.config.node_id && !has_fixed_address(ctx) {
+    let (host, port) = if id == ctx.node.config.node_id && answers_with_own_address(ctx, image) {
         (
             ctx.connection.local_addr.ip().to_canonical().to_string(),
             ctx.connection.local_addr.port(),
@@ -58,11 +57,23 @@ pub fn broker(ctx: &Ctx, image: &Image, id: i32) -> Option<Endpoint> {
     })
 }
 
-fn has_fixed_address(ctx: &Ctx) -> bool {
+/// Returns whether clients get the address that they have connected to, instead of the name of the machine. A single node that listens
+/// on all interfaces then serves localhost, container networks and LANs without `advertised.listeners`. Certificates and Kerberos
+/// tickets are issued for host names, so this does not apply to TLS and GSSAPI.
+fn answers_with_own_address(ctx: &Ctx, image: &Image) -> bool {
     let listener = &ctx.connection.listener;
-    ctx.node.config.advertised_address(listener).is_some()
-        || listener.protocol.has_tls()
-        || ctx.node.logins.supports_gssapi(listener)
+    listener.is_wildcard()
+        && is_only_node(&ctx.node.config, image)
+        && ctx.node.config.advertised_address(listener).is_none()
+        && !listener.protocol.has_tls()
+        && !ctx.node.logins.supports_gssapi(listener)
+}
+
+fn is_only_node(config: &BrokerConfig, image: &Image) -> bool {
+    let static_voters = config.voters.iter().map(|voter| voter.id);
+    let voters = static_voters.chain(image.voters.iter().map(|voter| voter.id));
+    let registered = image.brokers.keys().chain(image.controllers.keys()).copied();
+    config.is_controller && voters.chain(registered).all(|id| id == config.node_id)
 }
 
 /// Returns the address of this controller for a client on one of its controller listeners, chosen like the endpoint of
@@ -74,7 +85,7 @@ pub fn own_controller(ctx: &Ctx) -> (StrBytes, u16) {
         .controller
         .local_handle()
         .ok()
-        .filter(|_| has_fixed_address(ctx));
+        .filter(|_| !answers_with_own_address(ctx, &ctx.image()));
     let (host, port) = match controller.and_then(|controller| controller.endpoint(&listener.name)) {
         Some(endpoint) => (endpoint.host.clone(), endpoint.port),
         None => (at.ip().to_canonical().to_string(), at.port()),

@@ -1,9 +1,9 @@
 //! Addresses under which the node registers in the metadata log.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::LazyLock;
 
-use dns_lookup::{AddrInfoHints, getaddrinfo};
+use dns_lookup::{lookup_addr, lookup_host};
 use ottla_config::{BrokerConfig, Listener};
 use ottla_metadata::image::Endpoint;
 
@@ -16,7 +16,7 @@ pub(super) struct Endpoints {
 }
 
 /// Returns an endpoint for each listener: the advertised address, or else the bound address. A listener on all interfaces is
-/// registered with the full host name of the machine, as in Kafka. Broker listeners that `advertised.listeners` omits
+/// registered with the canonical host name of the machine, as in Kafka. Broker listeners that `advertised.listeners` omits
 /// are not registered. May block on DNS.
 pub(super) fn registered(config: &BrokerConfig, bound: &[(String, SocketAddr)]) -> Endpoints {
     // The default `advertised.listeners` of a container must not exclude listeners that the user has added.
@@ -62,27 +62,20 @@ fn machine_name() -> String {
         .ok()
         .and_then(|name| name.into_string().ok());
     let name = name.unwrap_or_else(|| "localhost".to_owned());
-    let canonical = canonical_name(&name);
-    with_domain(name, canonical)
+    let addresses_of = |name: &str| lookup_host(name).into_iter().flatten().collect();
+    canonical_name(&name, addresses_of, |address| lookup_addr(&address).ok()).unwrap_or(name)
 }
 
-fn canonical_name(name: &str) -> Option<String> {
-    let hints = AddrInfoHints {
-        flags: nix::libc::AI_CANONNAME,
-        ..AddrInfoHints::default()
-    };
-    getaddrinfo(Some(name), None, Some(hints))
-        .ok()?
-        .next()?
-        .ok()?
-        .canonname
-}
-
-/// Returns the canonical name if it adds a domain to the host name. Other machines, such as other pods, may be unable to
-/// resolve the short name. Any other canonical name, typically `localhost`, does not identify this machine.
-fn with_domain(name: String, canonical: Option<String>) -> String {
-    let prefix = format!("{name}.");
-    canonical.filter(|full| full.starts_with(&prefix)).unwrap_or(name)
+/// Returns the result of Java's `InetAddress.getCanonicalHostName`, so that a node keeps its address when it replaces Apache Kafka: the
+/// name of the machine's first address, preferably of IPv4. It is the address itself if that name does not resolve to it.
+fn canonical_name(
+    name: &str,
+    addresses_of: impl Fn(&str) -> Vec<IpAddr>,
+    name_of: impl Fn(IpAddr) -> Option<String>,
+) -> Option<String> {
+    let address = addresses_of(name).into_iter().min_by_key(IpAddr::is_ipv6)?;
+    let canonical = name_of(address).filter(|name| addresses_of(name).contains(&address));
+    Some(canonical.unwrap_or_else(|| address.to_string()))
 }
 
 #[cfg(test)]
@@ -90,10 +83,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_host_name_gets_its_domain() {
-        let full = |canonical: Option<&str>| with_domain("pod-0".to_owned(), canonical.map(str::to_owned));
-        assert_eq!(full(Some("pod-0.nodes.example")), "pod-0.nodes.example");
-        assert_eq!(full(Some("localhost")), "pod-0");
-        assert_eq!(full(None), "pod-0");
+    fn the_name_of_the_machine_is_that_of_its_address() {
+        let addresses_of = |name: &str| match name {
+            "ip-10-0-0-5" => vec!["fd00::5".parse().unwrap(), IpAddr::from([10, 0, 0, 5])],
+            "kafka-1.example" => vec![IpAddr::from([10, 0, 0, 5])],
+            _ => Vec::new(),
+        };
+        let canonical =
+            |name, reverse: Option<&str>| canonical_name(name, addresses_of, |_| reverse.map(str::to_owned));
+        assert_eq!(
+            canonical("ip-10-0-0-5", Some("kafka-1.example")).unwrap(),
+            "kafka-1.example"
+        );
+        assert_eq!(
+            canonical("ip-10-0-0-5", Some("outdated.example")).unwrap(),
+            "10.0.0.5"
+        );
+        assert_eq!(canonical("ip-10-0-0-5", None).unwrap(), "10.0.0.5");
+        assert_eq!(canonical("unknown", None), None);
     }
 }

@@ -93,10 +93,17 @@ pub struct Listener {
     /// addresses that it resolves to.
     pub host: String,
     pub port: u16,
-    /// Entry in `advertised.listeners`. If `None`, clients receive the address to which they connected.
+    /// Entry in `advertised.listeners`. If `None`, the node advertises the address that it listens on.
     pub advertised: Option<Address>,
     /// Whether this is a controller listener.
     pub is_controller: bool,
+}
+
+impl Listener {
+    /// Returns whether the listener binds to all interfaces.
+    pub fn is_wildcard(&self) -> bool {
+        matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
+    }
 }
 
 /// All listeners of a node.

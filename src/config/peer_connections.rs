@@ -68,8 +68,8 @@ impl BrokerConfig {
     /// the first controller listener without a host, the default is this node's entry in `controller.quorum.voters`
     /// (KAFKA-20380).
     pub fn advertised_address(&self, listener: &Listener) -> Option<Address> {
-        let is_for_voters = self.listeners.controller_names.first() == Some(&listener.name)
-            && matches!(listener.host.as_str(), "" | "0.0.0.0" | "::");
+        let is_for_voters =
+            self.listeners.controller_names.first() == Some(&listener.name) && listener.is_wildcard();
         let of_voter = self.static_voter_address(self.node_id).filter(|_| is_for_voters);
         listener.advertised.clone().or(of_voter)
     }

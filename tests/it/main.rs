@@ -6,6 +6,7 @@
 
 mod acls;
 mod activity;
+mod addresses;
 mod api_versions;
 mod bombs;
 mod check;
