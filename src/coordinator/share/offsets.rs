@@ -86,7 +86,8 @@ impl GroupShard {
         let group = self.share.groups.get(id).unwrap_or(&new_group);
         check_empty(group)?;
         let mut new_states = NewStates {
-            state_epoch: group.epoch,
+            // A new epoch fences the writes of partition leaders that still have the old state (KAFKA-20910).
+            state_epoch: group.epoch.saturating_add(1),
             start_offsets: BTreeMap::new(),
         };
         let mut results = Vec::with_capacity(altered.len());
@@ -111,6 +112,7 @@ impl GroupShard {
         if !new_states.start_offsets.is_empty() {
             let mut states = group.details.states.clone().unwrap_or_default();
             states.start_initialization(&new_states.partitions(), topics);
+            records.push(group.epoch_record(new_states.state_epoch, group.metadata_hash));
             records.push(group.states_record(&states, topics));
         }
         Ok((records, ShareStatesResponse::Altering(results, new_states)))
