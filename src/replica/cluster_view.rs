@@ -28,6 +28,8 @@ pub(super) struct Cluster {
     pub throttles: Throttles,
     pub move_throttle: MoveThrottle,
     pub disconnected_leaders: DisconnectedLeaders,
+    /// Wakes all waiters when the image has changed.
+    pub image_changed: Notify,
     /// Notified when a replica has become unwritable or writable.
     pub writability_changed: Notify,
     /// Notified when a log may need a repair.
@@ -58,6 +60,7 @@ impl Cluster {
             throttles: Throttles::default(),
             move_throttle: MoveThrottle::new(node_id),
             disconnected_leaders: DisconnectedLeaders::default(),
+            image_changed: Notify::new(),
             writability_changed: Notify::new(),
             damage_found: Arc::default(),
             repair_counts: RepairCounts::default(),
@@ -67,6 +70,7 @@ impl Cluster {
 
     pub fn update(&self, image: &Image) {
         self.image.store(Arc::new(image.clone()));
+        self.image_changed.notify_waiters();
     }
 
     pub fn now(&self) -> ClusterSnapshot {

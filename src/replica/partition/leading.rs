@@ -230,12 +230,17 @@ impl Partition {
         let waiter = Arc::new(Notify::new());
         let _registration = self.register(&waiter);
         loop {
+            // The fencing of a follower that is not in the ISR does not change the partition.
+            let image_changed = self.cluster.image_changed.notified();
             let low_watermark = self.low_watermark()?;
             if low_watermark >= offset {
                 return Ok(low_watermark);
             }
-            let wait = tokio::time::timeout_at(deadline, waiter.notified());
-            wait.await.map_err(|_| ReplicaError::TimedOut)?;
+            tokio::select! {
+                () = waiter.notified() => {}
+                () = image_changed => {}
+                () = tokio::time::sleep_until(deadline) => return Err(ReplicaError::TimedOut),
+            }
         }
     }
 

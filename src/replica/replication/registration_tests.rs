@@ -1,12 +1,14 @@
-//! Test of a fetcher whose leader registers again while a request waits for the previous machine.
+//! Tests of requests that wait for a broker whose registration changes.
 
 use std::future::pending;
 
+use futures::FutureExt as _;
 use ottla_metadata::Record;
-use ottla_metadata::records::RegisterBrokerRecord;
+use ottla_metadata::records::{FenceBrokerRecord, RegisterBrokerRecord};
 use ottla_storage::disk::Disk;
 use tokio::sync::mpsc;
 
+use super::tests::Pair;
 use super::*;
 use crate::test_node::{TOPIC_ID, TestNode, partition};
 
@@ -83,4 +85,18 @@ async fn a_new_registration_of_the_leader_ends_the_request_in_flight() {
         assert_eq!(next_port().await, Some(3));
     }
     replication.stop();
+}
+
+#[tokio::test]
+async fn a_deletion_stops_waiting_for_a_follower_that_is_fenced() {
+    let mut pair = Pair::with_connection(1, true);
+    pair.append(0, 5);
+    let led = pair.leader.partition(0);
+    led.delete_records_before(3).unwrap();
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(3600);
+    let mut deleted = Box::pin(led.wait_deleted(3, deadline));
+    assert!(deleted.as_mut().now_or_never().is_none());
+    let (id, epoch) = (2, 200);
+    pair.leader.apply(&[FenceBrokerRecord { id, epoch }.into()]);
+    assert!(matches!(deleted.now_or_never(), Some(Ok(3))));
 }

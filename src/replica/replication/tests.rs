@@ -285,7 +285,7 @@ impl Pair {
         }
     }
 
-    fn append(&self, index: i32, records: usize) {
+    pub fn append(&self, index: i32, records: usize) {
         let partition = self.leader.partition(index);
         partition
             .append_blocking(batch(records), AppendOrigin::Client, Acks::All, 0)
