@@ -197,10 +197,18 @@ async fn alter(
     resource.check_broker(client)?;
     let current = config_changes::check(client, output, &resource.resource, &changes, confirm).await?;
     let dry_run = confirm.is_dry_run();
-    if !dry_run {
-        client.alter_configs(&resource.resource, &changes, false).await?;
-    }
     let own_source = own_source(&resource.resource);
+    let mut needed = changes.clone();
+    // Setting `min.insync.replicas` for the cluster clears the ELRs of all partitions, even if the value stays the same.
+    needed.retain(|(key, value)| {
+        let is_same = |config: &ConfigEntry| {
+            config.name == *key && config.value == *value && config.source == own_source
+        };
+        key != "min.insync.replicas" || !current.iter().any(is_same)
+    });
+    if !dry_run && !needed.is_empty() {
+        client.alter_configs(&resource.resource, &needed, false).await?;
+    }
     let changed = changes.into_iter().map(|(key, value)| {
         let source = match value {
             Some(_) => own_source,

@@ -122,6 +122,7 @@ impl Controller {
             session.shutdown_offset.get_or_insert(image.offset);
         }
         let elapsed_ms = now_ms - session.last_contact_ms;
+        let was_suspected = std::mem::take(&mut session.is_suspected);
         let may_end_waits = self.record_report(image, broker, request.report.as_ref(), elapsed_ms);
         let next = self.next_state(image, broker, before, request);
         let mut draft = Draft::new(image);
@@ -132,12 +133,14 @@ impl Controller {
         if may_end_waits && next == State::Unfenced {
             draft.extend(self.delayed_changes(&draft.image))?;
         }
+        if was_suspected && next == State::Unfenced {
+            draft.extend(self.partitions_without_leader(&draft.image))?;
+        }
         if next == State::ShutdownNow {
             // End the session now, so that the restarted broker can register without waiting for the session timeout.
             self.sessions.remove(&broker.id);
         } else if let Some(session) = self.sessions.get_mut(&broker.id) {
             session.last_contact_ms = now_ms;
-            session.is_suspected = false;
             session.is_inherited = false;
             session.metadata_offset = request.current_metadata_offset;
         }

@@ -1,6 +1,6 @@
 //! Changes dynamic configs, by key or as a whole.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_base::{ErrorCode, topic_name};
 use ottla_config::alter::{Change, Op, apply, validate_client_metrics, validate_group, validate_topic};
@@ -8,7 +8,7 @@ use ottla_config::{BrokerConfig, ConfigError, EffectiveConfig, balancer};
 
 use super::{Controller, Outcome, Problem, Voters, limited, pairs};
 use crate::image::{ConfigKind, ConfigResource, Image};
-use crate::records::{ClearElrRecord, ConfigRecord, PartitionChangeRecord, Record};
+use crate::records::{ClearElrRecord, ConfigRecord, Record};
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
@@ -98,7 +98,7 @@ impl Controller {
         if options.validate_only {
             outcome.records.clear();
         }
-        keep_last_leaders(image, &mut outcome.records);
+        self.keep_eligible_leaders(image, &mut outcome.records);
         self.begin_maintenance(image, &mut outcome.records);
         outcome
     }
@@ -255,33 +255,6 @@ fn clear_elr(resource: &ConfigResource) -> Record {
         _ => String::new(),
     };
     ClearElrRecord { topic_name }.into()
-}
-
-/// A ClearElrRecord also removes the last known leader. Adds records that restore it for partitions without an eligible replica, whose
-/// election may be waiting for reports (decision 31).
-fn keep_last_leaders(image: &Image, records: &mut Vec<Record>) {
-    let cleared = records.iter().filter_map(|record| match record {
-        Record::ClearElr(record) => Some(record.topic_name.clone()),
-        _ => None,
-    });
-    let cleared: BTreeSet<String> = cleared.collect();
-    if cleared.is_empty() {
-        return;
-    }
-    let topics = image.topics.iter();
-    for topic in topics.filter(|topic| cleared.contains("") || cleared.contains(&*topic.name)) {
-        for (index, partition) in &topic.partitions {
-            if partition.lacks_eligible_replicas() && !partition.last_known_elr.is_empty() {
-                let record = PartitionChangeRecord {
-                    topic_id: topic.id,
-                    partition_id: *index,
-                    last_known_elr: Some(partition.last_known_elr.clone()),
-                    ..PartitionChangeRecord::default()
-                };
-                records.push(record.into());
-            }
-        }
-    }
 }
 
 pub(super) fn config_record(resource: &ConfigResource, name: String, value: Option<String>) -> Record {

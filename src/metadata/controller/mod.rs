@@ -13,6 +13,7 @@ mod brokers;
 mod configs;
 mod directories;
 mod elections;
+mod eligible_leaders;
 mod features;
 mod maintenance;
 mod partition_change;
@@ -191,12 +192,16 @@ impl Controller {
     }
 
     fn rules(&self, image: &Image) -> Rules {
-        Rules(self.effective(image), Arc::clone(&self.reports))
+        Rules(
+            self.effective(image),
+            Arc::clone(&self.reports),
+            self.suspected_brokers(),
+        )
     }
 }
 
-/// Effective configs and reports that determine elections.
-struct Rules(EffectiveConfig, Arc<ReplicaReports>);
+/// Effective configs, reports and suspected brokers, which determine elections.
+struct Rules(EffectiveConfig, Arc<ReplicaReports>, Arc<[i32]>);
 
 /// Election settings of a topic.
 struct TopicRules {
@@ -205,6 +210,7 @@ struct TopicRules {
     min_isr: usize,
     allows_unclean_election: bool,
     reports: Arc<ReplicaReports>,
+    suspected: Arc<[i32]>,
 }
 
 impl Rules {
@@ -214,6 +220,7 @@ impl Rules {
             min_isr: usize::try_from(settings.get(keys::topic::MIN_INSYNC_REPLICAS)).unwrap_or(1),
             allows_unclean_election: settings.get(keys::topic::UNCLEAN_LEADER_ELECTION_ENABLE),
             reports: Arc::clone(&self.1),
+            suspected: Arc::clone(&self.2),
         }
     }
 }
@@ -231,6 +238,7 @@ impl TopicRules {
         let mut change = PartitionChange::new(image, topic.id, partition_id, partition);
         change.min_isr = self.min_isr.min(partition.replicas.len());
         change.reports = Some(Arc::clone(&self.reports));
+        change.suspected = Arc::clone(&self.suspected);
         if self.allows_unclean_election {
             change.election = Election::Unclean;
         }

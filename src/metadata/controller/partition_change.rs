@@ -45,6 +45,8 @@ pub struct PartitionChange<'a> {
     pub leaving: Option<i32>,
     /// Reports of the brokers about their logs (decision 31).
     pub(super) reports: Option<Arc<ReplicaReports>>,
+    /// Brokers that refuse connections (decision 13). They are elected only if no other replica is eligible, and never uncleanly.
+    pub(super) suspected: Arc<[i32]>,
     directories: BTreeMap<i32, Uuid>,
     elr: Vec<i32>,
 }
@@ -76,6 +78,7 @@ impl<'a> PartitionChange<'a> {
             unclean_shutdown: None,
             leaving: None,
             reports: None,
+            suspected: Arc::default(),
             directories: directories.collect(),
             elr: partition.elr.clone(),
         }
@@ -200,7 +203,10 @@ impl<'a> PartitionChange<'a> {
 
     fn preferred_leader(&self) -> Elected {
         let preferred = self.replicas.first().copied().unwrap_or(NO_LEADER);
-        if self.may_lead(preferred) && !is_in_maintenance(self.image, preferred) {
+        if self.may_lead(preferred)
+            && self.is_reachable(preferred)
+            && !is_in_maintenance(self.image, preferred)
+        {
             return clean(preferred);
         }
         if self.may_lead(self.partition.leader) {
@@ -216,7 +222,7 @@ impl<'a> PartitionChange<'a> {
             return clean(self.partition.leader);
         }
         let unclean = || {
-            let alive = self.first_choice(|id| self.is_alive(id));
+            let alive = self.first_choice(|id| self.is_reachable(id));
             alive.filter(|_| self.election == Election::Unclean).map(unclean)
         };
         self.first_in_sync()
@@ -229,10 +235,10 @@ impl<'a> PartitionChange<'a> {
         self.first_choice(|id| self.may_lead(id)).map(clean)
     }
 
-    /// Returns the first replica that is a candidate. Brokers in maintenance come last.
+    /// Returns the first replica that is a candidate. Brokers in maintenance come last, followed only by suspected ones.
     fn first_choice(&self, is_candidate: impl Fn(i32) -> bool) -> Option<i32> {
         let candidates = self.replicas.iter().copied().filter(|id| is_candidate(*id));
-        candidates.min_by_key(|id| is_in_maintenance(self.image, *id))
+        candidates.min_by_key(|id| (self.suspected.contains(id), is_in_maintenance(self.image, *id)))
     }
 
     /// Returns the last known leader if the ISR and the ELR are empty. It can be elected uncleanly, because it has most
@@ -241,7 +247,7 @@ impl<'a> PartitionChange<'a> {
         match self.partition.last_known_elr.as_slice() {
             [last] if self.tracks_elr() && self.elr.is_empty() && self.isr.is_empty() => {
                 // The last known leader may belong to a cancelled reassignment and no longer be a replica.
-                let may_return = self.replicas.contains(last) && self.is_alive(*last);
+                let may_return = self.replicas.contains(last) && self.is_reachable(*last);
                 may_return
                     .then(|| self.most_complete_replica(*last))?
                     .map(unclean)
@@ -282,6 +288,10 @@ impl<'a> PartitionChange<'a> {
         self.image
             .active_broker(id)
             .is_some_and(|broker| has_directory(broker))
+    }
+
+    fn is_reachable(&self, id: i32) -> bool {
+        self.is_alive(id) && !self.suspected.contains(&id)
     }
 
     /// Starts a new leader epoch if a replica is removed, so that its broker stops leading or following.

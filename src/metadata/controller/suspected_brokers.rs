@@ -3,6 +3,8 @@
 //! The process of such a broker has probably ended, but a proxy or a firewall causes the same symptom. The controller
 //! therefore only makes changes that do no harm if the broker is still running. All others wait for the session timeout.
 
+use std::sync::Arc;
+
 use super::brokers::{State, check_epoch};
 use super::{Controller, Draft, Election, Outcome, PartitionChange, Problem};
 use crate::image::{Image, Partition};
@@ -22,6 +24,9 @@ pub enum Failover {
 impl Controller {
     /// Removes a broker that refuses connections from each ISR that keeps `min.insync.replicas` other members, and
     /// fences it if no partition needs it afterwards. The broker is suspected until its next heartbeat.
+    ///
+    /// Topics that allow unclean elections keep their ISRs. An unclean election of this broker would lose the records that the smaller
+    /// ISR has acknowledged, which Kafka does not acknowledge before the session expires.
     pub fn suspect_broker(
         &mut self,
         image: &Image,
@@ -38,9 +43,8 @@ impl Controller {
         let can_take_over =
             |id: i32| id != broker_id && image.active_broker(id).is_some() && !self.is_suspected(id);
         let leave = |change: &mut PartitionChange<'_>| {
-            change.election = Election::Online;
             let others = change.isr.iter().filter(|id| can_take_over(**id));
-            if others.count() >= change.min_isr.max(1) {
+            if change.election != Election::Unclean && others.count() >= change.min_isr.max(1) {
                 change.leaving = Some(broker_id);
                 change.isr.retain(|id| *id != broker_id);
             }
@@ -67,6 +71,11 @@ impl Controller {
         let session = self.sessions.get(&broker_id);
         session.is_some_and(|session| session.is_suspected)
     }
+
+    pub(super) fn suspected_brokers(&self) -> Arc<[i32]> {
+        let suspected = self.sessions.iter().filter(|(_, session)| session.is_suspected);
+        suspected.map(|(id, _)| *id).collect()
+    }
 }
 
 /// Returns whether the broker is in an ISR or an ELR. A fenced member of an ELR cannot be elected, so the failure of the
@@ -78,18 +87,18 @@ fn is_eligible_leader(image: &Image, broker_id: i32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_base::{ErrorCode, Uuid};
+    use ottla_base::{ErrorCode, TopicPartition, Uuid};
 
     use super::*;
     use crate::controller::tests::{cluster, config, elr_cluster};
-    use crate::controller::{AlterPartition, Heartbeat, IsrMember, RegisterBroker};
+    use crate::controller::{AlterPartition, ElectionKind, Heartbeat, IsrMember, RegisterBroker};
     use crate::delta::Delta;
     use crate::image::{ConfigKind, FeatureRange};
     use crate::records::{ConfigRecord, PartitionRecord, Record, TopicRecord};
 
     const BROKERS: [(i32, bool); 3] = [(1, false), (2, false), (3, false)];
 
-    /// Three brokers, and topics with one partition that allow unclean elections.
+    /// Three brokers, and topics with one partition.
     struct Cluster {
         controller: Controller,
         image: Image,
@@ -109,7 +118,7 @@ mod tests {
             }
         }
 
-        /// The first member of the ISR is the leader.
+        /// The first member of the ISR is the leader. Only the topic `unclean` allows unclean elections.
         fn create(&mut self, name: &str, replicas: &[i32], isr: &[i32], elr: &[i32], min_isr: usize) -> Uuid {
             let topic_id = Uuid::from_u128(1000 + self.image.topics.len() as u128);
             let setting = |key: &str, value: String| ConfigRecord {
@@ -127,12 +136,15 @@ mod tests {
                 eligible_leader_replicas: Some(elr.to_vec()),
                 ..PartitionRecord::default()
             };
-            let name = name.to_owned();
             self.apply(vec![
-                TopicRecord { name, topic_id }.into(),
+                TopicRecord {
+                    name: name.to_owned(),
+                    topic_id,
+                }
+                .into(),
                 partition.into(),
                 setting("min.insync.replicas", min_isr.to_string()).into(),
-                setting("unclean.leader.election.enable", "true".to_owned()).into(),
+                setting("unclean.leader.election.enable", (name == "unclean").to_string()).into(),
             ]);
             topic_id
         }
@@ -142,6 +154,30 @@ mod tests {
             let outcome = self.controller.suspect_broker(&self.image, id, epoch).unwrap();
             self.apply(outcome.records);
             outcome.response
+        }
+
+        fn fence(&mut self, id: i32) {
+            let outcome = self.controller.fence(&self.image, &self.image.brokers[&id]);
+            self.apply(outcome.unwrap().records);
+        }
+
+        fn heartbeat(&mut self, broker_id: i32) {
+            let heartbeat = Heartbeat {
+                broker_id,
+                broker_epoch: self.image.brokers[&broker_id].epoch,
+                ..Heartbeat::default()
+            };
+            let outcome = self.controller.heartbeat(&self.image, &heartbeat, 1);
+            self.apply(outcome.unwrap().records);
+        }
+
+        fn elect(&mut self, name: &str, kind: ElectionKind) -> Result<(), ErrorCode> {
+            let partitions = [TopicPartition::new(name, 0)];
+            let mut outcome = self
+                .controller
+                .elect_leaders(&self.image, kind, Some(&partitions));
+            self.apply(outcome.records);
+            outcome.response.remove(0).1.map_err(|problem| problem.code)
         }
 
         fn partition(&self, name: &str) -> &Partition {
@@ -162,7 +198,9 @@ mod tests {
             cluster.create("lagging", &[1, 2], &[1], &[], 1);
             cluster.create("led", &[1, 2], &[1, 2], &[], 2);
             cluster.create("followed", &[2, 1], &[2, 1], &[], 2);
+            cluster.create("unclean", &[1, 2, 3], &[1, 2, 3], &[], 1);
             assert_eq!(cluster.suspect(1), Failover::Partial);
+            assert_eq!(cluster.state("unclean"), (1, &[1, 2, 3][..]));
             assert_eq!(cluster.state("replicated"), (2, &[2, 3][..]));
             assert_eq!(cluster.state("single"), (1, &[1][..]));
             assert_eq!(cluster.state("lagging"), (1, &[1][..]));
@@ -186,6 +224,38 @@ mod tests {
         assert_eq!(cluster.suspect(3), Failover::Partial);
         assert_eq!(cluster.state("three"), (2, &[2, 3][..]));
         assert_eq!(cluster.state("two"), (2, &[2][..]));
+    }
+
+    #[test]
+    fn an_unclean_election_waits_for_the_next_heartbeat_of_a_suspected_broker() {
+        for image in [cluster(&BROKERS), elr_cluster(&BROKERS)] {
+            let mut cluster = Cluster::new(image);
+            cluster.create("single", &[2], &[2], &[], 1);
+            cluster.create("t", &[1, 2], &[1, 2], &[], 1);
+            cluster.create("unclean", &[1, 2], &[1], &[], 1);
+            assert_eq!(cluster.suspect(2), Failover::Partial);
+            cluster.fence(1);
+            let refused = Err(ErrorCode::EligibleLeadersNotAvailable);
+            assert_eq!(cluster.elect("t", ElectionKind::Unclean), refused);
+            assert!(!cluster.partition("unclean").has_leader());
+            cluster.heartbeat(2);
+            assert_eq!(cluster.state("unclean"), (2, &[2][..]));
+            assert!(!cluster.partition("t").has_leader());
+            assert_eq!(cluster.elect("t", ElectionKind::Unclean), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_suspected_member_of_the_isr_is_elected_last() {
+        let mut cluster = Cluster::new(elr_cluster(&BROKERS));
+        cluster.create("t", &[1, 2, 3], &[2, 1, 3], &[], 3);
+        assert_eq!(cluster.suspect(1), Failover::Partial);
+        let refused = Err(ErrorCode::PreferredLeaderNotAvailable);
+        assert_eq!(cluster.elect("t", ElectionKind::Preferred), refused);
+        cluster.fence(2);
+        assert_eq!(cluster.partition("t").leader, 3);
+        cluster.fence(3);
+        assert_eq!(cluster.partition("t").leader, 1);
     }
 
     #[test]

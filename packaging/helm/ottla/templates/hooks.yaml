@@ -27,7 +27,8 @@
 {{- include "ottla.job" (dict "root" . "name" "pre-upgrade" "events" "pre-rollback" "retries" 0 "commands" $quorum) }}
 {{- end }}
 
-{{- /* The timeout lets the first command wait for a new cluster. A cluster reads min.insync.replicas from the file only at its creation. */}}
+{{- /* The timeout lets the first command wait for a new cluster. A cluster reads min.insync.replicas from the file only at its creation.
+The command does not write an unchanged value, which would clear the ELRs. */}}
 {{- $balancing := printf "ottla.balancer.auto=%s" (join "," .Values.balancing.automatic) }}
 {{- $inSync := printf "min.insync.replicas=%v" (get .Values.config "min.insync.replicas" | default (include "ottla.minInSyncReplicas" .)) }}
 {{- $commands := list (dict "name" "defaults" "args" (list "config" "set" "broker/default" $balancing $inSync "--yes" "-X" "default.api.timeout.ms=300000")) }}

@@ -1,0 +1,105 @@
+//! Eligible leaders of offline partitions during a change of `min.insync.replicas` (decision 31).
+//!
+//! The change clears the ELRs, because a lower minimum commits records without their members. It also clears the last known leaders,
+//! so in Kafka, an offline partition stays offline when its brokers return. Such a partition commits nothing, so its ELR is still valid.
+
+use super::{Controller, Draft};
+use crate::image::Image;
+use crate::records::{PartitionChangeRecord, Record};
+
+impl Controller {
+    /// Adds the records that restore the ELR and the last known leader of each offline partition after a ClearElrRecord in `records`.
+    pub(super) fn keep_eligible_leaders(&self, before: &Image, records: &mut Vec<Record>) {
+        if !records.iter().any(|record| matches!(record, Record::ClearElr(_))) {
+            return;
+        }
+        let mut draft = Draft::new(before);
+        if draft.extend(records.clone()).is_err() {
+            return;
+        }
+        let (after, rules) = (&draft.image, self.rules(&draft.image));
+        for topic in before.topics.offline_or_reassigning() {
+            let min_isr = rules.of(after, topic).min_isr;
+            for (index, partition) in &topic.partitions {
+                let is_cleared = after.partition(&topic.name, *index).is_some_and(|cleared| {
+                    cleared.elr != partition.elr || cleared.last_known_elr != partition.last_known_elr
+                });
+                if partition.has_leader() || !is_cleared {
+                    continue;
+                }
+                let mut elr = partition.elr.clone();
+                if min_isr <= 1 {
+                    // The next leader commits alone, and an election does not remove the other members.
+                    elr.sort_by_key(|id| !partition.last_known_elr.contains(id));
+                    elr.truncate(1);
+                }
+                let record = PartitionChangeRecord {
+                    topic_id: topic.id,
+                    partition_id: *index,
+                    eligible_leader_replicas: Some(elr),
+                    last_known_elr: Some(partition.last_known_elr.clone()),
+                    ..PartitionChangeRecord::default()
+                };
+                records.push(record.into());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_base::Uuid;
+    use ottla_config::alter::{Change, Op};
+
+    use super::*;
+    use crate::controller::AlterOptions;
+    use crate::controller::configs::MIN_ISR;
+    use crate::controller::tests::{config, elr_cluster};
+    use crate::image::ConfigResource;
+    use crate::records::{PartitionRecord, TopicRecord};
+
+    /// Returns the ELRs and last known leaders of an offline and an online partition after the change.
+    fn change_min_isr(resource: ConfigResource, min_isr: &str) -> Vec<(Vec<i32>, Vec<i32>)> {
+        let mut draft = Draft::new(&elr_cluster(&[(1, true), (2, true), (3, false)]));
+        let (name, topic_id) = ("t".to_owned(), Uuid::from_u128(1000));
+        draft.push(TopicRecord { name, topic_id }).unwrap();
+        for (partition_id, leader, isr, last_leader) in [(0, -1, vec![], vec![2]), (1, 3, vec![3], vec![])] {
+            let partition = PartitionRecord {
+                partition_id,
+                topic_id,
+                replicas: vec![1, 2, 3],
+                isr,
+                leader,
+                eligible_leader_replicas: Some(vec![1, 2]),
+                last_known_elr: Some(last_leader),
+                ..PartitionRecord::default()
+            };
+            draft.push(partition).unwrap();
+        }
+        let change = Change {
+            key: MIN_ISR.into(),
+            op: Op::Set,
+            value: Some(min_isr.into()),
+        };
+        let (changes, options) = ([(resource, vec![change])], AlterOptions::default());
+        let outcome =
+            Controller::new(config(), 1).incremental_alter_configs(&draft.image, &changes, &options);
+        draft.extend(outcome.records).unwrap();
+        let partitions = draft.image.topics.by_name("t").unwrap().partitions.values();
+        partitions
+            .map(|partition| (partition.elr.clone(), partition.last_known_elr.clone()))
+            .collect()
+    }
+
+    #[test]
+    fn offline_partitions_keep_their_eligible_leaders() {
+        for resource in [ConfigResource::cluster_default(), ConfigResource::topic("t")] {
+            let online = (vec![], vec![]);
+            assert_eq!(
+                change_min_isr(resource.clone(), "2"),
+                [(vec![1, 2], vec![2]), online.clone()]
+            );
+            assert_eq!(change_min_isr(resource, "1"), [(vec![2], vec![2]), online]);
+        }
+    }
+}
