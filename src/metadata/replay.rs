@@ -5,6 +5,7 @@
 
 use crate::delta::Delta;
 use crate::image::{Image, ImageError};
+use crate::raft::LogPosition;
 use crate::records::Record;
 
 /// A metadata image that is updated from a log.
@@ -13,11 +14,13 @@ pub struct Replay {
     image: Image,
     delta: Delta,
     open: Option<Box<(Image, Delta)>>,
+    changes_end: LogPosition,
 }
 
 impl Replay {
     pub fn new(image: Image) -> Self {
         Self {
+            changes_end: end_of(&image),
             image,
             delta: Delta::default(),
             open: None,
@@ -39,6 +42,11 @@ impl Replay {
         std::mem::take(&mut self.delta)
     }
 
+    /// Returns the end of the applied records, without the NoOpRecords that follow the last other record.
+    pub fn changes_end(&self) -> LogPosition {
+        self.changes_end
+    }
+
     /// Returns whether a transaction is open. Snapshots must not end inside one.
     pub fn in_transaction(&self) -> bool {
         self.open.is_some()
@@ -57,13 +65,23 @@ impl Replay {
             (_, Some(open)) => open.0.apply(record, offset, &mut open.1)?,
             (_, None) => self.image.apply(record, offset, &mut self.delta)?,
         }
-        self.advance(offset, epoch);
+        (self.image.offset, self.image.epoch) = (offset, epoch);
+        if !matches!(record, Record::NoOp(_)) {
+            self.changes_end = end_of(&self.image);
+        }
         Ok(())
     }
 
     /// Skips a control record, which does not change the image.
     pub fn advance(&mut self, offset: i64, epoch: i32) {
-        self.image.offset = offset;
-        self.image.epoch = epoch;
+        (self.image.offset, self.image.epoch) = (offset, epoch);
+        self.changes_end = end_of(&self.image);
+    }
+}
+
+fn end_of(image: &Image) -> LogPosition {
+    LogPosition {
+        epoch: image.epoch,
+        end_offset: image.offset + 1,
     }
 }

@@ -9,6 +9,7 @@ use ottla_client_commands::{CommandError, prompt};
 use ottla_config::BrokerConfig;
 use ottla_kraft::format::meta_copy;
 use ottla_kraft::metadata_log::repair::manual;
+use ottla_kraft::metadata_log::restore;
 
 use super::config;
 use super::system_error::explain;
@@ -31,6 +32,9 @@ pub(super) struct RepairMetadata {
     /// Give up damaged records of the metadata log. This can lose topics, configurations and ACLs.
     #[arg(long, group = "repair")]
     accept_loss: bool,
+    /// Prepare a node that was restored from a backup. Run it on every node before the first one starts.
+    #[arg(long, group = "repair")]
+    after_restore: bool,
     /// Do not ask for confirmation of --accept-loss.
     #[arg(short = 'y', long)]
     yes: bool,
@@ -54,6 +58,9 @@ fn try_run(arguments: &RepairMetadata) -> Result<String> {
     let (config, _) = config::load_for_tool(arguments.config.as_deref())?;
     if let Some(cluster_id) = &arguments.cluster_id {
         return rewrite_meta_properties(&config, cluster_id);
+    }
+    if arguments.after_restore {
+        return restore::prepare(&config).map_err(explain);
     }
     ensure!(
         config.is_controller,

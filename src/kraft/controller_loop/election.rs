@@ -9,7 +9,7 @@ use ottla_config::{Address, BrokerConfig, Key, SettingError, Settings as _, keys
 use ottla_metadata::Image;
 use ottla_metadata::features::{KRAFT_VERSION, SUPPORTED};
 use ottla_metadata::image::{Endpoint, FeatureRange, Voter};
-use ottla_metadata::raft::{EpochStart, LogPosition, PersistedState, QuorumHistory, ReplicaKey, Settings};
+use ottla_metadata::raft::{EpochStart, PersistedState, QuorumHistory, ReplicaKey, Settings};
 use ottla_metadata::records::{AbortTransactionRecord, Record, RegisterControllerRecord};
 use ottla_peers::PeerSettings;
 use ottla_storage::batch::control::{ControlRecord, LeaderChange};
@@ -19,7 +19,7 @@ use super::{OpenError, Options};
 use crate::metadata_log::committed::CommittedMetadata;
 use crate::metadata_log::leading::{Confirmations, LeaderLog};
 use crate::metadata_log::quorum_state::QuorumState;
-use crate::metadata_log::store::{QuorumChange, control_voters};
+use crate::metadata_log::store::{MetadataLog, QuorumChange, control_voters};
 use crate::observer::bootstrap;
 
 const NOBODY: i32 = -1;
@@ -216,7 +216,7 @@ pub(super) fn own_key(options: &Options) -> ReplicaKey {
 }
 
 /// Returns the election settings of this node.
-pub(super) fn settings(options: &Options, lost_end: Option<LogPosition>) -> Settings {
+pub(super) fn settings(options: &Options, log: &MetadataLog) -> Settings {
     let ms = |key: Key<i32>| i64::from(options.config.get(key));
     Settings {
         me: own_voter(options),
@@ -228,7 +228,8 @@ pub(super) fn settings(options: &Options, lost_end: Option<LogPosition>) -> Sett
         retry_backoff_ms: ms(keys::CONTROLLER_QUORUM_RETRY_BACKOFF_MS),
         auto_join: options.config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE),
         first_election_requires_all: options.config.get(keys::OTTLA_FIRST_ELECTION_REQUIRES_ALL_VOTERS),
-        lost_end,
+        is_restored: log.is_restored(),
+        lost_end: log.lost_end(),
         seed: options.seed,
     }
 }

@@ -23,6 +23,7 @@ use super::{OpenError, election};
 use crate::metadata_log::fetching::{FETCH_FAILED, MetadataFetcher, SnapshotFetchError};
 use crate::metadata_log::history::LeaderCheck;
 use crate::metadata_log::repair;
+use crate::metadata_log::restore::RESTORED;
 use crate::metadata_log::snapshot_file::SnapshotId;
 use crate::metadata_log::store::{MetadataLogError, QuorumChange, quorum_changes};
 
@@ -153,6 +154,11 @@ impl QuorumMember {
                 "metadata log was damaged; waiting for a quorum leader that has the removed records. Start all controllers. If they \
                  elect no leader, stop those that log this message and give up the records: {}",
                 repair::command(&self.options.config, "--accept-loss")
+            ),
+            None if self.quorum.is_restoring() => warn!(
+                voters = ?self.quorum.voters().iter().map(|voter| voter.id).collect::<Vec<_>>(),
+                "metadata log was restored; waiting until all voters are running, because one of them may have a later backup. To \
+                 continue without one, delete the file __cluster_metadata-0/{RESTORED} on the others, and restart them"
             ),
             None => warn!(
                 voters = ?self.quorum.voters().iter().map(|voter| voter.id).collect::<Vec<_>>(),

@@ -52,6 +52,8 @@ pub(super) struct QuorumMember {
     pub(super) change: Option<Change>,
     /// Whether the log directory still records a loss of records.
     is_repairing: bool,
+    /// Whether the log directory is still marked as restored.
+    is_restoring: bool,
     /// Leader ids by epoch, starting with the epoch of the last committed record.
     recent_leaders: BTreeMap<i32, i32>,
     /// Start time of the monotonic clock that the consensus module uses.
@@ -102,8 +104,8 @@ impl QuorumMember {
         let metadata = CommittedMetadata::new(&options.config, log, at_snapshot, options.clock.now_ms());
         let since = Instant::now();
         let saved = saved.as_ref().map(election::saved);
-        let lost_end = metadata.log.lost_end();
-        let settings = election::settings(&options, lost_end);
+        let settings = election::settings(&options, &metadata.log);
+        let (is_repairing, is_restoring) = (settings.lost_end.is_some(), settings.is_restored);
         let (quorum, actions) = Quorum::start(settings, saved, history, now(since, &metadata));
         let mut this = Self {
             following: Following::default(),
@@ -111,7 +113,8 @@ impl QuorumMember {
             descriptors: DescriptorCheck::default(),
             registration: election::registration(&options),
             change: None,
-            is_repairing: lost_end.is_some(),
+            is_repairing,
+            is_restoring,
             recent_leaders: BTreeMap::new(),
             quorum,
             active: None,
@@ -242,6 +245,10 @@ impl QuorumMember {
         if self.is_repairing && self.quorum.lost_end().is_none() {
             self.metadata.log.complete_repair()?;
             self.is_repairing = false;
+        }
+        if self.is_restoring && !self.quorum.is_restoring() {
+            self.metadata.log.complete_restore()?;
+            self.is_restoring = false;
         }
         self.check_descriptors_if_due()?;
         self.extend_leadership();

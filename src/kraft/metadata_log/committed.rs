@@ -96,13 +96,14 @@ impl CommittedMetadata {
         self.store_committed_end(false);
     }
 
-    /// A failure is not fatal, and the next commit repeats the write.
+    /// Omits the NoOpRecords at the end, so that the node can follow a quorum that was restored from a slightly older backup. A failure
+    /// is not fatal, and the next commit repeats the write.
     fn store_committed_end(&self, is_durable: bool) {
-        let image = self.loaded.replay.image();
-        if image.offset < self.committed_at_start {
+        let end = self.loaded.replay.changes_end();
+        if end.end_offset < self.committed_at_start {
             return;
         }
-        let file = self.log.write_committed_end(image.offset + 1, image.epoch);
+        let file = self.log.write_committed_end(end.end_offset, end.epoch);
         if let Err(error) = file.and_then(|file| if is_durable { file.sync_data() } else { Ok(()) }) {
             debug!(%error, "failed to store the committed offset of the metadata log");
         }

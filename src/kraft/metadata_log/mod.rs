@@ -15,6 +15,7 @@ mod positions;
 pub mod quorum_state;
 pub mod repair;
 mod resources;
+pub mod restore;
 pub mod snapshot_file;
 pub(super) mod snapshots;
 pub mod store;

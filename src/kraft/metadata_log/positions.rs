@@ -10,7 +10,7 @@ use ottla_storage::disk::Disk;
 
 use crate::doubled_file;
 
-/// End of the committed records (decision 14). It may be outdated, or ahead of the log after a power failure.
+/// End of the committed records that change the metadata (decision 14). It may be outdated, or ahead of the log after a power failure.
 pub(super) const COMMITTED: &str = "committed-offset";
 /// End of the synced records, which the node may have acknowledged. It is written after each sync of the log, so it distinguishes
 /// a damaged last batch from a torn write (decision 27).

@@ -91,9 +91,10 @@ pub enum MetadataLogError {
     #[error("the metadata log ends at offset {end}, but the quorum leader continues at {first}")]
     Gap { end: i64, first: i64 },
     #[error(
-        "the quorum leader lacks metadata that was committed before offset {committed}. Controllers that have lost their \
-         disks have probably started a new metadata log. This node has kept its metadata and its partitions: do not delete \
-         them, and see \"Several controllers have lost their disks\" in docs/clusters.md"
+        "the quorum leader lacks metadata that was committed before offset {committed}. This node has kept its metadata and \
+         its partitions. If the cluster was restored from a backup, run `ottla repair-metadata --config FILE --after-restore` as \
+         docs/backup.md describes. If controllers have lost their disks, this node may have the last copy of the metadata: keep it, \
+         and see \"Several controllers have lost their disks\" in docs/clusters.md"
     )]
     OtherHistory { committed: i64 },
 }

@@ -95,6 +95,8 @@ pub struct Settings {
     pub auto_join: bool,
     /// `ottla.first.election.requires.all.voters`: see [`Quorum::needs_all_voters`](super::Quorum::needs_all_voters).
     pub first_election_requires_all: bool,
+    /// Whether the log comes from a backup: see [`Quorum::is_restoring`](super::Quorum::is_restoring).
+    pub is_restored: bool,
     /// End of the log before damaged records were removed: see [`Quorum::lost_end`](super::Quorum::lost_end).
     pub lost_end: Option<LogPosition>,
     pub seed: u64,

@@ -28,7 +28,7 @@
 //! - A leader counts its own log only after it is synced.
 //! - A leader that removes itself remains a candidate in elections until its removal is committed, because otherwise no
 //!   other node might win.
-//! - A node with an empty log can be configured to need the pre-votes of all voters.
+//! - A node with an empty or restored log can be configured to need the pre-votes of all voters.
 //! - After a pre-vote without any response the node pauses, and looks for a leader among all nodes that it can reach.
 //! - Followers vote for a successor as soon as the leader resigns or refuses connections, and observers as soon as it stops
 //!   responding.
@@ -191,7 +191,14 @@ impl Quorum {
     /// Returns whether this node needs the votes of all voters to start a new log. Only voters with an empty log vote for
     /// a candidate with an empty log, so a majority with new disks cannot replace the log of a voter that is down.
     pub fn needs_all_voters(&self) -> bool {
-        self.settings.first_election_requires_all && self.now.end_offset == 0 && self.is_voter()
+        let starts_log = self.settings.first_election_requires_all && self.now.end_offset == 0;
+        (starts_log || self.is_restoring()) && self.is_voter()
+    }
+
+    /// Returns whether the log comes from a backup, and no leader has committed a record since. Such a node needs the votes of all
+    /// voters too, because a majority with older backups lacks committed records.
+    pub fn is_restoring(&self) -> bool {
+        self.settings.is_restored && self.high_watermark.is_none()
     }
 
     /// Returns where the log ended before damaged records were removed, until it has reached that position again.

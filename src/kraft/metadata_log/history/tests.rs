@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_config::{BrokerConfig, Source};
 use ottla_metadata::MetadataVersion;
-use ottla_metadata::records::{NoOpRecord, RegisterBrokerRecord, TopicRecord};
+use ottla_metadata::records::{NoOpRecord, ProducerIdsRecord, RegisterBrokerRecord, TopicRecord};
 use ottla_replica::test_dirs;
 use ottla_storage::batch::BatchOptions;
 
@@ -42,21 +42,24 @@ fn registration() -> Record {
     record.into()
 }
 
-/// Returns node 1 after a crash. It has three committed records and one more, all with the timestamp 0.
+fn last_change() -> Record {
+    ProducerIdsRecord {
+        next_producer_id: 1000,
+        ..ProducerIdsRecord::default()
+    }
+    .into()
+}
+
+/// Returns node 1 after a crash. It has three committed changes and a committed NoOpRecord, all with the timestamp 0.
 fn restarted(dir: &Path) -> CommittedMetadata {
     let mut metadata = open(dir);
-    for record in [
-        registration(),
-        topic(1000),
-        NoOpRecord {}.into(),
-        NoOpRecord {}.into(),
-    ] {
+    for record in [registration(), topic(1000), last_change(), NoOpRecord {}.into()] {
         metadata
             .log
             .append(&[record], MetadataVersion::LATEST, EPOCH, 0)
             .unwrap();
     }
-    metadata.commit(COMMITTED).unwrap();
+    metadata.commit(COMMITTED + 1).unwrap();
     drop(metadata);
     open(dir)
 }
@@ -69,7 +72,7 @@ fn is_refused<T>(result: Result<T, MetadataLogError>) -> bool {
 }
 
 #[test]
-fn committed_records_are_not_truncated_after_a_restart() {
+fn committed_changes_are_not_truncated_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut metadata = restarted(dir.path());
     // The node applies the committed records again in several steps.
@@ -94,9 +97,9 @@ fn the_file_only_covers_records_that_the_log_has() {
     assert_eq!(log.read_committed_end(), None);
 }
 
-/// Returns a response with a NoOpRecord at the last committed offset.
+/// Returns a response with the last committed change.
 fn response(timestamp_ms: i64) -> FetchedPartition {
-    let (records, options) = ([NoOpRecord {}.into()], BatchOptions::default());
+    let (records, options) = ([last_change()], BatchOptions::default());
     let mut batch = data_batch(&records, MetadataVersion::LATEST, options, timestamp_ms)
         .unwrap()
         .to_vec();

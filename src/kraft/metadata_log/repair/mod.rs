@@ -50,7 +50,7 @@ pub fn command(config: &BrokerConfig, option: &str) -> String {
     }
 }
 
-fn log_dir(config: &BrokerConfig) -> PathBuf {
+pub(super) fn log_dir(config: &BrokerConfig) -> PathBuf {
     let name = TopicPartition::new(METADATA_TOPIC, 0).to_string();
     config.metadata_log_dir.join(name)
 }

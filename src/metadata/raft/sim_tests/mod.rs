@@ -226,6 +226,42 @@ fn a_majority_with_new_disks_waits_for_the_voter_that_has_the_log() {
 }
 
 #[test]
+fn the_latest_backup_wins_the_election_after_a_restore() {
+    let has_static_voters =
+        |world: &SimulatedQuorum| world.nodes[0].first.0 == 0 && world.nodes[0].first.1.len() >= 3;
+    let worlds = (0..).map(|seed| SimulatedQuorum::new(seed, None));
+    for mut world in worlds.filter(has_static_voters).take(40) {
+        world.heal();
+        world.run(3000);
+        let backups: Vec<_> = world
+            .nodes
+            .iter()
+            .map(|node| (node.log.clone(), node.saved.clone()))
+            .collect();
+        world.write();
+        world.run(3500);
+        let committed = world.checks.committed.len();
+        let latest = world.pick(world.nodes[0].first.1.len());
+        (0..world.nodes.len()).for_each(|index| world.crash(index));
+        world.run(4000);
+        for (index, (log, saved)) in backups.into_iter().enumerate() {
+            let node = &mut world.nodes[index];
+            node.is_restored = true;
+            if index != latest {
+                (node.durable, node.log, node.saved) = (log.len(), log, saved);
+                world.start(index);
+            }
+        }
+        world.run(6000);
+        assert_eq!(world.leader(), None);
+        world.start(latest);
+        world.run(12_000);
+        world.checks.ends_well(&world.nodes);
+        assert!(world.checks.committed.len() > committed);
+    }
+}
+
+#[test]
 fn planted_bugs_are_found() {
     for bug in Bug::ALL {
         let fails = |seed: &u64| catch_unwind(|| play(*seed, Some(bug), false)).is_err();

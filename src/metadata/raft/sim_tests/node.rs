@@ -45,6 +45,7 @@ pub struct Node {
     pub port: u16,
     auto_join: bool,
     pub first_election_requires_all: bool,
+    pub is_restored: bool,
     /// `None` while the node is down.
     pub quorum: Option<Quorum>,
     /// Incarnation of the node. Responses are delivered only to the incarnation that sent the request.
@@ -79,6 +80,7 @@ impl Node {
             port: 1,
             auto_join: random.next_u64().is_multiple_of(2),
             first_election_requires_all: false,
+            is_restored: false,
             quorum: None,
             life: 0,
             log: Vec::new(),
@@ -133,6 +135,7 @@ impl Node {
             retry_backoff_ms: 5,
             auto_join: self.auto_join,
             first_election_requires_all: self.first_election_requires_all,
+            is_restored: self.is_restored,
             lost_end: self.lost_end,
             seed,
         }

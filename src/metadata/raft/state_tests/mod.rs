@@ -60,6 +60,7 @@ fn settings() -> Settings {
         auto_join: false,
         lost_end: None,
         first_election_requires_all: false,
+        is_restored: false,
         seed: 1,
     }
 }
