@@ -39,10 +39,12 @@ State = namedtuple("State", "leader epoch replicas isr elr offline")
 class Cluster:
     """Brokers with ids from 1 and controllers with ids from 101. Without controllers, the brokers are combined nodes. `cluster[id]` is a node.
 
-    `is_dynamic` stores the voters in the metadata log (KIP-853). `is_proxied` puts a proxy between each pair of nodes: see links()."""
+    `is_dynamic` stores the voters in the metadata log (KIP-853). `is_proxied` puts a proxy between each pair of nodes: see links().
+    With that or with `is_advertised`, the nodes listen on IP addresses and have `advertised.listeners`."""
 
-    def __init__(self, ctx, brokers=4, controllers=1, settings=None, log_dirs=1, is_dynamic=False, is_proxied=False, start=True):
+    def __init__(self, ctx, brokers=4, controllers=1, settings=None, log_dirs=1, is_dynamic=False, is_proxied=False, is_advertised=False, start=True):
         self.ctx, self.id, self.is_dynamic, self.is_proxied = ctx, new_id(), is_dynamic, is_proxied
+        self.is_advertised = is_advertised or is_proxied
         self.authority = inter_node.Authority(ctx.work_dir, ctx.unique("authority"))
         replicas = min(3, max(1, brokers - 1))
         self.settings = {**inter_node.settings(self.authority), **SETTINGS, "offsets.topic.replication.factor": replicas,

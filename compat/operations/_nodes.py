@@ -62,12 +62,13 @@ class Node(Broker):
     def properties(self):
         """Returns the settings. An override with the value None removes a key."""
         def listeners(host):
-            by_role = {BROKER: f"PLAINTEXT://{self.bootstrap},APPS://127.0.0.1:{self.apps_port},INTERNAL://{host}:{self.internal_port}",
+            by_role = {BROKER: f"PLAINTEXT://{self.bootstrap},APPS://localhost:{self.apps_port},INTERNAL://{host}:{self.internal_port}",
                        CONTROLLER: f"CONTROLLER://{host}:{self.controller_port}"}
             return ",".join(by_role[role] for role in self.role.split(","))
 
-        own = {"process.roles": self.role, "node.id": self.id, "listeners": listeners(self.address), "advertised.listeners": listeners(self.name),
-               "log.dirs": ",".join(map(str, self.log_dirs))}
+        own = {"process.roles": self.role, "node.id": self.id, "listeners": listeners(self.name), "log.dirs": ",".join(map(str, self.log_dirs))}
+        if self.cluster.is_advertised:
+            own |= {"listeners": listeners(self.address), "advertised.listeners": listeners(self.name)}
         return {key: value for key, value in {**own, **self.cluster.properties(), **self.overrides}.items() if value is not None}
 
     def format(self, *options):

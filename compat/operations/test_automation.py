@@ -107,8 +107,7 @@ def test_generated_settings(ctx):
     cluster.settings |= {f"listener.name.{name.lower()}.ssl.{setting}": value for name in names.values() for setting, value in stores.items()}
     for node in cluster.nodes.values():
         node.env["ZONE"] = f"zone-{node.id}"
-        for setting in ("listeners", "advertised.listeners"):
-            node.overrides[setting] = node.properties()[setting].replace("INTERNAL", names["INTERNAL"]).replace("CONTROLLER", names["CONTROLLER"])
+        node.overrides["listeners"] = node.properties()["listeners"].replace("INTERNAL", names["INTERNAL"]).replace("CONTROLLER", names["CONTROLLER"])
     cluster.start()
     expect_replication(cluster)
     producer = TransactionalProducer(cluster)
@@ -121,7 +120,7 @@ def test_generated_settings(ctx):
 @pytest.mark.slow
 def test_wildcard_with_ipv6(ctx):
     """Listeners on 0.0.0.0 are reachable if the host names only have IPv6 addresses."""
-    cluster = Cluster(ctx, 2, start=False)
+    cluster = Cluster(ctx, 2, is_advertised=True, start=False)
     for node in cluster.nodes.values():
         node.overrides["listeners"] = node.properties()["listeners"].replace(node.address, "0.0.0.0")
         node.address = "::1"
@@ -132,7 +131,7 @@ def test_wildcard_with_ipv6(ctx):
 @pytest.mark.slow
 def test_ipv6_literals(ctx):
     """Dynamic voters and brokers advertise IPv6 addresses, which their certificates contain."""
-    cluster = Cluster(ctx, 2, is_dynamic=True, start=False)
+    cluster = Cluster(ctx, 2, is_dynamic=True, is_advertised=True, start=False)
     issue(cluster.authority, "/CN=node", "IP:::1")
     for node in cluster.nodes.values():
         node.name, node.address = "[0:0:0:0:0:0:0:1]", "[::]"
@@ -182,8 +181,7 @@ def test_renewed_authority(ctx):
 def test_added_listener(ctx):
     """Replicas on brokers that do not have a new listener yet are offline for its clients."""
     cluster = Cluster(ctx, 2, start=False)
-    for setting in ("listeners", "advertised.listeners"):
-        cluster[2].overrides[setting] = ",".join(entry for entry in cluster[2].properties()[setting].split(",") if not entry.startswith("APPS"))
+    cluster[2].overrides["listeners"] = ",".join(entry for entry in cluster[2].properties()["listeners"].split(",") if not entry.startswith("APPS"))
     cluster.settings["super.users"] += ";User:alice"
     cluster.start()
     cluster.create("t", [1, 2], [2, 1])

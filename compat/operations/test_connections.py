@@ -54,7 +54,7 @@ def test_stale_dns(ctx):
 @pytest.mark.ci
 def test_listener_without_host(ctx):
     """Static voters form a quorum if their controller listener has no host."""
-    cluster = Cluster(ctx, 3, 0, start=False)
+    cluster = Cluster(ctx, 3, 0, is_advertised=True, start=False)
     for node in cluster.brokers:
         settings = node.properties()
         node.overrides["listeners"] = settings["listeners"].replace(f"CONTROLLER://{node.address}", "CONTROLLER://")

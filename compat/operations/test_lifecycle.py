@@ -175,7 +175,7 @@ def test_startup_limit(ctx):
 def test_unadvertised_listener(ctx):
     """Clients are not directed to a listener that is missing from advertised.listeners."""
     cluster = two_brokers(ctx, start=False)
-    advertised = cluster[2].properties()["advertised.listeners"].split(",")
+    advertised = cluster[2].properties()["listeners"].split(",")
     cluster[2].overrides["advertised.listeners"] = ",".join(entry for entry in advertised if not entry.startswith("APPS"))
     cluster.start()
     assert [broker["NodeId"] for broker in cluster[1].call("Metadata", "alice", Topics=[])["Brokers"]] == [1], "brokers"

@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 
 import _records
 import pytest
-from _cluster import NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION, Cluster, TransactionalProducer, first_partition, stays, succeeded
+from _cluster import NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION, Cluster, TransactionalProducer, first_partition, ottla, stays, succeeded
 from _records import numbered
 
 import batches
@@ -197,8 +197,7 @@ def test_truncation_during_move(ctx):
 def test_follower_without_listener(ctx):
     """A consumer is not directed to a follower that lacks its listener (KIP-392)."""
     cluster = with_racks(ctx)
-    for key in ("listeners", "advertised.listeners"):
-        cluster[2].overrides[key] = ",".join(listener for listener in cluster[2].properties()[key].split(",") if not listener.startswith("APPS"))
+    cluster[2].overrides["listeners"] = ",".join(listener for listener in cluster[2].properties()["listeners"].split(",") if not listener.startswith("APPS"))
     cluster[1].overrides["super.users"] = cluster.settings["super.users"] + ";User:alice"
     cluster.start()
     cluster.create("t", [1, 2])
@@ -433,3 +432,48 @@ def test_session_of_recreated_topic(ctx):
     assert list(topics) == [new_id], "topics"
     assert [record.value for record in _records.visible(_records.decode(topics[new_id]["Records"]), [])] == [b"new", b"newer"], "values"
     assert cluster[2].stored("t") == ["new", "newer"], "records of the follower"
+
+
+def test_deletion_after_the_death_of_a_follower(ctx):
+    """DeleteRecords completes when a follower that has already left the ISR is fenced."""
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster.create("single", [2])
+    cluster.write("t", "a", "b")
+    cluster[2].kill9()
+    cluster.wait_for("t", isr=[1])
+    response = cluster[1].call("DeleteRecords", wait_s=90, Topics=[{"Name": "t", "Partitions": [{"Offset": 1}]}], TimeoutMs=60000)
+    assert succeeded(first_partition(response))["LowWatermark"] == 1, "low watermark"
+
+
+@pytest.mark.slow
+def test_two_deaths_with_unclean_elections(ctx):
+    """No write is acknowledged without a dead follower before it is fenced, because an unclean election can choose that follower."""
+    cluster = Cluster(ctx, 3, settings={"broker.session.timeout.ms": 60000, "replica.lag.time.max.ms": 60000})
+    cluster.create("t", [1, 2], unclean_leader_election_enable="true")
+    cluster.create("clean", [1, 2])
+    cluster[2].kill9()
+    if ctx.suite.kind == "ottla":
+        cluster.wait_for("clean", isr=[1])
+    assert cluster[1].produce("t", _records.encode(["v"]), timeout_s=2)["ErrorCode"] == 7, "REQUEST_TIMED_OUT"
+
+
+@pytest.mark.ottla
+@pytest.mark.parametrize("min_isr", [2, pytest.param(1, marks=pytest.mark.slow)])
+def test_minimum_isr_is_set_during_an_outage(ctx, min_isr):
+    """An offline partition returns with its last leader. An unchanged value, which the Helm chart sets, keeps all ELRs."""
+    cluster = Cluster(ctx, 4, settings={"min.insync.replicas": 2})
+    cluster.create("offline", [1, 2, 3])
+    cluster.create("online", [4, 3])
+    cluster.write("offline", "v")
+    for node_id in (1, 2, 3):
+        cluster[node_id].stop()
+    cluster.wait_for("offline", leader=-1, elr=[2, 3])
+    code, output = ottla("config", "set", "broker/default", f"min.insync.replicas={min_isr}", "--yes", "-b", cluster[4].bootstrap)
+    assert code == 0, output
+    cluster.wait_for_metadata()
+    assert cluster.state("online").elr == ([3] if min_isr == 2 else []), "ELR of the partition that has a leader"
+    cluster[3].start()
+    cluster.wait_for("offline", leader=3)
+    cluster[1].start()
+    cluster.expect_values("offline", ["v"])

@@ -41,11 +41,14 @@ fn page() -> String {
     page.push_str(
         "\n## Defaults without a file\n\nWithout a `server.properties`, Ottla starts with these settings:\n\n",
     );
-    page.push_str("```properties\n");
+    page.push_str("<!-- test: file server.properties -->\n\n```properties\n");
     for (key, value) in NO_FILE {
         page.push_str(&format!("{key}={value}\n"));
     }
-    page.push_str("```\n");
+    page.push_str(
+        "```\n\n<!-- test: run ottla format --config server.properties --cluster-id=\"$(ottla random-uuid)\" --standalone; \
+         start server.properties; clients localhost:9092 -->\n",
+    );
     for (title, defs) in [
         ("Topics", defs::all(Scope::Topic).collect::<Vec<_>>()),
         ("Brokers", defs::all(Scope::Broker).collect()),

@@ -33,6 +33,9 @@ SETTINGS = {
     # Frequent snapshots, so that `metadata_damage` finds some.
     "metadata.log.max.record.bytes.between.snapshots": "32768",
 }
+# Prefixes of the settings that the realistic cluster omits, as operators may: on all nodes, and on dedicated controllers.
+OPTIONAL_KEYS = ("advertised.", "offsets.topic.replication", "transaction.state.log.replication", "transaction.state.log.min", "share.coordinator.")
+BROKER_KEYS = ("inter.broker.", "sasl.mechanism.inter.", "listener.name.internal.", "group.", "offsets.", "transaction.", "replica.")
 TIERED_SETTINGS = {"rsm.config.key.prefix": "tier/", "remote.log.manager.task.interval.ms": "500", "rlmm.config.remote.log.metadata.topic.num.partitions": "3",
                    "log.retention.check.interval.ms": "1000", "log.initial.task.delay.ms": "0", "log.segment.delete.delay.ms": "1000"}
 # A JVM on a busy machine misses the short timeouts even without a fault.
@@ -69,7 +72,7 @@ class Node(Broker):
 
     @property
     def bootstrap(self):
-        return f"{self.host.address}:{BROKER_PORT}"
+        return f"{self.name}:{BROKER_PORT}"
 
     @property
     def controller(self):
@@ -82,7 +85,8 @@ class Node(Broker):
         if self.is_controller:
             listeners["controller"] = f"CONTROLLER://{self.controller}"
         own = {"process.roles": ",".join(listeners), "node.id": self.node_id, "listeners": ",".join(listeners.values()), "log.dirs": self.data_dir}
-        return {**BASE_PROPERTIES, **own, **self.overrides}
+        omitted = OPTIONAL_KEYS + (() if self.is_broker else BROKER_KEYS) if self.is_realistic else ()
+        return {key: value for key, value in {**BASE_PROPERTIES, **own, **self.overrides}.items() if not key.startswith(omitted)}
 
     def set_clock(self, offset_s):
         """Shifts the wall clock of an Ottla node relative to the real time, within a second. The monotonic clock is not affected."""
