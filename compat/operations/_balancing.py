@@ -1,5 +1,6 @@
 """Commands, topics and observations for the scenarios of the balancer."""
 
+import copy
 import json
 import os
 import re
@@ -9,11 +10,12 @@ import struct
 import subprocess
 import threading
 import time
+from contextlib import closing
 
 from _cluster import BROKER_RESOURCE, TOPIC_RESOURCE, Cluster, succeeded
 
 from beside import PATIENCE, Beside
-from harness import eventually, expect, expect_eq
+from harness import CheckFailed, eventually, expect, expect_eq
 
 # With small fetches, a throttle takes effect although the partitions are small.
 SETTINGS = {"replica.fetch.max.bytes": 20000}
@@ -123,9 +125,24 @@ def configs(cluster):
     resources += [(node, BROKER_RESOURCE, str(node.id), BROKER_SOURCE) for node in cluster.brokers if node.running()]
     found = {}
     for node, kind, name, source in resources:
-        result = node.call("DescribeConfigs", Resources=[{"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}])["Results"][0]
-        found.update({(name, config["Name"]): config["Value"] for config in succeeded(result)["Configs"] if config["ConfigSource"] == source})
-    return found
+        found.update({(name, config["Name"]): config["Value"] for config in _describe_all(node, kind, name) if config["ConfigSource"] == source})
+    # The controller keeps these markers after a decommission.
+    return {key: value for key, value in found.items() if not key[1].startswith("ottla.balancer.decommissioned.")}
+
+
+def _describe_all(node, kind, name):
+    """Sends DescribeConfigs with the private field that requests the keys of the balancer."""
+    try:
+        with closing(node.connect()) as connection:
+            schemas = connection.schemas = copy.copy(connection.schemas)
+            request = copy.deepcopy(schemas["DescribeConfigsRequest"])
+            request["fields"].append({"name": "All", "type": "bool", "versions": "4+", "taggedVersions": "4+", "tag": 20308})
+            schemas._by_name = {**schemas._by_name, "DescribeConfigsRequest": request}
+            response = connection.call("DescribeConfigs", 4, {"Resources": [{"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}], "All": True})
+    except OSError as error:
+        raise CheckFailed(f"DescribeConfigs request to node {node.id} failed: {error}") from None
+    expect(response, f"node {node.id} closed the connection")
+    return succeeded(response["Results"][0])["Configs"]
 
 
 def expect_configs(cluster, expected):

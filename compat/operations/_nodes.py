@@ -27,7 +27,7 @@ VERSIONS = {
     "DescribeClientQuotas": 1, "DescribeConfigs": 4, "DescribeLogDirs": 4, "DescribeQuorum": 2, "DescribeTopicPartitions": 0, "ElectLeaders": 2,
     "EndTxn": 3, "Fetch": 12, "FindCoordinator": 3, "Heartbeat": 4, "IncrementalAlterConfigs": 1, "InitProducerId": 4, "JoinGroup": 7, "ListOffsets": 7,
     "ListPartitionReassignments": 0, "Metadata": 12, "OffsetCommit": 8, "OffsetFetch": 7, "Produce": 11, "RemoveRaftVoter": 0, "SyncGroup": 5,
-    "TxnOffsetCommit": 3, "UnregisterBroker": 0, "UpdateFeatures": 1,
+    "AlterConfigs": 2, "TxnOffsetCommit": 3, "UnregisterBroker": 0, "UpdateFeatures": 1,
 }
 
 

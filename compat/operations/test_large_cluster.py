@@ -138,13 +138,10 @@ def test_replica_limit(ctx):
     eventually(lambda: all(partitions(node, ["full"]) for node in cluster.brokers), "all brokers know the topic")
     assert write_to_all(cluster, ["full"]) == {0}
 
-    def create_placed():
-        return cluster.any.call("CreateTopics", Topics=[{"Name": "placed", "NumPartitions": 4, "ReplicationFactor": 3}], timeoutMs=25000)["Topics"][0]["ErrorCode"]
+    def create_placed(factor):
+        return cluster.any.call("CreateTopics", Topics=[{"Name": "placed", "NumPartitions": 4, "ReplicationFactor": factor}], timeoutMs=25000)["Topics"][0]["ErrorCode"]
 
-    assert create_placed() == POLICY_VIOLATION
-    cluster[1].restart({"cordoned.log.dirs": "*"})
-    eventually(lambda: create_placed() == 0, "the placement avoids the cordoned broker")
-    cluster[1].restart({"cordoned.log.dirs": None})
+    assert [create_placed(factor) for factor in (4, 3)] == [POLICY_VIOLATION, 0]
 
     succeeded(create("moved", [2, 3, 4]))
     cluster.any.call("AlterPartitionReassignments", Topics=[{"Name": "moved", "Partitions": [{"PartitionIndex": 0, "Replicas": [1, 2, 3]}]}])

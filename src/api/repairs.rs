@@ -13,6 +13,7 @@ use ottla_wire::repair::{
 };
 
 use crate::authorizer::{Operation, Resource};
+use crate::data::describe_log_dirs::described_path;
 use crate::{Ctx, MaybeReady, Response};
 
 pub(crate) fn handle(ctx: Ctx, body: &[u8]) -> MaybeReady<Response> {
@@ -99,7 +100,14 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
     let scrubber = &ctx.node.scrubber;
     let (progress, interval_ms) = (scrubber.progress(), scrubber.settings().interval_ms);
     let pass_age_ms = progress.iter().map(|dir| dir.age_ms).max();
+    let replicas = &ctx.node.replicas;
     Status {
+        full_dirs: replicas.full_dirs().map(described_path).collect(),
+        hanging_dirs: replicas.hanging_dirs().map(described_path).collect(),
+        replicas: ctx.image().topics.replica_count(replicas.node_id()),
+        replicas_max: usize::try_from(replicas.replicas_max())
+            .ok()
+            .filter(|max| *max > 0),
         remote_topics: remote_topics(ctx, is_visible),
         damage,
         omitted_damage,

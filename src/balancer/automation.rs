@@ -25,6 +25,8 @@ const SHEDDING_IDLE_MS: u64 = 10 * MINUTE_MS;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Condition {
     Fenced(i32),
+    /// A disk of the broker hangs.
+    Hanging(i32),
     /// A running broker has offline replicas.
     FailedDir(i32),
     /// A broker is active and almost empty.
@@ -58,6 +60,7 @@ impl Triggers {
             } else if node.has_offline_replicas {
                 conditions.insert(Condition::FailedDir(node.id));
             }
+            conditions.extend(node.is_hanging().then_some(Condition::Hanging(node.id)));
             if node.load[REPLICAS] < planner.shares.shares[index][REPLICAS] / 10.0 {
                 conditions.insert(Condition::Empty(node.id));
             }
@@ -77,6 +80,11 @@ impl Triggers {
     /// Returns for how long a broker has been fenced, or 0.
     pub fn fenced_ms(&self, broker: i32) -> u64 {
         self.duration_ms(Condition::Fenced(broker)).unwrap_or(0)
+    }
+
+    /// Returns for how long a disk of a broker has been hanging, or 0.
+    pub fn hanging_ms(&self, broker: i32) -> u64 {
+        self.duration_ms(Condition::Hanging(broker)).unwrap_or(0)
     }
 
     fn duration_ms(&self, condition: Condition) -> Option<u64> {
@@ -138,8 +146,10 @@ impl Triggers {
                 node.id
             )
         });
+        let hanging = model.nodes.iter().find(|node| node.is_hanging());
         in_maintenance
             .or(offline)
+            .or(hanging.map(|node| format!("A disk of broker {} hangs.", node.id)))
             .map(|message| (Reason::Waiting, message))
     }
 

@@ -26,6 +26,12 @@ pub struct Broker {
     pub is_fenced: bool,
     /// Ottla brokers adapt the rate of moves themselves. Others get a fixed rate.
     pub is_ottla: bool,
+    /// A log directory rejects writes.
+    pub has_full_disk: bool,
+    /// A write to a log directory has not returned for several seconds.
+    pub has_hanging_disk: bool,
+    /// `ottla.broker.max.replicas`; `None` if it is unknown.
+    pub replicas_max: Option<usize>,
     /// Empty if the broker has not responded.
     pub dirs: Vec<LogDir>,
     /// Dynamic configs of this broker, without defaults. Hidden values are empty. `None` if the broker has not responded.

@@ -270,11 +270,8 @@ fn actions(
             || cluster.markers.contains(&Marker::Maintenance(*id));
         !is_kept && cluster.brokers.get(id).is_some_and(|broker| broker.is_fenced)
     };
-    for id in drained_brokers(model).filter(has_stopped) {
-        // A new broker with this id may register before the next round.
-        let finished = vec![ConfigChange::delete(Marker::Drain(id))];
-        actions.extend([Action::Unregister(id), Action::AlterDefaults(finished)]);
-    }
+    // The marker is not deleted here: the broker may have returned by then. Ottla's controller deletes it with the registration.
+    actions.extend(drained_brokers(model).filter(has_stopped).map(Action::Unregister));
     for (id, broker) in &cluster.brokers {
         let changes = cordons::changes(cluster, *id, broker, planner.uncordoned.contains(id));
         actions.push(Action::AlterBroker(*id, changes));
@@ -359,7 +356,9 @@ fn finished_requests(planner: &Planner<'_>, is_quiet: bool) -> Vec<String> {
 fn all_requests(cluster: &Cluster) -> Vec<String> {
     let is_request = |marker: &&Marker| {
         match marker {
-            Marker::Move(_) | Marker::DirMove(..) | Marker::Maintenance(_) => false,
+            Marker::Move(_) | Marker::DirMove(..) | Marker::Maintenance(_) | Marker::Decommissioned(_) => {
+                false
+            }
             // Deleting this marker before the other keys would let the built-in driver execute them.
             Marker::Unconfirmed => !cluster.defaults.keys().any(|name| needs_confirmation(name)),
             _ => true,

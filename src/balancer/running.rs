@@ -6,7 +6,7 @@ use crate::planner::model::{Model, Part};
 use crate::planner::{DiskLimits, Planner, obstacles};
 use crate::{BrokerState, Cause, DirChange, Log, Reason, Reassignment, Replica, RunningMove};
 
-/// A move waits this long for a destination that is fenced, unless that is in maintenance.
+/// A move waits this long for a destination that is fenced or whose disk hangs, unless that is in maintenance.
 const DESTINATION_TIMEOUT_MS: u64 = 60_000;
 
 pub(crate) struct Running {
@@ -140,6 +140,7 @@ fn has_failed(model: &Model<'_>, triggers: &Triggers, replica: &Replica) -> bool
         BrokerState::Draining => true,
         BrokerState::Maintenance => false,
         BrokerState::Fenced => triggers.fenced_ms(node.id) >= DESTINATION_TIMEOUT_MS,
+        BrokerState::Hanging => triggers.hanging_ms(node.id) >= DESTINATION_TIMEOUT_MS,
         BrokerState::Active | BrokerState::Cordoned => {
             replica.is_offline || is_full(model, node.id, replica.log)
         }

@@ -92,6 +92,8 @@ pub enum Reason {
     TooFewBrokers,
     Racks,
     NoSpace,
+    /// The destinations have reached `ottla.broker.max.replicas`.
+    ReplicaLimit,
     Cordoned,
     /// The replication factor would be below `min.insync.replicas`.
     MinIsr,
@@ -103,7 +105,7 @@ pub enum Reason {
     TooManyFailures,
     /// The controller or a broker has repeatedly not executed the move.
     Rejected,
-    /// A broker is in maintenance, offline or catching up, a replica is damaged, or a delay has not passed.
+    /// A broker is in maintenance, offline or catching up, a disk hangs, a replica is damaged, or a delay has not passed.
     Waiting,
     Paused,
 }
@@ -129,6 +131,8 @@ pub enum BrokerState {
     Fenced,
     Maintenance,
     Draining,
+    /// A disk of the broker hangs.
+    Hanging,
     Cordoned,
 }
 

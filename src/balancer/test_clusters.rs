@@ -20,10 +20,10 @@ pub fn broker(rack: Option<&str>, dir_bytes: &[u64]) -> Broker {
     });
     Broker {
         rack: rack.map(str::to_owned),
-        is_fenced: false,
         is_ottla: true,
         dirs: dirs.collect(),
         configs: Some(BTreeMap::new()),
+        ..Broker::default()
     }
 }
 

@@ -6,6 +6,17 @@ use ottla_config::balancer::{BalancerSettings, Marker, PREFIX, needs_confirmatio
 use ottla_metadata::Image;
 use ottla_metadata::image::{Broker, ConfigKind, ConfigResource, Partition};
 
+const BROKER_KEYS: [&str; 4] = [
+    "cordoned.log.dirs",
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+const TOPIC_KEYS: [&str; 2] = [
+    "leader.replication.throttled.replicas",
+    "follower.replication.throttled.replicas",
+];
+
 /// Returns whether a config of the balancer needs rounds: a request, automation, or a change that it has to revert.
 pub fn has_work(image: &Image) -> bool {
     let mut resources = image.configs.of_kind(ConfigKind::Broker);
@@ -17,7 +28,9 @@ pub fn has_work(image: &Image) -> bool {
             (Some(Marker::OwnsRate(..) | Marker::OwnsCordon(_)), id) => {
                 id.is_ok_and(|id| image.active_broker(id).is_some())
             }
-            (_, Ok(_)) | (Some(Marker::Paused | Marker::Maintenance(_)), _) => false,
+            (_, Ok(_)) | (Some(Marker::Paused | Marker::Maintenance(_) | Marker::Decommissioned(_)), _) => {
+                false
+            }
             // The driver deletes this marker once no key needs a confirmation.
             (Some(Marker::Unconfirmed), _) => !configs.keys().any(|name| needs_confirmation(name)),
             // The marker stays until the broker returns or loses the replica.
@@ -41,6 +54,8 @@ pub struct Triggers {
     brokers: Vec<Arc<Broker>>,
     /// The partitions that the balancer moves.
     moving: Vec<Arc<Partition>>,
+    /// The values of the throttles and cordons that the balancer may have set. It restores those that another tool deletes.
+    throttles: Vec<Option<String>>,
 }
 
 impl Triggers {
@@ -50,21 +65,34 @@ impl Triggers {
         let configs: Vec<_> = configs
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
-        let moving = configs.iter().filter_map(|(name, _)| {
+        let (mut moving, mut throttles) = (Vec::new(), Vec::new());
+        let mut watch = |resource: ConfigResource, keys: &[&str]| {
+            let value = |key: &&str| image.configs.value(&resource, key).map(str::to_owned);
+            throttles.extend(keys.iter().map(value));
+        };
+        image
+            .brokers
+            .keys()
+            .for_each(|id| watch(ConfigResource::broker(*id), &BROKER_KEYS));
+        let moved = configs.iter().filter_map(|(name, _)| {
             let moved = match Marker::parse(name)? {
                 Marker::Move(marker) => marker.partition,
                 Marker::DirMove(partition, _) => partition,
                 _ => return None,
             };
-            image
-                .topics
-                .by_id(moved.topic_id)?
-                .partitions
-                .get(&moved.partition)
-                .cloned()
+            Some((image.topics.by_id(moved.topic_id)?, moved.partition))
         });
+        let mut previous = None;
+        for (topic, index) in moved {
+            moving.extend(topic.partitions.get(&index).cloned());
+            // The markers are sorted by topic.
+            if previous.replace(topic.id) != Some(topic.id) {
+                watch(ConfigResource::topic(&*topic.name), &TOPIC_KEYS);
+            }
+        }
         Self {
-            moving: moving.collect(),
+            moving,
+            throttles,
             brokers: image.brokers.values().cloned().collect(),
             configs,
         }
@@ -74,9 +102,30 @@ impl Triggers {
 #[cfg(test)]
 mod tests {
     use ottla_metadata::Delta;
-    use ottla_metadata::records::ConfigRecord;
+    use ottla_metadata::records::{ConfigRecord, RegisterBrokerRecord};
 
     use super::*;
+
+    #[test]
+    fn the_deletion_of_a_throttle_starts_a_round() {
+        let mut image = Image::empty();
+        image
+            .apply(&RegisterBrokerRecord::default().into(), 0, &mut Delta::default())
+            .unwrap();
+        let mut set_rate = |value: Option<&str>| {
+            let record = ConfigRecord {
+                resource_type: ConfigKind::Broker.code(),
+                resource_name: "0".to_owned(),
+                name: "leader.replication.throttled.rate".to_owned(),
+                value: value.map(str::to_owned),
+            };
+            image
+                .apply(&record.into(), image.offset + 1, &mut Delta::default())
+                .unwrap();
+            Triggers::of(&image)
+        };
+        assert!(set_rate(Some("5")) != set_rate(None));
+    }
 
     #[test]
     fn only_requests_and_automation_are_work() {
@@ -97,6 +146,7 @@ mod tests {
             ("auto", ""),
             ("paused", "true"),
             ("maintenance.1", "5"),
+            ("decommissioned.1", "AAAAAAAAAAAAAAAAAAA-_w"),
             ("rate.max", "9"),
         ] {
             assert!(!has_work_with("", name, value), "{name}");

@@ -16,6 +16,7 @@ use ottla_kraft::ControllerLink;
 use ottla_kraft::metadata_publisher::Subscriber;
 use ottla_metadata::{Delta, Image};
 use ottla_replica::ReplicaManager;
+use ottla_storage::dirs::LogDir;
 use ottla_supervisor::critical;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
@@ -26,7 +27,7 @@ use tracing::warn;
 const PAUSE: Duration = Duration::from_millis(500);
 /// Controllers limit the number of records that one request may cause.
 const ASSIGNMENTS_PER_REQUEST_MAX: usize = 2000;
-/// Interval between checks of whether unwritable replicas can write again, and of the file descriptors.
+/// Interval between checks of whether unwritable replicas can write again, of the free space, and of the file descriptors.
 const WRITE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of successive checks without spare file descriptors after which the broker hands over its partitions.
 const FAILED_CHECKS_MAX: u32 = 3;
@@ -58,6 +59,13 @@ impl AssignmentsManager {
     pub async fn report_unwritable(self) {
         // The check runs in its own task, so that a disk that hangs does not delay the reports for other disks.
         let mut checks = JoinSet::new();
+        let mut space_checks = JoinSet::new();
+        for dir in self.replicas.log_dirs().dirs() {
+            space_checks.spawn(critical(
+                "disk space checks",
+                watch_space(self.replicas.clone(), dir.clone()),
+            ));
+        }
         let mut descriptors = pin!(watch_descriptors(&self.replicas));
         loop {
             tokio::select! {
@@ -65,7 +73,7 @@ impl AssignmentsManager {
                 () = self.replicas.writability_changed() => self.send(self.replicas.pending_assignments()),
                 Some(_) = checks.join_next() => {}
             }
-            if checks.is_empty() && self.replicas.has_unwritable() {
+            if checks.is_empty() && self.replicas.find_unwritable() {
                 let replicas = self.replicas.clone();
                 checks.spawn(async move {
                     sleep(WRITE_CHECK_INTERVAL).await;
@@ -95,6 +103,18 @@ impl AssignmentsManager {
                 () = controller.stopped() => {}
             }
         }));
+    }
+}
+
+/// Finds a full disk before a write fails, so that the controller does not choose it for leaders and new replicas. Never returns.
+async fn watch_space(replicas: Arc<ReplicaManager>, dir: Arc<LogDir>) {
+    loop {
+        sleep(WRITE_CHECK_INTERVAL).await;
+        // The controller has no choice in a cluster with one broker.
+        if replicas.image().brokers.len() > 1 {
+            let (replicas, dir) = (replicas.clone(), dir.clone());
+            let _ = spawn_blocking(move || replicas.check_space(&dir)).await;
+        }
     }
 }
 

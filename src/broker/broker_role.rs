@@ -17,7 +17,6 @@ use ottla_kraft::ControllerLink;
 use ottla_kraft::failed_dirs::FailedDirs;
 use ottla_kraft::lifecycle::{BrokerLifecycle, Identity};
 use ottla_kraft::metadata_publisher::membership::Membership;
-use ottla_metadata::controller::ReplicaReport;
 use ottla_replica::log_cleaner::{CleanerSettings, CleanerStats, LogCleaner};
 use ottla_replica::log_manager::{Intervals, LogManager};
 use ottla_replica::replication::Replication;
@@ -123,11 +122,12 @@ impl BrokerRole {
                 limit = replicas_max,
                 "ottla.broker.max.replicas limits new partitions"
             );
-            let report = move || ReplicaReport {
-                replicas_max,
-                ..replicas.report()
-            };
-            async move { lifecycle.send_heartbeats(&dir_failures, report).await }
+            replicas.set_replicas_max(replicas_max);
+            async move {
+                lifecycle
+                    .send_heartbeats(&dir_failures, || replicas.report())
+                    .await
+            }
         }));
         let log_manager = LogManager::spawn(log_dirs.data.clone(), clock.clone(), intervals(config));
         let log_cleaner = config

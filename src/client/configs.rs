@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
@@ -14,6 +14,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
+use ottla_wire::private_fields::TAG;
 use ottla_wire::{PeerRequest, WireError};
 
 use crate::settings::Endpoints;
@@ -144,9 +145,27 @@ impl ConfigResource {
 }
 
 impl Client {
-    /// Returns the configs of a resource, including those with default values.
+    /// Returns the configs of a resource, including those with default values and the keys of the balancer.
     pub async fn describe_configs(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>, ClientError> {
-        let request = DescribeConfigsRequest::default()
+        let request = DescribeConfigsRequest::default().with_unknown_tagged_field(TAG, Bytes::new());
+        self.describe_with(request, resource).await
+    }
+
+    /// Returns the configs of a resource that other clients see. Ottla's brokers omit the keys of the balancer.
+    pub async fn describe_public_configs(
+        &self,
+        resource: &ConfigResource,
+    ) -> Result<Vec<ConfigEntry>, ClientError> {
+        self.describe_with(DescribeConfigsRequest::default(), resource)
+            .await
+    }
+
+    async fn describe_with(
+        &self,
+        request: DescribeConfigsRequest,
+        resource: &ConfigResource,
+    ) -> Result<Vec<ConfigEntry>, ClientError> {
+        let request = request
             .with_resources(vec![described(resource)])
             .with_include_synonyms(true);
         let response = self.retry(|| async {

@@ -36,9 +36,10 @@ Examples:
   ottla cluster health --can-stop 2 --wait && systemctl restart ottla      on node 2
   ottla cluster health --wait 30m                                          until all replicas have caught up
 
-Reported are offline, under-replicated and under-min-ISR partitions, fenced brokers, full or failed log
-directories, damaged replicas, and a missing or lagging controller. Nodes that cannot be stopped now without
-an interruption are listed, too; they only affect the exit code with --can-stop.
+Reported are offline, under-replicated and under-min-ISR partitions, fenced brokers, full, hanging or failed
+log directories, damaged replicas, and a missing or lagging controller. Maintenance, decommissions and brokers at
+their replica limit are warnings. Nodes that cannot be stopped now without an interruption are listed, too; they
+only affect the exit code with --can-stop.
 
 The check reads no records: it lists only the damage that a broker has already detected. 'ottla scrub' searches for more."
     )]

@@ -70,8 +70,10 @@ These settings exist only as dynamic defaults of all brokers: `ottla config set 
 They have no effect in `server.properties`. Rates are in bytes per second, for each broker and direction.
 
 Other keys with the prefix `ottla.balancer.` hold the state of running operations; `ottla balance`, `ottla broker` and `ottla cluster roll`
-write and delete them. A change of any key with this prefix needs Alter and AlterConfigs on the cluster. That includes an AlterConfigs
-request that omits such a key, and would therefore delete it.
+write and delete them. A change of any key with this prefix needs Alter and AlterConfigs on the cluster.
+
+Tools that manage configs leave these keys alone. DescribeConfigs lists them only for `ottla config get`, the console, and requests that name them.
+The old AlterConfigs request keeps them, and fails if it contains a new value for one.
 
 Apache Kafka stores these keys, but does not validate them, needs only AlterConfigs, and hides their values. Ottla ignores invalid values.
 

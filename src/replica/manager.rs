@@ -24,6 +24,7 @@ use super::log_config::{effective, log_config};
 use super::move_throttle::MoveThrottle;
 use super::partition::{DiskThreads, Partition};
 use super::replication::fetchers::Fetchers;
+use super::report::Capacity;
 use super::topic_metrics::TrafficCounts;
 use super::{parallel_io, startup, tiered, unwritable};
 
@@ -32,7 +33,8 @@ pub struct ReplicaManager {
     /// Replica fetchers; see [`super::replication`].
     pub(super) fetchers: OnceLock<Arc<Fetchers>>,
     pub(super) dirs: Arc<LogDirs>,
-    threads: DiskThreads,
+    pub(super) threads: DiskThreads,
+    pub(super) capacity: Mutex<Capacity>,
     /// Effective configuration: the file, overridden by dynamic values from the metadata.
     config: ArcSwap<EffectiveConfig>,
     pub(super) clock: Arc<dyn Clock>,
@@ -147,6 +149,7 @@ impl ReplicaManager {
             changes: Mutex::new(()),
             deleted: Mutex::default(),
             retries: Mutex::default(),
+            capacity: Mutex::default(),
         })
     }
 

@@ -18,7 +18,7 @@ use ottla_storage::AppendError;
 use crate::{Partition, ReplicaError, ReplicaManager};
 
 /// Size of the test write that must succeed before a replica is writable again: about the default `max.message.bytes`.
-const WRITABLE_BYTES: usize = 1 << 20;
+pub(crate) const WRITABLE_BYTES: usize = 1 << 20;
 
 /// Whether a write to the log of a replica has failed, and no later check has succeeded.
 #[derive(Default)]
@@ -58,11 +58,15 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns whether there are replicas for [`Self::check_unwritable`].
-    pub fn has_unwritable(&self) -> bool {
-        self.all()
-            .iter()
-            .any(|partition| partition.is_unwritable() && !partition.is_offline())
+    /// Records the directories of the unwritable replicas for [`Self::full_dirs`]. Returns whether there are replicas for
+    /// [`Self::check_unwritable`].
+    pub fn find_unwritable(&self) -> bool {
+        let all = self.all().into_iter();
+        let unwritable = all.filter(|partition| partition.is_unwritable() && !partition.is_offline());
+        let dirs: HashSet<Uuid> = unwritable.map(|partition| partition.log().dir_id()).collect();
+        let is_any = !dirs.is_empty();
+        self.capacity.lock().unwritable_dirs = dirs;
+        is_any
     }
 
     /// Tests whether the unwritable replicas can write again. Blocks on disk I/O.

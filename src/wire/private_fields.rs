@@ -4,6 +4,7 @@
 //! | message | content |
 //! |---|---|
 //! | AlterPartitionReassignments request, in a partition | the expected replicas, 4 bytes each |
+//! | DescribeConfigs request | empty; requests the keys of the balancer too |
 //! | DescribeCluster request | empty; requests the next field |
 //! | DescribeCluster response | for each node, its id (4 bytes) and its incarnation id (16 bytes) |
 

@@ -64,6 +64,14 @@ pub struct Status {
     /// The latest scrub that [`Action::Scrub`] has started.
     pub scrub: Option<Scrub>,
     pub remote_topics: Vec<RemoteTopic>,
+    /// Log directories that reject writes, with the paths of DescribeLogDirs.
+    pub full_dirs: Vec<String>,
+    /// Log directories in which a write has not returned for several seconds.
+    pub hanging_dirs: Vec<String>,
+    /// Number of replicas that the metadata assigns to the broker.
+    pub replicas: usize,
+    /// `ottla.broker.max.replicas`
+    pub replicas_max: Option<usize>,
 }
 
 /// The partitions of a tiered topic that a broker leads. The sizes are those of the segment files, before the compression of the tier.

@@ -422,7 +422,7 @@ fn cordoned_log_dirs_get_no_new_partitions() {
 const RATE: &str = "ottla.balancer.rate.max";
 
 #[test]
-fn keys_of_the_balancer_are_validated_and_shown() {
+fn keys_of_the_balancer_are_validated_and_shown_on_request() {
     const OWNS: &str = "ottla.balancer.owns.cordon.2a";
     let node = Node::start();
     for address in [node.address(), node.controller_address()] {
@@ -445,10 +445,32 @@ fn keys_of_the_balancer_are_validated_and_shown() {
         // The balancer would delete this marker at once, because the broker has no cordon.
         assert_eq!(alter(&mut client, BROKER, "1", &[(OWNS, SET, "true")], true).0, 0);
         for name in ["", "1"] {
-            let shown = value(&mut client, BROKER, name, RATE);
-            assert_eq!((shown.value.as_deref(), shown.config_source), (Some("5"), 3));
+            assert_eq!(named_rate(&mut client, name), Some(("5".to_owned(), 3)));
+            let listed = describe(&mut client, BROKER, name).configs;
+            assert!(listed.iter().all(|config| config.name.as_str() != RATE));
         }
     }
+}
+
+/// Returns the value and the source of [`RATE`] from a request that names it.
+fn named_rate(client: &mut Client, broker: &str) -> Option<(String, i8)> {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(BROKER)
+        .with_resource_name(text(broker))
+        .with_configuration_keys(Some(vec![text(RATE)]));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let config = client.call(4, &request).results.remove(0).configs.pop()?;
+    Some((config.value?.to_string(), config.config_source))
+}
+
+#[test]
+fn alter_configs_changes_no_key_of_the_balancer() {
+    let node = Node::start();
+    let client = &mut node.client();
+    assert_eq!(alter(client, BROKER, "", &[(RATE, SET, "5")], false).0, 0);
+    let codes = [&[][..], &[(RATE, "5")], &[(RATE, "6")]].map(|values| replace_defaults(client, values));
+    assert_eq!(codes, [0, 0, INVALID_CONFIG]);
+    assert_eq!(named_rate(client, ""), Some(("5".to_owned(), 3)));
 }
 
 /// Replaces the cluster-wide defaults, and returns the error code.
@@ -485,8 +507,7 @@ fn keys_of_the_balancer_need_alter_on_the_cluster() {
         rules.map(|(operation, permission)| acl(CLUSTER, "kafka-cluster", LITERAL, operation, permission));
     assert_eq!(acls::create(&mut first.client(), rules.into()), [0, 0]);
     until("the second broker has the key", || {
-        let configs = describe(&mut second.client(), BROKER, "").configs;
-        configs.iter().any(|config| config.name.as_str() == RATE)
+        named_rate(&mut second.client(), "").is_some()
     });
     for address in [first.address(), first.controller_address(), second.address()] {
         let client = &mut Client::connect(address);
@@ -494,12 +515,13 @@ fn keys_of_the_balancer_need_alter_on_the_cluster() {
             alter(client, BROKER, "", &[(RATE, SET, "6")], false).0,
             alter(client, BROKER, "", &[(RATE, DELETE, "")], false).0,
             replace_defaults(client, &[(RATE, "6")]),
-            replace_defaults(client, &[]),
         ];
-        assert_eq!(codes, [CLUSTER_AUTHORIZATION_FAILED; 4]);
+        assert_eq!(codes, [CLUSTER_AUTHORIZATION_FAILED; 3]);
         assert_eq!(
             replace_defaults(client, &[(RATE, "5"), ("log.retention.ms", "9")]),
             0
         );
+        assert_eq!(replace_defaults(client, &[]), 0);
+        assert!(named_rate(client, "").is_some());
     }
 }

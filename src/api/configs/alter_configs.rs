@@ -1,5 +1,5 @@
 //! AlterConfigs (33), versions 0-2: replaces the whole configuration of a resource. Keys that are not in the request
-//! are removed.
+//! are removed, except those of the balancer.
 //!
 //! Deprecated in favour of IncrementalAlterConfigs, because concurrent clients overwrite each other's changes. Old
 //! clients still use it. Broker loggers cannot be changed with this API.

@@ -23,7 +23,7 @@ use crate::cluster::describe_quorum::voters;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 const FETCH_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Checks the changes of a broker resource. With `replaces_all`, a key that keeps its value is no change, and an omitted key is.
+/// Checks the changes of a broker resource. `replaces_all` is true for AlterConfigs, which changes none of these keys (decision 42).
 pub(super) fn check(
     ctx: &Ctx,
     image: &Image,
@@ -31,13 +31,19 @@ pub(super) fn check(
     changes: &[Change],
     replaces_all: bool,
 ) -> Result<(), ConfigError> {
-    let named = changes.iter().filter(|change| is_key(&change.key));
+    // A forwarded request has the values of the forwarding broker (see `with_current_keys`), which the controller ignores.
     let is_kept = |change: &Change| {
-        replaces_all && image.configs.value(resource, &change.key) == change.value.as_deref()
+        let current = image.configs.value(resource, &change.key);
+        replaces_all && (ctx.connection.is_forwarded || current == change.value.as_deref())
     };
-    let (kept, changed): (Vec<&Change>, Vec<&Change>) = named.partition(|change| is_kept(change));
-    let is_any_lost = replaces_all && kept.len() < image.configs.with_prefix(resource, PREFIX).count();
-    if (is_any_lost || !changed.is_empty()) && !ctx.authorize_cluster(Operation::Alter) {
+    let mut changed = changes
+        .iter()
+        .filter(|change| is_key(&change.key) && !is_kept(change))
+        .peekable();
+    let Some(first) = changed.peek() else {
+        return Ok(());
+    };
+    if !ctx.authorize_cluster(Operation::Alter) {
         return Err(ConfigError {
             code: ErrorCode::ClusterAuthorizationFailed,
             message: format!(
@@ -45,12 +51,38 @@ pub(super) fn check(
             ),
         });
     }
-    for change in changed.into_iter().filter(|change| change.op != Op::Delete) {
+    if replaces_all {
+        return Err(ConfigError::invalid(format!(
+            "AlterConfigs cannot change {}. Omit the key to keep its value, or use IncrementalAlterConfigs.",
+            first.key
+        )));
+    }
+    for change in changed.filter(|change| change.op != Op::Delete) {
         validate_broker_op(change)?;
         let value = change.value.as_deref().unwrap_or_default();
         validate(&change.key, value, !resource.name.is_empty())?;
     }
     Ok(())
+}
+
+/// Returns the changes of an AlterConfigs request with the current keys of the balancer. Apache Kafka's controller deletes the keys
+/// that a forwarded request omits.
+pub(super) fn with_current_keys(image: &Image, resource: &ConfigResource, changes: &[Change]) -> Vec<Change> {
+    let kept = image
+        .configs
+        .with_prefix(resource, PREFIX)
+        .map(|(key, value)| Change {
+            key: key.to_owned(),
+            op: Op::Set,
+            value: Some(value.to_owned()),
+        });
+    let is_own = |change: &&Change| resource.kind == ConfigKind::Broker && is_key(&change.key);
+    changes
+        .iter()
+        .filter(|change| !is_own(change))
+        .cloned()
+        .chain(kept)
+        .collect()
 }
 
 /// Returns the options for the controller of this node, except for the time.

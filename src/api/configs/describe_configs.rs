@@ -6,6 +6,8 @@
 //! - A broker returns its own configuration and, for the empty name, the dynamic defaults of all brokers.
 //! - Broker loggers (KIP-412) are the log levels of this process.
 //! - Values of passwords and of unknown keys are null, except for the keys of the balancer. Internal keys are not returned.
+//! - The keys of the balancer are returned only if the request names them or has Ottla's tagged field. Tools that reconcile configs
+//!   would otherwise delete them, or write stale copies back (decision 42).
 //! - The size of the response is limited, because a request can repeat the same broker or name any number of unknown
 //!   groups. Resources beyond the limit get POLICY_VIOLATION.
 
@@ -23,6 +25,7 @@ use ottla_config::describe::{self, Entry};
 use ottla_config::{ConfigError, EffectiveConfig, Kind};
 use ottla_metadata::Image;
 use ottla_metadata::image::{ConfigKind, ConfigResource};
+use ottla_wire::private_fields::TAG;
 use ottla_wire::{EncodedResponse, encode_results};
 
 use super::{BROKER_LOGGER, authorize, dynamic_configs, effective, loggers};
@@ -85,7 +88,7 @@ impl DescribeContext<'_> {
         }
         let configs = match kind {
             Some(kind) => self
-                .entries(kind, name)
+                .entries(kind, resource)
                 .map(|entries| self.shown(resource, entries)),
             None => self.loggers(resource),
         };
@@ -95,11 +98,22 @@ impl DescribeContext<'_> {
         }
     }
 
-    fn entries(&self, kind: ConfigKind, name: &str) -> Result<Vec<Entry>, ConfigError> {
+    fn entries(
+        &self,
+        kind: ConfigKind,
+        resource: &DescribeConfigsResource,
+    ) -> Result<Vec<Entry>, ConfigError> {
+        let name = resource.resource_name.as_str();
+        let names_keys = resource
+            .configuration_keys
+            .as_ref()
+            .is_some_and(|keys| !keys.is_empty());
         let own = || dynamic_configs(self.image, &ConfigResource::new(kind, name));
         let with_balancer = |mut entries: Vec<Entry>, own| {
-            let defaults = dynamic_configs(self.image, &ConfigResource::cluster_default());
-            entries.extend(describe::balancer_keys(&own, &defaults));
+            if names_keys || self.request.unknown_tagged_fields.contains_key(&TAG) {
+                let defaults = dynamic_configs(self.image, &ConfigResource::cluster_default());
+                entries.extend(describe::balancer_keys(&own, &defaults));
+            }
             entries
         };
         match kind {

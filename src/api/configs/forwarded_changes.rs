@@ -12,6 +12,7 @@ use ottla_kraft::controller_client::Controllers;
 use ottla_metadata::Problem;
 use ottla_metadata::image::ConfigResource;
 
+use super::balancer::with_current_keys;
 use super::validation::{ChangeResults, SplitRequest};
 use crate::conversions::text;
 use crate::{Ctx, forwarding};
@@ -22,8 +23,8 @@ type ControllerResult = (i8, StrBytes, i16, Option<StrBytes>);
 /// Builds the resources to forward for one of the two APIs. Their configuration entries differ in the fields besides
 /// name and value.
 macro_rules! resources {
-    ($api:ident, $sorted:ident, |$config:ident, $change:ident| $more:expr) => {{
-        let resources = $sorted.for_controller.iter().map(|(_, name, changes)| {
+    ($api:ident, $resources:expr, |$config:ident, $change:ident| $more:expr) => {{
+        let resources = $resources.iter().map(|(_, name, changes)| {
             let configs = changes.iter().map(|$change| {
                 let $config = $api::AlterableConfig::default()
                     .with_name(text(&*$change.key))
@@ -45,8 +46,13 @@ pub(super) async fn replace(
     sorted: &SplitRequest,
     validate_only: bool,
 ) -> ChangeResults {
+    let image = ctx.image();
+    let completed = sorted.for_controller.iter();
+    let completed =
+        completed.map(|(index, name, changes)| (index, name, with_current_keys(&image, name, changes)));
+    let completed: Vec<_> = completed.collect();
     let request = AlterConfigsRequest::default()
-        .with_resources(resources!(full, sorted, |config, change| config))
+        .with_resources(resources!(full, completed, |config, change| config))
         .with_validate_only(validate_only);
     let response = forwarding::call_controller(ctx, controllers, &request).await?;
     let results = response.responses.into_iter();
@@ -60,7 +66,7 @@ pub(super) async fn change_some(
     sorted: &SplitRequest,
     validate_only: bool,
 ) -> ChangeResults {
-    let with_operation = resources!(incremental, sorted, |config, change| {
+    let with_operation = resources!(incremental, sorted.for_controller, |config, change| {
         config.with_config_operation(change.op as i8)
     });
     let request = IncrementalAlterConfigsRequest::default()

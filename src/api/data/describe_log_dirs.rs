@@ -96,13 +96,17 @@ impl Topics {
     }
 }
 
-fn result_of(dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
+/// Returns the absolute path of a log directory. Like Apache Kafka, it omits a trailing slash.
+pub(crate) fn described_path(dir: &LogDir) -> String {
     let path = std::path::absolute(dir.path()).unwrap_or_else(|_| dir.path().to_path_buf());
-    let volume = nix::sys::statvfs::statvfs(&path)
+    path.components().as_path().to_string_lossy().into_owned()
+}
+
+fn result_of(dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
+    let volume = nix::sys::statvfs::statvfs(dir.path())
         .ok()
         .filter(|_| !dir.is_offline());
-    // Like Apache Kafka, omit a trailing slash.
-    let log_dir = path.components().as_path().to_string_lossy().into_owned();
+    let log_dir = described_path(dir);
     let Some(volume) = volume else {
         return DescribeLogDirsResult {
             error_code: ErrorCode::KafkaStorageError.code(),

@@ -78,7 +78,8 @@ impl Planner<'_> {
         // The search assumes that the preferred replicas lead.
         for index in 0..self.model.parts.len() {
             let part = &self.model.parts[index];
-            let preferred = part.replicas.first().map(|node| self.model.nodes[*node].id);
+            let preferred = part.replicas.first().map(|node| &self.model.nodes[*node]);
+            let preferred = preferred.filter(|node| node.takes_leaders()).map(|node| node.id);
             let is_due = preferred
                 .is_some_and(|id| part.current.leader != Some(id) && scope.leader_destinations.contains(&id));
             if is_due && self.cause_of(index).is_none() && self.is_optionally_movable(index) {
@@ -217,7 +218,9 @@ impl Planner<'_> {
             goals,
             candidates,
             is_destination: nodes
-                .map(|node| node.is_active() && destinations.contains(&node.id))
+                .map(|node| {
+                    node.is_active() && (is_copy || node.takes_leaders()) && destinations.contains(&node.id)
+                })
                 .collect(),
             random: Rng::with_seed(0),
         }
@@ -368,7 +371,8 @@ impl Planner<'_> {
         let (part, nodes) = (&self.model.parts[part], &self.model.nodes);
         let is_listed = part.replicas.contains(&to) || part.replica(nodes[to].id).is_some();
         let crowd = |node| self.model.in_rack_of(node, &part.replicas);
-        if is_listed || (nodes[from].rack != nodes[to].rack && crowd(to) >= crowd(from)) {
+        let crowds_rack = nodes[from].rack != nodes[to].rack && crowd(to) >= crowd(from);
+        if is_listed || crowds_rack || nodes[to].spare_replicas == 0 {
             return None;
         }
         nodes[to].dir_with_room(part.space_bytes(), self.limits.moves, None)

@@ -240,6 +240,9 @@ impl<'a> Planner<'a> {
             }
         }
         for (node, dir) in copies {
+            if !changed.replicas.contains(node) {
+                nodes[*node].spare_replicas = nodes[*node].spare_replicas.saturating_sub(1);
+            }
             if let Some(dir) = dir {
                 nodes[*node].dirs[*dir].incoming_bytes += changed.space_bytes();
             }

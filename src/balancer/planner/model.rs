@@ -48,6 +48,8 @@ pub(crate) struct Node<'a> {
     /// Whether a partition lists it now.
     pub has_replicas: bool,
     pub has_offline_replicas: bool,
+    /// Number of replicas that it can take before it reaches its limit. Those that are leaving count until they are gone.
+    pub spare_replicas: usize,
     /// Without the running moves, and with the current leaders.
     pub before: Vector,
     pub load: Vector,
@@ -210,6 +212,8 @@ impl<'a> Node<'a> {
             BrokerState::Maintenance
         } else if broker.is_none_or(|broker| broker.is_fenced) {
             BrokerState::Fenced
+        } else if broker.is_some_and(|broker| broker.has_hanging_disk) {
+            BrokerState::Hanging
         } else if !dirs.is_empty() && dirs.iter().all(|dir| !dir.takes_replicas) {
             BrokerState::Cordoned
         } else {
@@ -223,6 +227,9 @@ impl<'a> Node<'a> {
             dirs,
             has_replicas: false,
             has_offline_replicas: false,
+            spare_replicas: broker
+                .and_then(|broker| broker.replicas_max)
+                .unwrap_or(usize::MAX),
             before: Vector::default(),
             load: Vector::default(),
         }
@@ -230,6 +237,7 @@ impl<'a> Node<'a> {
 
     fn add_current(&mut self, part: &Part<'_>, replica: &Replica) {
         self.has_replicas = true;
+        self.spare_replicas = self.spare_replicas.saturating_sub(1);
         self.has_offline_replicas |= replica.is_offline;
         let vector = part.vector();
         let leads = part.current.leader == Some(self.id);
@@ -267,7 +275,22 @@ impl<'a> Node<'a> {
 
     /// Returns whether it is expected to take replicas again soon.
     pub fn is_absent(&self) -> bool {
-        self.state == BrokerState::Maintenance || (self.state == BrokerState::Fenced && self.has_replicas)
+        matches!(self.state, BrokerState::Maintenance | BrokerState::Hanging)
+            || (self.state == BrokerState::Fenced && self.has_replicas)
+    }
+
+    /// Returns whether it should get more leaders. The controller refuses a preferred election on a full disk.
+    pub fn takes_leaders(&self) -> bool {
+        self.is_active() && !self.has_disk_fault()
+    }
+
+    pub fn has_disk_fault(&self) -> bool {
+        self.broker
+            .is_some_and(|broker| broker.has_full_disk || broker.has_hanging_disk)
+    }
+
+    pub fn is_hanging(&self) -> bool {
+        self.broker.is_some_and(|broker| broker.has_hanging_disk)
     }
 
     pub fn is_draining(&self) -> bool {

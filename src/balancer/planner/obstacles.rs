@@ -63,8 +63,14 @@ pub(crate) fn no_space(percent: u64) -> Obstacle {
     (Reason::NoSpace, message)
 }
 
+pub(crate) fn replica_limit() -> Obstacle {
+    let message = "The brokers that could take the replicas are at their replica limit. Add a broker, delete topics, or raise \
+                   ottla.broker.max.replicas.";
+    (Reason::ReplicaLimit, message.to_owned())
+}
+
 pub(crate) fn absent_destination() -> Obstacle {
-    let message = "The brokers that could take the replicas are offline, in maintenance or not responding.";
+    let message = "The brokers that could take the replicas are offline, in maintenance or not responding, or their disk hangs.";
     (Reason::Waiting, message.to_owned())
 }
 

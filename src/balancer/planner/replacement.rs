@@ -178,7 +178,7 @@ impl Planner<'_> {
                     break reason;
                 }
             };
-            without_space += usize::from(problem == Reason::NoSpace);
+            without_space += usize::from(matches!(problem, Reason::NoSpace | Reason::ReplicaLimit));
             // Replacing in-sync replicas one for one cannot fail these checks.
             let _ = self.finish(draft, Cause::Racks);
         }
@@ -246,6 +246,7 @@ impl Planner<'_> {
         let copy = self.destination(draft, &others, in_rack_max, percent);
         let copy = copy.map_err(|reason| match reason {
             Reason::Racks => same_rack(source, log),
+            Reason::ReplicaLimit => obstacles::replica_limit(),
             Reason::Waiting => obstacles::absent_destination(),
             Reason::TooFewBrokers if !source.is_active() => too_few_brokers(&self.model, draft.replicas.len()),
             Reason::TooFewBrokers if log.is_none() => {
@@ -276,6 +277,7 @@ impl Planner<'_> {
         let copy = self.destination(draft, &draft.replicas, fewest.unwrap_or(0), self.limits.moves);
         let copy = copy.map_err(|reason| match reason {
             Reason::NoSpace => obstacles::no_space(self.limits.moves),
+            Reason::ReplicaLimit => obstacles::replica_limit(),
             Reason::Waiting => obstacles::absent_destination(),
             _ => too_few_brokers(&self.model, factor),
         })?;
@@ -306,6 +308,8 @@ impl Planner<'_> {
             let dir = node.dir_with_room(part.space_bytes(), percent, None);
             let obstacle = if in_rack > in_rack_max {
                 Some(Reason::Racks)
+            } else if node.spare_replicas == 0 {
+                Some(Reason::ReplicaLimit)
             } else if node.is_absent() || (node.dirs.is_empty() && needs_figures) {
                 Some(Reason::Waiting)
             } else {
@@ -341,7 +345,14 @@ impl Planner<'_> {
             let is_follower = part.current.leader != Some(node.id);
             let pressure = self.pressure(draft.part, index, REPLICA_GOALS, -0.5);
             (
-                (is_behind, must_go, crowd, replica.is_some(), is_follower),
+                (
+                    is_behind,
+                    must_go,
+                    crowd,
+                    node.has_disk_fault(),
+                    replica.is_some(),
+                    is_follower,
+                ),
                 pressure,
             )
         };
@@ -390,11 +401,14 @@ impl Planner<'_> {
         // A broker in maintenance may stop at any time.
         let is_available = |id: &&i32| {
             let is_in_sync = part.replica(**id).is_none_or(|replica| replica.is_in_sync);
-            is_in_sync && !self.model.cluster.markers.contains(&Marker::Maintenance(**id))
+            // A new replica gets a directory with room.
+            let has_fault =
+                part.replica(**id).is_some() && self.model.node(**id).is_some_and(Node::has_disk_fault);
+            is_in_sync && !has_fault && !self.model.cluster.markers.contains(&Marker::Maintenance(**id))
         };
         let available = |ids: &[i32]| ids.iter().filter(is_available).count().min(part.topic.min_isr);
         if available(&target) < available(&part.current.brokers()) {
-            let message = "Too many of the remaining replicas are on brokers in maintenance.";
+            let message = "Too many of the remaining replicas are on brokers that are in maintenance, or whose disk is full or hangs.";
             return Err((Reason::Waiting, message.to_owned()));
         }
         // A replica that is removed may have the only intact copy of a damaged range.

@@ -236,3 +236,58 @@ fn a_lower_factor_waits_until_the_remaining_replicas_are_in_sync() {
         [Reason::Waiting]
     );
 }
+
+#[test]
+fn no_move_exceeds_a_replica_limit() {
+    let mut cluster = cluster("-----", &STRIPED.repeat(10));
+    cluster.brokers.get_mut(&4).unwrap().replicas_max = Some(3);
+    for marker in [Marker::Drain(1), Marker::Rebalance, Marker::Fill(4)] {
+        let plan = planned(&cluster, [marker]);
+        assert_eq!((replicas_after(&plan)[3], reasons(&plan)), (3, vec![]));
+    }
+    cluster.brokers.get_mut(&5).unwrap().replicas_max = Some(26);
+    for marker in [Marker::Drain(1), Marker::Replicas(cluster.topics[0].id, 4)] {
+        let plan = planned(&cluster, [marker]);
+        assert_eq!(replicas_after(&plan)[3..], [3, 26]);
+        assert_eq!(
+            (reasons(&plan), plan.refusals().count()),
+            (vec![Reason::ReplicaLimit], 1)
+        );
+    }
+}
+
+#[test]
+fn a_broker_with_a_hanging_disk_gets_no_replica_and_replaces_none() {
+    let mut idle = cluster("-----", &STRIPED.repeat(4));
+    idle.brokers.get_mut(&4).unwrap().has_hanging_disk = true;
+    assert_eq!(replicas_after(&planned(&idle, [Marker::Drain(1)]))[3..], [0, 12]);
+    let mut pair = cluster("--", &[&[1, 2]]);
+    pair.brokers.get_mut(&2).unwrap().has_hanging_disk = true;
+    let plan = planned(&pair, [Marker::Drain(1), Marker::Replicas(pair.topics[0].id, 1)]);
+    assert_eq!((targets(&plan), reasons(&plan)), (vec![], vec![Reason::Waiting]));
+}
+
+#[test]
+fn a_broker_with_a_full_disk_gets_no_leader() {
+    let mut cluster = cluster("---", &[&[1, 2, 3][..]; 12]);
+    let leaders = |cluster: &Cluster| {
+        planned(cluster, [Marker::RebalanceLeaders]).brokers[2]
+            .after
+            .leaders
+    };
+    assert_eq!(leaders(&cluster), 4);
+    cluster.brokers.get_mut(&3).unwrap().has_full_disk = true;
+    assert_eq!(leaders(&cluster), 0);
+}
+
+#[test]
+fn a_lower_factor_keeps_the_replica_whose_disk_is_not_full() {
+    let mut pair = cluster("--", &[&[1, 2]]);
+    pair.brokers.get_mut(&1).unwrap().has_full_disk = true;
+    let single = Marker::Replicas(pair.topics[0].id, 1);
+    assert_eq!(targets(&planned(&pair, [single.clone()])), [[2]]);
+    assert_eq!(
+        reasons(&planned(&pair, [single, Marker::Drain(2)])),
+        [Reason::Waiting]
+    );
+}

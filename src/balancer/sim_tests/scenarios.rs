@@ -304,6 +304,23 @@ fn a_move_to_a_dead_destination_gets_another_one() {
 }
 
 #[test]
+fn a_move_to_a_hanging_disk_gets_another_destination_after_a_minute() {
+    let mut simulation = small_cluster("-----");
+    simulation.request(&Marker::Drain(3));
+    let first = simulation.step(1, false).started.remove(0);
+    let (mut cluster, mut balancer) = (simulation.world.cluster.clone(), crate::Balancer::default());
+    let destination = first.added().next().unwrap();
+    cluster.brokers.get_mut(&destination).unwrap().has_hanging_disk = true;
+    let mut cancels = |now_ms| {
+        let actions = balancer.round(&cluster, now_ms).actions;
+        actions.iter().any(|action| {
+            matches!(action, crate::Action::Reassign(changes) if changes.iter().any(|one| one.target.is_none()))
+        })
+    };
+    assert_eq!([0, 59_999, 60_000].map(&mut cancels), [false, false, true]);
+}
+
+#[test]
 fn a_full_directory_sheds_to_its_neighbour_first_and_only_once() {
     let mut cluster = Cluster::with_racks("----", TIB);
     cluster.brokers.insert(1, broker(None, &[135 * GIB, 15 * GIB]));

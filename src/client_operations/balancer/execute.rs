@@ -116,7 +116,11 @@ async fn execute_one(client: &Client, action: &Action) -> Result<Rejections, Cli
         Action::Unregister(id) => {
             // The observation cannot detect a hidden topic whose replicas are all offline.
             check_visible(client, &[UNUSED_TOPIC]).await?;
-            client.unregister_broker(*id).await?;
+            match client.unregister_broker(*id).await {
+                // The broker is fenced because it is starting.
+                Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => return Ok(Vec::new()),
+                result => result?,
+            }
             info!(broker = id, "balancer unregistered a drained broker");
         }
     }

@@ -27,7 +27,7 @@ pub use controls::{cancel_drain, confirm, purge, set_automation, set_paused};
 pub use drain::Drain;
 pub use driver::{Driver, Role};
 pub use given_moves::{Targets, check_moved, start_throttled, throttle_warnings, throttled_stage};
-pub use observe::{Observation, read_markers};
+pub use observe::{Observation, markers, read_markers};
 pub use ottla_balancer::{
     Blocked, BrokerBalance, BrokerState, Cause, Cluster, Load, Move, Plan, Reason, RunningMove, Status,
 };

@@ -272,6 +272,9 @@ impl Probes {
             rack: node.rack.clone(),
             is_fenced,
             is_ottla: probe.is_some_and(|probe| probe.report.is_some()),
+            has_full_disk: probe.is_some_and(|probe| !probe.status.full_dirs.is_empty()),
+            has_hanging_disk: probe.is_some_and(|probe| !probe.status.hanging_dirs.is_empty()),
+            replicas_max: probe.and_then(|probe| probe.status.replicas_max),
             dirs: dirs.collect(),
             configs: probe.and_then(|probe| probe.configs.clone()),
         };
@@ -316,7 +319,7 @@ impl Probes {
                     }
                 }
             }
-            for offsets in probe.damage.iter().map(|damage| &damage.offsets) {
+            for offsets in probe.status.damage.iter().map(|damage| &damage.offsets) {
                 let partition = partitions.get_mut(&(&*offsets.topic, offsets.partition));
                 if let Some(replica) = replica_on(partition, id) {
                     replica.is_damaged = true;
@@ -351,8 +354,8 @@ pub async fn read_markers(client: &Client) -> Result<BTreeSet<Marker>, ClientErr
     }
 }
 
-/// Returns the markers without maintenance that has expired. A hidden expiry time never passes.
-fn markers(defaults: &BTreeMap<String, String>, now_ms: i64) -> BTreeSet<Marker> {
+/// Returns the markers among the cluster-wide defaults, without maintenance that has expired. A hidden expiry time never passes.
+pub fn markers(defaults: &BTreeMap<String, String>, now_ms: i64) -> BTreeSet<Marker> {
     let markers = defaults.iter().filter_map(|(name, value)| {
         let marker = Marker::parse(name)?;
         let has_expired = matches!(marker, Marker::Maintenance(_))

@@ -131,7 +131,12 @@ impl Progress {
     pub fn effects_of_confirmation(&self) -> Vec<String> {
         let moves = self.status.running.iter().filter(|one| one.is_own).count();
         let moves = (moves > 0).then(|| format!("supervise {}", count(moves, "running move")));
-        let is_setting = |name: &str| matches!(Marker::parse(name), None | Some(Marker::Limit(_)));
+        let is_setting = |name: &str| {
+            matches!(
+                Marker::parse(name),
+                None | Some(Marker::Limit(_) | Marker::Decommissioned(_))
+            )
+        };
         let settings = self
             .observation
             .cluster

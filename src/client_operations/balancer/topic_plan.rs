@@ -7,7 +7,7 @@ use ottla_client::Client;
 use ottla_config::balancer::Marker;
 
 use super::request::{find_topic, running_broker};
-use super::{Goal, Observation, Plan, Request};
+use super::{Cluster, Goal, Observation, Plan, Request};
 use crate::OperationError;
 
 /// Plans an even distribution of the topics `names` over the brokers `to`. With a `factor`, it only adds and removes replicas.
@@ -27,9 +27,7 @@ pub async fn plan_topics(
     for id in to {
         running_broker(&cluster, *id)?;
     }
-    cluster
-        .topics
-        .retain(|topic| names.is_empty() || names.contains(&topic.name));
+    select_topics(&mut cluster, names);
     let partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);
     let mut omitted: BTreeSet<i32> = partitions.flat_map(|partition| partition.brokers()).collect();
     omitted.extend(cluster.brokers.keys());
@@ -61,4 +59,16 @@ pub async fn plan_topics(
     let preview = Request::new(goals).preview(&cluster).await?;
     preview.check()?;
     Ok(preview.plan)
+}
+
+/// Removes the other topics, and deducts their replicas from the limits of the brokers.
+fn select_topics(cluster: &mut Cluster, names: &[String]) {
+    let is_other = |name: &String| !names.is_empty() && !names.contains(name);
+    for topic in cluster.topics.extract_if(.., |topic| is_other(&topic.name)) {
+        for replica in topic.partitions.iter().flat_map(|partition| &partition.replicas) {
+            if let Some(broker) = cluster.brokers.get_mut(&replica.broker) {
+                broker.replicas_max = broker.replicas_max.map(|max| max.saturating_sub(1));
+            }
+        }
+    }
 }

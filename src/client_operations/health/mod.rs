@@ -1,6 +1,7 @@
 //! Cluster health check: finds problems, and the nodes that cannot be stopped safely.
 
 mod repairs;
+mod replica_states;
 #[cfg(test)]
 mod tests;
 
@@ -12,10 +13,12 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::quorum::{Quorum, QuorumReplica};
 use ottla_client::repairs::Status;
 use ottla_client::{Client, ClientError, Partition, Reassignment, Topic, count, join};
+use ottla_config::balancer::Marker;
 use serde::{Serialize, Serializer};
 use tokio::time::{sleep, timeout};
 
 pub use self::repairs::RepairSummary;
+use super::balancer::read_markers;
 use super::controller_addresses;
 
 const MIN_INSYNC: &str = "min.insync.replicas";
@@ -24,8 +27,6 @@ const LAG_MAX_MS: i64 = 10_000;
 /// Maximum time to wait for the next Fetch request of a voter, and the polling interval meanwhile.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 const FETCH_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A log directory with less free space is reported as full, because a batch of the default maximum size does not fit.
-const FULL_BELOW_BYTES: i64 = 1 << 20;
 /// Timeout for the responses of the active controller and of each broker.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of partitions that a message lists by name.
@@ -70,6 +71,12 @@ pub enum ProblemKind {
     Fenced,
     Unresponsive,
     UnwritableDir,
+    /// A write to a log directory does not return.
+    HangingDir,
+    Maintenance,
+    /// A broker or one of its log directories is being decommissioned.
+    Decommissioning,
+    ReplicaLimit,
     /// A replica is being repaired, or waits for another one.
     DamagedReplica,
     /// No replica has an intact copy of some records.
@@ -119,6 +126,10 @@ pub struct State {
     pub unresponsive: Vec<i32>,
     /// Broker and path of the log directories that have failed or are full.
     pub unwritable_dirs: Vec<(i32, String)>,
+    /// The replicas in these directories, with their brokers.
+    pub unwritable_replicas: BTreeSet<(i32, TopicPartition)>,
+    /// Maintenance and decommissions. Empty if the user may not describe the configs of the cluster.
+    pub markers: BTreeSet<Marker>,
     /// `None` if it is unknown. ZooKeeper-based clusters have no quorum.
     pub quorum: Option<Quorum>,
     /// Whether the brokers cannot reach an active controller.
@@ -142,14 +153,20 @@ impl State {
             Some((topic, min_insync.parse().ok()?))
         });
         let min_insync = min_insync.collect();
+        let markers = match read_markers(client).await {
+            // Some hosted clusters do not describe their brokers.
+            Err(ClientError::Api(_)) => BTreeSet::new(),
+            markers => markers?,
+        };
         Ok(Self {
             topics,
             min_insync,
+            markers,
             ..Self::read_nodes(client).await?
         })
     }
 
-    /// Reads everything except `topics` and `min_insync`, for a caller that has the metadata of the topics.
+    /// Reads everything except `topics`, `min_insync` and `markers`, for a caller that has the metadata.
     pub async fn read_nodes(client: &Client) -> Result<Self, ClientError> {
         let nodes = client.describe_nodes(true).await?;
         let with_state = |is_fenced: bool| -> Vec<i32> {
@@ -173,7 +190,7 @@ impl State {
             unresponsive_brokers(client, &brokers),
             silent_voters(client, quorum.as_ref()),
             OptionFuture::from(reassignments),
-            join_all(brokers.iter().map(|id| check_log_dirs(client, *id))),
+            replica_states::read_log_dirs(client, &brokers),
             repairs::read(client, &brokers),
         );
         let reassignments = reassignments.and_then(|result| result.ok()?.ok());
@@ -182,10 +199,9 @@ impl State {
             Some(id) if has_no_controller => controller_addresses::unreachable(client, *id).await,
             _ => Vec::new(),
         };
-        Ok(Self {
+        let mut state = Self {
             repairs,
             without_repairs,
-            unwritable_dirs: dirs.concat(),
             brokers,
             fenced: with_state(true),
             has_no_controller,
@@ -196,7 +212,9 @@ impl State {
             unresponsive,
             reassignments: reassignments.unwrap_or_default(),
             ..Self::default()
-        })
+        };
+        state.add_log_dirs(dirs);
+        Ok(state)
     }
 
     /// Returns whether the cluster has a broker or a controller with this id.
@@ -301,19 +319,6 @@ async fn silent_voters(client: &Client, quorum: Option<&Quorum>) -> BTreeSet<i32
     silent
 }
 
-/// Returns the log directories of a broker that have failed or are full. The list is empty if the broker does not
-/// answer, or if the user may not describe the cluster.
-async fn check_log_dirs(client: &Client, broker: i32) -> Vec<(i32, String)> {
-    let Ok(Ok(dirs)) = timeout(RESPONSE_TIMEOUT, client.log_dirs(broker)).await else {
-        return Default::default();
-    };
-    let unwritable = dirs
-        .iter()
-        .filter(|dir| dir.error_code != 0 || (0..FULL_BELOW_BYTES).contains(&dir.usable_bytes))
-        .map(|dir| (broker, dir.log_dir.to_string()));
-    unwritable.collect()
-}
-
 /// Partitions with the same problem.
 #[derive(Default)]
 struct Affected {
@@ -354,12 +359,15 @@ impl Health {
         }
         let partitions = check_partitions(state, &mut problems);
         check_brokers(state, &mut problems);
+        problems.extend(replica_states::hanging_dirs(state));
         problems.extend(repairs::damage(&state.repairs));
         problems.extend(repairs::remote_failures(&state.repairs));
-        let mut required = required_brokers(state);
+        let mut required = replica_states::required_brokers(state);
         if let Some(quorum) = &state.quorum {
-            check_quorum(quorum, &state.silent_voters, &mut problems, &mut required);
+            check_quorum(quorum, state, &mut problems, &mut required);
         }
+        let mut warnings = repairs::overdue_scrubs(&state.repairs);
+        warnings.extend(replica_states::warnings(state));
         let required_nodes = required
             .into_iter()
             .map(|(id, reason)| RequiredNode { id, reason });
@@ -369,7 +377,7 @@ impl Health {
             partitions,
             controller: state.quorum.as_ref().map(|quorum| quorum.leader),
             problems,
-            warnings: repairs::overdue_scrubs(&state.repairs),
+            warnings,
             repairs: RepairSummary::of(&state.repairs),
             required_nodes: required_nodes.collect(),
             unchecked: state.unchecked(),
@@ -433,33 +441,9 @@ fn check_partitions(state: &State, problems: &mut Vec<Problem>) -> usize {
     total
 }
 
-/// Returns the brokers without which partitions would become unavailable.
-fn required_brokers(state: &State) -> BTreeMap<i32, String> {
-    let mut required: BTreeMap<i32, Vec<String>> = BTreeMap::new();
-    for topic in &state.topics {
-        for partition in &topic.partitions {
-            // A partition that is already under min ISR still serves reads, so its in-sync replicas are required too.
-            if partition.leader.is_some() && partition.isr.len() <= state.min_isr(topic, partition) {
-                for id in &partition.isr {
-                    let name = format!("{}-{}", topic.name, partition.index);
-                    required.entry(*id).or_default().push(name);
-                }
-            }
-        }
-    }
-    let reason = |partitions: Vec<String>| {
-        let (count, names) = (count(partitions.len(), "partition"), names(&partitions));
-        format!("{count} would become unavailable: {names}")
-    };
-    required
-        .into_iter()
-        .map(|(id, partitions)| (id, reason(partitions)))
-        .collect()
-}
-
 fn check_quorum(
     quorum: &Quorum,
-    silent: &BTreeSet<i32>,
+    state: &State,
     problems: &mut Vec<Problem>,
     required: &mut BTreeMap<i32, String>,
 ) {
@@ -471,7 +455,7 @@ fn check_quorum(
     let lagging: BTreeSet<i32> = quorum
         .voters
         .iter()
-        .filter(|voter| silent.contains(&voter.id) || is_lagging(voter, leader))
+        .filter(|voter| state.silent_voters.contains(&voter.id) || is_lagging(voter, leader))
         .map(|voter| voter.id)
         .collect();
     for voter in quorum.voters.iter().filter(|voter| lagging.contains(&voter.id)) {
@@ -492,8 +476,12 @@ fn check_quorum(
         problems.push(Problem::new(ProblemKind::Controller, Some(id), message));
     }
     let majority = quorum.voters.len() / 2 + 1;
-    if quorum.voters.len() - lagging.len() <= majority {
-        for voter in quorum.voters.iter().filter(|voter| !lagging.contains(&voter.id)) {
+    let running = quorum.voters.iter().filter(|voter| !lagging.contains(&voter.id));
+    let staying = running
+        .clone()
+        .filter(|voter| state.in_maintenance().all(|id| id != voter.id));
+    for voter in running {
+        if staying.clone().filter(|other| other.id != voter.id).count() < majority {
             let reason = required.entry(voter.id).or_default();
             if !reason.is_empty() {
                 reason.push_str("; ");

@@ -121,7 +121,7 @@ fn a_voter_with_a_new_disk_is_not_reported_as_down() {
         quorum.observers.push(quorum.voters[2].clone());
         quorum.observers[0].last_fetch_ms = Some(observer_ms);
         let mut problems = Vec::new();
-        check_quorum(&quorum, &BTreeSet::new(), &mut problems, &mut BTreeMap::new());
+        check_quorum(&quorum, &State::default(), &mut problems, &mut BTreeMap::new());
         assert!(problems[0].message.contains(expected), "{problems:?}");
     }
 }
@@ -215,4 +215,91 @@ fn damage_is_a_problem_and_an_overdue_scrub_is_a_warning() {
         (ProblemKind::LostRecords, &[2][..])
     );
     assert!(problem.message.contains("offset 7"));
+}
+
+/// Returns a healthy cluster in which the brokers 1 and 2 share a partition.
+fn pair() -> State {
+    State {
+        topics: vec![topic("t", Some(1), &[1, 2], &[1, 2])],
+        brokers: vec![1, 2],
+        ..State::default()
+    }
+}
+
+fn kinds(problems: &[Problem]) -> Vec<ProblemKind> {
+    problems.iter().map(|problem| problem.kind).collect()
+}
+
+#[test]
+fn a_broker_is_required_while_the_other_replica_has_a_fault() {
+    use ottla_client::repairs::{Damage, DamageState, Offsets};
+
+    let damage = |state| Damage {
+        offsets: Offsets {
+            topic: "t".to_owned(),
+            partition: 0,
+            first_offset: 0,
+            last_offset: 0,
+        },
+        state,
+    };
+    let check = |kind, impair: &dyn Fn(&mut State)| {
+        let mut state = pair();
+        impair(&mut state);
+        let health = Health::of(&state);
+        assert_eq!(
+            (kinds(&health.problems), required(&health)),
+            (vec![kind], vec![1])
+        );
+    };
+    assert_eq!(required(&Health::of(&pair())), [0; 0]);
+    check(ProblemKind::Unresponsive, &|state| state.unresponsive.push(2));
+    check(ProblemKind::HangingDir, &|state| {
+        state
+            .repairs
+            .entry(2)
+            .or_default()
+            .hanging_dirs
+            .push("/data".to_owned())
+    });
+    check(ProblemKind::UnwritableDir, &|state| {
+        state.unwritable_dirs.push((2, "/data".to_owned()));
+        state.unwritable_replicas.insert((2, TopicPartition::new("t", 0)));
+    });
+    for repair in [DamageState::Repairing, DamageState::Waiting] {
+        check(ProblemKind::DamagedReplica, &|state| {
+            state.repairs.entry(2).or_default().damage.push(damage(repair))
+        });
+    }
+}
+
+#[test]
+fn a_node_in_maintenance_is_a_warning_and_replaces_no_other() {
+    let health = Health::of(&State {
+        markers: [Marker::Maintenance(2)].into(),
+        quorum: Some(quorum(&[90_000, 90_000, 90_000])),
+        ..pair()
+    });
+    assert!(health.healthy);
+    assert_eq!(
+        (kinds(&health.warnings), required(&health)),
+        (vec![ProblemKind::Maintenance], vec![1, 3])
+    );
+    assert!(health.required_nodes[0].reason.starts_with("1 partition"));
+}
+
+#[test]
+fn a_decommission_and_a_replica_limit_are_warnings() {
+    let mut state = pair();
+    state.markers.insert(Marker::Drain(1));
+    for (id, replicas_max) in [(1, 2), (2, 1)] {
+        let status = state.repairs.entry(id).or_default();
+        (status.replicas, status.replicas_max) = (1, Some(replicas_max));
+    }
+    let health = Health::of(&state);
+    assert!(health.healthy && health.required_nodes.is_empty());
+    assert_eq!(
+        kinds(&health.warnings),
+        [ProblemKind::Decommissioning, ProblemKind::ReplicaLimit]
+    );
 }

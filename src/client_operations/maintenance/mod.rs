@@ -7,14 +7,14 @@ mod restart;
 pub mod roll;
 mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::configs::{ConfigResource, ResourceKind};
 use ottla_client::time::now_ms;
-use ottla_client::{Client, ClientError, Partition, Topic, count, join};
+use ottla_client::{Client, ClientError, Election, Partition, Topic, count, join};
 use ottla_config::balancer::{Maintenance, Marker};
 use ottla_metadata::controller::Obstacle;
 use serde::Serialize;
@@ -22,7 +22,6 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
 use self::view::View;
-use crate::elections;
 use crate::health::names;
 
 /// The durations that a maintenance can have.
@@ -259,21 +258,34 @@ async fn check_in_sync(client: &Client, id: i32) -> Result<(), MaintenanceError>
 }
 
 /// Waits until the broker leads the partitions that prefer it. Elects a batch in each interval in which the controller has not.
+///
+/// It does not wait for elections that the controller refuses, for example because the broker is being decommissioned.
 async fn return_leaders(client: &Client, id: i32, waiting: Waiting<'_>) -> Result<(), MaintenanceError> {
     let is_away = |partition: &Partition| {
         partition.replicas.first() == Some(&id) && partition.leader != Some(id) && partition.isr.contains(&id)
     };
     let (mut wait, mut expected) = (waiting.start(), usize::MAX);
+    let mut refused = BTreeSet::new();
     loop {
         let attempt = async {
-            let away = partitions_at(client, id, is_away).await?;
+            let mut away = partitions_at(client, id, is_away).await?;
+            away.retain(|name| !refused.contains(name));
             if away.is_empty() {
                 return Ok(());
             }
             let is_stalled = away.len() >= expected;
             expected = away.len();
             if let Some(batch) = away.chunks(RETURNED_MAX).next().filter(|_| is_stalled) {
-                expected -= elections::elect(client, Some(batch)).await?.elected.len();
+                for (name, result) in client.elect_leaders(Election::Preferred, Some(batch)).await? {
+                    match result {
+                        Ok(()) => {}
+                        Err(error) if error.code == ErrorCode::PreferredLeaderNotAvailable => {
+                            refused.insert(name);
+                        }
+                        Err(_) => continue,
+                    }
+                    expected = expected.saturating_sub(1);
+                }
             }
             let count = count(away.len(), "leader");
             Err(MaintenanceError::Pending(format!(

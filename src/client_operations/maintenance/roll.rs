@@ -215,14 +215,16 @@ fn all_nodes(view: &View, brokers: Vec<(Node, bool)>) -> Vec<RollNode> {
     brokers.chain(controllers).collect()
 }
 
-/// Nodes that are in maintenance, are down or have a failed log directory come first, because the others cannot be stopped without
+/// Nodes that are in maintenance, are down, or have a failed, full or hanging log directory come first, because the others cannot be stopped without
 /// them. The active controller is last, so that the quorum elects a leader only once.
 fn sort(nodes: &mut [RollNode], view: &View, by_rack: bool) {
     let partitions = view.state.topics.iter().flat_map(|topic| &topic.partitions);
     let offline: BTreeSet<&i32> = partitions.flat_map(|partition| &partition.offline).collect();
     nodes.sort_by_cached_key(|node| {
         let id = &node.id;
+        let status = view.state.repairs.get(id);
         let is_down = view.state.fenced.contains(id)
+            || status.is_some_and(|status| !status.full_dirs.is_empty() || !status.hanging_dirs.is_empty())
             || offline.contains(id)
             || !node.is_broker && !view.voters.caught_up.contains(id);
         let is_present = !is_down && !view.in_maintenance.contains(id);

@@ -83,7 +83,6 @@ impl View {
             stopping: nodes.to_vec(),
             in_maintenance: self.in_maintenance.clone(),
             fenced: state.fenced.clone(),
-            suspected: state.unresponsive.clone(),
             allows_unavailable,
         };
         let partitions = state.topics.iter().flat_map(|topic| {
@@ -104,7 +103,7 @@ impl View {
                 })
         });
         check
-            .run(partitions, &self.voters)
+            .run(partitions, &state.faults(), &self.voters)
             .map_err(|obstacle| refusal(nodes, &obstacle))
     }
 }

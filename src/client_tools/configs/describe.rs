@@ -80,7 +80,7 @@ async fn describe_resources(
                 println!("{which} configs for {} {name} are:", kind.singular());
             }
         }
-        let mut configs = client.describe_configs(&resource).await?;
+        let mut configs = client.describe_public_configs(&resource).await?;
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         let source = dynamic_source(&resource);
         let is_shown = |config: &&ConfigEntry| all || source.is_none_or(|source| config.source == source);

@@ -26,6 +26,9 @@ pub enum Marker {
     Drain(i32),
     /// `drain.<broker>.<path in hexadecimal>`: move all replicas out of this log directory.
     DrainDir(i32, String),
+    /// `decommissioned.<broker>`: the controller has unregistered this drained broker. The value lists the ids of its log
+    /// directories. If the broker returns with one of them, the controller sets [`Self::Drain`] again.
+    Decommissioned(i32),
     /// `relax.racks.<broker>`: the replicas that leave this broker may share a rack with other replicas.
     RelaxRacks(i32),
     /// `replicas.<topic id>.<factor>`: change the replication factor.
@@ -56,7 +59,7 @@ pub struct MoveMarker {
 }
 
 impl Marker {
-    /// Value of all markers except [`Self::Maintenance`].
+    /// Value of all markers except [`Self::Maintenance`] and [`Self::Decommissioned`].
     pub const VALUE: &str = "true";
 
     /// Parses the full name of a config. Only the spelling that `to_string` returns is a marker, so that it can be deleted by
@@ -71,6 +74,7 @@ impl Marker {
             ["fill", broker] => Self::Fill(id(broker)?),
             ["drain", broker] => Self::Drain(id(broker)?),
             ["drain", broker, path] => Self::DrainDir(id(broker)?, from_hex(path)?),
+            ["decommissioned", broker] => Self::Decommissioned(id(broker)?),
             ["relax", "racks", broker] => Self::RelaxRacks(id(broker)?),
             ["replicas", topic, factor] => {
                 let factor = factor.parse().ok().filter(|factor| *factor > 0)?;
@@ -109,6 +113,7 @@ impl fmt::Display for Marker {
             Self::Fill(broker) => write!(f, "fill.{broker}"),
             Self::Drain(broker) => write!(f, "drain.{broker}"),
             Self::DrainDir(broker, path) => write!(f, "drain.{broker}.{}", to_hex(path)),
+            Self::Decommissioned(broker) => write!(f, "decommissioned.{broker}"),
             Self::RelaxRacks(broker) => write!(f, "relax.racks.{broker}"),
             Self::Replicas(topic, factor) => write!(f, "replicas.{}.{factor}", uuid_to_string(*topic)),
             Self::Limit(rate) => write!(f, "limit.{rate}"),
@@ -170,6 +175,7 @@ mod tests {
             "fill.7",
             "drain.4",
             "drain.4.2f646174612f32",
+            "decommissioned.4",
             "relax.racks.4",
             "replicas.AAAAAAAAAAAAAAAAAAA-_w.3",
             "limit.1000",

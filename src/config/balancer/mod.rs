@@ -1,5 +1,8 @@
 //! Settings and state of the balancer. Both are dynamic broker configs with the prefix [`PREFIX`], which Apache Kafka stores
 //! without knowing them (decision 30).
+//!
+//! Tools that manage configs must not touch them. DescribeConfigs therefore lists them only on request, and only
+//! IncrementalAlterConfigs changes them (decision 42).
 
 mod maintenance;
 mod markers;

@@ -369,7 +369,7 @@ async fn rejected_operations_return_a_reason() {
     let node = Node::start(dir.path(), &[]).await;
     let refused = node
         .handle
-        .try_write(|c, image, _| c.unregister_broker(image, 9))
+        .try_write(|c, image, now_ms| c.unregister_broker(image, 9, now_ms))
         .await;
     assert_eq!(refused.unwrap_err().code, ErrorCode::BrokerIdNotRegistered);
     let handle = node.handle.clone();

@@ -122,7 +122,10 @@ impl Controller {
             session.shutdown_offset.get_or_insert(image.offset);
         }
         let elapsed_ms = now_ms - session.last_contact_ms;
-        let may_end_waits = self.record_report(image, broker, request.report.as_ref(), elapsed_ms);
+        // A broker that stops or starts sends no report, but its replica limit still applies.
+        let keeps_report = request.report.is_none() && (request.want_shut_down || request.want_fence);
+        let may_end_waits =
+            !keeps_report && self.record_report(image, broker, request.report.as_ref(), elapsed_ms);
         let next = self.next_state(image, broker, before, request);
         let mut draft = Draft::new(image);
         if next != before {

@@ -49,6 +49,8 @@ impl Controller {
     }
 
     /// Replaces all configs of each resource. Keys that the request does not contain are removed.
+    ///
+    /// The keys of the balancer stay as they are, because the request may be based on a partial or stale copy (decision 42).
     pub fn alter_configs(
         &mut self,
         image: &Image,
@@ -56,8 +58,9 @@ impl Controller {
         options: &AlterOptions,
     ) -> Outcome<AlterConfigsResult> {
         self.alter(image, resources, options, |resource, values| {
+            let is_replaced = |key: &String| resource.kind != ConfigKind::Broker || !balancer::is_key(key);
             let mut after = Vec::new();
-            for (key, value) in values {
+            for (key, value) in values.iter().filter(|(key, _)| is_replaced(key)) {
                 let change = Change {
                     key: key.clone(),
                     op: Op::Set,
@@ -69,7 +72,7 @@ impl Controller {
                 .configs
                 .get(resource)
                 .keys()
-                .filter(|key| !values.contains_key(*key));
+                .filter(|key| is_replaced(key) && !values.contains_key(*key));
             after.extend(unnamed.map(|key| (key.clone(), None)));
             Ok(after)
         })

@@ -9,7 +9,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_base::ErrorCode;
+use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_config::balancer::{Maintenance, Marker};
 
 use super::configs::{AlterOptions, config_record, is_node};
@@ -96,12 +96,19 @@ impl Controller {
         let mut draft = Draft::new(image);
         draft.extend(records.to_vec())?;
         let (image, rules) = (&draft.image, self.rules(&draft.image));
-        let brokers = || image.brokers.keys().copied();
         check.in_maintenance = nodes(image).collect();
-        check.fenced = brokers()
-            .filter(|id| image.active_broker(*id).is_none())
-            .collect();
-        check.suspected = brokers().filter(|id| self.is_suspected(*id)).collect();
+        let brokers = image.brokers.keys().copied();
+        check.fenced = brokers.filter(|id| image.active_broker(*id).is_none()).collect();
+        let states = self.replica_states();
+        let impairment = |partition: &PartitionState<'_>, broker_id| {
+            let topic = image.topics.by_name(partition.topic)?;
+            let id = TopicIdPartition {
+                topic_id: topic.id,
+                partition: partition.index,
+            };
+            let directory = topic.partitions.get(&id.partition)?.directory_of(broker_id);
+            states.impairment(image, broker_id, Some((id, directory)))
+        };
         let partitions = image.topics.iter().flat_map(|topic| {
             let min_isr = rules.of(image, topic).min_isr;
             topic
@@ -117,7 +124,7 @@ impl Controller {
                     min_isr,
                 })
         });
-        let checked = check.run(partitions, &options.voters);
+        let checked = check.run(partitions, &impairment, &options.voters);
         checked.map_err(|obstacle| Problem::new(ErrorCode::PolicyViolation, obstacle.reason))
     }
 
@@ -135,8 +142,8 @@ impl Controller {
         }
     }
 
-    /// Deletes expired markers, moves leaders off the nodes in maintenance, and returns some leaders to the brokers whose
-    /// maintenance has ended. Call it once per second. The response lists the nodes whose marker has expired.
+    /// Deletes expired markers, and moves leaders off the nodes in maintenance. After a maintenance, completes the reassignments that
+    /// have waited for it, and returns some leaders. Call it once per second. The response lists the nodes whose marker has expired.
     pub fn run_maintenance(&mut self, image: &Image, now_ms: i64) -> Outcome<Vec<i32>> {
         let has_expired = |value: &Option<Maintenance>| value.is_none_or(|value| value.expiry_ms <= now_ms);
         let expired = markers(image).filter(|(_, value)| has_expired(value));
@@ -153,6 +160,9 @@ impl Controller {
         if records.is_empty() {
             records = self.move_leaders_away(image);
         }
+        if records.is_empty() && self.displaced.keys().any(|id| !is_in_maintenance(image, *id)) {
+            records = self.delayed_changes(image);
+        }
         if records.is_empty() {
             records = self.return_leaders(image);
         }
@@ -164,18 +174,11 @@ impl Controller {
 
     /// Elects another in-sync replica wherever the leader is in maintenance. The ISR stays the same.
     fn move_leaders_away(&self, image: &Image) -> Vec<Record> {
-        let in_maintenance: BTreeSet<i32> = nodes(image).collect();
-        let can_take_over = |id: &i32| !in_maintenance.contains(id) && !self.is_suspected(*id);
-        let mut records = Vec::new();
-        for id in &in_maintenance {
-            let can_move =
-                |partition: &Partition| partition.leader == *id && partition.isr.iter().any(can_take_over);
-            records.extend(self.changes_on(image, *id, can_move, |change| change.replace_leader()));
-        }
-        records.retain(|record| {
-            matches!(record, Record::PartitionChange(change) if change.leader >= 0 && can_take_over(&change.leader))
+        let moves = nodes(image).flat_map(|id| {
+            let is_led = |partition: &Partition| partition.leader == id;
+            self.changes_on(image, id, is_led, |change| change.replace_leader())
         });
-        records
+        moves.collect()
     }
 
     /// Returns the next elections of preferred leaders on brokers whose maintenance has ended.

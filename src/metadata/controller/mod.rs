@@ -11,6 +11,7 @@ mod alter_partition;
 mod bootstrap;
 mod brokers;
 mod configs;
+mod decommissioned;
 mod directories;
 mod elections;
 mod features;
@@ -25,6 +26,7 @@ mod reassignments;
 mod registration;
 mod replica_limits;
 mod replica_reports;
+mod replica_states;
 mod scram;
 mod stop_check;
 mod suspected_brokers;
@@ -57,13 +59,15 @@ pub use random::Random;
 pub use reassignments::{OngoingReassignment, Reassignment, ongoing as ongoing_reassignments};
 pub use registration::RegisterBroker;
 pub use replica_reports::{DamagedReplica, ReplicaReport, ReportedEpoch, ReportedLog};
+pub use replica_states::Impairment;
 pub use scram::ScramChange;
-pub use stop_check::{Obstacle, PartitionState, StopCheck, Voters};
+pub use stop_check::{Impairments, Obstacle, PartitionState, StopCheck, Voters};
 pub use suspected_brokers::Failover;
 pub use tokens::{CreateToken, TokenChange};
 pub use topics::{CreateTopic, CreateTopicsResult, CreatedTopic, validate_topic_name};
 
 use self::replica_reports::ReplicaReports;
+use self::replica_states::ReplicaStates;
 use crate::delta::Delta;
 use crate::image::{ConfigResource, Image, Partition, Topic};
 use crate::records::Record;
@@ -191,12 +195,12 @@ impl Controller {
     }
 
     fn rules(&self, image: &Image) -> Rules {
-        Rules(self.effective(image), Arc::clone(&self.reports))
+        Rules(self.effective(image), self.replica_states())
     }
 }
 
-/// Effective configs and reports that determine elections.
-struct Rules(EffectiveConfig, Arc<ReplicaReports>);
+/// Effective configs and replica states that determine elections.
+struct Rules(EffectiveConfig, Arc<ReplicaStates>);
 
 /// Election settings of a topic.
 struct TopicRules {
@@ -204,7 +208,7 @@ struct TopicRules {
     /// eligible leaders.
     min_isr: usize,
     allows_unclean_election: bool,
-    reports: Arc<ReplicaReports>,
+    states: Arc<ReplicaStates>,
 }
 
 impl Rules {
@@ -213,7 +217,7 @@ impl Rules {
         TopicRules {
             min_isr: usize::try_from(settings.get(keys::topic::MIN_INSYNC_REPLICAS)).unwrap_or(1),
             allows_unclean_election: settings.get(keys::topic::UNCLEAN_LEADER_ELECTION_ENABLE),
-            reports: Arc::clone(&self.1),
+            states: Arc::clone(&self.1),
         }
     }
 }
@@ -230,7 +234,7 @@ impl TopicRules {
     ) -> PartitionChange<'a> {
         let mut change = PartitionChange::new(image, topic.id, partition_id, partition);
         change.min_isr = self.min_isr.min(partition.replicas.len());
-        change.reports = Some(Arc::clone(&self.reports));
+        change.states = Some(Arc::clone(&self.states));
         if self.allows_unclean_election {
             change.election = Election::Unclean;
         }

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use ottla_base::{TopicIdPartition, Uuid};
 
 use super::maintenance::is_in_maintenance;
-use super::replica_reports::{Leaderless, ReplicaReports};
+use super::replica_reports::Leaderless;
+use super::replica_states::{Impairment, ReplicaStates};
 use crate::image::topics::{NO_LEADER, NO_LEADER_CHANGE, RECOVERING};
 use crate::image::{Broker, Image, Partition};
 use crate::records::PartitionChangeRecord;
@@ -17,7 +18,7 @@ use crate::records::PartitionChangeRecord;
 /// Which replicas can be elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
-    /// The first replica if it is in sync and not in maintenance; otherwise the leader stays.
+    /// The first replica if it is in sync and has no [`Impairment`]; otherwise the leader stays.
     Preferred,
     /// Any in-sync replica, if the leader cannot stay.
     Online,
@@ -43,8 +44,8 @@ pub struct PartitionChange<'a> {
     pub unclean_shutdown: Option<i32>,
     /// Broker that must not lead, although the image still lists it as active.
     pub leaving: Option<i32>,
-    /// Reports of the brokers about their logs (decision 31).
-    pub(super) reports: Option<Arc<ReplicaReports>>,
+    /// Reports of the brokers about their logs and disks, and the suspected brokers.
+    pub(super) states: Option<Arc<ReplicaStates>>,
     directories: BTreeMap<i32, Uuid>,
     elr: Vec<i32>,
 }
@@ -75,7 +76,7 @@ impl<'a> PartitionChange<'a> {
             leader_recovery: partition.leader_recovery,
             unclean_shutdown: None,
             leaving: None,
-            reports: None,
+            states: None,
             directories: directories.collect(),
             elr: partition.elr.clone(),
         }
@@ -85,10 +86,13 @@ impl<'a> PartitionChange<'a> {
         self.directories.insert(broker_id, directory);
     }
 
-    /// Elects another in-sync replica, although the leader stays in the ISR.
+    /// Elects another in-sync replica if one is a better leader than a broker in maintenance. The ISR stays the same.
     pub(super) fn replace_leader(&mut self) {
+        let is_better = |id: &i32| self.may_lead(*id) && self.impairment(*id) < Some(Impairment::Maintenance);
+        if self.isr.iter().any(is_better) {
+            self.leaving = Some(self.partition.leader);
+        }
         self.election = Election::Online;
-        self.leaving = Some(self.partition.leader);
     }
 
     /// Returns the record of the change, or `None` if nothing changes.
@@ -127,7 +131,10 @@ impl<'a> PartitionChange<'a> {
         let in_sync = self.adding.iter().all(|id| isr.contains(id));
         let is_shorter = self.adding.len() < self.removing.len();
         let lacks_one = is_shorter && !replicas.iter().all(|id| isr.contains(id));
-        if isr.is_empty() || replicas.is_empty() || !in_sync || lacks_one || self.awaits_repair(&isr) {
+        if isr.is_empty() || replicas.is_empty() || !in_sync || lacks_one {
+            return;
+        }
+        if self.awaits_repair(&isr) || self.awaits_maintenance(&isr) {
             return;
         }
         (self.replicas, self.isr) = (replicas, isr);
@@ -139,11 +146,31 @@ impl<'a> PartitionChange<'a> {
     /// unknown. Unregistering the brokers of all removed replicas ends the wait.
     fn awaits_repair(&self, remaining: &[i32]) -> bool {
         let has_sources = self.removing.iter().any(|id| self.image.brokers.contains_key(id));
-        let reports = self.reports.as_ref().filter(|_| has_sources);
-        reports.is_some_and(|reports| {
-            let may_be_damaged = |id: &i32| !self.is_alive(*id) || reports.may_be_damaged(*id, self.id());
+        let states = self.states.as_ref().filter(|_| has_sources);
+        states.is_some_and(|states| {
+            let may_be_damaged =
+                |id: &i32| !self.is_alive(*id) || states.reports.may_be_damaged(*id, self.id());
             remaining.iter().any(may_be_damaged)
         })
+    }
+
+    /// Returns whether the partition needs the removed replicas while `remaining` ones are in maintenance. The controller has
+    /// counted the removed replicas when it granted these locks.
+    fn awaits_maintenance(&self, remaining: &[i32]) -> bool {
+        let staying = |isr: &[i32]| {
+            isr.iter()
+                .filter(|id| !is_in_maintenance(self.image, **id))
+                .count()
+        };
+        staying(remaining) < self.min_isr.min(remaining.len()).min(staying(&self.isr))
+    }
+
+    /// Returns the reason to prefer other replicas to the one on this broker.
+    pub(super) fn impairment(&self, broker_id: i32) -> Option<Impairment> {
+        let replica = (self.id(), self.directories.get(&broker_id).copied());
+        self.states
+            .as_ref()?
+            .impairment(self.image, broker_id, Some(replica))
     }
 
     fn id(&self) -> TopicIdPartition {
@@ -200,7 +227,7 @@ impl<'a> PartitionChange<'a> {
 
     fn preferred_leader(&self) -> Elected {
         let preferred = self.replicas.first().copied().unwrap_or(NO_LEADER);
-        if self.may_lead(preferred) && !is_in_maintenance(self.image, preferred) {
+        if self.may_lead(preferred) && self.impairment(preferred).is_none() {
             return clean(preferred);
         }
         if self.may_lead(self.partition.leader) {
@@ -229,10 +256,10 @@ impl<'a> PartitionChange<'a> {
         self.first_choice(|id| self.may_lead(id)).map(clean)
     }
 
-    /// Returns the first replica that is a candidate. Brokers in maintenance come last.
+    /// Returns the first of the least impaired candidates.
     fn first_choice(&self, is_candidate: impl Fn(i32) -> bool) -> Option<i32> {
         let candidates = self.replicas.iter().copied().filter(|id| is_candidate(*id));
-        candidates.min_by_key(|id| is_in_maintenance(self.image, *id))
+        candidates.min_by_key(|id| self.impairment(*id))
     }
 
     /// Returns the last known leader if the ISR and the ELR are empty. It can be elected uncleanly, because it has most
@@ -252,10 +279,10 @@ impl<'a> PartitionChange<'a> {
 
     /// Returns `None` while the election waits for the reports of other replicas.
     fn most_complete_replica(&self, last_leader: i32) -> Option<i32> {
-        let Some(reports) = &self.reports else {
+        let Some(states) = &self.states else {
             return Some(last_leader);
         };
-        reports.most_complete_replica(&Leaderless {
+        states.reports.most_complete_replica(&Leaderless {
             image: self.image,
             id: self.id(),
             leader_epoch: self.partition.leader_epoch,

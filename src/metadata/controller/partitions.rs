@@ -4,7 +4,7 @@ use ottla_base::ErrorCode;
 use ottla_base::limits::PARTITIONS_PER_REQUEST_MAX;
 
 use super::topics::{check_assignment, new_partition};
-use super::{Controller, Draft, Outcome, Permit, Problem, placement};
+use super::{Controller, Draft, Outcome, Permit, Problem};
 use crate::image::{Image, Topic};
 use crate::records::Record;
 
@@ -68,7 +68,7 @@ impl Controller {
             .map_or(1, |partition| partition.replicas.len());
         let first = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let placed = match &request.assignments {
-            None => placement::place(image, additional, replication_factor, &mut self.random)?,
+            None => self.place(image, additional, replication_factor)?,
             Some(assignments) => {
                 check_assignments(image, first, replication_factor, assignments)?;
                 assignments.clone()
@@ -76,9 +76,10 @@ impl Controller {
         };
         self.check_replica_limits(image, &placed)?;
         permit(additional)?;
+        let states = self.replica_states();
         let records = (first..)
             .zip(placed)
-            .map(|(index, replicas)| new_partition(image, topic.id, index, replicas).into());
+            .map(|(index, replicas)| new_partition(image, &states, topic.id, index, replicas).into());
         Ok(records.collect())
     }
 }

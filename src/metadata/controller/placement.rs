@@ -4,17 +4,21 @@
 //! partition starts one broker later than the previous one, so that leaders are distributed evenly. Fenced brokers come last
 //! in their rack and are never the first replica.
 //!
+//! Brokers with an [`Impairment`], and those that would exceed their replica limit, get replicas only if the replication factor or
+//! the racks need them. They are then treated like fenced brokers.
+//!
 //! The order is shuffled again after as many partitions as there are unfenced brokers. With a fixed order, all partitions
 //! of a leader would have the same followers, and with several racks only some brokers would lead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ottla_base::ids::DIRECTORY_MIGRATING;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_config::balancer::Marker;
 
-use super::{Problem, Random};
-use crate::image::{ConfigResource, Image};
+use super::{Controller, Impairment, Problem, Random};
+use crate::image::{Broker, ConfigResource, Image};
 
 const DRAIN_MARKER_PREFIX: &str = "ottla.balancer.drain.";
 
@@ -26,11 +30,40 @@ pub fn directory_for(image: &Image, broker_id: i32) -> Uuid {
         .map_or(DIRECTORY_MIGRATING, |broker| broker.directory_for_new_replica())
 }
 
-/// Returns the replicas of `count` new partitions, with the preferred leader first.
-pub fn place(
+/// Whether a broker would exceed its replica limit, and the impairment of a new replica on it. Lower is better.
+type Rank = (bool, Option<Impairment>);
+
+impl Controller {
+    /// Returns the replicas of `count` new partitions, with the preferred leader first. They exceed the limit of a broker only if
+    /// they need that broker.
+    pub(super) fn place(
+        &mut self,
+        image: &Image,
+        count: usize,
+        replication_factor: usize,
+    ) -> Result<Vec<Vec<i32>>, Problem> {
+        let states = self.replica_states();
+        let mut at_limit = BTreeSet::new();
+        loop {
+            let rank = |id| (at_limit.contains(&id), states.impairment(image, id, None));
+            let placed = place(image, count, replication_factor, rank, &mut self.random)?;
+            let known = at_limit.len();
+            at_limit.extend(
+                self.exceeded_limits(image, &placed)
+                    .map(|exceeded| exceeded.broker_id),
+            );
+            if at_limit.len() == known {
+                return Ok(placed);
+            }
+        }
+    }
+}
+
+fn place(
     image: &Image,
     count: usize,
     replication_factor: usize,
+    rank: impl Fn(i32) -> Rank,
     random: &mut Random,
 ) -> Result<Vec<Vec<i32>>, Problem> {
     let markers = image
@@ -57,23 +90,27 @@ pub fn place(
             usable.len()
         )));
     }
-    let unfenced = usable.iter().filter(|broker| !broker.fenced).count();
-    if unfenced == 0 {
+    let mut usable = ranked(usable, rank);
+    let unfenced = usable.iter().filter(|(_, broker)| !broker.fenced);
+    let Some(best) = unfenced.map(|(rank, _)| *rank).min() else {
         return Err(refuse(format!(
             "Unable to replicate the partition {replication_factor} time(s): All brokers are currently fenced or in \
              controlled shutdown."
         )));
-    }
+    };
+    let worst = worst_needed(&usable, replication_factor).max(best);
+    usable.retain(|(rank, _)| *rank <= worst);
     let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
-    for broker in usable {
+    for (rank, broker) in usable {
         let rack = racks.entry(broker.rack.as_deref()).or_default();
-        let list = if broker.fenced {
+        let list = if broker.fenced || rank > best {
             &mut rack.fenced
         } else {
             &mut rack.unfenced
         };
         list.push(broker.id);
     }
+    let unfenced: usize = racks.values().map(|rack| rack.unfenced.len()).sum();
     let mut placer = Placer {
         racks: racks.into_values().collect(),
         next_rack: 0,
@@ -85,6 +122,37 @@ pub fn place(
         placer.next(replication_factor)
     });
     Ok(placed.collect())
+}
+
+/// If any broker is to be avoided, fenced ones rank like those with a full disk. They may never return, so they must not replace a
+/// broker in maintenance.
+fn ranked(brokers: Vec<&Arc<Broker>>, rank: impl Fn(i32) -> Rank) -> Vec<(Rank, &Arc<Broker>)> {
+    let mut ranked: Vec<_> = brokers
+        .into_iter()
+        .map(|broker| (rank(broker.id), broker))
+        .collect();
+    if ranked.iter().any(|(rank, _)| *rank != Rank::default()) {
+        for ((_, impairment), _) in ranked.iter_mut().filter(|(_, broker)| broker.fenced) {
+            impairment.get_or_insert(Impairment::DiskFull);
+        }
+    }
+    ranked
+}
+
+/// Returns the rank up to which brokers are needed for the replication factor, and for as many racks as all brokers would offer.
+fn worst_needed(brokers: &[(Rank, &Arc<Broker>)], replication_factor: usize) -> Rank {
+    let mut best_of_rack = BTreeMap::new();
+    for (rank, broker) in brokers {
+        let best = best_of_rack.entry(&broker.rack).or_insert(*rank);
+        *best = (*best).min(*rank);
+    }
+    let worst_of_best = |mut ranks: Vec<Rank>| {
+        ranks.sort_unstable();
+        ranks.into_iter().take(replication_factor).max()
+    };
+    let for_factor = worst_of_best(brokers.iter().map(|(rank, _)| *rank).collect());
+    let for_racks = worst_of_best(best_of_rack.into_values().collect());
+    for_factor.max(for_racks).unwrap_or_default()
 }
 
 #[derive(Default)]
@@ -158,7 +226,15 @@ mod tests {
     use crate::controller::tests::cluster;
     use crate::delta::Delta;
     use crate::records::RegisterBrokerRecord;
-    use std::collections::BTreeSet;
+
+    fn place(
+        image: &Image,
+        count: usize,
+        factor: usize,
+        random: &mut Random,
+    ) -> Result<Vec<Vec<i32>>, Problem> {
+        super::place(image, count, factor, |_| Rank::default(), random)
+    }
 
     fn placed(image: &Image, count: usize, factor: usize) -> Vec<Vec<i32>> {
         place(image, count, factor, &mut Random::new(7)).unwrap()
@@ -196,6 +272,22 @@ mod tests {
         let pairs: BTreeSet<Vec<i32>> = placed(&image, 5000, 2).into_iter().collect();
         assert!(pairs.iter().all(|pair| pair[0] % 3 != pair[1] % 3));
         assert_eq!(pairs.len(), 9 * 6);
+    }
+
+    #[test]
+    fn an_impaired_broker_gets_followers_only_if_its_rack_is_needed() {
+        let image = registered([(1, "a"), (2, "a"), (3, "b"), (4, "c")].map(|(broker_id, rack)| {
+            RegisterBrokerRecord {
+                broker_id,
+                rack: Some(rack.to_owned()),
+                fenced: false,
+                ..RegisterBrokerRecord::default()
+            }
+        }));
+        let rank = |id| (false, (id == 4).then_some(Impairment::DiskFull));
+        let placed = |factor| super::place(&image, 12, factor, rank, &mut Random::new(7)).unwrap();
+        assert!(!placed(2).concat().contains(&4));
+        assert!(placed(3).iter().all(|replicas| replicas[1..].contains(&4)));
     }
 
     #[test]

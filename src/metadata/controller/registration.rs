@@ -5,6 +5,7 @@ use ottla_config::balancer::{Marker, PREFIX};
 use ottla_config::{Settings as _, keys};
 
 use super::configs::config_record;
+use super::decommissioned::resume_decommission;
 use super::{Controller, Outcome, Problem, brokers::Session};
 use crate::features::METADATA_VERSION;
 use crate::image::{Broker, ConfigResource, Endpoint, FeatureRange, Image};
@@ -70,6 +71,7 @@ impl Controller {
             }
         }
         records.push(record.into());
+        records.extend(resume_decommission(image, request));
         let session = Session::new(now_ms);
         self.sessions.insert(request.broker_id, session);
         Ok(Outcome {
@@ -79,8 +81,13 @@ impl Controller {
     }
 
     /// Unregisters a stopped broker, after removing it from all ISRs and ELRs, and deleting the configs that the balancer
-    /// has set for it.
-    pub fn unregister_broker(&mut self, image: &Image, broker_id: i32) -> Result<Outcome<()>, Problem> {
+    /// has set for it. Refuses a broker that is being decommissioned and still runs.
+    pub fn unregister_broker(
+        &mut self,
+        image: &Image,
+        broker_id: i32,
+        now_ms: i64,
+    ) -> Result<Outcome<()>, Problem> {
         let broker = image.brokers.get(&broker_id).ok_or_else(|| {
             Problem::new(
                 ErrorCode::BrokerIdNotRegistered,
@@ -88,6 +95,7 @@ impl Controller {
             )
         })?;
         let mut records = self.partitions_after_unclean_shutdown(image, broker_id);
+        records.extend(self.finish_decommission(image, broker, now_ms)?);
         records.extend(delete_balancer_configs(image, broker_id));
         records.push(
             UnregisterBrokerRecord {

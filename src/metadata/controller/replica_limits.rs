@@ -10,25 +10,51 @@ use ottla_config::keys;
 use super::{Controller, Problem};
 use crate::image::Image;
 
+/// A broker that would have `count` replicas, although its limit is `max`.
+pub(super) struct ExceededLimit {
+    pub broker_id: i32,
+    count: usize,
+    max: usize,
+}
+
 impl Controller {
     /// Returns POLICY_VIOLATION if the replicas of these new partitions exceed the limit of a broker.
     pub(super) fn check_replica_limits(&self, image: &Image, partitions: &[Vec<i32>]) -> Result<(), Problem> {
+        let Some(ExceededLimit {
+            broker_id,
+            count,
+            max,
+        }) = self.exceeded_limits(image, partitions).next()
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "Broker {broker_id} would have {count} replicas, but its limit is {max}. Delete topics, move replicas to other \
+             brokers, or raise {} on that broker. The default depends on the broker's memory.",
+            keys::OTTLA_BROKER_MAX_REPLICAS.name()
+        );
+        Err(Problem::new(ErrorCode::PolicyViolation, message))
+    }
+
+    /// Returns the limits that the replicas of these new partitions would exceed.
+    pub(super) fn exceeded_limits(
+        &self,
+        image: &Image,
+        partitions: &[Vec<i32>],
+    ) -> impl Iterator<Item = ExceededLimit> {
         let mut added: BTreeMap<i32, usize> = BTreeMap::new();
         for broker_id in partitions.iter().flatten() {
             *added.entry(*broker_id).or_default() += 1;
         }
-        for (broker_id, added) in added {
+        added.into_iter().filter_map(move |(broker_id, added)| {
             let count = image.topics.replica_count(broker_id) + added;
-            if let Some(max) = self.reports.replicas_max(broker_id).filter(|max| count > *max) {
-                let message = format!(
-                    "Broker {broker_id} would have {count} replicas, but its limit is {max}. Delete topics, move replicas to other \
-                     brokers, or raise {} on that broker. The default depends on the broker's memory.",
-                    keys::OTTLA_BROKER_MAX_REPLICAS.name()
-                );
-                return Err(Problem::new(ErrorCode::PolicyViolation, message));
-            }
-        }
-        Ok(())
+            let max = self.reports.replicas_max(broker_id)?;
+            (count > max).then_some(ExceededLimit {
+                broker_id,
+                count,
+                max,
+            })
+        })
     }
 }
 

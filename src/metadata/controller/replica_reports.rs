@@ -27,6 +27,10 @@ record_schema! {
         damaged: Vec<DamagedReplica>;
         /// `ottla.broker.max.replicas`, or 0 if the broker has no limit.
         replicas_max: i32, tag 0;
+        /// Online log directories that reject writes.
+        full_dirs: Vec<Uuid>, tag 1;
+        /// Log directories in which a write has not returned for several seconds.
+        hanging_dirs: Vec<Uuid>, tag 2;
     }
 
     pub struct ReportedLog {
@@ -107,6 +111,8 @@ struct BrokerReport {
     logs: BTreeMap<TopicIdPartition, ReceivedLog>,
     damaged: BTreeSet<TopicIdPartition>,
     replicas_max: Option<usize>,
+    full_dirs: Vec<Uuid>,
+    has_hanging_dir: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -148,6 +154,21 @@ impl ReplicaReports {
     pub fn may_be_damaged(&self, broker_id: i32, id: TopicIdPartition) -> bool {
         let report = self.0.get(&broker_id);
         report.is_some_and(|report| report.is_pending || report.damaged.contains(&id))
+    }
+
+    pub fn is_damaged(&self, broker_id: i32, id: TopicIdPartition) -> bool {
+        let report = self.0.get(&broker_id);
+        report.is_some_and(|report| report.damaged.contains(&id))
+    }
+
+    pub fn full_dirs(&self, broker_id: i32) -> &[Uuid] {
+        self.0.get(&broker_id).map_or(&[], |report| &report.full_dirs)
+    }
+
+    pub fn has_hanging_dir(&self, broker_id: i32) -> bool {
+        self.0
+            .get(&broker_id)
+            .is_some_and(|report| report.has_hanging_dir)
     }
 
     /// Returns the maximum number of replicas of a broker, if it has reported one.
@@ -249,6 +270,8 @@ impl Controller {
         let current = BrokerReport {
             is_pending: false,
             replicas_max: usize::try_from(report.replicas_max).ok().filter(|max| *max > 0),
+            full_dirs: report.full_dirs.clone(),
+            has_hanging_dir: !report.hanging_dirs.is_empty(),
             logs: logs.collect(),
             damaged: damaged
                 .map(|replica| id_of(replica.topic_id, replica.partition))
@@ -259,7 +282,7 @@ impl Controller {
         may_delay
     }
 
-    /// Runs the elections and completes the reassignments that no longer wait for a report.
+    /// Runs the elections and completes the reassignments that no longer wait for a report or for the end of a maintenance.
     pub(super) fn delayed_changes(&self, image: &Image) -> Vec<Record> {
         let concerns = |partition: &Partition| {
             partition.lacks_eligible_replicas() || (partition.has_leader() && !partition.removing.is_empty())

@@ -96,7 +96,7 @@ impl Cluster {
             Some(ReplicaReport {
                 leaderless,
                 damaged,
-                replicas_max: 0,
+                ..ReplicaReport::default()
             }),
         )
     }
@@ -112,7 +112,7 @@ impl Cluster {
             Some(ReplicaReport {
                 leaderless,
                 damaged,
-                replicas_max: 0,
+                ..ReplicaReport::default()
             }),
         );
     }
@@ -139,7 +139,7 @@ impl Cluster {
     }
 
     fn unregister(&mut self, broker_id: i32) {
-        let outcome = self.controller.unregister_broker(&self.image, broker_id);
+        let outcome = self.controller.unregister_broker(&self.image, broker_id, 0);
         self.apply(outcome.unwrap().records);
     }
 }

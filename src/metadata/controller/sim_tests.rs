@@ -136,7 +136,7 @@ impl SimulatedCluster {
             Step::Stop(id) => self.heartbeat(*id, true),
             Step::Silence(silent) => self.silence(silent),
             Step::Unregister(id) => {
-                let outcome = self.controller.unregister_broker(&self.image(), *id);
+                let outcome = self.controller.unregister_broker(&self.image(), *id, self.now_ms);
                 self.write(outcome.map(|o| o.records).unwrap_or_default());
             }
             Step::Create(partitions, factor) => self.create(*partitions, *factor),
@@ -369,7 +369,9 @@ fn check_change(step: &Step, before: &Image, after: &Image) {
                 "{}",
                 what()
             );
-            if matches!(step, Step::Maintenance(..) | Step::MaintenancePass) {
+            // The end of a maintenance may complete a reassignment.
+            let is_completed = old.is_reassigning() && !new.is_reassigning() && new.has_leader();
+            if matches!(step, Step::Maintenance(..) | Step::MaintenancePass) && !is_completed {
                 let kept = |p: &Partition| (p.replicas.clone(), p.isr.clone(), p.has_leader());
                 assert_eq!(kept(new), kept(old), "{}", what());
             }

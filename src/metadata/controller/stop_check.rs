@@ -3,6 +3,10 @@
 //! The controller runs this check before it accepts a maintenance marker. Commands run it too, because Apache Kafka's
 //! controller accepts every marker.
 
+use std::collections::BTreeSet;
+
+use super::Impairment;
+
 /// Maximum number of partitions that a message lists by name.
 const NAMED_MAX: usize = 10;
 
@@ -13,8 +17,6 @@ pub struct StopCheck {
     /// These nodes may stop at any time.
     pub in_maintenance: Vec<i32>,
     pub fenced: Vec<i32>,
-    /// Brokers that are not fenced, but do not respond.
-    pub suspected: Vec<i32>,
     /// Accepts the interruption of partitions, and of a quorum, that have too few members to survive any restart. Their other
     /// members must then be available.
     pub allows_unavailable: bool,
@@ -32,6 +34,9 @@ pub struct PartitionState<'a> {
     /// `min.insync.replicas` of the topic.
     pub min_isr: usize,
 }
+
+/// Returns the impairment of a partition's replica on a broker.
+pub type Impairments<'a> = &'a dyn Fn(&PartitionState<'_>, i32) -> Option<Impairment>;
 
 /// The voters of the quorum.
 #[derive(Clone, Debug, Default)]
@@ -62,11 +67,12 @@ impl StopCheck {
     pub fn run<'a>(
         &self,
         partitions: impl Iterator<Item = PartitionState<'a>>,
+        impairments: Impairments<'_>,
         voters: &Voters,
     ) -> Result<(), Obstacle> {
         let (mut never, mut not_now) = (Vec::new(), Vec::new());
         for partition in partitions {
-            match self.of_partition(&partition) {
+            match self.of_partition(&partition, impairments) {
                 Verdict::Safe => {}
                 Verdict::NotNow => not_now.push(partition),
                 Verdict::Never => never.push(partition),
@@ -82,10 +88,8 @@ impl StopCheck {
         } else if quorum == Verdict::Never {
             "the quorum would lose its majority, because it has fewer than 3 voters".to_owned()
         } else if !not_now.is_empty() {
-            listed(
-                &not_now,
-                "would have fewer in-sync replicas than min.insync.replicas",
-            )
+            let what = "would have fewer in-sync replicas than min.insync.replicas";
+            listed(&not_now, what) + &self.faults(&not_now, impairments)
         } else if quorum == Verdict::NotNow {
             format!(
                 "the quorum would lose its majority; of the voters {}, caught up: {}",
@@ -106,17 +110,51 @@ impl StopCheck {
         Err(Obstacle { is_permanent, reason })
     }
 
-    fn of_partition(&self, partition: &PartitionState<'_>) -> Verdict {
-        // A running member of the ELR is needed too: it can replace the leader, and may lose that status in a restart. A fenced
-        // broker is never needed, so that a restart can bring it back.
-        let is_lost = |id: &i32| self.stopping.contains(id) && !self.fenced.contains(id);
-        if !partition.isr.iter().chain(partition.elr).any(is_lost) {
+    /// Returns the number of in-sync replicas that keep serving the partition while the nodes are stopped.
+    ///
+    /// A replica with a fault counts only if the stopping replicas have the same one. Otherwise no broker could be restarted
+    /// while all disks are full, or while all copies of a record are damaged.
+    pub fn remaining(&self, partition: &PartitionState<'_>, impairments: Impairments<'_>) -> usize {
+        let can_serve = |id: i32| match impairments(partition, id).filter(|one| one.is_fault()) {
+            None => true,
+            Some(Impairment::Suspected) => false,
+            fault => self
+                .lost(partition)
+                .all(|lost| impairments(partition, lost) == fault),
+        };
+        let staying = partition.isr.iter().filter(|id| self.stays(id));
+        staying
+            .filter(|id| !self.fenced.contains(id) && can_serve(**id))
+            .count()
+    }
+
+    /// Returns the stopping brokers that the partition may need. That includes a running member of the ELR: it can replace the
+    /// leader, and may lose that status in a restart. A fenced broker is never needed, so that a restart can bring it back.
+    fn lost(&self, partition: &PartitionState<'_>) -> impl Iterator<Item = i32> {
+        let eligible = partition.isr.iter().chain(partition.elr).copied();
+        eligible.filter(|id| self.stopping.contains(id) && !self.fenced.contains(id))
+    }
+
+    /// Names the faults of the other in-sync replicas, which the metadata does not show.
+    fn faults(&self, partitions: &[PartitionState<'_>], impairments: Impairments<'_>) -> String {
+        let mut faults = BTreeSet::new();
+        for partition in partitions {
+            let others = partition.isr.iter().filter(|id| !self.stopping.contains(id));
+            faults.extend(others.filter_map(|id| Some((*id, impairments(partition, *id)?))));
+        }
+        let faults = faults.into_iter().filter(|(_, fault)| fault.is_fault());
+        let clauses: Vec<String> = faults
+            .map(|(id, fault)| format!("; broker {id} {fault}"))
+            .collect();
+        clauses.concat()
+    }
+
+    fn of_partition(&self, partition: &PartitionState<'_>, impairments: Impairments<'_>) -> Verdict {
+        if self.lost(partition).next().is_none() {
             return Verdict::Safe;
         }
-        let is_available =
-            |id: &&i32| self.stays(id) && !self.fenced.contains(id) && !self.suspected.contains(id);
         self.verdict(
-            partition.isr.iter().filter(is_available).count(),
+            self.remaining(partition, impairments),
             partition.min_isr.min(partition.replicas.len()).max(1),
             partition.replicas.len().saturating_sub(partition.adding.len()),
         )

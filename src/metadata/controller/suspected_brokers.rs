@@ -4,7 +4,7 @@
 //! therefore only makes changes that do no harm if the broker is still running. All others wait for the session timeout.
 
 use super::brokers::{State, check_epoch};
-use super::{Controller, Draft, Election, Outcome, PartitionChange, Problem};
+use super::{Controller, Draft, Election, Impairment, Outcome, PartitionChange, Problem};
 use crate::image::{Image, Partition};
 
 /// Result of [`Controller::suspect_broker`].
@@ -39,7 +39,11 @@ impl Controller {
             |id: i32| id != broker_id && image.active_broker(id).is_some() && !self.is_suspected(id);
         let leave = |change: &mut PartitionChange<'_>| {
             change.election = Election::Online;
-            let others = change.isr.iter().filter(|id| can_take_over(**id));
+            let can_serve = |id: i32| !change.impairment(id).is_some_and(Impairment::is_fault);
+            let others = change
+                .isr
+                .iter()
+                .filter(|id| can_take_over(**id) && can_serve(**id));
             if others.count() >= change.min_isr.max(1) {
                 change.leaving = Some(broker_id);
                 change.isr.retain(|id| *id != broker_id);

@@ -9,7 +9,7 @@ use ottla_config::alter::validate_topic;
 use ottla_config::tiered::INITIAL_LEADER_EPOCH;
 use ottla_config::{EffectiveConfig, Settings as _, keys};
 
-use super::maintenance::is_in_maintenance;
+use super::replica_states::ReplicaStates;
 use super::{Controller, Draft, Outcome, Permit, Problem, placement};
 use crate::image::topics::NO_LEADER;
 use crate::image::{ConfigKind, Image};
@@ -130,10 +130,11 @@ impl Controller {
             topic_id,
         })?;
         push_configs(&mut attempt, topic)?;
+        let states = self.replica_states();
         for (index, replicas) in (0i32..).zip(partitions) {
             attempt.push(PartitionRecord {
                 leader_epoch: *leader_epoch,
-                ..new_partition(&draft.image, topic_id, index, replicas)
+                ..new_partition(&draft.image, &states, topic_id, index, replicas)
             })?;
         }
         draft.records.append(&mut attempt.records);
@@ -178,7 +179,7 @@ impl Controller {
             return Err(too_many_partitions());
         }
         let factor = usize::try_from(replication_factor).unwrap_or(0);
-        placement::place(image, count, factor, &mut self.random)
+        self.place(image, count, factor)
     }
 }
 
@@ -341,6 +342,7 @@ fn refuse_assignment(message: String) -> Result<(), Problem> {
 /// Returns the state of a new partition. All live replicas are in sync, because the log is empty.
 pub(super) fn new_partition(
     image: &Image,
+    states: &ReplicaStates,
     topic_id: Uuid,
     partition_id: i32,
     replicas: Vec<i32>,
@@ -350,7 +352,10 @@ pub(super) fn new_partition(
         .copied()
         .filter(|id| image.active_broker(*id).is_some())
         .collect();
-    let leader = isr.iter().copied().min_by_key(|id| is_in_maintenance(image, *id));
+    let leader = isr
+        .iter()
+        .copied()
+        .min_by_key(|id| states.impairment(image, *id, None));
     PartitionRecord {
         partition_id,
         topic_id,

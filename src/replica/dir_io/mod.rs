@@ -23,11 +23,13 @@ mod tests;
 mod watch;
 
 use std::cell::Cell;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_base::Uuid;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task;
@@ -61,6 +63,8 @@ struct DirQueue {
     dir: Uuid,
     /// Number of runtime threads that are writing to the directory.
     inline_writers: AtomicUsize,
+    /// The writes of runtime threads that the last call of [`DirIo::is_hanging`] has seen, and when a call first saw each.
+    seen_writes: Mutex<HashMap<(usize, u64), Instant>>,
     queue: Arc<Queue>,
     /// Permits for [`DirIo::cold_read`]. Each directory has its own, because lookups on a hanging disk do not release
     /// theirs.
@@ -104,6 +108,7 @@ impl DirIo {
         let queues = dirs.iter().enumerate().map(|(number, dir)| DirQueue {
             dir: *dir,
             inline_writers: AtomicUsize::new(0),
+            seen_writes: Mutex::default(),
             queue: Queue::new(format!("log-dir-{number}")),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
         });
@@ -161,6 +166,19 @@ impl DirIo {
             lookup()
         });
         found.await
+    }
+
+    /// Returns whether one write to the directory has been running for `timeout`. Runtime threads do not read the clock, so the
+    /// time of their writes counts from the first call that sees them.
+    pub fn is_hanging(&self, dir: Uuid, timeout: Duration, now: Instant) -> bool {
+        let number = self.number_of(dir);
+        let DirQueue {
+            queue, seen_writes, ..
+        } = &self.queues[number];
+        let mut seen = seen_writes.lock();
+        let with_start = |write| (write, seen.get(&write).copied().unwrap_or(now));
+        *seen = self.watch.writes(number).map(with_start).collect();
+        queue.is_stuck(timeout) || seen.values().any(|start| now.duration_since(*start) >= timeout)
     }
 
     /// Remembers that the current task has woken other tasks while it worked in this directory. Used by

@@ -72,6 +72,20 @@ fn writes_run_inline_if_the_disk_responds() {
 }
 
 #[test]
+fn a_directory_hangs_only_while_the_same_write_is_running() {
+    const LIMIT: Duration = Duration::from_secs(3600);
+    let (world, start) = (TestDirs::new(3), Instant::now());
+    let is_hanging = |dir, limits| world.dir_io.is_hanging(dir, LIMIT, start + LIMIT * limits);
+    for limits in [0, 2] {
+        let write = world.dir_io.watch.enter(0).unwrap();
+        assert!(!is_hanging(A, limits));
+        assert!(is_hanging(A, limits + 1) && !is_hanging(B, limits + 1));
+        write.leave();
+    }
+    assert!(!is_hanging(A, 4));
+}
+
+#[test]
 fn a_hanging_directory_blocks_no_other_directory_and_loses_no_job() {
     let world = TestDirs::new(3);
     let (gates, hung): (Vec<_>, Vec<_>) = (0..50)

@@ -71,6 +71,14 @@ impl Watch {
             .is_none_or(|stuck| stuck.load(Ordering::Acquire))
     }
 
+    /// Returns an id for each write that a runtime thread is executing in the directory: its slot, with the value of that slot.
+    pub fn writes(&self, dir: usize) -> impl Iterator<Item = (usize, u64)> {
+        let values = self.slots.iter().map(|slot| slot.load(Ordering::Acquire));
+        values
+            .enumerate()
+            .filter(move |(_, value)| value & DIR_MASK == dir as u64 + 1)
+    }
+
     /// Takes a slot for a thread that is about to write to a directory. Returns `None` if no slot is free.
     pub fn enter(self: &Arc<Self>, dir: usize) -> Option<Slot<'_>> {
         let dir_number = u64::try_from(dir + 1)

@@ -92,6 +92,8 @@ impl Cluster {
                 configs.insert(format!("{resource} {}", words[0]), words[1].to_owned());
             }
         }
+        // The controller keeps these markers after a decommission.
+        configs.retain(|name, _| !name.contains("ottla.balancer.decommissioned."));
         configs
     }
 

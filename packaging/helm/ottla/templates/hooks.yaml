@@ -21,7 +21,11 @@
 {{- if .Values.preUpgradeChecks }}
 {{- $health := dict "name" "health" "args" (list "cluster" "health" "--wait" "30s") }}
 {{- $drain := dict "name" "drain" "args" (list "broker" "decommission" "--from-id" (toString (int .Values.brokers)) "--yes") }}
-{{- include "ottla.job" (dict "root" . "name" "pre-upgrade" "events" "pre-upgrade,pre-rollback" "retries" 0 "commands" (concat (list $health $drain) $quorum)) }}
+{{- /* A pod that returns with the volume of a removed broker would stay decommissioned. */}}
+{{- $unset := list "config" "unset" "broker/default" "--yes" }}
+{{- range until (int .Values.brokers) }}{{ $unset = append $unset (printf "ottla.balancer.decommissioned.%d" .) }}{{ end }}
+{{- $reuse := dict "name" "reuse" "args" $unset }}
+{{- include "ottla.job" (dict "root" . "name" "pre-upgrade" "events" "pre-upgrade,pre-rollback" "retries" 0 "commands" (concat (list $health $drain $reuse) $quorum)) }}
 {{- else if $quorum }}
 {{- /* A rollback to this revision renders no templates, so checks.yaml cannot refuse it. */}}
 {{- include "ottla.job" (dict "root" . "name" "pre-upgrade" "events" "pre-rollback" "retries" 0 "commands" $quorum) }}

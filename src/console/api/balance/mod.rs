@@ -108,7 +108,7 @@ fn require_driver(observation: &Observation) -> Result<(), Error> {
 }
 
 /// Returns the cluster-wide keys of the balancer with their values. Only users with DescribeConfigs on the cluster may see them.
-fn own_configs(call: &Call) -> Vec<(String, String)> {
+pub fn own_configs(call: &Call) -> Vec<(String, String)> {
     let image = call.ctx.image();
     let configs = image
         .configs

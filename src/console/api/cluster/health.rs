@@ -4,12 +4,14 @@ use axum::http::Method;
 use ottla_api::authorizer::Operation::{Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
 use ottla_api::configs::{dynamic_configs, effective};
+use ottla_client_operations::balancer::markers;
 use ottla_client_operations::health::{Health, Problem, ProblemKind, RequiredNode, State};
 use ottla_config::{Settings, keys};
 use ottla_metadata::image::ConfigResource;
 use serde::Serialize;
 
 use super::topics_with;
+use crate::api::balance::own_configs;
 use crate::error::Error;
 use crate::router::{Access, Call, NoInput, Route};
 
@@ -87,6 +89,9 @@ fn evaluate(call: &Call, mut state: State) -> Checked {
         status
             .remote_topics
             .retain(|remote| call.allows(Describe, Resource::Topic, &remote.topic));
+    }
+    if call.allows_on_cluster(DescribeConfigs) {
+        state.markers = markers(&own_configs(call).into_iter().collect(), call.ctx.now_ms());
     }
     let health = Health::of(&state);
     Checked {

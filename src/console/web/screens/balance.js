@@ -23,6 +23,7 @@ const REASONS = {
   "too-few-brokers": ["bad", "Too few brokers"],
   racks: ["bad", "No broker in a suitable rack"],
   "no-space": ["bad", "Not enough disk space"],
+  "replica-limit": ["bad", "Brokers are at their replica limit"],
   cordoned: ["bad", "Log directories are cordoned"],
   "min-isr": ["bad", "Too few replicas for min.insync.replicas"],
   "no-leader": ["bad", "Partitions have no leader"],

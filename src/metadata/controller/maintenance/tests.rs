@@ -366,20 +366,42 @@ fn keys_of_the_balancer_reconfigure_nothing_and_need_the_permission() {
     cluster.store(&all, "unclean.leader.election.enable", "true");
     let effective = cluster.controller.effective(&cluster.image);
     assert_eq!(ottla_config::describe::cluster_default(&effective).len(), 2);
-    let mut replace = |pairs: &[(&str, &str)]| {
-        let pairs = pairs
-            .iter()
-            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let resources = [(all.clone(), BTreeMap::from_iter(pairs))];
-        let mut outcome =
-            cluster
-                .controller
-                .alter_configs(&cluster.image, &resources, &AlterOptions::default());
-        outcome.response.pop().unwrap().1.map_err(|problem| problem.code)
-    };
-    let min_isr = ("min.insync.replicas", "2");
-    assert_eq!(replace(&[min_isr]), Err(ErrorCode::ClusterAuthorizationFailed));
-    assert_eq!(replace(&[min_isr, (&paused, "true")]), Ok(()));
+    cluster.options.may_change_balancer = false;
+    let refused = cluster.alter(&[1], Some(UNTIL_100)).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::ClusterAuthorizationFailed);
+}
+
+#[test]
+fn the_old_alter_configs_request_changes_no_key_of_the_balancer() {
+    let mut cluster = Cluster::new();
+    let (all, broker) = (ConfigResource::cluster_default(), ConfigResource::broker(1));
+    cluster.begin(&[1]);
+    cluster.store(&all, "ottla.balancer.auto", "disks");
+    cluster.store(&all, "log.retention.ms", "7");
+    cluster.store(&broker, "ottla.balancer.owns.cordon.2a", "true");
+    let stale_copy = [
+        ("min.insync.replicas", "2"),
+        ("ottla.balancer.auto", "load"),
+        ("ottla.balancer.drain.3", "true"),
+        ("ottla.balancer.maintenance.2", "0"),
+    ];
+    let stale_copy = stale_copy.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let resources = [
+        (all.clone(), stale_copy.into()),
+        (broker.clone(), BTreeMap::new()),
+    ];
+    let outcome = cluster
+        .controller
+        .alter_configs(&cluster.image, &resources, &AlterOptions::default());
+    assert!(outcome.response.iter().all(|(_, result)| result.is_ok()));
+    cluster.apply(outcome.records);
+    let kept = [
+        "min.insync.replicas=2",
+        "ottla.balancer.auto=disks",
+        "ottla.balancer.maintenance.1=100",
+    ];
+    assert_eq!(cluster.configs(&all), kept);
+    assert_eq!(cluster.configs(&broker), ["ottla.balancer.owns.cordon.2a=true"]);
 }
 
 #[test]
@@ -391,9 +413,7 @@ fn new_partitions_avoid_draining_brokers_without_cordoning() {
         &Marker::Drain(2).to_string(),
         "true",
     );
-    let mut place = |factor| {
-        crate::controller::placement::place(&cluster.image, 8, factor, &mut cluster.controller.random)
-    };
+    let mut place = |factor| cluster.controller.place(&cluster.image, 8, factor);
     assert!(!place(3).unwrap().concat().contains(&2));
     assert!(
         place(4)
@@ -420,7 +440,7 @@ fn the_unregistration_deletes_only_the_configs_that_the_balancer_owns() {
         for (name, value) in [(LEADER, "5"), (FOLLOWER, "6"), ("cordoned.log.dirs", cordoned)] {
             cluster.store(&broker, name, value);
         }
-        let outcome = cluster.controller.unregister_broker(&cluster.image, id);
+        let outcome = cluster.controller.unregister_broker(&cluster.image, id, 0);
         cluster.apply(outcome.unwrap().records);
         let expected = remaining
             .map(str::to_owned)

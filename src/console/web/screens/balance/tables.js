@@ -20,6 +20,7 @@ const STATES = {
   fenced: html`<${Badge} tone="bad">Fenced<//>`,
   maintenance: html`<${Badge} tone="info">Maintenance<//>`,
   draining: html`<${Badge} tone="info">Decommissioning<//>`,
+  hanging: html`<${Badge} tone="bad">Disk hangs<//>`,
   cordoned: html`<${Badge}>Cordoned<//>`,
 };
 
