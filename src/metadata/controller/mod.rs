@@ -11,6 +11,7 @@ mod alter_partition;
 mod bootstrap;
 mod brokers;
 mod configs;
+mod decommissioned;
 mod directories;
 mod elections;
 mod eligible_leaders;
@@ -26,6 +27,7 @@ mod reassignments;
 mod registration;
 mod replica_limits;
 mod replica_reports;
+mod replica_states;
 mod scram;
 mod stop_check;
 mod suspected_brokers;
@@ -58,13 +60,15 @@ pub use random::Random;
 pub use reassignments::{OngoingReassignment, Reassignment, ongoing as ongoing_reassignments};
 pub use registration::RegisterBroker;
 pub use replica_reports::{DamagedReplica, ReplicaReport, ReportedEpoch, ReportedLog};
+pub use replica_states::Impairment;
 pub use scram::ScramChange;
-pub use stop_check::{Obstacle, PartitionState, StopCheck, Voters};
+pub use stop_check::{Impairments, Obstacle, PartitionState, StopCheck, Voters};
 pub use suspected_brokers::Failover;
 pub use tokens::{CreateToken, TokenChange};
 pub use topics::{CreateTopic, CreateTopicsResult, CreatedTopic, validate_topic_name};
 
 use self::replica_reports::ReplicaReports;
+use self::replica_states::ReplicaStates;
 use crate::delta::Delta;
 use crate::image::{ConfigResource, Image, Partition, Topic};
 use crate::records::Record;
@@ -192,16 +196,12 @@ impl Controller {
     }
 
     fn rules(&self, image: &Image) -> Rules {
-        Rules(
-            self.effective(image),
-            Arc::clone(&self.reports),
-            self.suspected_brokers(),
-        )
+        Rules(self.effective(image), self.replica_states())
     }
 }
 
-/// Effective configs, reports and suspected brokers, which determine elections.
-struct Rules(EffectiveConfig, Arc<ReplicaReports>, Arc<[i32]>);
+/// Effective configs and replica states that determine elections.
+struct Rules(EffectiveConfig, Arc<ReplicaStates>);
 
 /// Election settings of a topic.
 struct TopicRules {
@@ -209,8 +209,7 @@ struct TopicRules {
     /// eligible leaders.
     min_isr: usize,
     allows_unclean_election: bool,
-    reports: Arc<ReplicaReports>,
-    suspected: Arc<[i32]>,
+    states: Arc<ReplicaStates>,
 }
 
 impl Rules {
@@ -219,8 +218,7 @@ impl Rules {
         TopicRules {
             min_isr: usize::try_from(settings.get(keys::topic::MIN_INSYNC_REPLICAS)).unwrap_or(1),
             allows_unclean_election: settings.get(keys::topic::UNCLEAN_LEADER_ELECTION_ENABLE),
-            reports: Arc::clone(&self.1),
-            suspected: Arc::clone(&self.2),
+            states: Arc::clone(&self.1),
         }
     }
 }
@@ -237,8 +235,7 @@ impl TopicRules {
     ) -> PartitionChange<'a> {
         let mut change = PartitionChange::new(image, topic.id, partition_id, partition);
         change.min_isr = self.min_isr.min(partition.replicas.len());
-        change.reports = Some(Arc::clone(&self.reports));
-        change.suspected = Arc::clone(&self.suspected);
+        change.states = Some(Arc::clone(&self.states));
         if self.allows_unclean_election {
             change.election = Election::Unclean;
         }

@@ -3,10 +3,8 @@
 //! The process of such a broker has probably ended, but a proxy or a firewall causes the same symptom. The controller
 //! therefore only makes changes that do no harm if the broker is still running. All others wait for the session timeout.
 
-use std::sync::Arc;
-
 use super::brokers::{State, check_epoch};
-use super::{Controller, Draft, Election, Outcome, PartitionChange, Problem};
+use super::{Controller, Draft, Election, Impairment, Outcome, PartitionChange, Problem};
 use crate::image::{Image, Partition};
 
 /// Result of [`Controller::suspect_broker`].
@@ -43,7 +41,11 @@ impl Controller {
         let can_take_over =
             |id: i32| id != broker_id && image.active_broker(id).is_some() && !self.is_suspected(id);
         let leave = |change: &mut PartitionChange<'_>| {
-            let others = change.isr.iter().filter(|id| can_take_over(**id));
+            let can_serve = |id: i32| !change.impairment(id).is_some_and(Impairment::is_fault);
+            let others = change
+                .isr
+                .iter()
+                .filter(|id| can_take_over(**id) && can_serve(**id));
             if change.election != Election::Unclean && others.count() >= change.min_isr.max(1) {
                 change.leaving = Some(broker_id);
                 change.isr.retain(|id| *id != broker_id);
@@ -70,11 +72,6 @@ impl Controller {
     pub(super) fn is_suspected(&self, broker_id: i32) -> bool {
         let session = self.sessions.get(&broker_id);
         session.is_some_and(|session| session.is_suspected)
-    }
-
-    pub(super) fn suspected_brokers(&self) -> Arc<[i32]> {
-        let suspected = self.sessions.iter().filter(|(_, session)| session.is_suspected);
-        suspected.map(|(id, _)| *id).collect()
     }
 }
 
