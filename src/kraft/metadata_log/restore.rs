@@ -71,6 +71,6 @@ impl MetadataLog {
     pub(crate) fn complete_restore(&self) -> Result<(), MetadataLogError> {
         let disk = self.log().disk();
         self.retry(|| disk.remove(&self.dir().join(RESTORED)))?;
-        Ok(self.retry(|| disk.sync_dir(self.dir()))?)
+        self.retry(|| disk.sync_dir(self.dir()))
     }
 }
