@@ -19,6 +19,8 @@ x-settings: &settings
   KAFKA_DEFAULT_REPLICATION_FACTOR: 3
   KAFKA_MIN_INSYNC_REPLICAS: 2
   KAFKA_OTTLA_CONSOLE_LISTENERS: ":9644"
+  # Like the ports for clients, the console needs no login. Only this machine and the other containers can reach it.
+  KAFKA_OTTLA_CONSOLE_ANONYMOUS_CHANGES_ENABLE: "true"
 
 services:
   ottla-1:

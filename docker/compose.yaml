@@ -15,6 +15,8 @@ services:
       - --override=inter.broker.listener.name=NETWORK
       - --override=log.dirs=/data
       - --override=ottla.console.listeners=:9644
+      # Like the port for clients, the console needs no login. Only this machine and the other containers can reach it.
+      - --override=ottla.console.anonymous.changes.enable=true
     ports:
       - "127.0.0.1:${OTTLA_PORT:-9092}:9092"
       - "127.0.0.1:${OTTLA_CONSOLE_PORT:-9644}:9644"

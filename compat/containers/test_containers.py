@@ -146,6 +146,7 @@ def test_compose(ctx):
         first_record(ctx, port, "compose.yaml", started)
         expect_eq(run("run", "-T", "--rm", "ottla", "consume", "-b", "ottla:19092", "first", "--exit").lines, ["one"], "records in another container")
         expect_in("# TYPE", ctx.sh("curl", "-sf", f"http://localhost:{console}/metrics").out)
+        expect_in('"read_only_reason":null', ctx.sh("curl", "-sf", f"http://localhost:{console}/api/v1/session").out)
     with_compose(ctx, "compose.yaml", {"OTTLA_PORT": port, "OTTLA_CONSOLE_PORT": console}, test)
 
 

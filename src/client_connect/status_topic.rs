@@ -13,8 +13,6 @@ use thiserror::Error;
 use crate::trace::{Cause, causes};
 use crate::{Instance, State, Status};
 
-/// Maximum total size of the latest records of all keys.
-const BYTES_MAX: usize = 32 << 20;
 /// Estimated memory of an entry in addition to its texts.
 const ENTRY_BYTES: usize = 256;
 
@@ -44,7 +42,7 @@ pub enum StatusRecordError {
     InvalidKey,
     #[error("the value is not the status of a connector or task")]
     InvalidValue,
-    #[error("the status records exceed {} MiB", BYTES_MAX >> 20)]
+    #[error("the status records exceed {} MiB", StatusTopic::BYTES_MAX >> 20)]
     TooLarge,
 }
 
@@ -72,6 +70,9 @@ struct RawValue {
 }
 
 impl StatusTopic {
+    /// Maximum total size of the latest records of all keys.
+    pub const BYTES_MAX: usize = 32 << 20;
+
     /// Applies a record. Call it in offset order for each partition. `value` is `None` for a tombstone.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StatusRecordError> {
         let id = parse_key(key).ok_or(StatusRecordError::InvalidKey)?;
@@ -87,7 +88,7 @@ impl StatusTopic {
             generation: 0,
             size_bytes: ENTRY_BYTES + key.len() + value.len(),
         };
-        if other_bytes + entry.size_bytes > BYTES_MAX {
+        if other_bytes + entry.size_bytes > Self::BYTES_MAX {
             return Err(StatusRecordError::TooLarge);
         }
         if !matches!(id.1, Subject::Topic(_)) {

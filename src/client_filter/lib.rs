@@ -81,6 +81,7 @@ pub struct Expression {
     root: Node,
     reads_key: bool,
     reads_value: bool,
+    regexes: usize,
 }
 
 impl Expression {
@@ -141,6 +142,15 @@ impl Filter {
             return Err(FilterError { message, ..error });
         }
         TextSearch::new(unquoted(text).unwrap_or(text)).map(Self::Text)
+    }
+
+    /// Returns an upper estimate of the memory that the automata of the filter take after many records.
+    pub fn memory_bytes(&self) -> usize {
+        match self {
+            Self::All => 0,
+            Self::Text(text) => text.memory_bytes(),
+            Self::Expression(expression) => expression.regexes * parser::REGEX_MEMORY_BYTES,
+        }
     }
 
     pub fn matches(&self, partition: i32, record: &Record) -> bool {

@@ -22,6 +22,8 @@ const DEPTH_MAX: usize = 32;
 /// Limits for the regular expressions of one expression.
 const REGEXES_MAX: usize = 8;
 const REGEX_BYTES_MAX: usize = 1 << 20;
+/// Memory of a regular expression with its forward and reverse lazy DFA, which have 2 MiB each by default.
+pub const REGEX_MEMORY_BYTES: usize = REGEX_BYTES_MAX + (4 << 20);
 /// In the worst case, each byte of a record takes one step for each position, and a match cannot be cancelled.
 const POSITIONS_MAX: usize = 300;
 
@@ -104,6 +106,7 @@ pub fn parse(source: &str) -> Parsed<Expression> {
         root: parser.condition(root)?,
         reads_key: parser.variables.contains(&Variable::Key),
         reads_value: parser.variables.contains(&Variable::Value),
+        regexes: parser.regexes,
     })
 }
 

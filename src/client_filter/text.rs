@@ -3,7 +3,7 @@
 use ottla_storage::batch::Record;
 use regex::bytes::{Regex, RegexBuilder};
 
-use crate::{FilterError, check_size};
+use crate::{FILTER_BYTES_MAX, FilterError, check_size};
 
 /// Limit of the lazy DFA, which grows on demand. The states of the longest text fit, so the search never falls back to a
 /// slower engine.
@@ -28,6 +28,11 @@ impl TextSearch {
         regex
             .map(Self)
             .map_err(|error| FilterError::new(text, 0, error.to_string()))
+    }
+
+    /// Returns the share of the DFA's limit that a pattern of this length can reach.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.0.as_str().len().min(FILTER_BYTES_MAX) * (DFA_BYTES_MAX / FILTER_BYTES_MAX)
     }
 
     pub fn matches(&self, record: &Record) -> bool {

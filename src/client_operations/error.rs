@@ -1,6 +1,7 @@
 //! Errors of operations.
 
 use ottla_client::{ApiError, ClientError, join};
+use ottla_peers::MemoryExhausted;
 use thiserror::Error;
 
 /// Reason why an operation fails. The messages name no commands or options; the caller can add advice.
@@ -35,5 +36,11 @@ fn members_text(count: &usize) -> &'static str {
 impl From<ApiError> for OperationError {
     fn from(error: ApiError) -> Self {
         Self::Client(error.into())
+    }
+}
+
+impl From<MemoryExhausted> for OperationError {
+    fn from(error: MemoryExhausted) -> Self {
+        Self::Failed(error.to_string())
     }
 }

@@ -1,5 +1,7 @@
 //! Writes decoded values as JSON. Size and depth are limited, because a few input bytes can expand to a lot of text.
 
+use std::io;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::SignedDuration;
@@ -25,6 +27,20 @@ pub struct JsonWriter {
     depth: usize,
     /// Limits the work that produces no text.
     pub budget: Budget,
+}
+
+/// Applies the size limit while a string is escaped, which can make it six times as large.
+struct Limited<'a>(&'a mut JsonWriter);
+
+impl io::Write for Limited<'_> {
+    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
+        self.0.append(text).map_err(io::Error::other)?;
+        Ok(text.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl JsonWriter {
@@ -66,10 +82,14 @@ impl JsonWriter {
 
     /// Writes text that is valid JSON, or a part of it.
     pub fn raw(&mut self, text: &str) -> Result<(), Invalid> {
+        Ok(self.append(text.as_bytes())?)
+    }
+
+    fn append(&mut self, text: &[u8]) -> Result<(), String> {
         if self.text.len() + text.len() > self.size_max {
-            return Err(format!("the decoded value has more than {} bytes", self.size_max).into());
+            return Err(format!("the decoded value has more than {} bytes", self.size_max));
         }
-        self.text.extend_from_slice(text.as_bytes());
+        self.text.extend_from_slice(text);
         Ok(())
     }
 
@@ -91,8 +111,7 @@ impl JsonWriter {
 
     /// Writes a string, a number or a boolean.
     pub fn value(&mut self, value: impl Serialize) -> Result<(), Invalid> {
-        let text = serde_json::to_string(&value).map_err(|error| error.to_string())?;
-        self.raw(&text)
+        serde_json::to_writer(Limited(self), &value).map_err(|error| error.to_string().into())
     }
 
     /// Writes a float. NaN and the infinities, which JSON lacks, are written as strings, as in Protobuf's JSON mapping.

@@ -47,6 +47,10 @@ pub struct ConsoleSettings {
     pub login_listeners: Vec<String>,
     pub oidc: Option<OidcSettings>,
     pub is_read_only: bool,
+    /// Whether the anonymous principal of an open cluster can make changes from other machines.
+    pub allows_anonymous_changes: bool,
+    /// Budget for all requests in progress.
+    pub memory_bytes: usize,
     pub shows_records: bool,
     pub allows_export: bool,
     pub schema_registry: Option<WebService>,
@@ -203,6 +207,8 @@ impl<'a> Reader<'a> {
             oidc: self.oidc(&login_listeners),
             login_listeners,
             is_read_only: config.get(keys::OTTLA_CONSOLE_READ_ONLY),
+            allows_anonymous_changes: config.get(keys::OTTLA_CONSOLE_ANONYMOUS_CHANGES_ENABLE),
+            memory_bytes: usize::try_from(config.get(keys::OTTLA_CONSOLE_MEMORY_BYTES)).unwrap_or(usize::MAX),
             shows_records,
             allows_export: shows_records && config.get(keys::OTTLA_CONSOLE_EXPORT_ENABLE),
             schema_registry: self.service(

@@ -1,6 +1,6 @@
 //! Origin of a request: the address of the browser and the security of its connection, also behind a reverse proxy.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use axum::http::HeaderMap;
 use ottla_base::address::AddressRange;
@@ -55,9 +55,22 @@ impl Caller {
         }
     }
 
+    /// Returns the address by which clients without a login share the console.
+    pub fn network(&self) -> IpAddr {
+        network_of(self.address)
+    }
+
     /// Returns whether passwords and cookies are safe from other machines.
     pub fn is_private(&self) -> bool {
         self.is_https || self.is_local
+    }
+}
+
+/// Returns an IPv4 address unchanged, and the /64 network of an IPv6 address, because one machine usually has all of it.
+pub fn network_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
+        address => address,
     }
 }
 

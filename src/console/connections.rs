@@ -1,134 +1,220 @@
-//! Connections of the console. Their number is limited; at the limit, a new connection replaces the longest-idle one.
+//! Connections that the budget does not cover: idle ones, and those of logins, files, scrapes and probes.
+//!
+//! Their number is limited, but a new connection is never refused. It replaces the least recently used connection of the network
+//! that has the most, so a client can only displace itself and clients with more connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::budget::Account;
+
+/// Limit for the metrics pages that wait for their clients, and the size from which a page counts.
+const LARGE_PAGES_MAX: usize = 4;
+const LARGE_PAGE_BYTES: usize = 1 << 20;
+
 pub(super) struct Connections {
+    open: Arc<Slots>,
+    large_pages: Arc<Slots>,
+}
+
+/// A limited resource. If none is free, the connection that holds one is closed.
+struct Slots {
     count_max: usize,
-    open: Mutex<Open>,
-    /// Notified when a connection is closed or becomes idle.
+    taken: Mutex<Taken>,
+    /// Notified when a slot becomes free.
     changed: Notify,
 }
 
 #[derive(Default)]
-struct Open {
-    by_id: BTreeMap<u64, State>,
-    /// Counter for connection ids and for the order in which connections become idle.
+struct Taken {
+    by_id: BTreeMap<u64, Holder>,
+    /// Counter for the ids of slots and for the order of their use.
     next_number: u64,
 }
 
-struct State {
-    /// Position in the order of idle connections, lowest first; `None` while a request is processed.
-    idle_since: Option<u64>,
+struct Holder {
+    network: IpAddr,
+    /// Position in the order of use, lowest first; `None` while the budget covers the connection.
+    used: Option<u64>,
     is_closing: bool,
     close: Arc<Notify>,
 }
 
+struct Slot {
+    slots: Arc<Slots>,
+    id: u64,
+}
+
 /// An open connection. Dropping it removes it from the list.
 pub(super) struct Connection {
-    connections: Arc<Connections>,
-    id: u64,
+    slot: Slot,
+    large_pages: Arc<Slots>,
     close: Arc<Notify>,
     has_sent_request: AtomicBool,
-    is_streaming: AtomicBool,
+    /// The account of a stream, which covers the connection until it is closed.
+    stream: Mutex<Option<Account>>,
 }
 
 impl Connections {
     pub fn new(count_max: usize) -> Self {
         Self {
-            count_max,
-            open: Mutex::default(),
-            changed: Notify::new(),
+            open: Slots::new(count_max),
+            large_pages: Slots::new(LARGE_PAGES_MAX),
         }
     }
 
-    /// Adds a connection. At the limit, closes the longest-idle connection, or waits until one is idle or closed.
-    pub async fn admit(self: &Arc<Self>) -> Connection {
+    /// Adds a connection. At the limit, waits until a displaced one is closed.
+    pub async fn admit(&self, network: IpAddr) -> Connection {
+        let close = Arc::new(Notify::new());
+        Connection {
+            slot: self.open.take(network, &close).await,
+            large_pages: self.large_pages.clone(),
+            close,
+            has_sent_request: AtomicBool::new(false),
+            stream: Mutex::default(),
+        }
+    }
+}
+
+impl Slots {
+    fn new(count_max: usize) -> Arc<Self> {
+        Arc::new(Self {
+            count_max,
+            taken: Mutex::default(),
+            changed: Notify::new(),
+        })
+    }
+
+    async fn take(self: &Arc<Self>, network: IpAddr, close: &Arc<Notify>) -> Slot {
         loop {
             let changed = self.changed.notified();
-            if let Some(connection) = self.try_admit() {
-                return connection;
+            if let Some(id) = self.try_take(network, close) {
+                let slots = self.clone();
+                return Slot { slots, id };
             }
             changed.await;
         }
     }
 
-    fn remove(&self, id: u64) {
-        self.open.lock().by_id.remove(&id);
-        self.changed.notify_waiters();
-    }
-
-    fn try_admit(self: &Arc<Self>) -> Option<Connection> {
-        let mut open = self.open.lock();
-        if open.by_id.len() >= self.count_max {
-            open.close_longest_idle();
+    fn try_take(&self, network: IpAddr, close: &Arc<Notify>) -> Option<u64> {
+        let mut taken = self.taken.lock();
+        if taken.by_id.values().filter(|holder| holder.counts()).count() >= self.count_max {
+            taken.displace();
             return None;
         }
-        let (id, close) = (open.number(), Arc::new(Notify::new()));
-        let state = State {
-            idle_since: Some(id),
+        let id = taken.number();
+        let holder = Holder {
+            network,
+            used: Some(id),
             is_closing: false,
             close: close.clone(),
         };
-        open.by_id.insert(id, state);
-        Some(Connection {
-            connections: self.clone(),
-            id,
-            close,
-            has_sent_request: AtomicBool::new(false),
-            is_streaming: AtomicBool::new(false),
-        })
+        taken.by_id.insert(id, holder);
+        Some(id)
     }
 }
 
-impl Open {
+impl Holder {
+    fn counts(&self) -> bool {
+        self.used.is_some() || self.is_closing
+    }
+}
+
+impl Taken {
     fn number(&mut self) -> u64 {
         self.next_number += 1;
         self.next_number
     }
 
     /// Closes a single connection; each new connection calls this again.
-    fn close_longest_idle(&mut self) {
-        if self.by_id.values().any(|state| state.is_closing) {
+    fn displace(&mut self) {
+        if self.by_id.values().any(|holder| holder.is_closing) {
             return;
         }
-        let idle = self.by_id.values_mut().filter(|state| state.idle_since.is_some());
-        if let Some(state) = idle.min_by_key(|state| state.idle_since) {
-            state.is_closing = true;
-            state.close.notify_one();
+        let mut counts: HashMap<IpAddr, usize> = HashMap::new();
+        for holder in self.by_id.values().filter(|holder| holder.counts()) {
+            *counts.entry(holder.network).or_default() += 1;
+        }
+        let counted = self.by_id.values_mut().filter(|holder| holder.counts());
+        let rank = |holder: &Holder| {
+            (
+                std::cmp::Reverse(counts.get(&holder.network).copied()),
+                holder.used,
+            )
+        };
+        if let Some(holder) = counted.min_by_key(|holder| rank(holder)) {
+            holder.is_closing = true;
+            holder.close.notify_one();
         }
     }
 }
 
+impl Slot {
+    /// Passes the holder and the next position in the order of use to `change`.
+    fn update(&self, change: impl FnOnce(&mut Holder, u64)) {
+        let mut taken = self.slots.taken.lock();
+        let number = taken.number();
+        if let Some(holder) = taken.by_id.get_mut(&self.id) {
+            change(holder, number);
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.slots.taken.lock().by_id.remove(&self.id);
+        self.slots.changed.notify_waiters();
+    }
+}
+
 impl Connection {
-    /// Records that the headers of a request have arrived. The connection stays idle while its body arrives.
-    pub fn record_headers(&self) {
+    /// Records that the headers of a request have arrived. Behind a proxy, `network` is that of the proxy's client.
+    pub fn record_request(&self, network: IpAddr) {
         self.has_sent_request.store(true, Ordering::Relaxed);
+        self.slot
+            .update(|holder, number| (holder.network, holder.used) = (network, Some(number)));
     }
 
-    /// Exempts the connection from the connection limit, because streams have their own.
-    pub fn start_stream(&self) {
-        self.is_streaming.store(true, Ordering::Relaxed);
-        self.connections.remove(self.id);
+    /// Exempts the connection from the limit until the guard is dropped, for a request that the budget has admitted.
+    pub fn exempt(&self) -> Exemption<'_> {
+        self.slot.update(|holder, _| holder.used = None);
+        Exemption(self)
+    }
+
+    /// Extends the current exemption until the connection is closed.
+    pub fn start_stream(&self, account: Account) {
+        *self.stream.lock() = Some(account);
     }
 
     pub fn is_streaming(&self) -> bool {
-        self.is_streaming.load(Ordering::Relaxed)
+        self.stream.lock().is_some()
     }
 
-    /// Marks the connection as busy until the returned guard is dropped.
-    pub fn start_request(&self) -> ActiveRequest<'_> {
-        if let Some(state) = self.connections.open.lock().by_id.get_mut(&self.id) {
-            state.idle_since = None;
+    /// Counts a page of metrics until it is sent. Its size grows with the number of partitions.
+    pub async fn hold_page(&self, network: IpAddr, page: String) -> Bytes {
+        struct Held {
+            page: String,
+            _slot: Slot,
         }
-        ActiveRequest(self)
+        impl AsRef<[u8]> for Held {
+            fn as_ref(&self) -> &[u8] {
+                self.page.as_bytes()
+            }
+        }
+        if page.len() < LARGE_PAGE_BYTES {
+            return page.into();
+        }
+        let _slot = self.large_pages.take(network, &self.close).await;
+        Bytes::from_owner(Held { page, _slot })
     }
 
     /// Completes when the connection must be closed in favour of a new one.
@@ -145,24 +231,13 @@ impl Connection {
     }
 }
 
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.connections.remove(self.id);
-    }
-}
+pub(super) struct Exemption<'a>(&'a Connection);
 
-pub(super) struct ActiveRequest<'a>(&'a Connection);
-
-impl Drop for ActiveRequest<'_> {
+impl Drop for Exemption<'_> {
     fn drop(&mut self) {
-        let connections = &self.0.connections;
-        let mut open = connections.open.lock();
-        let number = open.number();
-        if let Some(state) = open.by_id.get_mut(&self.0.id) {
-            state.idle_since = Some(number);
+        if !self.0.is_streaming() {
+            self.0.slot.update(|holder, number| holder.used = Some(number));
         }
-        drop(open);
-        connections.changed.notify_waiters();
     }
 }
 
@@ -172,32 +247,62 @@ mod tests {
 
     use super::*;
 
+    fn network(number: u8) -> IpAddr {
+        [10, 0, 0, number].into()
+    }
+
+    fn is_displaced(connection: &Connection) -> bool {
+        connection.displaced().now_or_never().is_some()
+    }
+
     #[test]
-    fn the_longest_idle_connection_is_closed_for_a_new_one() {
-        let connections = Arc::new(Connections::new(3));
-        let admit = || connections.admit().now_or_never();
-        let (first, second, third) = (admit().unwrap(), admit().unwrap(), admit().unwrap());
-        drop(first.start_request());
-        let start_request = second.start_request();
-        assert!(admit().is_none());
-        let is_displaced = |connection: &Connection| connection.displaced().now_or_never().is_some();
-        assert!(!is_displaced(&first) && !is_displaced(&second) && is_displaced(&third));
-        assert!(admit().is_none());
+    fn the_network_with_most_connections_loses_its_least_recently_used_one() {
+        let connections = Connections::new(3);
+        let admit = |number| connections.admit(network(number)).now_or_never();
+        let [other, first, second] = [1, 2, 2].map(|number| admit(number).unwrap());
+        first.record_request(network(2));
+        assert!(admit(3).is_none());
+        assert_eq!([&other, &first, &second].map(is_displaced), [false, false, true]);
+        assert!(admit(3).is_none());
         assert!(!is_displaced(&first), "one is closed at a time");
-        drop(third);
-        let fourth = admit().unwrap();
-        assert!(admit().is_none());
-        assert!(is_displaced(&first) && !is_displaced(&second) && !is_displaced(&fourth));
-        drop(start_request);
-        assert_eq!(connections.open.lock().by_id.len(), 3);
+        drop(second);
+        assert!(admit(3).is_some());
+    }
+
+    #[test]
+    fn a_request_of_the_budget_does_not_count() {
+        let connections = Connections::new(1);
+        let admit = || connections.admit(network(1)).now_or_never();
+        let first = admit().unwrap();
+        let exemption = first.exempt();
+        assert!(admit().is_some() && !is_displaced(&first));
+        drop(exemption);
+        assert!(admit().is_none() && is_displaced(&first));
+    }
+
+    #[test]
+    fn unread_pages_of_metrics_displace_each_other() {
+        let connections = Connections::new(64);
+        let scrape = |number| {
+            let connection = connections.admit(network(number)).now_or_never().unwrap();
+            let page = connection.hold_page(network(number), "x".repeat(LARGE_PAGE_BYTES));
+            let page = page.now_or_never();
+            (connection, page)
+        };
+        let scrapes = [1, 2, 2, 2, 2].map(scrape);
+        let displaced = scrapes.each_ref().map(|(connection, _)| is_displaced(connection));
+        assert_eq!(displaced, [false, true, false, false, false]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_without_a_request_is_silent() {
         const LIMIT: Duration = Duration::from_secs(2);
-        let connections = Arc::new(Connections::new(2));
-        let (silent, active) = (connections.admit().await, connections.admit().await);
-        active.record_headers();
+        let connections = Connections::new(2);
+        let (silent, active) = (
+            connections.admit(network(1)).await,
+            connections.admit(network(1)).await,
+        );
+        active.record_request(network(1));
         tokio::select! {
             () = silent.idle_for(LIMIT) => {}
             () = active.idle_for(LIMIT) => panic!("it has sent a request"),

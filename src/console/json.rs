@@ -5,8 +5,16 @@ use std::io;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use ottla_peers::Reservation;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::ser::{Formatter, Serializer};
+
+use crate::budget::Account;
+use crate::error::Error;
+
+/// Amount by which the reservation of a text grows.
+const STEP_BYTES: usize = 4 << 10;
 
 /// Serializes a value. Use structs and not `serde_json::Value`, which does not keep the types of numbers.
 pub fn to_vec(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
@@ -15,6 +23,49 @@ pub fn to_vec(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Serializes a value, followed by `suffix`, to a buffer that counts towards the budget until it is sent.
+pub fn to_reserved(account: &Account, value: &impl Serialize, suffix: &[u8]) -> Result<Bytes, Error> {
+    let mut text = Reserved {
+        bytes: Vec::new(),
+        reservation: account.reserve(0)?,
+    };
+    let written = value.serialize(&mut Serializer::with_formatter(&mut text, QuoteLongs::default()));
+    if let Err(error) = written {
+        account.check()?;
+        tracing::error!(%error, "failed to serialize a response of the console");
+        return Err(Error::internal());
+    }
+    text.bytes.extend_from_slice(suffix);
+    text.bytes.shrink_to_fit();
+    Ok(text.reservation.attach(text.bytes.into()))
+}
+
+struct Reserved {
+    bytes: Vec<u8>,
+    reservation: Reservation,
+}
+
+impl io::Write for Reserved {
+    fn write(&mut self, part: &[u8]) -> io::Result<usize> {
+        let missing_bytes = (self.bytes.len() + part.len()).saturating_sub(self.reservation.bytes());
+        let grown = self.reservation.grow(missing_bytes.next_multiple_of(STEP_BYTES));
+        grown.map_err(io::Error::other)?;
+        self.bytes.extend_from_slice(part);
+        Ok(part.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Returns a response that counts towards the budget until it is sent.
+pub fn reserved_response(account: &Account, value: &impl Serialize) -> Result<Response, Error> {
+    let bytes = to_reserved(account, value, b"")?;
+    Ok(([(header::CONTENT_TYPE, "application/json")], bytes).into_response())
+}
+
+/// Returns a response whose size no client can choose.
 pub fn response(value: &impl Serialize) -> Response {
     match to_vec(value) {
         Ok(bytes) => ([(header::CONTENT_TYPE, "application/json")], bytes).into_response(),

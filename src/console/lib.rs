@@ -3,13 +3,15 @@
 //! The cluster's ACLs are the console's only permission model (decision 24). The broker does not depend on the console: a port
 //! in use, a failed scrape or a slow client affects only the console.
 //!
-//! Reading order: `server` (sockets, limits), `write_timeout`, `caller`, `allowed_hosts`, `router` (checks, changes, streams and
-//! the path to the brokers), `login`, `api` (the routes), `error`, `json`, `web_files` with `web/` (the page),
-//! `blocking_permits`, `scan_threads`, [`metrics`].
+//! Reading order: `server` (sockets, time limits), `connections`, `budget`, `write_timeout`, `caller`, `allowed_hosts`, `router`
+//! (checks, changes, streams and the path to the brokers), `audit`, `login`, `api` (the routes), `error`, `json`, `web_files` with
+//! `web/` (the page), `blocking_permits`, `scan_threads`, [`metrics`].
 
 mod allowed_hosts;
 mod api;
+mod audit;
 mod blocking_permits;
+mod budget;
 mod caller;
 mod connect_clusters;
 mod connections;

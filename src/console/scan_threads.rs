@@ -1,7 +1,7 @@
 //! Threads for the work that decompresses, decodes and matches records.
 //!
-//! Each poll of a scan runs on a blocking thread and needs one of at most two permits, which are granted in the order of the
-//! requests. All scans thus take turns, a scan that waits for a broker occupies no thread, and the threads that serve Kafka
+//! Each poll of a scan runs on a blocking thread and needs one of at most two permits, for which the owners of the scans take
+//! turns. A scan that waits for a broker occupies no thread, and the threads that serve Kafka
 //! clients do none of the work. The handlers of routes run in the same way, with permits of their own.
 
 use std::sync::Arc;
@@ -9,13 +9,15 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::available_parallelism;
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::unfold;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
 use crate::blocking_permits::BlockingPermits;
+use crate::budget::Owner;
 use crate::error::Error;
-use crate::router::Items;
+use crate::router::{Item, Items};
 
 const THREADS_MAX: usize = 2;
 
@@ -45,12 +47,22 @@ impl ScanThreads {
     /// Runs a scan, which should yield regularly. Dropping the future cancels the scan at the end of its turn.
     pub async fn run<T: Send + 'static>(
         &self,
+        owner: &Owner,
         scan: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
-        let (mut scan, woken) = (Box::pin(scan), Arc::new(Woken::default()));
+        self.run_boxed(owner, Box::pin(scan)).await
+    }
+
+    /// Compiled once for each type of result, and not for each route.
+    async fn run_boxed<T: Send + 'static>(
+        &self,
+        owner: &Owner,
+        mut scan: BoxFuture<'static, Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let woken = Arc::new(Woken::default());
         loop {
             let waker = Waker::from(woken.clone());
-            let turn = self.0.acquire().await.run(move || {
+            let turn = self.0.acquire(owner).await.run(move || {
                 let poll = scan.as_mut().poll(&mut Context::from_waker(&waker));
                 (poll, scan)
             });
@@ -64,15 +76,19 @@ impl ScanThreads {
 
     /// Returns the items that a scan sends, followed by its error. The scan waits while `capacity` items are queued, and is
     /// cancelled when the stream is dropped.
-    pub fn stream<T, F>(&self, capacity: usize, scan: impl FnOnce(mpsc::Sender<T>) -> F) -> Items<T>
+    pub fn stream<F>(
+        &self,
+        owner: Owner,
+        capacity: usize,
+        scan: impl FnOnce(mpsc::Sender<Item>) -> F,
+    ) -> Items
     where
-        T: Send + 'static,
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
         let (sender, receiver) = mpsc::channel(capacity);
         let (threads, scan, mut task) = (self.clone(), scan(sender), JoinSet::new());
         // A stream is not polled while its browser does not read. Without a task, the scan could keep a permit meanwhile.
-        task.spawn(async move { threads.run(scan).await });
+        task.spawn(async move { threads.run(&owner, scan).await });
         let items = unfold((receiver, task), |(mut receiver, mut task)| async move {
             let item = match receiver.recv().await {
                 Some(item) => Ok(item),
@@ -95,19 +111,23 @@ mod tests {
 
     use super::*;
 
+    fn owner() -> Owner {
+        Owner::Principal("User:a".into())
+    }
+
     #[tokio::test]
     async fn endless_scans_take_turns_and_end_with_their_streams() {
         static RUNNING: AtomicUsize = AtomicUsize::new(0);
         let threads = ScanThreads::new();
         let (alive, mut ended) = mpsc::channel::<()>(1);
         let endless = |alive: mpsc::Sender<()>| {
-            threads.stream(1, |sender| async move {
+            threads.stream(owner(), 1, |sender| async move {
                 let _alive = alive;
                 loop {
                     let others = RUNNING.fetch_add(1, Ordering::SeqCst);
                     std::thread::yield_now();
                     RUNNING.fetch_sub(1, Ordering::SeqCst);
-                    let _ = sender.try_send(others);
+                    let _ = sender.try_send(Item(vec![others as u8].into()));
                     yield_now().await;
                 }
             })
@@ -115,7 +135,7 @@ mod tests {
         let mut streams: Vec<_> = std::iter::repeat_n(alive, 50).map(endless).collect();
         for _ in 0..3 {
             for stream in &mut streams {
-                assert!(stream.next().await.unwrap().unwrap() < THREADS_MAX);
+                assert!(usize::from(stream.next().await.unwrap().unwrap().0[0]) < THREADS_MAX);
             }
         }
         drop(streams);
@@ -124,10 +144,13 @@ mod tests {
 
     #[tokio::test]
     async fn the_error_follows_the_items() {
-        let items = ScanThreads::new().stream(2, |sender| async move {
-            let _ = sender.send(1).await;
+        let items = ScanThreads::new().stream(owner(), 2, |sender| async move {
+            let _ = sender.send(Item("1".into())).await;
             Err(Error::internal())
         });
-        assert_eq!(items.map(Result::ok).collect::<Vec<_>>().await, [Some(1), None]);
+        assert_eq!(
+            items.map(|item| item.is_ok()).collect::<Vec<_>>().await,
+            [true, false]
+        );
     }
 }

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
-use axum::http::{Request, StatusCode};
+use axum::body::Body;
+use axum::http::Request;
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -24,19 +24,16 @@ use tracing::{debug, warn};
 
 use super::Sources;
 use super::api::remove_expired_subscriptions;
-use super::caller::Socket;
+use super::caller::{Socket, network_of};
 use super::connections::{Connection, Connections};
-use super::error::Error;
 use super::probes::NodeStatus;
-use super::router::{Routes, Scope, Streaming};
+use super::router::{Routes, Scope};
 use super::write_timeout::WriteTimeout;
 
-const CONNECTIONS_MAX: usize = 32;
+/// Limit for the connections of a site that the budget does not cover.
+const CONNECTIONS_MAX: usize = 64;
 /// Maximum size of the request line and headers. An authenticating proxy can add a token and cookies of 10 KB each.
 const REQUEST_BYTES_MAX: usize = 32 << 10;
-/// Maximum size of a request's body, and the time in which it must arrive.
-const BODY_BYTES_MAX: usize = 2 << 20;
-const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Maximum time from the start of a connection to the end of its first request's headers.
 const FIRST_HEADERS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Maximum time from one request to the end of the next request's headers.
@@ -195,7 +192,7 @@ async fn accept(listener: TcpListener, site: Site, connections: Arc<Connections>
                     has_tls: false,
                     certified: None,
                 };
-                let connection = connections.admit().await;
+                let connection = Arc::new(connections.admit(network_of(peer.ip())).await);
                 tasks.spawn(serve(stream, socket, site.clone(), connection));
             }
             Err(error) => {
@@ -207,7 +204,7 @@ async fn accept(listener: TcpListener, site: Site, connections: Arc<Connections>
     }
 }
 
-async fn serve(stream: TcpStream, socket: Socket, site: Site, connection: Connection) {
+async fn serve(stream: TcpStream, socket: Socket, site: Site, connection: Arc<Connection>) {
     let peer = socket.peer;
     tokio::select! {
         served = serve_socket(stream, socket, &site, &connection) => {
@@ -215,7 +212,7 @@ async fn serve(stream: TcpStream, socket: Socket, site: Site, connection: Connec
                 debug!(%peer, %error, "web console connection closed");
             }
         }
-        () = connection.displaced() => debug!(%peer, "console connection closed as the longest idle one"),
+        () = connection.displaced() => debug!(%peer, "console connection closed in favour of a new one"),
         () = connection.idle_for(FIRST_HEADERS_WAIT_MAX) => {
             debug!(%peer, limit = ?FIRST_HEADERS_WAIT_MAX, "console connection closed: no request received");
         }
@@ -227,7 +224,7 @@ async fn serve_socket(
     stream: TcpStream,
     mut socket: Socket,
     site: &Site,
-    connection: &Connection,
+    connection: &Arc<Connection>,
 ) -> io::Result<()> {
     // Without this, a line of a stream could wait for the acknowledgement of the previous one.
     stream.set_nodelay(true)?;
@@ -263,7 +260,7 @@ async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     socket: &Socket,
     site: &Site,
-    connection: &Connection,
+    connection: &Arc<Connection>,
 ) -> io::Result<()> {
     let service = service_fn(move |request: Request<Incoming>| async move {
         Ok::<_, std::convert::Infallible>(respond(request, socket, site, connection).await)
@@ -288,28 +285,19 @@ async fn respond(
     request: Request<Incoming>,
     socket: &Socket,
     site: &Site,
-    connection: &Connection,
+    connection: &Arc<Connection>,
 ) -> Response {
-    connection.record_headers();
-    let (scope, routes) = match site {
-        Site::Routes(scope, routes) => (*scope, routes),
-        Site::Probes(status) => return status.probe(request.uri().path()).into_response(),
-        Site::Agent(status, _) => return status.broker_state(request.uri().path()).into_response(),
+    let (status, text) = match site {
+        Site::Routes(scope, routes) => {
+            return routes
+                .respond(request.map(Body::new), *scope, socket, connection)
+                .await;
+        }
+        Site::Probes(status) => status.probe(request.uri().path()),
+        Site::Agent(status, _) => status.broker_state(request.uri().path()),
     };
-    // The body arrives before the connection counts as busy, so that slow senders can be displaced.
-    let (parts, body) = request.into_parts();
-    let Ok(Ok(body)) = timeout(BODY_WAIT_MAX, to_bytes(Body::new(body), BODY_BYTES_MAX)).await else {
-        let error = Error::invalid("The request is larger than 2 MiB, or incomplete.");
-        return (StatusCode::PAYLOAD_TOO_LARGE, error).into_response();
-    };
-    let _request = connection.start_request();
-    let response = routes
-        .respond(Request::from_parts(parts, body), scope, socket)
-        .await;
-    if response.extensions().get::<Streaming>().is_some() {
-        connection.start_stream();
-    }
-    response
+    connection.record_request(network_of(socket.peer.ip()));
+    (status, text).into_response()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use ottla_config::{ConsoleSettings, keys};
 use tokio::sync::Semaphore;
 
 use crate::blocking_permits::BlockingPermits;
+use crate::budget::Budget;
 use crate::connect_clusters::{self, Cluster};
 use crate::error::{Code, Error};
 use crate::login::{Backoff, Oidc, Sessions};
@@ -18,7 +19,6 @@ use crate::scan_threads::ScanThreads;
 /// Maximum number of threads that check logins, and of threads that compute responses.
 const LOGIN_THREADS_MAX: usize = 2;
 const WORK_THREADS_MAX: usize = 2;
-const EXPORTS_MAX: usize = 4;
 const PLANS_MAX: usize = 2;
 
 pub struct State {
@@ -34,8 +34,7 @@ pub struct State {
     pub decoder: Decoder,
     pub protobuf_types: ProtobufTypes,
     pub scans: ScanThreads,
-    /// An export buffers complete records, and therefore needs more memory than other streams.
-    pub exports: Arc<Semaphore>,
+    pub budget: Arc<Budget>,
     /// An observation and a plan of the balancer need hundreds of megabytes in a large cluster.
     pub plans: Arc<Semaphore>,
     /// Separate from `work_permits`, so that unauthenticated clients cannot delay the pages of users.
@@ -56,7 +55,7 @@ impl State {
             protobuf_types: ProtobufTypes::load(settings),
             registry,
             scans: ScanThreads::new(),
-            exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
+            budget: Budget::new(settings.memory_bytes),
             plans: Arc::new(Semaphore::new(PLANS_MAX)),
             login_permits: BlockingPermits::new(LOGIN_THREADS_MAX),
             work_permits: BlockingPermits::new(WORK_THREADS_MAX),

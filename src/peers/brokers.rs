@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ottla_config::Address;
 use parking_lot::Mutex;
 
-use super::{Peer, PeerSettings, Transport};
+use super::{Memory, Peer, PeerSettings, Transport};
 
 /// How requests reach the brokers.
 #[derive(Clone)]
@@ -25,6 +25,7 @@ impl From<PeerSettings> for Connector {
 
 pub struct BrokerPeers {
     connector: Connector,
+    memory: Memory,
     /// Broker epoch and client by broker id.
     peers: Mutex<HashMap<i32, (i64, Arc<Peer>)>>,
 }
@@ -33,8 +34,15 @@ impl BrokerPeers {
     pub fn new(connector: impl Into<Connector>) -> Self {
         Self {
             connector: connector.into(),
+            memory: Memory::default(),
             peers: Mutex::default(),
         }
+    }
+
+    /// Reserves each large response in `memory` before it is read. If that fails, its connection is closed.
+    pub fn limited_by(mut self, memory: Memory) -> Self {
+        self.memory = memory;
+        self
     }
 
     /// Returns the client for a broker whose broker epoch is unknown.
@@ -52,7 +60,9 @@ impl BrokerPeers {
             return peer.clone();
         }
         let peer = Arc::new(match &self.connector {
-            Connector::Network(settings) => Peer::new(address, settings.clone()),
+            Connector::Network(settings) => {
+                Peer::new(address, settings.clone()).limited_by(self.memory.clone())
+            }
             Connector::Transport(transport) => Peer::through(transport.clone(), broker_id, address),
         });
         peers.insert(broker_id, (broker_epoch, peer.clone()));

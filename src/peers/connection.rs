@@ -13,6 +13,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::connect::Stream;
+use super::memory::Memory;
 
 /// Maximum number of requests in flight. Further callers wait before they send.
 const IN_FLIGHT_MAX: usize = 64;
@@ -75,7 +76,7 @@ impl InFlight {
 
 impl Connection {
     /// Starts the connection task. Must be called within a Tokio runtime.
-    pub fn open(stream: Stream, response_bytes_max: usize) -> Self {
+    pub fn open(stream: Stream, response_bytes_max: usize, memory: Memory) -> Self {
         let (sender, requests) = mpsc::channel(IN_FLIGHT_MAX);
         let ended = Arc::new(OnceLock::new());
         let why = ended.clone();
@@ -85,7 +86,7 @@ impl Connection {
             let mut in_flight = InFlight { oldest: None, others };
             // Dropping `in_flight` notifies the waiting callers. The error is set before that, so they can read it.
             let reading = async {
-                if let Err(error) = read(from, &mut in_flight, response_bytes_max).await {
+                if let Err(error) = read(from, &mut in_flight, response_bytes_max, &memory).await {
                     tracing::debug!(%error, "connection to node closed");
                     let _ = why.set(error);
                 }
@@ -186,7 +187,12 @@ async fn write(
     Ok(())
 }
 
-async fn read(from: ReadHalf<Stream>, in_flight: &mut InFlight, response_bytes_max: usize) -> io::Result<()> {
+async fn read(
+    from: ReadHalf<Stream>,
+    in_flight: &mut InFlight,
+    response_bytes_max: usize,
+    memory: &Memory,
+) -> io::Result<()> {
     let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
     let mut from = BufReader::with_capacity(READ_BYTES, from);
     let mut largest_bytes = 0;
@@ -197,7 +203,7 @@ async fn read(from: ReadHalf<Stream>, in_flight: &mut InFlight, response_bytes_m
         };
         let frame = tokio::select! {
             biased;
-            frame = read_frame(&mut from, CLAIM_BYTES.max(2 * largest_bytes), bytes_max) => frame?,
+            frame = read_frame(&mut from, CLAIM_BYTES.max(2 * largest_bytes), bytes_max, memory) => frame?,
             () = in_flight.overdue() => return Err(io::ErrorKind::TimedOut.into()),
         };
         largest_bytes = largest_bytes.max(frame.len());
@@ -220,6 +226,7 @@ async fn read_frame(
     from: &mut BufReader<ReadHalf<Stream>>,
     initial_bytes: usize,
     bytes_max: usize,
+    memory: &Memory,
 ) -> io::Result<Bytes> {
     let announced = from.read_i32().await?;
     let size = usize::try_from(announced).unwrap_or(usize::MAX);
@@ -231,6 +238,7 @@ async fn read_frame(
         };
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
+    let reservation = memory.reserve_response(size).map_err(io::Error::other)?;
     let mut frame = BytesMut::new();
     while frame.len() < size {
         let chunk_bytes = (size - frame.len()).min(frame.len().max(initial_bytes));
@@ -240,5 +248,5 @@ async fn read_frame(
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
-    Ok(frame.freeze())
+    Ok(reservation.attach(frame.freeze()))
 }

@@ -19,7 +19,7 @@ use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{PeerError, UntypedRequest};
+use super::{Memory, PeerError, UntypedRequest};
 
 /// The equivalent of one connection to this node. Unlike on a connection, concurrent requests do not wait for each other.
 pub struct InProcess {
@@ -29,6 +29,7 @@ pub struct InProcess {
     versions: OnceCell<NodeApiVersions>,
     /// End of the throttle time of the last response.
     muted_until: Mutex<Instant>,
+    memory: Memory,
 }
 
 impl InProcess {
@@ -40,7 +41,14 @@ impl InProcess {
             client_id,
             versions: OnceCell::new(),
             muted_until: Mutex::new(Instant::now()),
+            memory: Memory::default(),
         }
+    }
+
+    /// Reserves each large response in `memory` before it is copied. If that fails, the request fails.
+    pub fn limited_by(mut self, memory: Memory) -> Self {
+        self.memory = memory;
+        self
     }
 
     /// Returns the version and the body of the response. `address` names this node in errors. `limit` starts after the
@@ -102,9 +110,10 @@ impl InProcess {
             (None, Next::Close(reason)) => return Err(disconnected(reason)),
             (None, _) => return Err(disconnected("the request has no response".to_owned())),
         };
-        let mut bytes = load(body)
-            .await
-            .map_err(|error| disconnected(error.to_string()))?;
+        let reserved = self.memory.reserve_response(body.len());
+        let reservation = reserved.map_err(|error| disconnected(error.to_string()))?;
+        let loaded = load(body).await;
+        let mut bytes = reservation.attach(loaded.map_err(|error| disconnected(error.to_string()))?);
         ResponseHeader::read(request.key(), version, &mut bytes)
             .map_err(|source| wire_error(address, source))?;
         Ok(bytes)

@@ -15,7 +15,7 @@
 //! [`http_client`], `oauth_token` and `kerberos_tickets` (credentials of this node), [`active_controller`],
 //! `controller_calls`, [`brokers`], [`quorum`] (votes), [`fetch`] with [`fetch_session`], [`list_offsets`],
 //! [`fetch_snapshot`], [`transactions`], [`share_group_state`], `produce`, [`failure_log`], `transport` and `in_process`
-//! (requests without a connection of their own).
+//! (requests without a connection of their own), `memory`.
 
 pub mod active_controller;
 pub mod brokers;
@@ -32,6 +32,7 @@ mod in_process;
 mod kerberos_tickets;
 pub mod list_offsets;
 mod login;
+mod memory;
 mod oauth_token;
 mod peer;
 mod produce;
@@ -47,6 +48,7 @@ mod transport;
 pub use controller_calls::Client;
 pub use error::{LoginError, PeerError};
 pub use in_process::InProcess;
+pub use memory::{Memory, MemoryExhausted, MemoryLimit, Reservation};
 pub use ottla_wire::NodeApiVersions;
 pub use peer::{Peer, PeerSettings};
 pub use security::Security;

@@ -26,6 +26,7 @@ use super::connect::dial;
 use super::connection::Connection;
 use super::failure_log::{FailureLog, explain};
 use super::login::log_in;
+use super::memory::Memory;
 use super::security::Security;
 use super::traffic::TrafficCounters;
 use super::transport::{Transport, UntypedRequest};
@@ -82,6 +83,7 @@ pub struct Peer {
     misrouted_since: parking_lot::Mutex<Option<Instant>>,
     failures: FailureLog,
     traffic: Option<Arc<TrafficCounters>>,
+    memory: Memory,
 }
 
 /// Connection state. The first caller that finds no connection opens one, and the other callers wait for it.
@@ -124,12 +126,19 @@ impl Peer {
             misrouted_since: parking_lot::Mutex::new(None),
             failures: FailureLog::default(),
             traffic: None,
+            memory: Memory::default(),
         }
     }
 
     /// Adds the requests of this client to `traffic`.
     pub fn counted_in(mut self, traffic: Arc<TrafficCounters>) -> Self {
         self.traffic = Some(traffic);
+        self
+    }
+
+    /// Reserves each large response in `memory` before it is read. If that fails, the connection is closed.
+    pub(super) fn limited_by(mut self, memory: Memory) -> Self {
+        self.memory = memory;
         self
     }
 
@@ -443,7 +452,7 @@ impl Peer {
         fallback: Option<Arc<rustls::ClientConfig>>,
     ) -> Result<(Connection, Vec<ApiVersion>), PeerError> {
         let stream = dial(&self.address, previous, &self.settings.security, fallback).await?;
-        let connection = Connection::open(stream, self.settings.response_bytes_max);
+        let connection = Connection::open(stream, self.settings.response_bytes_max, self.memory.clone());
         let versions = self.request_api_versions(&connection).await;
         let versions = versions.map_err(|error| self.tls_alert(&connection).unwrap_or(error))?;
         Ok((connection, versions))

@@ -27,7 +27,11 @@ pub struct UntypedRequest<'a> {
     key: i16,
     version_max: i16,
     body: &'a dyn RequestBody,
+    check: Option<BodyCheck<'a>>,
 }
+
+/// Receives the version and the encoded body of a request. An error prevents the sending.
+type BodyCheck<'a> = &'a (dyn Fn(i16, &[u8]) -> Result<(), WireError> + Sync);
 
 impl<'a> UntypedRequest<'a> {
     pub(super) fn new<C: PeerRequest>(version_max: i16, request: &'a C) -> Self {
@@ -35,6 +39,15 @@ impl<'a> UntypedRequest<'a> {
             key: C::KEY,
             version_max: version_max.min(C::VERSION_MAX),
             body: request,
+            check: None,
+        }
+    }
+
+    /// Passes the version and the body to `check` directly before they are sent. The request fails with its error.
+    pub fn checked_by(self, check: BodyCheck<'a>) -> Self {
+        Self {
+            check: Some(check),
+            ..self
         }
     }
 
@@ -57,7 +70,9 @@ impl<'a> UntypedRequest<'a> {
     }
 
     pub(super) fn write_body(self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
-        self.body.write(version, frame)
+        let start = frame.len();
+        self.body.write(version, frame)?;
+        self.check.map_or(Ok(()), |check| check(version, &frame[start..]))
     }
 }
 

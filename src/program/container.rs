@@ -221,6 +221,19 @@ mod tests {
     }
 
     #[test]
+    fn the_console_is_no_more_exposed_than_the_listeners() {
+        let console = |variables: &[(&str, &str)]| {
+            let config = load(&container(variables, &[]));
+            config.raw_value("ottla.console.listeners").map(str::to_owned)
+        };
+        let local = ("KAFKA_LISTENERS", "PLAINTEXT://localhost:9092");
+        assert_eq!(console(&[]).as_deref(), Some(":9644"));
+        assert_eq!(console(&[local]).as_deref(), Some("localhost:9644"));
+        let chosen = ("KAFKA_OTTLA_CONSOLE_LISTENERS", ":1");
+        assert_eq!(console(&[local, chosen]).as_deref(), Some(":1"));
+    }
+
+    #[test]
     fn configured_containers_keep_their_volume() {
         let configured = container(
             &[("KAFKA_NODE_ID", "3"), ("CLUSTER_ID", "c")],

@@ -88,11 +88,12 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     }
 }
 
-/// Parses directives such as `info,ottla_net=debug`. Invalid ones have no effect.
+/// Parses directives such as `info,ottla_net=debug`. Invalid ones have no effect, and none turns the audit log off.
 fn parse_filter(directives: &str) -> Targets {
     let directives = directives.split(',').map(str::trim);
     let valid = directives.filter(|one| !one.is_empty() && one.parse::<Targets>().is_ok());
-    valid.collect::<Vec<_>>().join(",").parse().unwrap_or_default()
+    let filter: Targets = valid.collect::<Vec<_>>().join(",").parse().unwrap_or_default();
+    filter.with_target(loggers::AUDIT_TARGET, tracing::Level::INFO)
 }
 
 fn is_terminal() -> bool {

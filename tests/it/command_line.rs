@@ -81,7 +81,16 @@ impl Running {
         self.complaint()
     }
 
-    fn client(&self) -> Client {
+    /// Returns the largest resident size of the process so far.
+    pub fn peak_memory_bytes(&self) -> usize {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
+        let peak = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+        peak.expect("a peak").trim().parse::<usize>().expect("a number") << 10
+    }
+
+    pub fn client(&self) -> Client {
         let line = self
             .banner
             .iter()

@@ -17,6 +17,9 @@ use crate::request_log;
 /// The root logger, from which all other loggers inherit their level.
 pub const ROOT: &str = "root";
 
+/// Target of the console's audit lines. No log level turns them off.
+pub const AUDIT_TARGET: &str = "ottla_console::audit";
+
 /// Log levels of Kafka.
 pub const LEVELS: &[&str] = &["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
 

@@ -31,12 +31,12 @@ pub async fn last<M: RecordMatcher>(
     let mut request = SearchRequest::new(partitions.to_vec(), usize::try_from(last).unwrap_or(usize::MAX));
     request.options = ScanOptions {
         isolation: settings.isolation,
-        key: None,
         leader_timeout: client
             .settings()
             .api_timeout
             .max(client.settings().request_timeout),
         batch_bytes_max: BATCH_BYTES_MAX,
+        ..ScanOptions::default()
     };
     let mut search = Search::start(client.clone(), request).await?;
     let mut records = Vec::new();

@@ -1,6 +1,7 @@
 //! Parts that a search and a live tail share: the selection of records, and the records in a Fetch response.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 use std::vec;
 
@@ -10,9 +11,13 @@ use ottla_client::producer::partitioner::partition_of_key;
 use ottla_client::{
     ApiError, ClientError, ConsumedRecord, FetchedBatch, Isolation, Topic, TransactionOutcome,
 };
+use ottla_peers::{Memory, MemoryExhausted, Reservation};
 use ottla_storage::batch::{AnyBatch, BatchError, Codec, Records};
 use serde::Serialize;
 use tokio::time::timeout;
+
+/// Size from which a match can keep its decompressed batch.
+const SHARED_BYTES_MIN: usize = 1 << 20;
 
 /// Options of a search or a live tail.
 #[derive(Clone, Debug)]
@@ -25,6 +30,8 @@ pub struct ScanOptions {
     pub leader_timeout: Duration,
     /// Limit for the decompressed size of a batch. The records of a larger batch count as undecodable.
     pub batch_bytes_max: usize,
+    /// Limit for the decompressed batch and for the matches. A search or tail that exceeds it fails.
+    pub memory: Memory,
 }
 
 impl Default for ScanOptions {
@@ -34,6 +41,7 @@ impl Default for ScanOptions {
             key: None,
             leader_timeout: Duration::from_secs(5),
             batch_bytes_max: 64 << 20,
+            memory: Memory::default(),
         }
     }
 }
@@ -69,6 +77,8 @@ pub struct FoundRecord {
     pub consumed: ConsumedRecord,
     /// `None` if the record is not part of a transaction.
     pub transaction: Option<TransactionOutcome>,
+    /// Covers the decompressed batch or the copy that has the data of the record.
+    reservation: Arc<Reservation>,
 }
 
 /// Properties of the batch of a record.
@@ -96,10 +106,16 @@ impl FoundRecord {
         }
     }
 
-    /// Copies the data of the record, so that it does not keep its whole response or batch in memory.
-    pub(super) fn detached(mut self) -> Self {
-        self.consumed.record = self.consumed.record.detached();
-        self
+    /// Copies the data of the record, so that it does not keep its whole response or batch in memory. A record that is most of
+    /// its decompressed batch needs no copy.
+    pub(super) fn detached(mut self, memory: &Memory) -> Result<Self, MemoryExhausted> {
+        let (batch_bytes, data_bytes) = (self.reservation.bytes(), self.consumed.record.data_bytes());
+        if data_bytes < SHARED_BYTES_MIN || !(data_bytes..data_bytes + data_bytes / 8).contains(&batch_bytes)
+        {
+            self.reservation = Arc::new(memory.reserve(self.memory_bytes())?);
+            self.consumed.record = self.consumed.record.detached();
+        }
+        Ok(self)
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
@@ -139,10 +155,13 @@ impl Missing {
     }
 }
 
-/// Records of a batch that is damaged or too large.
-pub(super) struct Unreadable {
-    pub offsets: Range<i64>,
-    pub error: BatchError,
+pub(super) enum ScanError {
+    /// Records of a batch that is damaged or too large. The scan continues after them.
+    Unreadable {
+        offsets: Range<i64>,
+        error: BatchError,
+    },
+    Memory(MemoryExhausted),
 }
 
 /// Iterator over the records of fetched batches that are in a range of offsets and that the options select. It
@@ -153,7 +172,7 @@ pub(super) struct Scan<'a> {
     offsets: Range<i64>,
     options: &'a ScanOptions,
     batches: vec::IntoIter<FetchedBatch>,
-    current: Option<(FetchedBatch, Records)>,
+    current: Option<(FetchedBatch, Records, Arc<Reservation>)>,
     /// Timestamps of the first and the last record so far, including records with other keys.
     pub timestamps: Option<(i64, i64)>,
 }
@@ -181,25 +200,37 @@ impl<'a> Scan<'a> {
     }
 
     /// Skips the rest of a batch.
-    fn unreadable(&mut self, header: AnyBatch, error: BatchError) -> Unreadable {
+    fn unreadable(&mut self, header: AnyBatch, error: BatchError) -> ScanError {
         let offsets =
             self.offsets.start.max(base_offset(&header))..self.offsets.end.min(header.next_offset());
         self.offsets.start = self.offsets.start.max(offsets.end);
         self.current = None;
-        Unreadable { offsets, error }
+        ScanError::Unreadable { offsets, error }
+    }
+
+    fn open(&mut self, batch: FetchedBatch) -> Result<(), ScanError> {
+        let records = batch.records(self.options.batch_bytes_max);
+        let records = records.map_err(|error| self.unreadable(batch.header, error))?;
+        let bytes = match batch.header {
+            // These records are part of the response.
+            AnyBatch::Current(header) if header.codec() == Ok(Codec::None) => 0,
+            _ => records.memory_bytes(),
+        };
+        let reservation = self.options.memory.reserve(bytes).map_err(ScanError::Memory)?;
+        self.current = Some((batch, records, Arc::new(reservation)));
+        Ok(())
     }
 }
 
 impl Iterator for Scan<'_> {
-    type Item = Result<FoundRecord, Unreadable>;
+    type Item = Result<FoundRecord, ScanError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let Some((batch, records)) = &mut self.current else {
+            let Some((batch, records, reservation)) = &mut self.current else {
                 let batch = self.batches.next()?;
-                match batch.records(self.options.batch_bytes_max) {
-                    Ok(records) => self.current = Some((batch, records)),
-                    Err(error) => return Some(Err(self.unreadable(batch.header, error))),
+                if let Err(error) = self.open(batch) {
+                    return Some(Err(error));
                 }
                 continue;
             };
@@ -221,6 +252,7 @@ impl Iterator for Scan<'_> {
                         return Some(Ok(FoundRecord {
                             consumed,
                             transaction,
+                            reservation: reservation.clone(),
                         }));
                     }
                 }

@@ -12,7 +12,7 @@ use serde::Serialize;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::scan::Scan;
+use super::scan::{Scan, ScanError};
 use super::{FoundRecord, METADATA_INTERVAL, Missing, RecordMatcher, ScanOptions, select_partitions};
 use crate::OperationError;
 use crate::lookup::find_topic;
@@ -272,8 +272,9 @@ impl Tail {
         for scanned in Scan::new(name, offset..fetched.next_offset, &self.options, fetched.batches) {
             let found = match scanned {
                 Ok(found) => found,
-                Err(batch) => {
-                    let count = batch.offsets.size_hint().0 as u64;
+                Err(ScanError::Memory(error)) => return Err(OperationError::from(error).into()),
+                Err(ScanError::Unreadable { offsets, .. }) => {
+                    let count = offsets.size_hint().0 as u64;
                     self.status.undecodable = self.status.undecodable.saturating_add(count);
                     // The batch may have been a compression bomb, and the response can have hundreds of them.
                     yield_now().await;
@@ -290,7 +291,8 @@ impl Tail {
             }
             if queued_bytes < QUEUED_BYTES_MAX && self.sampler.allows(Instant::now()) {
                 queued_bytes += found.memory_bytes();
-                self.queue.push_back(found.detached());
+                let detached = found.detached(&self.options.memory);
+                self.queue.push_back(detached.map_err(OperationError::from)?);
             } else {
                 self.status.skipped += 1;
             }

@@ -20,6 +20,8 @@ use crate::registry::{Registry, RegistryUnavailable, SchemaId};
 use crate::{Encoded, Schema, message_indexes, message_pack};
 
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
+/// Limit for a Protobuf message. Its decoded form can take over a hundred times as much memory.
+const PROTOBUF_BYTES_MAX: usize = 1 << 20;
 
 /// Format of a key or value. It is serialized in snake case, such as `message_pack`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -256,6 +258,9 @@ impl Decoder {
 
 /// Converts data with a schema of the registry.
 fn convert(encoded: &Encoded<'_>, schema: &Schema) -> Result<Decoded<'static>, Invalid> {
+    if let Schema::Protobuf(_) = schema {
+        check_protobuf_size(encoded.payload.unwrap_or(encoded.rest.0))?;
+    }
     let content = json_content(encoded.to_json(schema)?)?;
     let (kind, message) = match schema {
         Schema::Avro(_) => ("AVRO", None),
@@ -330,6 +335,7 @@ fn content<'a>(
                 .message
                 .as_ref()
                 .ok_or("no Protobuf message type is configured for this topic")?;
+            check_protobuf_size(data)?;
             json_content(message.to_json(data)?)?
         }
         Encoding::ConsumerOffsets => {
@@ -338,6 +344,13 @@ fn content<'a>(
         }
         Encoding::Bytes => Content::Bytes(data),
     })
+}
+
+fn check_protobuf_size(data: &[u8]) -> Result<(), Invalid> {
+    if data.len() > PROTOBUF_BYTES_MAX {
+        return Err(format!("the Protobuf message has more than {PROTOBUF_BYTES_MAX} bytes").into());
+    }
+    Ok(())
 }
 
 fn json_content(json: Vec<u8>) -> Result<Content<'static>, Invalid> {

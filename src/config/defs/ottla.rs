@@ -15,6 +15,9 @@ config_defs! { OTTLA for Broker:
          subscriptions, and `ottla client list` shows them.";
     OTTLA_CONSOLE_ALLOWED_HOSTS "ottla.console.allowed.hosts" List = "", Distinct, Low ReadOnly Used,
         "Additional host names that requests to the console can use, for example the name of a reverse proxy.";
+    OTTLA_CONSOLE_ANONYMOUS_CHANGES_ENABLE "ottla.console.anonymous.changes.enable" Boolean = "false", Any, Medium ReadOnly Used,
+        "Whether every client that reaches the console of a cluster without authentication and ACLs can make changes. Otherwise, \
+         changes without a login need a console on a loopback address, which a container cannot publish.";
     OTTLA_CONSOLE_CONNECT_NAME_EDIT "ottla.console.connect.NAME.edit" Boolean = "false", Any, Low ReadOnly Used,
         "Whether the console may create, edit and validate connectors of this Kafka Connect cluster. Connector settings can run \
          code on the workers.";
@@ -52,6 +55,8 @@ config_defs! { OTTLA for Broker:
     OTTLA_CONSOLE_LOGIN_LISTENERS "ottla.console.login.listeners" List = "", Distinct, Low ReadOnly Used,
         "Names of the listeners whose PLAIN and SCRAM users can log in to the console. Empty means all listeners except those \
          of controllers.";
+    OTTLA_CONSOLE_MEMORY_BYTES "ottla.console.memory.bytes" Long = "268435456", Between(67108864, 68719476736), Low ReadOnly Used,
+        "Memory for the requests of the console, including searches, tails and exports. One principal can use at most half of it.";
     OTTLA_CONSOLE_OIDC_CLIENT_ID "ottla.console.oidc.client.id" String = null, Any, Medium ReadOnly Used,
         "Client id of the console at the OpenID provider.";
     OTTLA_CONSOLE_OIDC_CLIENT_SECRET "ottla.console.oidc.client.secret" Password = null, Any, Medium ReadOnly Used,

@@ -24,7 +24,7 @@ use super::paging::{Page, Paging, SortKey};
 use super::partition_figures::{Figures, OffsetRanges, offsets, sizes};
 use super::topic_usage::{Reads, Usage, Writes};
 use crate::error::{Code, Error};
-use crate::router::{Access, Call, Gap, Items, Route};
+use crate::router::{Access, Call, Gap, Item, Items, Route};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const OPERATIONS: [(Operation, &str); 7] = [
@@ -428,7 +428,7 @@ struct Watch {
 
 impl Watch {
     /// Waits until the end offsets differ from those that were sent last.
-    async fn next(mut self) -> Result<Option<(EndOffsets, Self)>, Error> {
+    async fn next(mut self) -> Result<Option<(Item, Self)>, Error> {
         loop {
             if self.sent.is_some() {
                 sleep(WATCH_INTERVAL).await;
@@ -449,14 +449,15 @@ impl Watch {
                 partitions: partitions.collect(),
             };
             if self.sent.as_ref() != Some(&current) {
-                self.sent = Some(current.clone());
-                return Ok(Some((current, self)));
+                let item = Item::new(&self.call, &current)?;
+                self.sent = Some(current);
+                return Ok(Some((item, self)));
             }
         }
     }
 }
 
-async fn watch(call: Call, named: Named) -> Result<Items<EndOffsets>, Error> {
+async fn watch(call: Call, named: Named) -> Result<Items, Error> {
     find(&call.ctx.image(), &named.topic)?;
     let client = call.client().await?;
     let watch = Watch {

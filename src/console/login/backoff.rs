@@ -1,59 +1,86 @@
-//! Slows down password guessing, by user name and by address.
+//! Slows down password guessing, so that wrong passwords from one address do not lock a user out at another.
 
-use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::collections::{HashMap, VecDeque};
+use std::net::IpAddr;
 
 use parking_lot::Mutex;
 
 /// Number of failures before the first delay. Many users can share an address.
-const FREE_PER_USER: u32 = 5;
-const FREE_PER_ADDRESS: u32 = 20;
+const FREE_PER_USER_AT_NETWORK: u32 = 5;
+const FREE_PER_NETWORK: u32 = 20;
+/// This limit applies to each period of [`MEMORY_MS`]. One address has at most 25 attempts in that time.
+const FREE_PER_USER: u32 = 100;
 /// The delay starts at one second and doubles with each failure, up to this limit.
 const DELAY_MS_MAX: i64 = 60_000;
 /// Time after the last attempt at which the failures are forgotten.
 const MEMORY_MS: i64 = 15 * 60 * 1000;
 const ENTRIES_MAX: usize = 10_000;
+const KNOWN_NETWORKS_MAX: usize = 8;
 
 #[derive(Default)]
-pub struct Backoff(Mutex<HashMap<Source, Failures>>);
+pub struct Backoff(Mutex<Attempts>);
+
+#[derive(Default)]
+struct Attempts {
+    failures: HashMap<Source, Failures>,
+    /// The networks of each user's latest logins. Failures at other networks do not delay them.
+    known: HashMap<String, VecDeque<IpAddr>>,
+}
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum Source {
+    UserAtNetwork(String, IpAddr),
+    Network(IpAddr),
     User(String),
-    Address(IpAddr),
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Failures {
     count: u32,
+    first_ms: i64,
     last_ms: i64,
 }
 
 impl Source {
-    fn of_address(address: IpAddr) -> Self {
-        Self::Address(match address {
-            // One machine usually has all addresses of a /64 network.
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
-            IpAddr::V4(_) => address,
-        })
-    }
-
     fn delay_ms(&self, failures: u32) -> i64 {
         let free = match self {
+            Self::UserAtNetwork(..) => FREE_PER_USER_AT_NETWORK,
+            Self::Network(_) => FREE_PER_NETWORK,
             Self::User(_) => FREE_PER_USER,
-            Self::Address(_) => FREE_PER_ADDRESS,
         };
         let doublings = failures.checked_sub(free);
         doublings.map_or(0, |doublings| DELAY_MS_MAX.min(1000_i64 << doublings.min(16)))
     }
+
+    fn has_expired(&self, failures: &Failures, now_ms: i64) -> bool {
+        let since_ms = match self {
+            Self::User(_) => failures.first_ms,
+            Self::UserAtNetwork(..) | Self::Network(_) => failures.last_ms,
+        };
+        now_ms - since_ms >= MEMORY_MS
+    }
+}
+
+impl Attempts {
+    fn sources(&self, user: Option<&str>, network: IpAddr) -> Vec<Source> {
+        let mut sources = vec![Source::Network(network)];
+        if let Some(user) = user {
+            sources.push(Source::UserAtNetwork(user.to_owned(), network));
+            if !self.known.get(user).is_some_and(|known| known.contains(&network)) {
+                sources.push(Source::User(user.to_owned()));
+            }
+        }
+        sources
+    }
 }
 
 impl Backoff {
-    /// Counts an attempt as failed before its password is checked, so that concurrent attempts are limited too. The error is
-    /// the number of seconds until the next attempt is allowed.
-    pub(super) fn start_attempt(&self, user: &str, address: IpAddr, now_ms: i64) -> Result<(), u32> {
-        let sources = [Source::User(user.to_owned()), Source::of_address(address)];
-        let mut all = self.0.lock();
+    /// Counts an attempt as failed before it is checked, so that concurrent attempts are limited too. An OpenID Connect login
+    /// has no `user`. The error is the number of seconds until the next attempt is allowed.
+    pub(super) fn start_attempt(&self, user: Option<&str>, network: IpAddr, now_ms: i64) -> Result<(), u32> {
+        let mut attempts = self.0.lock();
+        let sources = attempts.sources(user, network);
+        let all = &mut attempts.failures;
         let waits = sources.iter().filter_map(|source| {
             let failures = all.get(source)?;
             Some(failures.last_ms + source.delay_ms(failures.count) - now_ms)
@@ -61,7 +88,7 @@ impl Backoff {
         if let Some(wait_ms @ 1..) = waits.max() {
             return Err(u32::try_from((wait_ms + 999) / 1000).unwrap_or(u32::MAX));
         }
-        all.retain(|_, failures| now_ms - failures.last_ms < MEMORY_MS);
+        all.retain(|source, failures| !source.has_expired(failures, now_ms));
         for source in sources {
             if all.len() >= ENTRIES_MAX && !all.contains_key(&source) {
                 // Entries with many failures stay, so that attempts with other names do not reset a delay.
@@ -72,20 +99,33 @@ impl Backoff {
                     all.remove(&least);
                 }
             }
-            let failures = all.entry(source).or_default();
+            let failures = all.entry(source).or_insert(Failures {
+                count: 0,
+                first_ms: now_ms,
+                last_ms: now_ms,
+            });
             failures.count = failures.count.saturating_add(1);
             failures.last_ms = now_ms;
         }
         Ok(())
     }
 
-    /// Forgets the failures of the user. The address keeps its earlier ones, so that one known password does not allow more
-    /// guesses at others.
-    pub(super) fn record_success(&self, user: &str, address: IpAddr) {
-        let mut all = self.0.lock();
-        all.remove(&Source::User(user.to_owned()));
-        if let Some(failures) = all.get_mut(&Source::of_address(address)) {
-            failures.count = failures.count.saturating_sub(1);
+    /// Forgets the failures of the user at this network. The other counts only lose this attempt, so that one known password
+    /// does not allow more guesses at others.
+    pub(super) fn record_success(&self, user: Option<&str>, network: IpAddr) {
+        let mut attempts = self.0.lock();
+        for source in attempts.sources(user, network) {
+            if let Source::UserAtNetwork(..) = source {
+                attempts.failures.remove(&source);
+            } else if let Some(failures) = attempts.failures.get_mut(&source) {
+                failures.count = failures.count.saturating_sub(1);
+            }
+        }
+        if let Some(user) = user {
+            let known = attempts.known.entry(user.to_owned()).or_default();
+            known.retain(|other| *other != network);
+            known.push_front(network);
+            known.truncate(KNOWN_NETWORKS_MAX);
         }
     }
 }
@@ -94,32 +134,53 @@ impl Backoff {
 mod tests {
     use super::*;
 
+    const USER: Option<&str> = Some("a");
+
     fn address(number: u8) -> IpAddr {
         [10, 0, 0, number].into()
     }
 
     #[test]
-    fn the_delay_of_a_user_doubles_whatever_the_address() {
+    fn the_delay_of_a_user_at_an_address_doubles() {
         let backoff = Backoff::default();
-        let allowed = (0..100).filter(|number| backoff.start_attempt("a", address(*number), 0).is_ok());
+        let allowed = (0..100).filter(|_| backoff.start_attempt(USER, address(0), 0).is_ok());
         assert_eq!(allowed.count(), 5);
-        assert_eq!(backoff.start_attempt("a", address(0), 999), Err(1));
-        assert_eq!(backoff.start_attempt("a", address(0), 1000), Ok(()));
-        assert_eq!(backoff.start_attempt("a", address(0), 1000), Err(2));
-        backoff.record_success("a", address(0));
-        assert_eq!(backoff.start_attempt("a", address(0), 1000), Ok(()));
+        assert_eq!(backoff.start_attempt(USER, address(0), 999), Err(1));
+        assert_eq!(backoff.start_attempt(USER, address(0), 1000), Ok(()));
+        assert_eq!(backoff.start_attempt(USER, address(0), 1000), Err(2));
+        backoff.record_success(USER, address(0));
+        assert_eq!(backoff.start_attempt(USER, address(0), 1000), Ok(()));
+    }
+
+    #[test]
+    fn a_day_of_wrong_passwords_from_one_address_delays_no_other() {
+        let backoff = Backoff::default();
+        for now_s in 0..24 * 60 * 60 {
+            if backoff.start_attempt(USER, address(0), now_s * 1000).is_ok() {
+                let count = backoff.0.lock().failures[&Source::User("a".to_owned())].count;
+                assert!(count <= 25, "{count} failures after {now_s} s");
+            }
+        }
+    }
+
+    #[test]
+    fn many_addresses_delay_a_user_only_at_new_addresses() {
+        let backoff = Backoff::default();
+        backoff.record_success(USER, address(0));
+        let allowed = (1..=200).filter(|number| backoff.start_attempt(USER, address(*number), 0).is_ok());
+        assert_eq!(allowed.count(), 100);
+        assert_eq!(backoff.start_attempt(USER, address(0), 0), Ok(()));
     }
 
     #[test]
     fn a_known_password_does_not_reset_the_address() {
         let backoff = Backoff::default();
         let allowed = (0..100).filter(|number| {
-            if backoff.start_attempt("known", address(1), 0).is_ok() {
-                backoff.record_success("known", address(1));
+            if backoff.start_attempt(USER, address(1), 0).is_ok() {
+                backoff.record_success(USER, address(1));
             }
-            backoff
-                .start_attempt(&format!("user{number}"), address(1), 0)
-                .is_ok()
+            let other = format!("user{number}");
+            backoff.start_attempt(Some(&other), address(1), 0).is_ok()
         });
         assert_eq!(allowed.count(), 20);
     }

@@ -12,6 +12,7 @@ use tracing::info;
 pub use self::backoff::Backoff;
 pub use self::oidc::Oidc;
 pub use self::sessions::Sessions;
+use crate::budget::Owner;
 use crate::caller::Caller;
 use crate::error::{Code, Error};
 use crate::json;
@@ -64,6 +65,11 @@ impl User {
         })
     }
 
+    /// Returns false if all clients without a login have this principal.
+    pub fn is_authenticated(&self) -> bool {
+        !matches!(self.method, LoginMethod::Anonymous | LoginMethod::Configured)
+    }
+
     /// Returns false if the user's session has ended.
     pub fn is_current(&self, state: &State) -> bool {
         self.session
@@ -83,8 +89,8 @@ pub fn read_only_reason(state: &State, caller: &Caller, user: Option<&User>) -> 
     match user.map(|user| user.method) {
         _ if state.settings.is_read_only => Some("Changes are switched off by ottla.console.read.only."),
         None | Some(LoginMethod::Configured) => Some("Changes need a login."),
-        Some(LoginMethod::Anonymous) if !caller.is_local => Some(
-            "Without a login, changes are only possible if ottla.console.listeners is a loopback address.",
+        Some(LoginMethod::Anonymous) if !caller.is_local && !state.settings.allows_anonymous_changes => Some(
+            "Without a login, changes need a console on a loopback address, or ottla.console.anonymous.changes.enable=true.",
         ),
         Some(_) => None,
     }
@@ -235,10 +241,8 @@ async fn log_in(request: Request) -> Result<Response, Error> {
     if username.len() > USERNAME_BYTES_MAX {
         return Err(Error::invalid("The user name is too long."));
     }
-    let attempt = state
-        .backoff
-        .start_attempt(&username, address, state.monotonic_ms());
-    attempt.map_err(|delay_s| Error::too_many_requests("failed logins", delay_s))?;
+    let network = request.caller.network();
+    start_attempt(&request, Some(&username))?;
     let check = {
         let (state, username) = (state.clone(), username.clone());
         move || {
@@ -249,12 +253,17 @@ async fn log_in(request: Request) -> Result<Response, Error> {
                 .check_password(listeners, &image, &username, &password)
         }
     };
-    let matched = state.login_permits.acquire().await.run(check).await;
+    let matched = state
+        .login_permits
+        .acquire(&Owner::Network(network))
+        .await
+        .run(check)
+        .await;
     let Some(credential) = matched.ok_or_else(Error::internal)? else {
         info!(user = ?username, %address, "console login failed: wrong user name or password");
         return Err(Error::new(Code::LoginFailed, "Wrong user name or password."));
     };
-    state.backoff.record_success(&username, address);
+    state.backoff.record_success(Some(&username), network);
     end_session(&request);
     let principal = format!("User:{username}");
     info!(?principal, %address, "user logged in to the console with a password");
@@ -264,6 +273,15 @@ async fn log_in(request: Request) -> Result<Response, Error> {
     let mut response = describe(&request, Some(&user));
     set_session_cookie(&mut response, &request, Some(&user), "");
     Ok(response)
+}
+
+/// Counts an attempt to log in, or fails if the client must wait.
+fn start_attempt(request: &Request, user: Option<&str>) -> Result<(), Error> {
+    let state = &request.state;
+    let attempt = state
+        .backoff
+        .start_attempt(user, request.caller.network(), state.monotonic_ms());
+    attempt.map_err(|delay_s| Error::too_many_requests("failed logins", delay_s))
 }
 
 async fn log_out(request: Request) -> Result<Response, Error> {

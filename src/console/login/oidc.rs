@@ -4,6 +4,7 @@
 //! seed in a cookie, from which this node derives `state`, `nonce` and the PKCE verifier.
 
 use std::fmt::Display;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -22,7 +23,8 @@ use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use super::sessions::random_id;
-use super::{LoginView, User, set_cookie, set_session_cookie};
+use super::{LoginView, User, set_cookie, set_session_cookie, start_attempt};
+use crate::budget::Owner;
 use crate::error::{Code, Error};
 use crate::json;
 use crate::router::Request;
@@ -42,6 +44,7 @@ pub struct Oidc {
     console_url: String,
     /// Discovered at the first login, so that an unreachable provider does not delay the start.
     endpoints: OnceCell<Endpoints>,
+    failed_discoveries: AtomicU64,
 }
 
 struct Endpoints {
@@ -100,6 +103,7 @@ impl Oidc {
             settings: settings.oidc.clone()?,
             console_url: settings.url.clone()?,
             endpoints: OnceCell::new(),
+            failed_discoveries: AtomicU64::new(0),
         })
     }
 
@@ -118,8 +122,21 @@ impl Oidc {
         format!("; Path={prefix}/api/v1")
     }
 
+    /// Logins that wait for a discovery share its failure, instead of repeating it one after the other.
     async fn endpoints(&self) -> Result<&Endpoints, Failure> {
-        self.endpoints.get_or_try_init(|| self.discover()).await
+        let failures = &self.failed_discoveries;
+        let earlier = failures.load(Ordering::Relaxed);
+        let discover = || async move {
+            if failures.load(Ordering::Relaxed) != earlier {
+                return Err(Failure::provider(
+                    "the discovery of a concurrent login has failed",
+                ));
+            }
+            let endpoints = self.discover().await;
+            failures.fetch_add(endpoints.is_err().into(), Ordering::Relaxed);
+            endpoints
+        };
+        self.endpoints.get_or_try_init(discover).await
     }
 
     async fn discover(&self) -> Result<Endpoints, Failure> {
@@ -318,13 +335,22 @@ async fn verify(request: &Request, oidc: &Oidc, callback: Callback) -> Result<(S
     let Some(code) = callback.code else {
         return Err(Failure::new("denied", callback.error.unwrap_or_default()));
     };
+    // Any client can start a login, so the calls to the provider count like attempts with a password.
+    start_attempt(request, None).map_err(|error| Failure::new("delayed", error.message))?;
     let verifier = state.sessions.derive("verifier", seed);
     let (token, keys) = oidc.redeem(&code, &verifier).await?;
     let (settings, nonce) = (oidc.settings.clone(), state.sessions.derive("nonce", seed));
     let now_ms = state.node.clock.now_ms();
     let check = move || check_token(&token, &keys, &settings, &nonce, now_ms);
-    let checked = state.login_permits.acquire().await.run(check).await;
+    let network = request.caller.network();
+    let checked = state
+        .login_permits
+        .acquire(&Owner::Network(network))
+        .await
+        .run(check)
+        .await;
     let principal = checked.ok_or_else(|| Failure::token("the validation panicked"))??;
+    state.backoff.record_success(None, network);
     let return_to = BASE64
         .decode(return_to)
         .ok()

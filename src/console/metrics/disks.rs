@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::Page;
 use super::families::*;
 use crate::blocking_permits::BlockingPermits;
+use crate::budget::Owner;
 
 /// A scrape omits these metrics if a file system does not respond within this time.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -39,10 +40,12 @@ impl Disks {
         }
     }
 
-    pub(super) async fn read(&self) -> Vec<Space> {
+    pub(super) async fn read(&self, client: &Owner) -> Vec<Space> {
         let dirs = self.dirs.clone();
         let read = move || dirs.into_iter().filter_map(space).collect::<Vec<_>>();
-        let spaces = timeout(WAIT_MAX, async { self.permits.acquire().await.run(read).await });
+        let spaces = timeout(WAIT_MAX, async {
+            self.permits.acquire(client).await.run(read).await
+        });
         spaces.await.ok().flatten().unwrap_or_default()
     }
 }

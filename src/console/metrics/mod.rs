@@ -28,6 +28,7 @@ use serde::Deserialize;
 use self::names::Names;
 use super::Sources;
 use super::blocking_permits::BlockingPermits;
+use super::budget::Owner;
 
 pub use disks::Disks;
 use ottla_api::Node;
@@ -40,7 +41,7 @@ pub use request_handler_idle::Idle;
 /// the other metrics, which are especially important then.
 const GROUPS_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Maximum number of concurrent scrapes. Further ones wait.
+/// Maximum number of concurrent scrapes. Further ones wait, and their addresses take turns.
 const SCRAPES_MAX: usize = 2;
 
 /// The query parameters of a scrape.
@@ -73,10 +74,10 @@ impl Scraper {
     }
 
     /// Returns all metrics in the text format, or `None` if a part of the calculation panicked.
-    pub async fn scrape(&self, options: Options) -> Option<String> {
-        let permit = self.permits.acquire().await;
+    pub async fn scrape(&self, client: &Owner, options: Options) -> Option<String> {
+        let permit = self.permits.acquire(client).await;
         let (sources, idle_share) = (self.sources.clone(), self.idle.share());
-        let (groups, spaces) = tokio::join!(groups_with_lag(&self.sources.node), self.disks.read());
+        let (groups, spaces) = tokio::join!(groups_with_lag(&self.sources.node), self.disks.read(client));
         let names = options
             .names
             .unwrap_or_else(|| Names::configured(&sources.node.config));

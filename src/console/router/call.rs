@@ -11,12 +11,14 @@ use ottla_client::{Client, ClientSettings};
 use ottla_client_operations::clients::{ClusterActivity, Query, Report};
 use ottla_config::Address;
 use ottla_peers::brokers::Connector;
+use ottla_quota::Measured;
 use ottla_security::acls::CLUSTER;
 use serde::Serialize;
 
 use super::access::{Permission, resource_type};
 use super::transport::{CLIENT_ID, UserTransport};
 use super::{Access, Request};
+use crate::budget::Account;
 use crate::error::{Code, Error, sentence};
 use crate::login::User;
 use crate::state::State;
@@ -44,6 +46,8 @@ const DENIALS: [(Resource, ErrorCode); 5] = [
 pub(super) struct Timeouts {
     request: Duration,
     retries: Duration,
+    /// Whether each Fetch waits for its throttle time. Otherwise, the next request of the user does.
+    paces_fetches: bool,
 }
 
 impl Timeouts {
@@ -51,11 +55,13 @@ impl Timeouts {
     pub const PAGE: Self = Self {
         request: Duration::from_secs(3),
         retries: Duration::from_millis(500),
+        paces_fetches: false,
     };
     /// Changes and streams wait for a leader election.
     pub const LONG: Self = Self {
         request: Duration::from_secs(15),
         retries: Duration::from_secs(15),
+        paces_fetches: true,
     };
 }
 
@@ -77,6 +83,7 @@ pub struct Call {
     pub state: Arc<State>,
     /// The user's principal and address, and this node.
     pub ctx: Ctx,
+    pub account: Account,
     user: User,
     required: Arc<[(Permission, String)]>,
     transport: Arc<UserTransport>,
@@ -86,6 +93,7 @@ pub struct Call {
 impl Call {
     pub(super) fn authorize<I>(
         request: &Request,
+        account: Account,
         access: &Access<I>,
         input: &I,
         timeouts: Timeouts,
@@ -99,10 +107,17 @@ impl Call {
             client_id: Some(CLIENT_ID.into()),
             ..Ctx::inside(&state.node, &user.principal, (request.caller.address, 0).into())
         };
-        let transport = UserTransport::new(request.guarded.brokers.clone(), ctx.clone(), access.declared());
+        let transport = UserTransport::new(
+            request.guarded.brokers.clone(),
+            ctx.clone(),
+            access.declared(),
+            account.memory(),
+            timeouts.paces_fetches,
+        );
         let call = Self {
             state,
             ctx,
+            account,
             user,
             required: access.required(input).into(),
             transport: Arc::new(transport),
@@ -112,12 +127,13 @@ impl Call {
         Ok(call)
     }
 
-    /// Repeats the checks with the current sessions and ACLs.
+    /// Repeats the checks with the current sessions and ACLs. Also fails if the request has exceeded its share of the budget.
     pub(super) fn check_again(&self) -> Result<(), Error> {
         if !self.user.is_current(&self.state) {
             return Err(Error::login_required());
         }
-        self.check_required()
+        self.check_required()?;
+        self.account.check()
     }
 
     fn check_required(&self) -> Result<(), Error> {
@@ -162,10 +178,23 @@ impl Call {
                 .by_name(&listeners.inter_broker)
                 .map_or(0, |listener| listener.port),
         };
-        let Timeouts { request, retries } = self.timeouts;
+        let Timeouts { request, retries, .. } = self.timeouts;
         let connector = Connector::Transport(self.transport.clone());
         let settings = ClientSettings::inside_broker(node_id, address, connector, request, retries);
         Ok(Client::connect(settings).await?)
+    }
+
+    /// Waits until the user's quota allows reading or writing records. Fails if that takes more than a moment.
+    pub async fn wait_for_quota(&self, measured: Measured) -> Result<(), Error> {
+        self.transport.throttles().wait(&self.ctx, measured).await
+    }
+
+    /// Runs work on the threads for scans.
+    pub async fn scan<T: Send + 'static>(
+        &self,
+        scan: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.state.scans.run(self.account.owner(), scan).await
     }
 
     /// Returns the applications, refusals and history of all brokers, without the resources that the user may not describe,
@@ -234,7 +263,7 @@ impl Call {
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<T, Error> {
         let call = self.clone();
-        let permit = self.state.work_permits.acquire().await;
+        let permit = self.state.work_permits.acquire(self.account.owner()).await;
         permit.run(move || work(&call)).await.ok_or_else(Error::internal)
     }
 
@@ -259,8 +288,12 @@ impl Call {
         }
     }
 
-    /// Attributes a denial by another broker to the principal of this node, because the user has passed the same check here.
+    /// Replaces an error by its cause: a failed reservation, or a denial for the principal of this node. The user has passed the
+    /// same check here.
     pub(super) fn explain(&self, error: Error) -> Error {
+        if let Err(exhausted) = self.account.check() {
+            return exhausted;
+        }
         let denial = DENIALS.iter().find(|(_, code)| Some(*code) == error.kafka_error);
         let relayed = self.transport.relayed();
         let Some(&(resource, _)) = denial.filter(|_| !relayed.is_empty()) else {

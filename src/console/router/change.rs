@@ -1,25 +1,20 @@
 //! Changes to the cluster. Each has a preview, a confirmation if it is destructive, and a line in the audit log.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 
 use axum::http::Method;
 use axum::response::Response;
 use ottla_config::WebService;
-use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::call::Timeouts;
 use super::{Access, Call, Request, Route};
+use crate::audit::Attempt;
+use crate::budget::Account;
 use crate::error::{Code, Error};
 use crate::json;
 use crate::login::read_only_reason;
-
-const RUNNING_PER_PRINCIPAL_MAX: usize = 8;
-/// Limit for the resource and the result in an audit line. A user without any permission can choose both.
-const AUDIT_TEXT_BYTES_MAX: usize = 2000;
 
 /// A change as the page submits it. [`Route::change`] turns it into two routes.
 pub trait Change: DeserializeOwned + Send + Sync + 'static {
@@ -64,17 +59,20 @@ impl Preview {
         format!("{:016x}", hasher.finish())
     }
 
-    fn respond(&self) -> Response {
+    fn respond(&self, account: &Account) -> Result<Response, Error> {
         #[derive(Serialize)]
         struct Body<'a> {
             #[serde(flatten)]
             preview: &'a Preview,
             fingerprint: String,
         }
-        json::response(&Body {
-            preview: self,
-            fingerprint: self.fingerprint(),
-        })
+        json::reserved_response(
+            account,
+            &Body {
+                preview: self,
+                fingerprint: self.fingerprint(),
+            },
+        )
     }
 }
 
@@ -121,28 +119,6 @@ pub fn quote(word: &str) -> String {
     }
 }
 
-/// The principal of each running change. A change outlives its connection, so the connection limit does not bound their number.
-#[derive(Default)]
-pub(super) struct Running(Mutex<Vec<Weak<str>>>);
-
-impl Running {
-    /// Counts a change until the result is dropped.
-    fn start(&self, principal: &str) -> Result<Arc<str>, Error> {
-        let mut all = self.0.lock();
-        all.retain(|change| change.strong_count() > 0);
-        let own = all
-            .iter()
-            .filter_map(Weak::upgrade)
-            .filter(|other| **other == *principal);
-        if own.count() >= RUNNING_PER_PRINCIPAL_MAX {
-            return Err(Error::too_many_requests("changes in progress", 5));
-        }
-        let change = Arc::from(principal);
-        all.push(Arc::downgrade(&change));
-        Ok(change)
-    }
-}
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Submitted<C> {
@@ -171,35 +147,41 @@ impl Route {
     }
 }
 
-async fn preview<C: Change>(request: Request) -> Result<Response, Error> {
+async fn preview<C: Change>(request: Request, account: Account) -> Result<Response, Error> {
     let submitted: Submitted<C> = request.input()?;
-    let (preview, _) = prepare(&request, &submitted.change).await?;
-    Ok(preview.respond())
+    let (preview, _) = prepare(&request, &account, &submitted.change).await?;
+    preview.respond(&account)
 }
 
-async fn apply<C: Change>(request: Request) -> Result<Response, Error> {
+async fn apply<C: Change>(request: Request, account: Account) -> Result<Response, Error> {
     let submitted: Submitted<C> = request.input()?;
-    let running = request.guarded.changes.start(&request.logged_in()?.principal)?;
-    let threads = request.guarded.handlers.clone();
+    let (threads, owner) = (request.guarded.handlers.clone(), account.owner().clone());
     let change = async move {
-        let _running = running;
         let mut differences = Vec::new();
-        let result = confirm_and_apply(&request, &submitted, &mut differences).await;
-        let resource = submitted.change.resource();
-        audit(&request, C::NAME, &resource, &differences, result.as_ref().err());
+        let result = confirm_and_apply(&request, &account, &submitted, &mut differences).await;
+        let attempt = Attempt {
+            principal: request.user.as_ref().map_or("", |user| user.principal.as_str()),
+            address: request.caller.address,
+            resource: &submitted.change.resource(),
+            error: result.as_ref().err(),
+        };
+        attempt.log_change(C::NAME, &differences);
         result
     };
-    // A separate task finishes the change and writes the audit line even if the browser disconnects.
-    let task = tokio::spawn(async move { threads.run(change).await });
-    let preview = task.await.map_err(|_| Error::internal())??;
-    Ok(preview.respond())
+    // A separate task finishes the change and writes the audit line even if the browser disconnects. It keeps the account.
+    let task = tokio::spawn(async move { threads.run(&owner, change).await });
+    task.await.map_err(|_| Error::internal())?
 }
 
-async fn prepare<C: Change>(request: &Request, change: &C) -> Result<(Preview, C::Plan), Error> {
+async fn prepare<C: Change>(
+    request: &Request,
+    account: &Account,
+    change: &C,
+) -> Result<(Preview, C::Plan), Error> {
     if let Some(reason) = read_only_reason(&request.state, &request.caller, request.user.as_ref()) {
         return Err(Error::new(Code::ReadOnly, reason));
     }
-    let call = Call::authorize(request, &C::access(), change, Timeouts::PAGE)?;
+    let call = Call::authorize(request, account.clone(), &C::access(), change, Timeouts::PAGE)?;
     let prepared = change.preview(&call).await;
     prepared.map_err(|error| call.explain(error))
 }
@@ -207,11 +189,12 @@ async fn prepare<C: Change>(request: &Request, change: &C) -> Result<(Preview, C
 /// Sets `differences` before the change starts, because a failed change may have taken effect in part.
 async fn confirm_and_apply<C: Change>(
     request: &Request,
+    account: &Account,
     submitted: &Submitted<C>,
     differences: &mut Vec<Difference>,
-) -> Result<Preview, Error> {
+) -> Result<Response, Error> {
     let change = &submitted.change;
-    let (preview, plan) = prepare(request, change).await?;
+    let (preview, plan) = prepare(request, account, change).await?;
     let seen = submitted.fingerprint.as_ref().filter(|_| !C::FOLLOWS_TRAFFIC);
     if seen.is_some_and(|seen| *seen != preview.fingerprint()) {
         let why = "The cluster has changed since the preview, so nothing was applied. Check the new preview.";
@@ -225,43 +208,13 @@ async fn confirm_and_apply<C: Change>(
             format!("Type {name} to confirm."),
         ));
     }
+    // The response is reserved first, so that an applied change cannot fail for lack of memory.
+    let response = preview.respond(account)?;
     differences.clone_from(&preview.differences);
-    let call = Call::authorize(request, &C::access(), change, Timeouts::LONG)?;
+    let call = Call::authorize(request, account.clone(), &C::access(), change, Timeouts::LONG)?;
     let applied = change.apply(&call, plan).await;
     applied.map_err(|error| call.explain(error))?;
-    Ok(preview)
-}
-
-/// Writes the audit line. The `Debug` format escapes control characters, so a name cannot forge a line.
-fn audit(request: &Request, change: &str, resource: &str, differences: &[Difference], error: Option<&Error>) {
-    // The number makes each line unique. The log suppresses repeated lines.
-    static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
-    let values: Vec<String> = differences
-        .iter()
-        .map(|Difference { name, old, new }| {
-            let (old, new) = (
-                old.as_deref().unwrap_or("(none)"),
-                new.as_deref().unwrap_or("(none)"),
-            );
-            format!("{name}: {old} -> {new}")
-        })
-        .collect();
-    let principal = request.user.as_ref().map_or("", |user| user.principal.as_str());
-    tracing::info!(
-        target: "ottla_console::audit",
-        number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
-        change,
-        principal = ?principal,
-        address = %request.caller.address,
-        resource = ?shortened(resource),
-        values = ?values,
-        result = ?error.map_or("applied", |error| shortened(&error.message)),
-        "change requested in the console"
-    );
-}
-
-fn shortened(text: &str) -> &str {
-    &text[..text.floor_char_boundary(AUDIT_TEXT_BYTES_MAX)]
+    Ok(response)
 }
 
 #[cfg(test)]

@@ -1,14 +1,17 @@
 //! Routing, and the checks that precede every handler.
 //!
 //! ```text
-//! host name -> path -> Request (user, CSRF token) -> typed input -> Access of the route -> Call -> handler
+//! host name -> path -> Request (user, CSRF token) -> budget -> body -> typed input -> Access of the route -> Call -> handler
 //! ```
 //!
 //! A handler reaches brokers only through its [`Call`]. Only this module creates one, from the [`Access`] of the [`Route`].
 
 mod access;
+mod body;
 mod call;
 mod change;
+mod names;
+mod quota;
 mod request;
 mod route;
 mod stream;
@@ -17,7 +20,7 @@ mod transport;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use axum::extract::Query;
 use axum::http::{self, HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -31,11 +34,13 @@ pub use self::call::{Call, Gap};
 pub use self::change::{Change, Difference, Preview, command, curl, quote};
 pub use self::request::{NoInput, Request};
 pub use self::route::{Route, openapi};
-pub use self::stream::{Items, Streaming};
+pub use self::stream::{Item, Items};
 use self::transport::Brokers;
 pub use self::transport::CLIENT_ID;
 use crate::allowed_hosts::HostNames;
+use crate::budget::Owner;
 use crate::caller::{Caller, Socket};
+use crate::connections::Connection;
 use crate::error::{Code, Error};
 use crate::scan_threads::ScanThreads;
 use crate::state::State;
@@ -65,11 +70,16 @@ pub struct Routes {
     metrics: Router,
 }
 
+/// The origin of a request.
+#[derive(Clone)]
+struct Client {
+    caller: Caller,
+    connection: Arc<Connection>,
+}
+
 /// Resources that only the router may use.
 struct Guarded {
     brokers: Arc<Brokers>,
-    streams: stream::Permits,
-    changes: change::Running,
     /// Handlers parse, merge and sort data of the whole cluster, which must not delay the requests of Kafka clients.
     handlers: ScanThreads,
 }
@@ -80,13 +90,12 @@ impl Routes {
         let state = Arc::new(State::new(sources.node.clone(), settings)?);
         let guarded = Arc::new(Guarded {
             brokers: Arc::new(Brokers::new(&sources)),
-            streams: stream::Permits::new(),
-            changes: change::Running::default(),
             handlers: ScanThreads::with_count(HANDLER_THREADS_MAX),
         });
         let scraper = Arc::new(metrics::Scraper::new(sources, settings.metrics_allowlist.clone()));
-        let metrics: Router =
-            Router::new().route("/metrics", get(move |Query(options)| scrape(scraper, options)));
+        let scrape =
+            move |Extension(client): Extension<Client>, Query(options)| scrape(scraper, client, options);
+        let metrics: Router = Router::new().route("/metrics", get(scrape));
         // The metrics name all topics and groups, and are not filtered by ACLs.
         let mut console = if settings.principal.is_some() && !settings.is_principal_configured {
             metrics.clone()
@@ -108,8 +117,15 @@ impl Routes {
         })
     }
 
-    pub async fn respond(&self, request: http::Request<Bytes>, scope: Scope, socket: &Socket) -> Response {
+    pub async fn respond(
+        &self,
+        mut request: http::Request<Body>,
+        scope: Scope,
+        socket: &Socket,
+        connection: &Arc<Connection>,
+    ) -> Response {
         let caller = Caller::of(socket, request.headers(), &self.state.settings.trusted_proxies);
+        connection.record_request(caller.network());
         let is_from_outside = !socket.local.ip().to_canonical().is_loopback();
         let mut router = match scope {
             Scope::Metrics => self.metrics.clone(),
@@ -119,8 +135,8 @@ impl Routes {
                 return with_policies((StatusCode::MISDIRECTED_REQUEST, why).into_response());
             }
         };
-        let mut request = request.map(Body::from);
-        request.extensions_mut().insert(caller);
+        let connection = connection.clone();
+        request.extensions_mut().insert(Client { caller, connection });
         let Ok(response) = router.call(request).await;
         with_policies(response)
     }
@@ -134,16 +150,18 @@ fn add(router: Router, route: Route, state: Arc<State>, guarded: Arc<Guarded>) -
     };
     let path = format!("/api/v1/{}", route.path);
     let route = Arc::new(route);
-    let handler = move |Extension(caller): Extension<Caller>, parts: http::request::Parts, body: Bytes| async move {
-        let request = Request::new(state, guarded, caller, parts, body);
-        route.respond(request).await
+    let handler = move |Extension(client): Extension<Client>, parts: http::request::Parts, body: Body| async move {
+        let request = Request::new(state, guarded, client.caller, parts);
+        route.respond(request, body, &client.connection).await
     };
     router.route(&path, on(filter, handler))
 }
 
-async fn scrape(scraper: Arc<metrics::Scraper>, options: metrics::Options) -> Response {
-    match scraper.scrape(options).await {
+async fn scrape(scraper: Arc<metrics::Scraper>, client: Client, options: metrics::Options) -> Response {
+    let network = client.caller.network();
+    match scraper.scrape(&Owner::Network(network), options).await {
         Some(page) => {
+            let page = client.connection.hold_page(network, page).await;
             let content_type = "text/plain; version=0.0.4; charset=utf-8";
             ([(header::CONTENT_TYPE, content_type)], page).into_response()
         }

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use subtle::ConstantTimeEq;
 
 use super::Guarded;
+use crate::budget::{Account, Owner};
 use crate::caller::Caller;
 use crate::error::{Code, Error};
 use crate::login::User;
@@ -28,24 +29,18 @@ pub struct Request {
     pub user: Option<User>,
     pub(super) guarded: Arc<Guarded>,
     parts: Parts,
-    body: Bytes,
+    pub(super) body: Bytes,
 }
 
 impl Request {
-    pub(super) fn new(
-        state: Arc<State>,
-        guarded: Arc<Guarded>,
-        caller: Caller,
-        parts: Parts,
-        body: Bytes,
-    ) -> Self {
+    pub(super) fn new(state: Arc<State>, guarded: Arc<Guarded>, caller: Caller, parts: Parts) -> Self {
         let mut request = Self {
             state,
             caller,
             user: None,
             guarded,
             parts,
-            body,
+            body: Bytes::new(),
         };
         let session = request.cookie(request.state.sessions.cookie_name());
         request.user = User::of(&request.state, &request.caller, session);
@@ -73,6 +68,19 @@ impl Request {
 
     pub(super) fn logged_in(&self) -> Result<&User, Error> {
         self.user.as_ref().ok_or_else(Error::login_required)
+    }
+
+    /// Counts the request in the share of its user, or of its address if the user has not logged in.
+    pub(super) fn admit(&self) -> Result<Account, Error> {
+        let user = self.logged_in()?;
+        let owner = if user.is_authenticated() {
+            Owner::Principal(user.principal.as_str().into())
+        } else {
+            Owner::Network(self.caller.network())
+        };
+        let image = self.state.node.image.load();
+        let replicas = image.brokers.keys().map(|id| image.topics.replica_count(*id));
+        self.state.budget.admit(owner, replicas.sum())
     }
 
     /// Refuses a request that a page of another origin has started. Such a page cannot read the response, but it could make a

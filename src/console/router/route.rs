@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::http::Method;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -11,10 +12,18 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::call::Timeouts;
-use super::{Access, Call, Items, Request, stream};
+use super::{Access, Call, Items, Request, body, stream};
+use crate::budget::Account;
+use crate::connections::Connection;
 use crate::error::Error;
 
-type Handler = Box<dyn Fn(Request) -> BoxFuture<'static, Result<Response, Error>> + Send + Sync>;
+type Responding = BoxFuture<'static, Result<Response, Error>>;
+
+enum Handler {
+    /// Needs no login, and holds only its connection.
+    Public(Box<dyn Fn(Request) -> Responding + Send + Sync>),
+    Admitted(Box<dyn Fn(Request, Account) -> Responding + Send + Sync>),
+}
 
 /// A route below `api/v1/`. The input of a GET route is its query string, that of a POST route its JSON body. Names of resources
 /// are never part of the path, because browsers and proxies rewrite `..` and `%2F`.
@@ -44,20 +53,19 @@ impl Route {
         F: Future<Output = Result<O, Error>> + Send + 'static,
     {
         let (checks, access) = (access.describe(), Arc::new(access));
-        Self::new(method, path, summary, checks, move |request| {
-            let authorized = authorize(&request, &access, Timeouts::PAGE);
+        Self::new(method, path, summary, checks, move |request, account| {
+            let authorized = authorize(&request, account, &access, Timeouts::PAGE);
             async move {
-                let (call, input) = authorized?;
+                // The reservation of the body covers the input.
+                let (_request, (call, input)) = (request, authorized?);
                 let output = handler(call.clone(), input).await;
-                Ok(crate::json::response(
-                    &output.map_err(|error| call.explain(error))?,
-                ))
+                crate::json::reserved_response(&call.account, &output.map_err(|error| call.explain(error))?)
             }
         })
     }
 
     /// A route that responds with JSON lines. The items are dropped when the browser disconnects or the user loses access.
-    pub fn stream<I, O, F>(
+    pub fn stream<I, F>(
         method: Method,
         path: &str,
         summary: &str,
@@ -66,18 +74,16 @@ impl Route {
     ) -> Self
     where
         I: DeserializeOwned + Send + 'static,
-        O: Serialize + Send + 'static,
-        F: Future<Output = Result<Items<O>, Error>> + Send + 'static,
+        F: Future<Output = Result<Items, Error>> + Send + 'static,
     {
         let (checks, access) = (access.describe(), Arc::new(access));
-        let mut route = Self::new(method, path, summary, checks, move |request| {
-            let authorized = authorize(&request, &access, Timeouts::LONG);
+        let mut route = Self::new(method, path, summary, checks, move |request, account| {
+            let authorized = authorize(&request, account, &access, Timeouts::LONG);
             async move {
-                let (call, input) = authorized?;
-                let permit = request.guarded.streams.acquire()?;
+                let (_request, (call, input)) = (request, authorized?);
                 let items = handler(call.clone(), input).await;
                 let items = items.map_err(|error| call.explain(error))?;
-                Ok(stream::response(call, permit, items))
+                Ok(stream::response(call, items))
             }
         });
         route.content_type = stream::CONTENT_TYPE;
@@ -89,7 +95,8 @@ impl Route {
     where
         F: Future<Output = Result<Response, Error>> + Send + 'static,
     {
-        Self::new(method, path, summary, Vec::new(), handler)
+        let handler = Handler::Public(Box::new(move |request: Request| handler(request).boxed()));
+        Self::with_handler(method, path, summary, Vec::new(), handler)
     }
 
     /// Allows other sites to send the browser here, as an OpenID provider does.
@@ -103,11 +110,22 @@ impl Route {
         path: &str,
         summary: &str,
         checks: Vec<String>,
-        handler: impl Fn(Request) -> F + Send + Sync + 'static,
+        handler: impl Fn(Request, Account) -> F + Send + Sync + 'static,
     ) -> Self
     where
         F: Future<Output = Result<Response, Error>> + Send + 'static,
     {
+        let boxed = move |request: Request, account: Account| handler(request, account).boxed();
+        Self::with_handler(method, path, summary, checks, Handler::Admitted(Box::new(boxed)))
+    }
+
+    fn with_handler(
+        method: Method,
+        path: &str,
+        summary: &str,
+        checks: Vec<String>,
+        handler: Handler,
+    ) -> Self {
         Self {
             method,
             path: path.to_owned(),
@@ -115,34 +133,65 @@ impl Route {
             checks,
             content_type: "application/json",
             allows_other_sites: false,
-            handler: Box::new(move |request: Request| handler(request).boxed()),
+            handler,
         }
     }
 
-    pub(super) async fn respond(self: Arc<Self>, request: Request) -> Result<Response, Error> {
-        let is_public = self.checks.is_empty();
+    pub(super) async fn respond(
+        self: Arc<Self>,
+        mut request: Request,
+        body: Body,
+        connection: &Connection,
+    ) -> Response {
+        let admitted = self.admit(&request);
+        request.body = match body::read(body, admitted.as_ref().map(Option::as_ref)).await {
+            Ok(body) => body,
+            Err(error) => return error.into_response(),
+        };
+        let Ok(Some(account)) = admitted else {
+            return self.handle(request, None).await.into_response();
+        };
+        let (_exemption, is_stream) = (connection.exempt(), self.content_type == stream::CONTENT_TYPE);
+        let (threads, of_handler) = (request.guarded.handlers.clone(), Some(account.clone()));
+        let handled = async move { self.handle(request, of_handler).await };
+        let response = threads.run(account.owner(), handled).await;
+        if is_stream && response.is_ok() {
+            connection.start_stream(account);
+        }
+        response.into_response()
+    }
+
+    /// Runs the checks that need no body. A public route has no account.
+    fn admit(&self, request: &Request) -> Result<Option<Account>, Error> {
+        let is_public = matches!(self.handler, Handler::Public(_));
         if !is_public {
             request.logged_in()?;
         }
         if !self.allows_other_sites {
             request.check_origin()?;
         }
-        // Unauthenticated clients must not delay the pages of users.
-        if is_public {
-            return (self.handler)(request).await;
+        (!is_public).then(|| request.admit()).transpose()
+    }
+
+    async fn handle(&self, request: Request, account: Option<Account>) -> Result<Response, Error> {
+        match &self.handler {
+            Handler::Public(handler) => handler(request).await,
+            Handler::Admitted(handler) => handler(request, account.ok_or_else(Error::login_required)?).await,
         }
-        let threads = request.guarded.handlers.clone();
-        threads.run(async move { (self.handler)(request).await }).await
     }
 }
 
 fn authorize<I: DeserializeOwned>(
     request: &Request,
+    account: Account,
     access: &Access<I>,
     timeouts: Timeouts,
 ) -> Result<(Call, I), Error> {
     let input: I = request.input()?;
-    Ok((Call::authorize(request, access, &input, timeouts)?, input))
+    Ok((
+        Call::authorize(request, account, access, &input, timeouts)?,
+        input,
+    ))
 }
 
 /// Returns the OpenAPI description of the console's routes. `x-authorization` lists the checks of each; it is empty if the route

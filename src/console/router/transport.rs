@@ -1,7 +1,8 @@
 //! The path of a user's Kafka requests: in process to this node, and with the credentials of this node to other brokers
 //! (decision 24).
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,21 +11,23 @@ use ottla_api::authorizer::{Operation, Resource};
 use ottla_api::{Ctx, table};
 use ottla_config::{Address, SettingError, Settings, keys};
 use ottla_peers::brokers::BrokerPeers;
-use ottla_peers::{InProcess, Peer, PeerError, PeerSettings, Transport, UntypedRequest};
+use ottla_peers::{InProcess, Memory, Peer, PeerError, PeerSettings, Transport, UntypedRequest};
 use ottla_quota::Measured;
 use ottla_wire::service::Service;
-use ottla_wire::{activity, repair};
+use ottla_wire::{WireError, activity, repair};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::access::Permission;
+use super::names;
+use super::quota::Throttles;
 use crate::Sources;
 
 pub const CLIENT_ID: &str = "ottla-console";
 /// The health check sends this API to find brokers that do not respond. Brokers require no permission for it.
 const API_VERSIONS: i16 = 18;
 const WRITE_TXN_MARKERS: i16 = 27;
-/// API key of Fetch.
+const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// Minimum timeout of requests to this node. No page can do without their responses, and they may wait for the controller.
@@ -39,6 +42,7 @@ pub(super) struct Brokers {
     heartbeat_age: Arc<dyn Fn() -> Option<Duration> + Send + Sync>,
     /// The error is the reason why this node cannot connect to brokers.
     others: Result<Others, SettingError>,
+    throttles: Throttles,
 }
 
 struct Others {
@@ -62,6 +66,7 @@ impl Brokers {
             service: sources.service.clone(),
             heartbeat_age: sources.heartbeat_age.clone(),
             others,
+            throttles: Throttles::default(),
         }
     }
 }
@@ -74,18 +79,29 @@ pub(super) struct UserTransport {
     /// Connections for fetches and changes, which would delay other users on a shared connection. They are closed with the
     /// HTTP request.
     dedicated: Mutex<Option<BrokerPeers>>,
+    memory: Memory,
+    paces_fetches: bool,
     declared: Vec<Permission>,
     /// Permissions of the requests to other brokers, since the last request that this node may have denied.
     relayed: Mutex<Vec<Permission>>,
 }
 
 impl UserTransport {
-    pub fn new(brokers: Arc<Brokers>, ctx: Ctx, declared: Vec<Permission>) -> Self {
+    pub fn new(
+        brokers: Arc<Brokers>,
+        ctx: Ctx,
+        declared: Vec<Permission>,
+        memory: Memory,
+        paces_fetches: bool,
+    ) -> Self {
         Self {
-            local: InProcess::new(brokers.service.clone(), ctx.connection.clone(), CLIENT_ID),
+            local: InProcess::new(brokers.service.clone(), ctx.connection.clone(), CLIENT_ID)
+                .limited_by(memory.clone()),
             brokers,
             ctx,
             dedicated: Mutex::default(),
+            memory,
+            paces_fetches,
             declared,
             relayed: Mutex::default(),
         }
@@ -95,8 +111,12 @@ impl UserTransport {
         self.relayed.lock().clone()
     }
 
-    /// Returns the connection for a request to another broker, or the reason why it must not be sent.
-    fn other(&self, broker_id: i32, address: &Address, key: i16) -> Result<Arc<Peer>, String> {
+    pub fn throttles(&self) -> &Throttles {
+        &self.brokers.throttles
+    }
+
+    /// Returns the connection and the permission for a request to another broker, or the reason why it must not be sent.
+    fn other(&self, broker_id: i32, address: &Address, key: i16) -> Result<(Arc<Peer>, Permission), String> {
         let permission = check_declared(&self.declared, key)?;
         // The cluster has only one name, so this check does not depend on the handler.
         if permission.resource == Resource::Cluster && !self.ctx.authorize_cluster(permission.operation) {
@@ -116,14 +136,36 @@ impl UserTransport {
                 .brokers
                 .get(&broker_id)
                 .map_or(-1, |broker| broker.epoch);
-            return Ok(others.shared.registered(broker_id, epoch, address.clone()));
+            return Ok((
+                others.shared.registered(broker_id, epoch, address.clone()),
+                permission,
+            ));
         }
         if self.has_stale_acls() {
             return Err("this broker cannot reach the controller, so its ACLs may be out of date".to_owned());
         }
         let mut dedicated = self.dedicated.lock();
-        let dedicated = dedicated.get_or_insert_with(|| BrokerPeers::new(others.settings.clone()));
-        Ok(dedicated.at(broker_id, address.clone()))
+        let dedicated = dedicated.get_or_insert_with(|| {
+            let settings = PeerSettings {
+                client_id: self.client_id(),
+                ..others.settings.clone()
+            };
+            BrokerPeers::new(settings).limited_by(self.memory.clone())
+        });
+        Ok((dedicated.at(broker_id, address.clone()), permission))
+    }
+
+    /// Other brokers list a producer under the principal of this node, so the client id of a write names the user.
+    fn client_id(&self) -> String {
+        let write = Permission {
+            operation: Operation::Write,
+            resource: Resource::Topic,
+        };
+        if self.declared.contains(&write) {
+            format!("{CLIENT_ID} ({})", &*self.ctx.connection.principal)
+        } else {
+            CLIENT_ID.to_owned()
+        }
     }
 
     /// A broker that is cut off from the controller loses its partitions. It must not serve those of other brokers instead,
@@ -139,19 +181,65 @@ impl UserTransport {
         node.authorizer.is_some() && (self.brokers.heartbeat_age)().is_none_or(|age| age > limit)
     }
 
-    /// Charges a response of another broker to the user's quota on this node, and waits for the throttle time. That broker
-    /// knows only the principal of this node.
-    async fn apply_fetch_quota(&self, bytes: usize) {
-        let principal: &str = &self.ctx.connection.principal;
-        let client = ottla_quota::Client {
-            user: principal.split_once(':').map_or(principal, |(_, name)| name),
-            client_id: CLIENT_ID,
+    /// Sends a request to another broker, with the checks and the quotas that this broker would apply to the user.
+    async fn relay(
+        &self,
+        broker_id: i32,
+        address: &Address,
+        request: UntypedRequest<'_>,
+        limit: Duration,
+    ) -> Result<(i16, Bytes), PeerError> {
+        let not_sent = |why: String| PeerError::NotSent {
+            address: address.clone(),
+            why,
         };
-        let quotas = &self.ctx.node.quotas;
-        let wait_ms = quotas.record(Measured::FetchedBytes, client, bytes as f64, self.ctx.now_ms());
-        if wait_ms > 0 {
-            sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
+        let (ctx, key) = (&self.ctx, request.key());
+        let (peer, permission) = self.other(broker_id, address, key).map_err(not_sent)?;
+        let has_acls = ctx.node.authorizer.is_some();
+        let (refusal, request_bytes) = (OnceLock::new(), AtomicUsize::new(0));
+        let check = |version: i16, body: &[u8]| {
+            if has_acls && let Err(why) = names::check_request(ctx, permission, (key, version), body) {
+                return Err(WireError::Unencodable(String::clone(refusal.get_or_init(|| why))));
+            }
+            request_bytes.store(body.len(), Ordering::Relaxed);
+            Ok(())
+        };
+        let response = peer.call_untyped(request.checked_by(&check), limit).await;
+        let (version, mut body) = response.map_err(|error| refusal.get().cloned().map_or(error, not_sent))?;
+        if key == PRODUCE {
+            let bytes = request_bytes.load(Ordering::Relaxed);
+            self.throttles().record(ctx, Measured::ProducedBytes, bytes);
+        } else if key == FETCH {
+            let wait = self.throttles().record(ctx, Measured::FetchedBytes, body.len());
+            if self.paces_fetches && !wait.is_zero() {
+                sleep(wait).await;
+            }
+        } else if has_acls {
+            let filtered = names::filter_response(ctx, &self.declared, (key, version), &body);
+            let address = address.clone();
+            if let Some(filtered) = filtered.map_err(|source| PeerError::Wire { address, source })? {
+                body = filtered.into();
+            }
         }
+        Ok((version, body))
+    }
+
+    async fn call_local(
+        &self,
+        address: &Address,
+        request: UntypedRequest<'_>,
+        limit: Duration,
+    ) -> Result<(i16, Bytes), PeerError> {
+        self.record_local(request.key());
+        let response = self
+            .local
+            .call(address, request, limit.max(LOCAL_TIMEOUT_MIN))
+            .await;
+        if request.key() == PRODUCE {
+            // The broker has counted the bytes, but its throttle time applies only to this HTTP request.
+            self.throttles().record(&self.ctx, Measured::ProducedBytes, 0);
+        }
+        response
     }
 
     fn record_local(&self, key: i16) {
@@ -172,19 +260,10 @@ impl Transport for UserTransport {
         limit: Duration,
     ) -> BoxFuture<'a, Result<(i16, Bytes), PeerError>> {
         if broker_id == self.ctx.node.config.node_id {
-            self.record_local(request.key());
-            return Box::pin(self.local.call(address, request, limit.max(LOCAL_TIMEOUT_MIN)));
+            Box::pin(self.call_local(address, request, limit))
+        } else {
+            Box::pin(self.relay(broker_id, address, request, limit))
         }
-        let peer = self.other(broker_id, address, request.key());
-        Box::pin(async move {
-            let address = address.clone();
-            let peer = peer.map_err(|why| PeerError::NotSent { address, why })?;
-            let (version, body) = peer.call_untyped(request, limit).await?;
-            if request.key() == FETCH {
-                self.apply_fetch_quota(body.len()).await;
-            }
-            Ok((version, body))
-        })
     }
 }
 

@@ -37,10 +37,7 @@ pub(super) struct Demo {
 }
 
 pub(super) fn run(arguments: &Demo) -> ExitCode {
-    logging::init_at_level(
-        LogFormat::Text,
-        "error,ottla_program=info,ottla_console::audit=info",
-    );
+    logging::init_at_level(LogFormat::Text, "error,ottla_program=info");
     open_file_limit::raise_open_files();
     match try_run(arguments) {
         Ok(()) => ExitCode::SUCCESS,

@@ -132,6 +132,17 @@ enum Inner {
 }
 
 impl Records {
+    /// Returns the memory of the records that have not been returned yet, including memory that they share with their batch.
+    pub fn memory_bytes(&self) -> usize {
+        match &self.0 {
+            Inner::Current { blob, .. } => blob.len(),
+            Inner::Legacy(records) => {
+                let records = records.as_slice();
+                size_of_val(records) + records.iter().map(Record::data_bytes).sum::<usize>()
+            }
+        }
+    }
+
     fn of(header: &BatchHeader, blob: Bytes) -> Result<Self, BatchError> {
         Ok(Self(Inner::Current {
             header: *header,

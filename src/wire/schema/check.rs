@@ -99,21 +99,21 @@ fn check_shape(
     Ok(walk.rest.len())
 }
 
-struct Walk<'a> {
-    rest: &'a [u8],
-    version: i16,
-    flexible: bool,
+pub(super) struct Walk<'a> {
+    pub rest: &'a [u8],
+    pub version: i16,
+    pub flexible: bool,
     /// Remaining memory for the decoded message.
     budget_bytes: usize,
     listed_bytes_min: usize,
     /// Current field, for error messages.
-    field: &'static str,
+    pub field: &'static str,
     /// Error codes other than NONE so far; `None` if they are not collected.
     errors: Option<Vec<i16>>,
 }
 
 impl<'a> Walk<'a> {
-    fn new(message: &Message, version: i16, body: &'a [u8]) -> Self {
+    pub fn new(message: &Message, version: i16, body: &'a [u8]) -> Self {
         Self {
             rest: body,
             version,
@@ -162,7 +162,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn scalar(&mut self, kind: Kind, nullable: bool) -> Result<(), Problem> {
+    pub fn scalar(&mut self, kind: Kind, nullable: bool) -> Result<(), Problem> {
         match kind {
             Kind::Fixed(len) => self.skip(len),
             Kind::Code => {
@@ -185,7 +185,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn tagged_fields(&mut self, fields: &[Field]) -> Result<(), Problem> {
+    pub fn tagged_fields(&mut self, fields: &[Field]) -> Result<(), Problem> {
         let count = self.uvarint()?;
         if count > TAGGED_FIELDS_MAX {
             return Err(Problem::TooManyTags(count));
@@ -217,7 +217,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Reads the byte before a nullable structure, and returns whether the structure is present.
-    fn presence(&mut self) -> Result<bool, Problem> {
+    pub fn presence(&mut self) -> Result<bool, Problem> {
         let [byte] = self.array()?;
         Ok(i8::from_be_bytes([byte]) >= 0)
     }
@@ -231,7 +231,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Reads the length of an array or byte field. Null counts as empty.
-    fn count(&mut self, nullable: bool) -> Result<usize, Problem> {
+    pub fn count(&mut self, nullable: bool) -> Result<usize, Problem> {
         let announced = if self.flexible {
             i64::from(self.uvarint()?) - 1
         } else {
@@ -242,7 +242,7 @@ impl<'a> Walk<'a> {
 
     /// Validates a length. An element takes at least one byte, so a length or count above the number of remaining bytes
     /// is invalid.
-    fn bounded(&self, announced: i64, nullable: bool) -> Result<usize, Problem> {
+    pub fn bounded(&self, announced: i64, nullable: bool) -> Result<usize, Problem> {
         match usize::try_from(announced) {
             Ok(len) if len <= self.rest.len() => Ok(len),
             _ if announced == -1 && nullable => Ok(0),
@@ -269,13 +269,13 @@ impl<'a> Walk<'a> {
         Ok(value)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Problem> {
+    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Problem> {
         let (head, rest) = self.rest.split_first_chunk().ok_or(Problem::Truncated)?;
         self.rest = rest;
         Ok(*head)
     }
 
-    fn skip(&mut self, len: usize) -> Result<(), Problem> {
+    pub fn skip(&mut self, len: usize) -> Result<(), Problem> {
         self.rest = self.rest.get(len..).ok_or(Problem::Truncated)?;
         Ok(())
     }

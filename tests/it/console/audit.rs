@@ -42,6 +42,30 @@ fn each_attempt_is_one_line_that_a_name_cannot_break() {
 }
 
 #[test]
+fn changes_and_exports_are_logged_at_every_log_level() {
+    let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+    let console = format!("--override=ottla.console.listeners={address}");
+    let node = Running::start(folder.path(), &[&FREE_PORTS[..], &[console.as_str()]].concat());
+    let mut page = Browser::at(address.parse().unwrap());
+    for logger in ["root", "ottla.console"] {
+        let level = json!({"broker": 1, "logger": logger, "level": "FATAL"});
+        page.change("set-log-level/apply", &level).json();
+    }
+    page.change("create-topic/apply", &json!({"topic": "t"})).json();
+    let export = json!({"search": {"topic": "t", "filter": "a\nb", "limit": 7}, "format": "csv"});
+    assert_eq!(page.post("records/export", &export).status, 200);
+
+    let log = node.stop_and_read_log();
+    assert_eq!(log.matches(r#"change="set-log-level""#).count(), 2, "{log}");
+    for line in [
+        r#"change="create-topic""#,
+        r#"principal="User:ANONYMOUS" address=127.0.0.1 resource="topic/t" selection="limit 7, filter a\nb" result="started""#,
+    ] {
+        assert!(log.contains(line), "{line}: {log}");
+    }
+}
+
+#[test]
 fn passwords_are_not_logged() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
     let console = format!("--override=ottla.console.listeners={address}");

@@ -217,25 +217,11 @@ fn a_throttled_move_is_listed_and_cancelled() {
     let count = |name| metrics[&format!("kafka_server_replicamanager_{name}partitions")];
     assert_eq!((count("reassigning"), count("underreplicated")), (1.0, 0.0));
     assert_eq!(
-        page.change("spread-partitions/preview", &all).error(),
-        "409 conflict"
-    );
-    assert_eq!(
         apply(&mut page, "cancel-reassignment", &all)["differences"][0]["new"],
         "3"
     );
     assert_eq!(page.get("cluster/reassignments").json()["moves"], json!([]));
-
-    for name in ["a", "b", "c", "d", "e"] {
-        let topic = create_with(&mut own.client(), name, &[3], 1);
-        wait_until_led(&[&own], &topic, 3, &[3]);
-    }
     assert!(is_throttled(&mut page), "the throttle belongs to the operator");
-    let spread = apply(&mut page, "spread-partitions", &all);
-    assert_eq!(
-        json!([spread["command"], spread["differences"][0]["new"]]),
-        json!(["ottla reassign plan | ottla reassign apply - --yes", "2"])
-    );
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::io::Write;
 use std::net::TcpListener;
-use std::sync::mpsc;
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
@@ -69,38 +68,16 @@ fn a_record_cannot_expand_in_an_export() {
 }
 
 #[test]
-fn the_number_of_exports_is_limited() {
-    let (release, released) = mpsc::channel::<()>();
-    let registry = StandIn::start(move |_, _| {
-        released.recv().ok();
-        (404, json!({}))
-    });
-    let node = Node::start_with(&[HERE, ("ottla.console.schema.registry.url", &registry.url)]);
-    let topic = create_topic(&mut node.client(), "t");
-    produce(&mut node.client(), &topic, batch(&["\0\0\0\0\x01a"]));
-    let (page, export) = (
-        Browser::open(&node),
-        json!({"search": {"topic": "t"}, "format": "csv"}),
-    );
-    let open = || Stream::open(&page, "records/export", &export);
-    let streams = [(); 5].map(|()| open());
-    assert_eq!(
-        streams.each_ref().map(|stream| stream.status),
-        [200, 200, 200, 200, 429]
-    );
-    drop((streams, release));
-    until("the exports have ended", || open().status == 200);
-}
-
-#[test]
 fn abandoned_changes_count_towards_the_limit_of_their_user() {
     let worker = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", worker.local_addr().unwrap());
-    let node = sasl::start(&[HERE, ("ottla.console.connect.main.url", &url)]);
+    let budget = ("ottla.console.memory.bytes", "67108864");
+    let node = sasl::start(&[HERE, budget, ("ottla.console.connect.main.url", &url)]);
     let mut page = Browser::logged_in(&node, "alice", "secret");
     let pause = json!({"change": {"cluster": "main", "connector": "db", "action": "pause"}});
     let request = page.request("POST", "changes/operate-connector/apply", &pause.to_string());
-    let waiting = [(); 8].map(|()| {
+    // Each change holds a little more than 1 MiB of the 32 MiB of its user.
+    let waiting = [(); 31].map(|()| {
         let mut abandoned = connect(page.address);
         abandoned.write_all(request.as_bytes()).unwrap();
         worker.accept().unwrap()
@@ -217,7 +194,7 @@ fn another_name_does_not_reveal_a_hidden_subject() {
 /// `benches/console` measures the latency of Produce under this load.
 #[test]
 fn metrics_and_produce_are_served_beside_50_searches_and_50_tails() {
-    let node = Node::start_with(&[HERE]);
+    let node = Node::start_with(&[HERE, ("ottla.console.memory.bytes", "2147483648")]);
     let (searched, followed) = (
         create_topic(&mut node.client(), "searched"),
         create_topic(&mut node.client(), "followed"),

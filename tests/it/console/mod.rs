@@ -1,6 +1,7 @@
 //! Tests of the console over real HTTP, and the HTTP client that they use.
 
 mod access;
+mod attacks;
 mod audit;
 mod balance;
 mod clients;
@@ -15,6 +16,7 @@ mod peer_reports;
 mod permissions;
 mod prometheus;
 mod protobuf;
+mod quotas;
 mod records;
 mod server;
 mod stand_in;

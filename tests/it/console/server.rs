@@ -100,6 +100,19 @@ fn changes_without_a_login_need_an_open_cluster_and_a_loopback_listener() {
 }
 
 #[test]
+fn a_setting_allows_changes_from_other_machines_only_on_an_open_cluster() {
+    let settings = [
+        ("ottla.console.listeners", "0.0.0.0:0"),
+        ("ottla.console.anonymous.changes.enable", "true"),
+    ];
+    for (principal, status) in [("", 200), ("User:console", 403)] {
+        let node = Node::start_with(&[&settings[..], &[("ottla.console.principal", principal)]].concat());
+        let response = Browser::open(&node).change("create-topic/apply", &json!({"topic": "t"}));
+        assert_eq!(response.status, status, "{}", response.body);
+    }
+}
+
+#[test]
 fn a_used_console_port_does_not_prevent_the_start() {
     let first = Node::start_with(&[HERE]);
     let taken = first.console_address().to_string();
@@ -112,7 +125,7 @@ fn a_used_console_port_does_not_prevent_the_start() {
 #[test]
 fn idle_connections_do_not_block_other_clients() {
     let node = Node::start_with(&[HERE]);
-    let hanging: Vec<TcpStream> = (0..40).map(|_| connect(node.console_address())).collect();
+    let hanging: Vec<TcpStream> = (0..100).map(|_| connect(node.console_address())).collect();
     assert_eq!(get(&node, "/api/v1/session").status, 200);
     drop(hanging);
     assert_eq!(get(&node, "/api/v1/session").status, 200);

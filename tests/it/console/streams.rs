@@ -105,13 +105,16 @@ fn polling_and_streams_do_not_delay_the_idle_logout() {
 }
 
 #[test]
-fn streams_have_their_own_limit_and_end_with_their_connection() {
+fn streams_count_towards_the_budget_and_end_with_their_connection() {
     let node = Node::start_with(&[HERE]);
     create_topic(&mut node.client(), "t");
     let page = Browser::open(&node);
     let is_accepted = |watch: &Watch| watch.status_line.contains(" 200 ");
-    let mut open: Vec<Watch> = (0..128).map(|_| Watch::open(&page)).collect();
-    assert!(open.iter().all(is_accepted));
+    let mut open: Vec<Watch> = (0..100)
+        .map(|_| Watch::open(&page))
+        .take_while(is_accepted)
+        .collect();
+    assert!((90..=96).contains(&open.len()), "{}", open.len());
     assert!(Watch::open(&page).status_line.contains(" 429 "));
     assert_eq!(get(&node, "/metrics").status, 200);
     assert_eq!(

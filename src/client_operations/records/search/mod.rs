@@ -118,7 +118,7 @@ impl Search {
         })
     }
 
-    /// Returns the next event. Fails only if the matcher fails. This method is cancel safe.
+    /// Returns the next event. Fails only if the matcher fails or the memory limit is reached. This method is cancel safe.
     ///
     /// It decompresses and matches up to a response without yielding, so call it on a thread that serves no other requests.
     pub async fn next<M: RecordMatcher>(&mut self, matcher: &mut M) -> Result<SearchEvent, M::Error> {

@@ -9,11 +9,13 @@ use std::ops::Range;
 
 use ottla_base::{TopicPartition, Uuid};
 use ottla_client::FetchedBatches;
+use ottla_peers::{Memory, Reservation};
 use ottla_storage::batch::AnyBatch;
 use tokio::task::yield_now;
 
 use super::{Order, PartitionCoverage, SearchOffsets};
-use crate::records::scan::Scan;
+use crate::OperationError;
+use crate::records::scan::{Scan, ScanError};
 use crate::records::{FoundRecord, Missing, RecordMatcher, ScanOptions};
 
 /// Limit for the matches of a window, which always keeps one. Also the target for the fetched size of a window.
@@ -49,6 +51,8 @@ struct Window {
     matches: VecDeque<FoundRecord>,
     matches_bytes: usize,
     undecodable: Vec<Range<i64>>,
+    /// Covers the capacity of `undecodable`.
+    reservation: Reservation,
     /// Frontier of the partition after the matches have been returned.
     frontier: Option<i64>,
 }
@@ -65,18 +69,23 @@ impl Window {
         (span as i64).max(1)
     }
 
-    fn add_undecodable(&mut self, offsets: Range<i64>) {
+    fn add_undecodable(&mut self, offsets: Range<i64>, memory: &Memory) -> Result<(), OperationError> {
         match self.undecodable.last_mut() {
             Some(last) if last.end == offsets.start => last.end = offsets.end,
             _ => self.undecodable.push(offsets),
         }
+        let bytes = self.undecodable.capacity() * size_of::<Range<i64>>();
+        if bytes > self.reservation.bytes() {
+            self.reservation = memory.reserve(bytes)?;
+        }
+        Ok(())
     }
 
     /// Adds a match. If the window is full, it shrinks at the end that the search reaches last.
     fn add_match(&mut self, found: FoundRecord, order: Order, matches_max: usize) {
         let offset = found.consumed.record.offset;
         self.matches_bytes += found.memory_bytes();
-        self.matches.push_back(found.detached());
+        self.matches.push_back(found);
         match order {
             Order::OldestFirst if self.matches.len() >= matches_max || self.matches_bytes > WINDOW_BYTES => {
                 self.offsets.end = offset + 1;
@@ -259,10 +268,11 @@ impl PartitionSearch {
         for scanned in &mut scan {
             let found = match scanned {
                 Ok(found) => found,
-                Err(batch) => {
-                    let describe = || format!("batch at offset {}: {}", batch.offsets.start, batch.error);
+                Err(ScanError::Memory(error)) => return Err(OperationError::from(error).into()),
+                Err(ScanError::Unreadable { offsets, error }) => {
+                    let describe = || format!("batch at offset {}: {error}", offsets.start);
                     self.batch_error.get_or_insert_with(describe);
-                    window.add_undecodable(batch.offsets);
+                    window.add_undecodable(offsets, &options.memory)?;
                     // The batch may have been a compression bomb, and the response can have hundreds of them.
                     yield_now().await;
                     continue;
@@ -273,9 +283,10 @@ impl PartitionSearch {
                 matcher.check(&found.consumed).await?,
             );
             if verdict.is_undecodable {
-                window.add_undecodable(offset..offset + 1);
+                window.add_undecodable(offset..offset + 1, &options.memory)?;
             }
             if verdict.is_match {
+                let found = found.detached(&options.memory).map_err(OperationError::from)?;
                 window.add_match(found, self.order, matches_max);
             }
             if offset + 1 >= window.offsets.end {

@@ -145,7 +145,7 @@ pub fn broker_markers(call: &Call) -> BTreeMap<i32, BrokerMarkers> {
 }
 
 /// Formats a size in decimal units, like the page.
-pub fn size_text(bytes: u64) -> String {
+fn size_text(bytes: u64) -> String {
     match bytes as f64 {
         ..1e3 => format!("{bytes} B"),
         size @ ..1e6 => format!("{:.0} kB", size / 1e3),

@@ -8,12 +8,11 @@ use ottla_api::authorizer::Operation::{Alter, Describe};
 use ottla_api::authorizer::Resource;
 use ottla_base::TopicPartition;
 use ottla_client::{Client, count, join};
-use ottla_client_operations::reassignment::{self, Move, Moving};
-use ottla_client_operations::{balancer, elections, log_dirs};
+use ottla_client_operations::reassignment::{self, Moving};
+use ottla_client_operations::{elections, log_dirs};
 use serde::{Deserialize, Serialize};
 
 use super::{on_cluster, topics_with};
-use crate::api::balance::size_text;
 use crate::api::topics::find;
 use crate::error::{Code, Error, sentence};
 use crate::router::{Access, Call, Change, Difference, Gap, NoInput, Preview, Route, command};
@@ -32,7 +31,6 @@ pub fn routes() -> Vec<Route> {
         list,
     )];
     routes.extend(Route::change::<ElectLeaders>());
-    routes.extend(Route::change::<Spread>());
     routes.extend(Route::change::<Cancel>());
     routes
 }
@@ -200,97 +198,6 @@ impl Change for ElectLeaders {
         let (failed, all) = (outcome.failures.len(), count(partitions.len(), "election"));
         let message = format!("{failed} of {all} failed, such as {first}");
         Err(Error::new(Code::Unavailable, sentence(&message)))
-    }
-}
-
-/// Previews the moves of a plan. `planning` is the command that prints the plan.
-async fn preview_plan(
-    call: &Call,
-    client: &Client,
-    plan: &balancer::Plan,
-    topics: &[String],
-    planning: &str,
-) -> Result<(Preview, reassignment::Change), Error> {
-    if let Some(moving) = visible_moves(call, client, topics).await?.first() {
-        let why = format!(
-            "Partitions of {} are being moved. Wait for the moves, or cancel them.",
-            moving.topic
-        );
-        return Err(Error::new(Code::Conflict, why));
-    }
-    let change = reassignment::Change::new(client, &reassignment::assignments(plan)).await?;
-    let mut consequences = vec![describe_traffic(&change.moves, plan.copied_bytes)];
-    consequences.extend(plan.blocked.iter().map(|blocked| blocked.message.clone()));
-    let differences = change.moves.iter().take(DIFFERENCES_MAX).map(|one| Difference {
-        name: format!("replicas of {}-{}", one.topic, one.partition),
-        old: Some(join(&one.from, ", ")),
-        new: Some(join(&one.to, ", ")),
-    });
-    let preview = Preview {
-        summary: format!("Reassign {}", count(change.moves.len(), "partition")),
-        differences: differences.collect(),
-        consequences,
-        command: format!("{planning} | ottla reassign apply - --yes"),
-        confirm: None,
-    };
-    Ok((preview, change))
-}
-
-fn describe_traffic(moves: &[Move], copied_bytes: u64) -> String {
-    let added = |one: &Move| one.to.iter().filter(|id| !one.from.contains(id)).count();
-    let replicas: usize = moves.iter().map(added).sum();
-    if replicas == 0 {
-        return "Copies no records.".to_owned();
-    }
-    let size = size_text(copied_bytes);
-    format!(
-        "Copies {} with {size} between brokers, without a throttle. To limit the traffic, use the command with --throttle.",
-        count(replicas, "replica")
-    )
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Spread {
-    topic: Scope,
-}
-
-impl Change for Spread {
-    const NAME: &'static str = "spread-partitions";
-    const SUMMARY: &'static str = "Spread partitions evenly over the running brokers and their racks";
-    const FOLLOWS_TRAFFIC: bool = true;
-    type Plan = reassignment::Change;
-
-    fn access() -> Access<Self> {
-        may_change()
-    }
-
-    fn resource(&self) -> String {
-        self.topic.resource()
-    }
-
-    async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
-        let (names, client) = (self.topic.check(call)?, call.client().await?);
-        let plan = balancer::plan_topics(&client, names, &[], None).await?;
-        let planning = self.topic.command("reassign plan");
-        let (mut preview, change) = preview_plan(call, &client, &plan, names, &planning).await?;
-        let image = call.ctx.image();
-        for broker in image.brokers.values().filter(|broker| broker.fenced) {
-            let id = broker.id;
-            if change.moves.iter().any(|one| one.from.contains(&id)) {
-                preview
-                    .consequences
-                    .push(format!("Broker {id} is fenced, so it loses its replicas."));
-            }
-        }
-        Ok((preview, change))
-    }
-
-    async fn apply(&self, call: &Call, change: Self::Plan) -> Result<(), Error> {
-        if !change.moves.is_empty() {
-            change.start(&call.client().await?).await?;
-        }
-        Ok(())
     }
 }
 

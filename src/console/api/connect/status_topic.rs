@@ -8,6 +8,7 @@ use ottla_api::authorizer::{Operation, Resource};
 use ottla_base::TopicPartition;
 use ottla_client_connect::{Connector, ConnectorType, Settings, StatusRecordError, StatusTopic};
 use ottla_client_operations::records::{FoundRecord, Order, SearchRequest};
+use ottla_quota::Measured;
 use serde::Deserialize;
 use tokio::time::timeout;
 
@@ -40,7 +41,8 @@ struct TopicQuery {
 }
 
 async fn list(call: Call, TopicQuery { topic }: TopicQuery) -> Result<Items<Summary>, Error> {
-    let scan = call.state.scans.run(read(call.clone(), topic.clone()));
+    let _states = call.account.reserve(StatusTopic::BYTES_MAX)?;
+    let scan = call.scan(read(call.clone(), topic.clone()));
     let states = timeout(READ_TIME_MAX, scan).await.map_err(|_| {
         let why = format!(
             "Failed to read topic {topic} within {} s.",
@@ -67,12 +69,13 @@ async fn list(call: Call, TopicQuery { topic }: TopicQuery) -> Result<Items<Summ
 }
 
 async fn read(call: Call, name: String) -> Result<StatusTopic, Error> {
+    call.wait_for_quota(Measured::FetchedBytes).await?;
     let topic = find(&call.ctx.image(), &name)?;
     let indexes = topic.partitions.keys();
     let partitions = indexes.map(|index| TopicPartition::new(name.as_str(), *index));
     let request = SearchRequest {
         order: Order::OldestFirst,
-        options: scan_options(true),
+        options: scan_options(&call, true),
         ..SearchRequest::new(partitions.collect(), usize::MAX)
     };
     let other_topic = || {
@@ -94,7 +97,7 @@ async fn read(call: Call, name: String) -> Result<StatusTopic, Error> {
         Ok(())
     };
     let encodings = Encodings::new(&call.state, &name, None, None);
-    let mut all = Matcher::new(call.state.clone(), "", encodings)?;
+    let mut all = Matcher::new(&call, "", encodings)?;
     read_each(Arc::new(call.client().await?), request, &mut all, apply).await?;
     if invalid > valid {
         return Err(other_topic());

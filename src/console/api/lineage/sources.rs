@@ -55,7 +55,8 @@ impl Sources {
                 .map(|one| one.application)
                 .collect();
             // A search in the console does not make the console a reader of the topic.
-            applications.retain(|application| application.client_id.as_deref() != Some(CLIENT_ID));
+            let is_console = |id: &str| id.split(" (").next() == Some(CLIENT_ID);
+            applications.retain(|application| !application.client_id.as_deref().is_some_and(is_console));
             let mut lineage = Lineage::new(&applications, &connectors);
             for topology in &topologies {
                 add_topology(&mut lineage, topology);

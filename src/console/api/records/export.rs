@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use futures::StreamExt;
 use jiff::Timestamp;
 use ottla_client::ConsumedRecord;
 use ottla_client_operations::records::FoundRecord;
@@ -13,14 +12,15 @@ use ottla_client_serdes::{Content, Decoded, DecodedRecord, Decoding, Encoding, P
 use ottla_config::keys;
 use serde::Deserialize;
 
-use super::check_enabled;
 use super::matcher::{Encodings, decode};
-use super::search::{Chunk, Format, Query};
+use super::search::{Format, Query};
+use super::start_reading;
 use super::view::decode_header;
+use crate::audit::Attempt;
 use crate::error::{Code, Error};
 use crate::router::{Call, Items};
 
-/// Limit for a line, and for a record before its conversion. Escaping can make a line six times as large as its record.
+/// Limit for a line, and for the estimate of its size before the conversion.
 const LINE_BYTES_MAX: usize = 16 << 20;
 /// Memory that the conversion needs for a header, even for an empty one.
 const HEADER_BYTES: usize = 128;
@@ -43,8 +43,20 @@ enum FileFormat {
     Csv,
 }
 
-pub async fn export(call: Call, export: Export) -> Result<Items<Chunk<String>>, Error> {
-    check_enabled(&call)?;
+pub async fn export(call: Call, export: Export) -> Result<Items, Error> {
+    let items = start(call.clone(), &export).await;
+    let attempt = Attempt {
+        principal: &call.ctx.connection.principal,
+        address: call.ctx.connection.peer_addr.ip(),
+        resource: &format!("topic/{}", export.search.topic),
+        error: items.as_ref().err(),
+    };
+    attempt.log_export(&export.search.describe());
+    items
+}
+
+async fn start(call: Call, export: &Export) -> Result<Items, Error> {
+    start_reading(&call).await?;
     if !call.state.settings.allows_export {
         let key = keys::OTTLA_CONSOLE_EXPORT_ENABLE;
         return Err(Error::new(
@@ -52,13 +64,22 @@ pub async fn export(call: Call, export: Export) -> Result<Items<Chunk<String>>, 
             format!("Export is switched off by {key}."),
         ));
     }
-    let permit = call.state.exports.clone().try_acquire_owned();
-    let permit = permit.map_err(|_| Error::too_many_requests("exports on this node", 5))?;
-    let chunks = export.search.stream(call, export.format).await?;
-    let with_permit = chunks.inspect(move |_| {
-        let _permit = &permit;
-    });
-    Ok(with_permit.boxed())
+    export.search.stream(call, export.format).await
+}
+
+/// Estimates the size of data in a line. A control character in a text becomes an escape sequence of six bytes.
+fn escaped_bytes(data: &[u8]) -> usize {
+    let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
+    let controls = str::from_utf8(data).map_or(0, |text| text.bytes().filter(is_control).count());
+    data.len() + 5 * controls
+}
+
+/// Returns the size of the text that decoding has created.
+fn decoded_bytes(decoded: Option<&Decoded<'_>>) -> usize {
+    match decoded.map(|decoded| &decoded.content) {
+        Some(Content::Json(Cow::Owned(text)) | Content::Text(Cow::Owned(text))) => text.len(),
+        _ => 0,
+    }
 }
 
 impl Format for FileFormat {
@@ -82,13 +103,24 @@ impl Format for FileFormat {
                 "The record at offset {offset} of {partition} is too large for an export. Use ottla consume."
             )))
         };
-        check_size(record.data_bytes() + record.headers.slices().count() * HEADER_BYTES)?;
+        let headers = record.headers.slices();
+        let headers =
+            headers.map(|(name, value)| HEADER_BYTES + escaped_bytes(name) + value.map_or(0, escaped_bytes));
+        let parts = record
+            .key
+            .iter()
+            .chain(&record.value)
+            .map(|part| escaped_bytes(part));
+        check_size(headers.chain(parts).sum())?;
         let line = if let Self::Json = self {
             DecodedRecord::from(consumed).to_json()
         } else {
             let decoder = &call.state.decoder;
             let key = decode(decoder, Payload::key(&consumed), &encodings.key).await?;
+            // The scan can end its turn while it loads the schema of the value.
+            let of_key = call.account.reserve(decoded_bytes(key.as_ref()))?;
             let value = decode(decoder, Payload::value(&consumed), &encodings.value).await?;
+            check_size(of_key.bytes() + decoded_bytes(value.as_ref()))?;
             match self {
                 Self::Csv => csv_line(&consumed, key, value),
                 _ => decoded_json_line(&consumed, key, value),

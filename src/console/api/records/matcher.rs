@@ -1,15 +1,16 @@
 //! Applies the content of the search box to decoded records.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use ottla_client::ConsumedRecord;
 use ottla_client_filter::Filter;
 use ottla_client_operations::records::{RecordMatcher, Verdict};
 use ottla_client_serdes::{Content, DecodeOptions, Decoded, Decoder, Encoding, Payload};
+use ottla_peers::Reservation;
 use tokio::task::yield_now;
 
 use crate::error::{Code, Error, sentence};
+use crate::router::Call;
 use crate::state::State;
 
 /// Size of the records, before and after decoding, after which a scan ends its turn.
@@ -39,17 +40,19 @@ impl Encodings {
 }
 
 pub struct Matcher {
-    state: Arc<State>,
+    call: Call,
     filter: Filter,
+    _of_filter: Reservation,
     pub encodings: Encodings,
     turn_bytes: usize,
 }
 
 impl Matcher {
-    pub fn new(state: Arc<State>, filter: &str, encodings: Encodings) -> Result<Self, Error> {
+    pub fn new(call: &Call, filter: &str, encodings: Encodings) -> Result<Self, Error> {
         let filter = Filter::parse(filter).map_err(|error| Error::invalid(sentence(&error.to_string())))?;
         Ok(Self {
-            state,
+            call: call.clone(),
+            _of_filter: call.account.reserve(filter.memory_bytes())?,
             filter,
             encodings,
             turn_bytes: 0,
@@ -96,6 +99,7 @@ impl RecordMatcher for Matcher {
             Filter::Expression(expression) => (expression.reads_key(), expression.reads_value()),
         };
         let (mut record, mut is_undecodable) = (Cow::Borrowed(&consumed.record), false);
+        let mut _of_key = None;
         for is_key in [true, false] {
             let (payload, options) = match is_key {
                 true if reads_key => (Payload::key(consumed), &self.encodings.key),
@@ -109,7 +113,7 @@ impl RecordMatcher for Matcher {
             {
                 continue;
             }
-            let Some(decoded) = decode(&self.state.decoder, payload, options).await? else {
+            let Some(decoded) = decode(&self.call.state.decoder, payload, options).await? else {
                 continue;
             };
             if decoded.problem.is_some() {
@@ -120,6 +124,8 @@ impl RecordMatcher for Matcher {
                 self.turn_bytes += text.len();
                 let record = record.to_mut();
                 let part = if is_key {
+                    // The scan can end its turn while it loads the schema of the value.
+                    _of_key = Some(self.call.account.reserve(text.len())?);
                     &mut record.key
                 } else {
                     &mut record.value

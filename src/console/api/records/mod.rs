@@ -17,6 +17,7 @@ use ottla_api::authorizer::{Operation, Resource};
 use ottla_client::Isolation;
 use ottla_client_operations::records::{Missing, ScanOptions};
 use ottla_config::keys;
+use ottla_quota::Measured;
 
 pub use self::matcher::{Encodings, Matcher};
 pub use self::search::read_each;
@@ -72,9 +73,10 @@ fn access<I>(operation: Operation, topic: fn(&I) -> &str) -> Access<I> {
     requires(operation).and(requires(Operation::Describe))
 }
 
-fn check_enabled(call: &Call) -> Result<(), Error> {
+/// Fails if records are switched off, or if the user has exceeded the quota.
+async fn start_reading(call: &Call) -> Result<(), Error> {
     if call.state.settings.shows_records {
-        return Ok(());
+        return call.wait_for_quota(Measured::FetchedBytes).await;
     }
     let key = keys::OTTLA_CONSOLE_RECORDS_ENABLE;
     Err(Error::new(
@@ -83,7 +85,7 @@ fn check_enabled(call: &Call) -> Result<(), Error> {
     ))
 }
 
-pub fn scan_options(includes_uncommitted: bool) -> ScanOptions {
+pub fn scan_options(call: &Call, includes_uncommitted: bool) -> ScanOptions {
     ScanOptions {
         isolation: if includes_uncommitted {
             Isolation::ReadUncommitted
@@ -91,6 +93,7 @@ pub fn scan_options(includes_uncommitted: bool) -> ScanOptions {
             Isolation::ReadCommitted
         },
         batch_bytes_max: BATCH_BYTES_MAX,
+        memory: call.account.memory(),
         ..ScanOptions::default()
     }
 }

@@ -13,6 +13,8 @@ use ottla_client::{Producer, ProducerSettings, count};
 use ottla_client_serdes::{Encoder, RegistryError, SchemaSelector, as_json};
 use ottla_config::ClientConfig;
 use ottla_metadata::image::Topic;
+use ottla_peers::Reservation;
+use ottla_quota::Measured;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -32,6 +34,8 @@ pub struct NewRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<(Bytes, Option<Bytes>)>,
+    /// Covers the record, unless the reservation of the request's body does.
+    pub reservation: Reservation,
 }
 
 /// Returns a topic to which clients can write. The producer would create a missing one.
@@ -46,6 +50,9 @@ pub fn find_target(call: &Call, name: &str) -> Result<Arc<Topic>, Error> {
 
 /// Writes the records, and waits until all in-sync replicas have them.
 pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<(), Error> {
+    call.wait_for_quota(Measured::ProducedBytes).await?;
+    let bytes = records.iter().map(|record| record.reservation.bytes());
+    let _batches = call.account.reserve(bytes.sum())?;
     let settings = ProducerSettings {
         record_bytes_max: BATCH_BYTES_MAX,
         delivery_timeout: DELIVERY_TIMEOUT,
@@ -350,6 +357,7 @@ impl Change for Produce {
                 .iter()
                 .map(Header::encode)
                 .collect::<Result<_, _>>()?,
+            reservation: Reservation::default(),
         };
         Ok((preview, record))
     }

@@ -20,10 +20,10 @@ use tokio::task::yield_now;
 
 use super::matcher::{Encodings, Matcher};
 use super::view::{Extent, RecordView};
-use super::{check_enabled, gaps, scan_options, unavailable};
+use super::{gaps, scan_options, start_reading, unavailable};
 use crate::error::{Error, sentence};
 use crate::json::Long;
-use crate::router::{Call, Gap, Items};
+use crate::router::{Call, Gap, Item, Items};
 
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;
@@ -76,11 +76,26 @@ fn bound(point: Option<Point>, default: Position) -> Bound {
 
 impl Query {
     pub async fn matcher(&self, call: &Call) -> Result<Matcher, Error> {
-        let (state, filter) = (call.state.clone(), self.filter.clone());
-        let encodings = Encodings::new(&state, &self.topic, self.key_encoding, self.value_encoding);
+        let (of_matcher, filter) = (call.clone(), self.filter.clone());
+        let encodings = Encodings::new(&call.state, &self.topic, self.key_encoding, self.value_encoding);
         // Compiling regular expressions can take milliseconds.
-        let compile = async move { Matcher::new(state, &filter, encodings) };
-        call.state.scans.run(compile).await
+        call.scan(async move { Matcher::new(&of_matcher, &filter, encodings) })
+            .await
+    }
+
+    /// Describes the selected records for the audit log. The filter is last, because a long line is cut off.
+    pub fn describe(&self) -> String {
+        let mut parts = vec![format!("limit {}", self.limit.unwrap_or(LIMIT_DEFAULT))];
+        for (name, point) in [("from", self.from), ("until", self.until)] {
+            parts.extend(point.map(|point| match point {
+                Point::Offset(Long(offset)) => format!("{name} offset {offset}"),
+                Point::TimeMs(Long(time_ms)) => format!("{name} timestamp {time_ms}"),
+                Point::AgeMs(Long(age_ms)) => format!("{name} age {age_ms} ms"),
+            }));
+        }
+        parts.extend((!self.partitions.is_empty()).then(|| format!("partitions {:?}", self.partitions)));
+        parts.extend((!self.filter.is_empty()).then(|| format!("filter {}", self.filter)));
+        parts.join(", ")
     }
 
     pub fn is_whole_topic(&self) -> bool {
@@ -108,7 +123,7 @@ impl Query {
     }
 
     /// Starts the search, and converts its matches with `format`.
-    pub async fn stream<F: Format>(&self, call: Call, format: F) -> Result<Items<Chunk<F::Record>>, Error> {
+    pub async fn stream<F: Format>(&self, call: Call, format: F) -> Result<Items, Error> {
         let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
         if limit > F::RECORDS_MAX {
             return Err(Error::invalid(format!(
@@ -126,10 +141,11 @@ impl Query {
             order: self.order,
             limit,
             cursor: self.cursor(topic_id)?,
-            options: scan_options(self.includes_uncommitted),
+            options: scan_options(&call, self.includes_uncommitted),
         };
         let mut search = Search::start(client, request).await?;
-        Ok(call.state.scans.clone().stream(1, |sender| async move {
+        let (threads, owner) = (call.state.scans.clone(), call.account.owner().clone());
+        Ok(threads.stream(owner, 1, |sender| async move {
             let (mut records, mut bytes) = (Vec::new(), 0);
             loop {
                 let (coverage, is_last) = match search.next(&mut matcher).await? {
@@ -140,7 +156,6 @@ impl Query {
                         if bytes < CHUNK_BYTES {
                             continue;
                         }
-                        yield_now().await;
                         (search.coverage(), false)
                     }
                     SearchEvent::Progress(coverage) => (coverage, false),
@@ -151,9 +166,13 @@ impl Query {
                     records: take(&mut records),
                     progress: Progress::new(&call, topic_id, coverage),
                 };
-                if sender.send(chunk).await.is_err() || is_last {
+                // Only the item counts towards the budget, so the chunk must not outlive this turn.
+                let item = Item::new(&call, &chunk)?;
+                drop(chunk);
+                if sender.send(item).await.is_err() || is_last {
                     return Ok(());
                 }
+                yield_now().await;
             }
         }))
     }
@@ -186,13 +205,13 @@ impl Format for Rows {
         encodings: &Encodings,
     ) -> Result<(RecordView, usize), Error> {
         let row = RecordView::new(&call.state.decoder, &found, encodings, Extent::Row).await;
-        let bytes = row.text_bytes();
+        let bytes = row.memory_bytes();
         Ok((row, bytes))
     }
 }
 
 #[derive(Serialize)]
-pub struct Chunk<R> {
+struct Chunk<R> {
     records: Vec<R>,
     progress: Progress,
 }
@@ -247,8 +266,8 @@ impl Progress {
     }
 }
 
-pub async fn search(call: Call, query: Query) -> Result<Items<Chunk<RecordView>>, Error> {
-    check_enabled(&call)?;
+pub async fn search(call: Call, query: Query) -> Result<Items, Error> {
+    start_reading(&call).await?;
     query.stream(call, Rows).await
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_api::authorizer::Operation;
 use ottla_base::TopicPartition;
-use ottla_client::{Client, ConsumedRecord, Position, TransactionOutcome, count, join};
+use ottla_client::{ConsumedRecord, Position, TransactionOutcome, count, join};
 use ottla_client_operations::records::{
     Bound, FoundRecord, Order, Origin, RecordMatcher, SearchRequest, Verdict,
 };
@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use super::produce::{NewRecord, find_target, write};
 use super::search::read_page;
-use super::{access, check_enabled, scan_options};
+use super::{access, scan_options, start_reading};
 use crate::api::topics::cleanup_policies;
 use crate::error::{Code, Error};
 use crate::json::Long;
@@ -59,9 +59,7 @@ impl RecordMatcher for AtOffsets {
     async fn check(&mut self, consumed: &ConsumedRecord) -> Result<Verdict, Error> {
         let is_match = self.offsets.binary_search(&consumed.record.offset).is_ok();
         if is_match {
-            // The copy has each header as a pair of buffers.
-            let headers = consumed.record.headers.slices().count();
-            self.bytes += consumed.record.data_bytes() + headers * size_of::<[bytes::Bytes; 2]>();
+            self.bytes += copy_bytes(consumed);
         }
         if self.bytes > BYTES_MAX {
             let why = format!(
@@ -74,11 +72,15 @@ impl RecordMatcher for AtOffsets {
     }
 }
 
+/// Returns the memory of a copy, which has each header as a pair of buffers.
+fn copy_bytes(consumed: &ConsumedRecord) -> usize {
+    let headers = consumed.record.headers.slices().count();
+    consumed.record.data_bytes() + headers * size_of::<[bytes::Bytes; 2]>()
+}
+
 /// Returns the records at sorted offsets. Fails if one does not exist.
-async fn read_offsets(
-    client: Arc<Client>,
-    runs: Vec<(TopicPartition, Vec<i64>)>,
-) -> Result<Vec<FoundRecord>, Error> {
+async fn read_offsets(call: Call, runs: Vec<(TopicPartition, Vec<i64>)>) -> Result<Vec<FoundRecord>, Error> {
+    let client = Arc::new(call.client().await?);
     let mut matcher = AtOffsets {
         offsets: Vec::new(),
         bytes: 0,
@@ -92,7 +94,7 @@ async fn read_offsets(
             from: Bound::At(Position::Offset(first)),
             until: Bound::At(Position::Offset(last.saturating_add(1))),
             order: Order::OldestFirst,
-            options: scan_options(true),
+            options: scan_options(&call, true),
             ..SearchRequest::new(vec![partition.clone()], offsets.len())
         };
         matcher.offsets = offsets;
@@ -120,7 +122,7 @@ fn is_uncommitted(found: &FoundRecord) -> bool {
 impl Selection {
     /// Returns the records, ordered by partition and offset.
     async fn read(&self, call: &Call) -> Result<Vec<FoundRecord>, Error> {
-        check_enabled(call)?;
+        start_reading(call).await?;
         if !(1..=RECORDS_MAX).contains(&self.records.len()) {
             return Err(Error::invalid(format!("Select 1 to {RECORDS_MAX} records.")));
         }
@@ -135,11 +137,15 @@ impl Selection {
             let partition = TopicPartition::new(self.topic.as_str(), run[0].0);
             runs.push((partition, run.iter().map(|(_, offset)| *offset).collect()));
         }
-        let client = Arc::new(call.client().await?);
-        call.state.scans.run(read_offsets(client, runs)).await
+        call.scan(read_offsets(call.clone(), runs)).await
     }
 
-    fn plan(&self, call: &Call, summary: String, records: Vec<Routed>) -> (Preview, Vec<NewRecord>) {
+    fn plan(
+        &self,
+        call: &Call,
+        summary: String,
+        records: Vec<Routed>,
+    ) -> Result<(Preview, Vec<NewRecord>), Error> {
         let total = count(records.len(), "record");
         let mut consequences = vec![format!(
             "Consumers of {} receive {total} with a new timestamp. The originals remain in {}.",
@@ -179,15 +185,17 @@ impl Selection {
             confirm,
         };
         let copies = records.into_iter().map(|(partition, found)| {
+            let reservation = call.account.reserve(copy_bytes(&found.consumed))?;
             let record = found.consumed.record;
-            NewRecord {
+            Ok(NewRecord {
                 partition,
                 headers: record.headers.iter().collect(),
                 key: record.key,
                 value: record.value,
-            }
+                reservation,
+            })
         });
-        (preview, copies.collect())
+        Ok((preview, copies.collect::<Result<_, Error>>()?))
     }
 
     /// Returns one pipeline for each pair of partitions.
@@ -257,9 +265,8 @@ impl Change for SendAgain {
         let summary = format!("Send {} to topic {to}", count(records.len(), "record"));
         // Within a topic, a copy stays in its partition, because the producer may have had another partitioner.
         let route = |found: FoundRecord| ((topic == to).then_some(found.consumed.partition.partition), found);
-        Ok(self
-            .0
-            .plan(call, summary, records.into_iter().map(route).collect()))
+        self.0
+            .plan(call, summary, records.into_iter().map(route).collect())
     }
 
     async fn apply(&self, call: &Call, records: Self::Plan) -> Result<(), Error> {
@@ -314,7 +321,7 @@ impl Change for ReturnDeadLetters {
             ));
         }
         let summary = format!("Return {} to topic {to}", count(records.len(), "dead letter"));
-        Ok(self.0.plan(call, summary, records))
+        self.0.plan(call, summary, records)
     }
 
     async fn apply(&self, call: &Call, records: Self::Plan) -> Result<(), Error> {

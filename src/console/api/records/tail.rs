@@ -7,22 +7,22 @@ use serde::Serialize;
 
 use super::search::Query;
 use super::view::{Extent, RecordView};
-use super::{check_enabled, gaps, scan_options};
+use super::{gaps, scan_options, start_reading};
 use crate::error::Error;
-use crate::router::{Call, Gap, Items};
+use crate::router::{Call, Gap, Item, Items};
 
 /// The records of one second. With fewer, a tail that waits for its turn behind searches would fall behind.
 const QUEUED_ITEMS_MAX: usize = 100;
 
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Item {
+enum Event {
     Record(Box<RecordView>),
     Status(Status),
 }
 
 #[derive(Serialize)]
-pub struct Status {
+struct Status {
     is_ready: bool,
     skipped: i64,
     undecodable: i64,
@@ -43,8 +43,8 @@ impl Status {
     }
 }
 
-pub async fn tail(call: Call, query: Query) -> Result<Items<Item>, Error> {
-    check_enabled(&call)?;
+pub async fn tail(call: Call, query: Query) -> Result<Items, Error> {
+    start_reading(&call).await?;
     let mut matcher = query.matcher(&call).await?;
     let client = Arc::new(call.client().await?);
     // An empty list also selects partitions that are added later.
@@ -53,25 +53,21 @@ pub async fn tail(call: Call, query: Query) -> Result<Items<Item>, Error> {
         let partitions = query.partitions(&client).await?;
         indexes.extend(partitions.iter().map(|name| name.partition));
     }
-    let options = scan_options(query.includes_uncommitted);
+    let options = scan_options(&call, query.includes_uncommitted);
     let mut tail = Tail::start(client, &query.topic, &indexes, options).await?;
-    Ok(call
-        .state
-        .scans
-        .clone()
-        .stream(QUEUED_ITEMS_MAX, |sender| async move {
-            loop {
-                let item = match tail.next(&mut matcher).await? {
-                    TailEvent::Match(found) => {
-                        let row =
-                            RecordView::new(&call.state.decoder, &found, &matcher.encodings, Extent::Row);
-                        Item::Record(Box::new(row.await))
-                    }
-                    TailEvent::Status(status) => Item::Status(Status::new(&call, &status)),
-                };
-                if sender.send(item).await.is_err() {
-                    return Ok(());
+    let (threads, owner) = (call.state.scans.clone(), call.account.owner().clone());
+    Ok(threads.stream(owner, QUEUED_ITEMS_MAX, |sender| async move {
+        loop {
+            let item = match tail.next(&mut matcher).await? {
+                TailEvent::Match(found) => {
+                    let row = RecordView::new(&call.state.decoder, &found, &matcher.encodings, Extent::Row);
+                    Item::new(&call, &Event::Record(Box::new(row.await)))?
                 }
+                TailEvent::Status(status) => Item::new(&call, &Event::Status(Status::new(&call, &status)))?,
+            };
+            if sender.send(item).await.is_err() {
+                return Ok(());
             }
-        }))
+        }
+    }))
 }

@@ -8,11 +8,12 @@ use ottla_base::TopicPartition;
 use ottla_client::{ConsumedRecord, Position};
 use ottla_client_operations::records::{BatchSummary, Bound, FoundRecord, Order, Origin, SearchRequest};
 use ottla_client_serdes::{Content, DecodeOptions, Decoded, Decoder, Encoding, Payload, UsedSchema};
+use ottla_peers::Reservation;
 use serde::{Deserialize, Serialize};
 
 use super::matcher::{Encodings, Matcher};
 use super::search::read_page;
-use super::{check_enabled, scan_options};
+use super::{scan_options, start_reading};
 use crate::error::{Code, Error, sentence};
 use crate::json::Long;
 use crate::router::Call;
@@ -169,13 +170,24 @@ impl RecordView {
         }
     }
 
-    /// Returns the total length of the key, the value and the headers.
-    pub fn text_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         let values = self.headers.iter().map(|header| &header.value);
         let parts = values.chain([&self.key, &self.value]).flatten();
-        let names = self.headers.iter().map(|header| header.name.len());
-        parts.map(|part| part.text.len()).chain(names).sum()
+        let texts = parts.map(|part| part.text.len() + part.base64.as_ref().map_or(0, String::len));
+        let headers = self
+            .headers
+            .iter()
+            .map(|header| size_of::<Header>() + header.name.len());
+        size_of::<Self>() + texts.chain(headers).sum::<usize>()
     }
+}
+
+#[derive(Serialize)]
+pub struct Detail {
+    #[serde(flatten)]
+    record: RecordView,
+    #[serde(skip)]
+    _reservation: Reservation,
 }
 
 #[derive(Deserialize)]
@@ -189,8 +201,8 @@ pub struct Address {
 
 /// Returns the first record from the offset on, because a committed offset can point to a transaction marker or to a deleted
 /// record.
-pub async fn get(call: Call, address: Address) -> Result<RecordView, Error> {
-    check_enabled(&call)?;
+pub async fn get(call: Call, address: Address) -> Result<Detail, Error> {
+    start_reading(&call).await?;
     let (partition, Long(offset)) = (
         TopicPartition::new(address.topic, address.partition),
         address.offset,
@@ -198,7 +210,7 @@ pub async fn get(call: Call, address: Address) -> Result<RecordView, Error> {
     let request = SearchRequest {
         from: Bound::At(Position::Offset(offset)),
         order: Order::OldestFirst,
-        options: scan_options(true),
+        options: scan_options(&call, true),
         ..SearchRequest::new(vec![partition.clone()], 1)
     };
     let encodings = Encodings::new(
@@ -207,14 +219,19 @@ pub async fn get(call: Call, address: Address) -> Result<RecordView, Error> {
         address.key_encoding,
         address.value_encoding,
     );
-    let (client, state) = (Arc::new(call.client().await?), call.state.clone());
+    let (client, of_scan) = (Arc::new(call.client().await?), call.clone());
     let scan = async move {
-        let mut all = Matcher::new(state.clone(), "", encodings)?;
+        let mut all = Matcher::new(&of_scan, "", encodings)?;
         let Some(found) = read_page(client, request, &mut all).await?.pop() else {
             let why = format!("{partition} has no record at or after offset {offset}.");
             return Err(Error::new(Code::NotFound, why));
         };
-        Ok(RecordView::new(&state.decoder, &found, &all.encodings, Extent::Detail).await)
+        let record = RecordView::new(&of_scan.state.decoder, &found, &all.encodings, Extent::Detail).await;
+        drop(found);
+        Ok(Detail {
+            _reservation: of_scan.account.reserve(record.memory_bytes())?,
+            record,
+        })
     };
-    call.state.scans.run(scan).await
+    call.scan(scan).await
 }

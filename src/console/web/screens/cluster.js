@@ -7,7 +7,7 @@ import { useSession } from "../lib/session.js";
 import { clusterTabs } from "../registry.js";
 import { Action } from "../ui/dialog.js";
 import { PageHeader, Stat, Stats, Tabs } from "../ui/page.js";
-import { ElectLeaders, SpreadPartitions } from "./cluster/changes.js";
+import { ElectLeaders } from "./cluster/changes.js";
 import { useCluster } from "./cluster/summary.js";
 
 function Figures({ brokers, controller, partitions, moving }) {
@@ -38,7 +38,6 @@ export default function Cluster({ tab }) {
   return html`
     <${PageHeader} title="Cluster" description=${id && html`<code>${id}</code>`}>
       <${Action} id="elect" icon="reload" text="Elect leaders" denied=${denied}><${ElectLeaders} /><//>
-      <${Action} id="spread" icon="lineage" text="Spread partitions" denied=${denied}><${SpreadPartitions} /><//>
     <//>
     ${props.cluster.data && html`<${Figures} ...${props.cluster.data} />`}
     <${Tabs} label="Cluster" tabs=${clusterTabs} base=${["cluster"]} current=${tab} props=${props} />`;

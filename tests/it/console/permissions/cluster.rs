@@ -101,8 +101,6 @@ fn partitions(user: &mut User) {
     let change = json!({"topic": user.topic});
     user.compare_change("elect-leaders", &change, alter);
     user.compare_change("cancel-reassignment", &change, alter);
-    let change = json!({"topic": format!("{}none", user.prefix)});
-    compare_invalid(user, "spread-partitions", &change, alter);
 }
 
 fn transactions(user: &mut User) {

@@ -1,8 +1,7 @@
 // @ts-check
-/** The dialogs that move leaders and replicas. */
+/** The dialog that elects leaders. */
 
 import { html } from "../../lib/preact.js";
-import { href, navigate } from "../../lib/route.js";
 import { ChangeDialog } from "../../ui/change.js";
 import { Field } from "../../ui/form.js";
 
@@ -15,11 +14,4 @@ export const ElectLeaders = () =>
   html`<${ChangeDialog} name="elect-leaders" title="Elect leaders" change=${ofTopic}
     done="Elected the preferred leaders.">
     <${TopicField} hint="The first replica of each partition becomes its leader again, for example after a restart." />
-  <//>`;
-
-export const SpreadPartitions = () =>
-  html`<${ChangeDialog} name="spread-partitions" title="Spread partitions" submit="Start the moves" change=${ofTopic}
-    done="Started the moves." onApplied=${() => navigate(href(["cluster", "reassignments"]))}>
-    <${TopicField} hint="Reassigns the partitions at once, without a throttle. For large topics, use Rebalance on the
-      page Balance." />
   <//>`;

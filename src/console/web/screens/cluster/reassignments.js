@@ -44,7 +44,7 @@ const columns = (denied) => [
 ];
 
 const NONE = html`<${Empty} icon="good" title="No partition is being moved">
-  <p>Moves appear here after you spread partitions, and while the balancer copies replicas.</p>
+  <p>Moves appear here while the balancer or another tool copies replicas.</p>
 <//>`;
 
 /** @param {import("./summary.js").TabProps} props */

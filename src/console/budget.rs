@@ -1,0 +1,197 @@
+//! The budget of the console: one limit in bytes for everything that the requests of users hold (decision 44).
+//!
+//! A request reserves a fixed amount while it is in progress, which also limits the number of streams and of changes. It
+//! reserves more for each buffer whose size a client can choose. A reservation never waits: it succeeds, or the request fails.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ottla_config::keys;
+use ottla_peers::{Memory, MemoryExhausted, MemoryLimit, Reservation};
+use parking_lot::Mutex;
+
+use crate::error::Error;
+
+/// Fixed cost of a request: its connections, its client, and buffers that are too small for a reservation.
+const REQUEST_BYTES: usize = 1 << 20;
+/// Estimate for the metadata, offsets and sizes that a request reads.
+const REQUEST_BYTES_PER_REPLICA: usize = 64;
+/// Number of requests that fit in the budget, however large the cluster is.
+const REQUESTS_MIN: usize = 32;
+
+/// The holder of a share.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Owner {
+    /// A principal that has logged in, with all its sessions.
+    Principal(Arc<str>),
+    /// A client without a login. See [`Caller::network`](crate::caller::Caller::network).
+    Network(IpAddr),
+}
+
+pub struct Budget {
+    total_bytes: usize,
+    used: Mutex<Used>,
+}
+
+#[derive(Default)]
+struct Used {
+    bytes: usize,
+    /// The part of `bytes` that clients without a login hold.
+    anonymous_bytes: usize,
+    by_owner: HashMap<Owner, usize>,
+}
+
+/// The access of one request to the share of its owner. The request counts until the last clone is dropped.
+#[derive(Clone)]
+pub struct Account {
+    limit: Arc<Limit>,
+    _request: Arc<Reservation>,
+}
+
+struct Limit {
+    budget: Arc<Budget>,
+    owner: Owner,
+    has_refused: AtomicBool,
+}
+
+impl Budget {
+    pub fn new(total_bytes: usize) -> Arc<Self> {
+        Arc::new(Self {
+            total_bytes,
+            used: Mutex::default(),
+        })
+    }
+
+    /// Admits a request in a cluster with this number of replicas. Fails if the share of the owner is used up.
+    pub fn admit(self: &Arc<Self>, owner: Owner, replicas: usize) -> Result<Account, Error> {
+        let limit = Arc::new(Limit {
+            budget: self.clone(),
+            owner,
+            has_refused: AtomicBool::new(false),
+        });
+        let bytes = REQUEST_BYTES + replicas * REQUEST_BYTES_PER_REPLICA;
+        let request =
+            Memory::limited_by(limit.clone()).reserve(bytes.min(self.total_bytes / REQUESTS_MIN))?;
+        Ok(Account {
+            limit,
+            _request: Arc::new(request),
+        })
+    }
+}
+
+impl MemoryLimit for Limit {
+    /// An owner can hold as much as it leaves free: half of the budget if it is alone, and a third if there are two. Addresses
+    /// are cheap, so clients without a login together leave a quarter to the principals.
+    fn try_reserve(&self, bytes: usize) -> bool {
+        let (total_bytes, mut used) = (self.budget.total_bytes, self.budget.used.lock());
+        let is_anonymous = matches!(self.owner, Owner::Network(_));
+        let mut free_bytes = total_bytes - used.bytes;
+        if is_anonymous {
+            free_bytes = free_bytes.min(total_bytes / 4 * 3 - used.anonymous_bytes);
+        }
+        let own_bytes = used.by_owner.get(&self.owner).copied().unwrap_or(0);
+        if own_bytes.saturating_add(bytes) > free_bytes.saturating_sub(bytes) {
+            self.has_refused.store(true, Ordering::Relaxed);
+            return false;
+        }
+        used.bytes += bytes;
+        used.anonymous_bytes += if is_anonymous { bytes } else { 0 };
+        used.by_owner.insert(self.owner.clone(), own_bytes + bytes);
+        true
+    }
+
+    fn release(&self, bytes: usize) {
+        let mut used = self.budget.used.lock();
+        used.bytes -= bytes;
+        if let Owner::Network(_) = self.owner {
+            used.anonymous_bytes -= bytes;
+        }
+        match used.by_owner.get_mut(&self.owner) {
+            Some(own_bytes) if *own_bytes > bytes => *own_bytes -= bytes,
+            _ => drop(used.by_owner.remove(&self.owner)),
+        }
+    }
+}
+
+impl Account {
+    pub fn owner(&self) -> &Owner {
+        &self.limit.owner
+    }
+
+    pub fn memory(&self) -> Memory {
+        Memory::limited_by(self.limit.clone())
+    }
+
+    pub fn reserve(&self, bytes: usize) -> Result<Reservation, Error> {
+        Ok(self.memory().reserve(bytes)?)
+    }
+
+    /// Fails if a reservation of this request has failed. The client crates report that as a failure of a broker.
+    pub fn check(&self) -> Result<(), Error> {
+        if self.limit.has_refused.load(Ordering::Relaxed) {
+            return Err(exhausted());
+        }
+        Ok(())
+    }
+}
+
+impl From<MemoryExhausted> for Error {
+    fn from(_: MemoryExhausted) -> Self {
+        exhausted()
+    }
+}
+
+fn exhausted() -> Error {
+    let key = keys::OTTLA_CONSOLE_MEMORY_BYTES;
+    Error {
+        message: format!(
+            "Your requests need more than your share of the console's memory on this node. Close other searches and try again, \
+             or increase {key}."
+        ),
+        ..Error::too_many_requests("requests", 5)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns as many requests as the owner can open.
+    fn fill(budget: &Arc<Budget>, owner: &Owner) -> Vec<Account> {
+        std::iter::from_fn(|| budget.admit(owner.clone(), 0).ok()).collect()
+    }
+
+    fn principal(number: u8) -> Owner {
+        Owner::Principal(format!("User:{number}").into())
+    }
+
+    #[test]
+    fn each_principal_leaves_as_much_as_it_holds() {
+        let budget = Budget::new(256 << 20);
+        for _ in 0..2 {
+            let held = [1, 2, 3, 4].map(|number| fill(&budget, &principal(number)));
+            assert_eq!(held.each_ref().map(Vec::len), [128, 64, 32, 16]);
+        }
+        assert!(budget.used.lock().by_owner.is_empty());
+    }
+
+    #[test]
+    fn any_number_of_addresses_leaves_a_quarter() {
+        let budget = Budget::new(256 << 20);
+        let held =
+            Vec::from_iter((0..200).map(|number| fill(&budget, &Owner::Network([10, 0, 0, number].into()))));
+        assert_eq!(held[0].len(), 96);
+        assert_eq!(fill(&budget, &principal(1)).len(), 32);
+    }
+
+    #[test]
+    fn a_refusal_concerns_only_its_request() {
+        let budget = Budget::new(64 << 20);
+        let [large, small] =
+            [usize::MAX >> 8, 0].map(|replicas| budget.admit(principal(1), replicas).unwrap());
+        assert!(large.reserve(30 << 20).is_err() && large.check().is_err());
+        assert!(small.reserve(29 << 20).is_ok() && small.check().is_ok());
+    }
+}

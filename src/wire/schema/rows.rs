@@ -1,0 +1,196 @@
+//! Reads the values of any request, and removes rows from any response, by the names of their fields.
+
+#![deny(clippy::indexing_slicing)]
+
+use super::check::{Problem, Walk};
+use super::{Field, Kind, Message, message, response_message};
+use crate::WireError;
+
+/// Receives the name of a field and one value, without its length. A null string is empty.
+type Visitor<'a> = &'a mut dyn FnMut(&'static str, &[u8]) -> bool;
+
+/// Calls `visit` for each string and each value of fixed size in a request, in their order. Tagged fields are skipped.
+pub fn visit_request(
+    key: i16,
+    version: i16,
+    body: &[u8],
+    visit: &mut dyn FnMut(&'static str, &[u8]),
+) -> Result<(), WireError> {
+    let mut keep = |field: &'static str, value: &[u8]| {
+        visit(field, value);
+        true
+    };
+    walk(message(key), key, version, body, None, &mut keep)
+}
+
+/// Returns a copy of a response without the array elements that have a field for which `keep` returns false. Only the
+/// innermost element is removed.
+pub fn retain_rows(key: i16, version: i16, body: &[u8], keep: Visitor<'_>) -> Result<Vec<u8>, WireError> {
+    let mut copy = Vec::with_capacity(body.len());
+    walk(response_message(key), key, version, body, Some(&mut copy), keep)?;
+    Ok(copy)
+}
+
+fn walk(
+    message: Option<&Message>,
+    key: i16,
+    version: i16,
+    body: &[u8],
+    copy: Option<&mut Vec<u8>>,
+    keep: Visitor<'_>,
+) -> Result<(), WireError> {
+    let message = message.ok_or(WireError::UnknownApiKey(key))?;
+    let mut rows = Rows {
+        walk: Walk::new(message, version, body),
+        copy,
+        keep,
+    };
+    match rows.structure(message.fields) {
+        Ok(_) => Ok(()),
+        Err(problem) => Err(WireError::Field {
+            field: rows.walk.field,
+            problem,
+        }),
+    }
+}
+
+struct Rows<'a, 'b, 'c> {
+    walk: Walk<'a>,
+    copy: Option<&'b mut Vec<u8>>,
+    keep: Visitor<'c>,
+}
+
+impl<'a> Rows<'a, '_, '_> {
+    /// Runs a step of the walk, and copies the bytes that it has read.
+    fn copied<T>(&mut self, step: impl FnOnce(&mut Walk<'a>) -> Result<T, Problem>) -> Result<T, Problem> {
+        let before = self.walk.rest;
+        let result = step(&mut self.walk)?;
+        if let Some(copy) = &mut self.copy {
+            let read = before.get(..before.len() - self.walk.rest.len());
+            copy.extend_from_slice(read.unwrap_or_default());
+        }
+        Ok(result)
+    }
+
+    fn position(&self) -> usize {
+        self.copy.as_ref().map_or(0, |copy| copy.len())
+    }
+
+    /// Returns whether the structure is kept.
+    fn structure(&mut self, fields: &[Field]) -> Result<bool, Problem> {
+        let (version, mut is_kept) = (self.walk.version, true);
+        for field in fields
+            .iter()
+            .filter(|field| field.tag.is_none() && field.is_in(version))
+        {
+            self.walk.field = field.name;
+            is_kept &= self.value(field.name, field.kind, version >= field.null_from)?;
+        }
+        if self.walk.flexible {
+            self.copied(|walk| walk.tagged_fields(fields))?;
+        }
+        Ok(is_kept)
+    }
+
+    fn value(&mut self, name: &'static str, kind: Kind, nullable: bool) -> Result<bool, Problem> {
+        let len = match kind {
+            Kind::Struct(_) if nullable && !self.copied(Walk::presence)? => return Ok(true),
+            Kind::Struct(fields) => return self.structure(fields),
+            Kind::Rows(fields) => return self.array(name, Kind::Struct(fields), nullable),
+            Kind::List(element) => return self.array(name, *element, nullable),
+            Kind::Code | Kind::Blob => return self.copied(|walk| walk.scalar(kind, nullable)).map(|()| true),
+            Kind::Fixed(len) => len,
+            Kind::Text if self.walk.flexible => self.copied(|walk| walk.count(nullable))?,
+            Kind::Text => self.copied(|walk| {
+                let announced = i16::from_be_bytes(walk.array()?);
+                walk.bounded(announced.into(), nullable)
+            })?,
+        };
+        let value = self.walk.rest.get(..len).ok_or(Problem::Truncated)?;
+        self.copied(|walk| walk.skip(len))?;
+        Ok((self.keep)(name, value))
+    }
+
+    fn array(&mut self, name: &'static str, element: Kind, nullable: bool) -> Result<bool, Problem> {
+        let count_start = self.position();
+        let count = self.copied(|walk| walk.count(nullable))?;
+        let (count_end, mut kept) = (self.position(), 0_u32);
+        for _ in 0..count {
+            let start = self.position();
+            if self.value(name, element, false)? {
+                kept += 1;
+            } else if let Some(copy) = &mut self.copy {
+                copy.truncate(start);
+            }
+        }
+        if let Some(copy) = self.copy.as_mut().filter(|_| kept as usize != count) {
+            copy.splice(count_start..count_end, encode_count(kept, self.walk.flexible));
+        }
+        Ok(true)
+    }
+}
+
+fn encode_count(count: u32, is_flexible: bool) -> Vec<u8> {
+    if !is_flexible {
+        return count.to_be_bytes().into();
+    }
+    let (mut rest, mut bytes) = (count + 1, Vec::new());
+    while rest >= 0x80 {
+        bytes.push(rest as u8 | 0x80);
+        rest >>= 7;
+    }
+    bytes.push(rest as u8);
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kafka_protocol::messages::list_groups_response::ListedGroup;
+    use kafka_protocol::messages::{DescribeGroupsRequest, GroupId, ListGroupsResponse};
+    use kafka_protocol::protocol::{Encodable, StrBytes};
+
+    use super::*;
+
+    fn group(number: usize) -> GroupId {
+        GroupId(StrBytes::from_string(number.to_string()))
+    }
+
+    fn encode(message: &impl Encodable, version: i16) -> BytesMut {
+        let mut body = BytesMut::new();
+        message.encode(&mut body, version).unwrap();
+        body
+    }
+
+    #[test]
+    fn the_remaining_rows_are_a_valid_response() {
+        let listing = |count: usize, version| {
+            let groups = (0..count).map(|number| ListedGroup::default().with_group_id(group(number)));
+            encode(
+                &ListGroupsResponse::default().with_groups(groups.collect()),
+                version,
+            )
+        };
+        for version in 0..=5 {
+            for (digits_max, count) in [(0, 0), (2, 100), (3, 1000), (4, 2000)] {
+                let mut keep = |field, value: &[u8]| field != "GroupId" || value.len() <= digits_max;
+                let copy = retain_rows(16, version, &listing(2000, version), &mut keep).unwrap();
+                assert!(
+                    copy == listing(count, version),
+                    "{count} groups in version {version}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn each_element_of_a_list_is_visited() {
+        for version in 0..=5 {
+            let request = DescribeGroupsRequest::default().with_groups(vec![group(1), group(22)]);
+            let mut groups = Vec::new();
+            let mut visit = |field, value: &[u8]| groups.extend((field == "Groups").then(|| value.to_vec()));
+            visit_request(15, version, &encode(&request, version), &mut visit).unwrap();
+            assert_eq!(groups, [&b"1"[..], b"22"]);
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Tests of the byte rate quotas for records that the console reads and writes, on this broker and on another.
+
+use serde_json::json;
+
+use super::{Browser, HERE, produce};
+use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led};
+use crate::node::Node;
+use crate::quotas;
+use crate::records::batch;
+
+/// Returns the controller, the broker with the console and the topic `local`, and the broker with the topic `remote`.
+fn start() -> [Node; 3] {
+    let at = free_address();
+    let controller = controller_with(&at, "controller", &[]);
+    let (console, other) = (join_with(&at, "2", &[HERE]), join_with(&at, "3", &[]));
+    for (name, id, leader) in [("local", 2, &console), ("remote", 3, &other)] {
+        let topic = create_with(&mut console.client(), name, &[id], 1);
+        wait_until_led(&[&console, &other], &topic, id, &[id]);
+        produce(&mut leader.client(), &topic, batch(&[&"x".repeat(500_000)]));
+    }
+    [controller, console, other]
+}
+
+/// Sets a quota for the console's own client id, which the relayed writes do not have.
+fn set_quota(node: &Node, key: &str, rate: Option<f64>) {
+    let entity = [("client-id", Some("ottla-console"))];
+    assert_eq!(quotas::set(&mut node.client(), &entity, key, rate), 0);
+}
+
+#[test]
+fn writes_obey_the_quota_and_name_their_user() {
+    for topic in ["local", "remote"] {
+        let [_controller, console, _other] = start();
+        let mut page = Browser::open(&console);
+        let record = json!({"topic": topic, "value": {"text": "x".repeat(500_000)}});
+        set_quota(&console, "producer_byte_rate", Some(1000.0));
+        until("a write is refused", || {
+            let response = page.change("produce-record/apply", &record);
+            response.status == 429 && response.body.contains("producer_byte_rate")
+        });
+        set_quota(&console, "producer_byte_rate", None);
+        until("the quota is removed", || {
+            page.change("produce-record/apply", &record).status == 200
+        });
+        if topic == "remote" {
+            until("the producer is listed", || {
+                page.get("topic/producers?topic=remote")
+                    .body
+                    .contains("ottla-console (User:ANONYMOUS)")
+            });
+        }
+    }
+}
+
+#[test]
+fn a_throttled_reader_is_refused_instead_of_holding_a_connection() {
+    let [_controller, console, _other] = start();
+    let mut page = Browser::open(&console);
+    set_quota(&console, "consumer_byte_rate", Some(1000.0));
+    // The throttle time of one record is several minutes, far longer than the timeout of a response.
+    until("a read is refused", || {
+        let response = page.get("record?topic=remote&partition=0&offset=0");
+        response.status == 429 && response.body.contains("consumer_byte_rate")
+    });
+    assert_eq!(page.get("topics").json()["total"], 2);
+}
