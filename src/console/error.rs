@@ -11,6 +11,9 @@ use serde::{Serialize, Serializer};
 
 use crate::json;
 
+/// Limit for the message in a response. It can quote the request, and the budget does not cover errors.
+const MESSAGE_BYTES_MAX: usize = 16 << 10;
+
 /// Kind of an error. `docs/console-api.md` describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -38,6 +41,7 @@ pub enum Code {
 pub struct Error {
     pub code: Code,
     /// Complete sentences, which the page shows unchanged.
+    #[serde(serialize_with = "shortened")]
     pub message: String,
     #[serde(serialize_with = "by_name")]
     pub kafka_error: Option<ErrorCode>,
@@ -90,6 +94,10 @@ impl Error {
             Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
+}
+
+fn shortened<S: Serializer>(message: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)])
 }
 
 fn by_name<S: Serializer>(code: &Option<ErrorCode>, serializer: S) -> Result<S::Ok, S::Error> {

@@ -58,6 +58,12 @@ fn encodings_are_detected() {
         Encoding::MessagePack,
         json(r#"{"a":18446744073709551615,"7":["/w=="]}"#),
     );
+    for array in [&b"\x92"[..], b"\xdc\0\x02", b"\xdd\0\0\0\x02"] {
+        for map in [&b"\x81"[..], b"\xde\0\x01", b"\xdf\0\0\0\x01"] {
+            let data = [array, map, b"\xa1a\x90\x80"].concat();
+            assert_detected(&data, Encoding::MessagePack, json(r#"[{"a":[]},{}]"#));
+        }
+    }
     assert_detected(&(-2_i32).to_be_bytes(), Encoding::Int32, json("-2"));
     assert_detected(
         &i64::MAX.to_be_bytes(),
@@ -183,14 +189,4 @@ async fn an_unavailable_registry_is_reported_and_not_cached() {
     let problem = decoded.await.unwrap().problem.expect("a reason");
     assert!(problem.starts_with("failed to read schema 1"), "{problem}");
     assert_eq!(decoder.decode_cached(&payload, DETECT), None);
-}
-
-#[test]
-fn message_pack_has_three_forms_of_collections() {
-    for header in [&b"\x92"[..], b"\xdc\0\x02", b"\xdd\0\0\0\x02"] {
-        for map in [&b"\x81"[..], b"\xde\0\x01", b"\xdf\0\0\0\x01"] {
-            let data = [header, map, b"\xa1a\x90\x80"].concat();
-            assert_detected(&data, Encoding::MessagePack, json(r#"[{"a":[]},{}]"#));
-        }
-    }
 }

@@ -11,6 +11,12 @@ pub(super) struct Permission {
     pub resource: Resource,
 }
 
+impl Permission {
+    pub fn only_describes(self) -> bool {
+        matches!(self.operation, Operation::Describe | Operation::DescribeConfigs)
+    }
+}
+
 impl fmt::Display for Permission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} on {}", self.operation, resource_type(self.resource))

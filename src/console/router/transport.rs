@@ -126,10 +126,7 @@ impl UserTransport {
         let mut relayed = self.relayed.lock();
         relayed.retain(|earlier| *earlier != permission);
         relayed.push(permission);
-        if matches!(
-            permission.operation,
-            Operation::Describe | Operation::DescribeConfigs
-        ) {
+        if permission.only_describes() {
             let epoch = self
                 .ctx
                 .image()
@@ -214,12 +211,21 @@ impl UserTransport {
             if self.paces_fetches && !wait.is_zero() {
                 sleep(wait).await;
             }
-        } else if has_acls {
-            let filtered = names::filter_response(ctx, &self.declared, (key, version), &body);
-            let address = address.clone();
-            if let Some(filtered) = filtered.map_err(|source| PeerError::Wire { address, source })? {
-                body = filtered.into();
-            }
+        } else {
+            let filtered =
+                has_acls.then(|| names::filter_response(ctx, &self.declared, (key, version), &body));
+            let filtered = filtered.transpose().map_err(|source| PeerError::Wire {
+                address: address.clone(),
+                source,
+            })?;
+            body = filtered.flatten().map_or(body, Bytes::from);
+        }
+        if permission.only_describes() {
+            // A shared connection belongs to no request, so it cannot reserve the memory before it reads.
+            let reservation = self.memory.reserve(body.len());
+            body = reservation
+                .map_err(|error| not_sent(error.to_string()))?
+                .attach(body);
         }
         Ok((version, body))
     }

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::records::{Stream, search};
 use super::stand_in::StandIn;
 use super::{Browser, HERE, connect, get_as, produce};
-use crate::cluster::{free_address, until};
+use crate::cluster::{NO_RETENTION, free_address, until};
 use crate::command_line::Running;
 use crate::node::Node;
 use crate::records::{Topic, batch, create_topic, produce_request};
@@ -43,6 +43,7 @@ impl Target {
                 "listener.security.protocol.map",
                 "PLAINTEXT:PLAINTEXT,SAFE:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
             ),
+            NO_RETENTION,
             ("sasl.enabled.mechanisms", "PLAIN"),
             ("listener.name.safe.plain.sasl.jaas.config", USERS),
             ("ottla.console.trusted.proxies", "127.0.0.1"),

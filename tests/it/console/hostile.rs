@@ -91,6 +91,17 @@ fn abandoned_changes_count_towards_the_limit_of_their_user() {
 }
 
 #[test]
+fn an_error_quotes_only_the_start_of_a_request() {
+    let node = Node::start_with(&[HERE]);
+    let refused = Browser::open(&node).post("records/search", &json!({("x".repeat(1 << 20)): 1}));
+    assert!(
+        refused.status == 400 && refused.body.len() < 20_000,
+        "{}",
+        refused.body.len()
+    );
+}
+
+#[test]
 fn a_long_name_is_refused_and_not_logged() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
     let console = format!("--override=ottla.console.listeners={address}");
