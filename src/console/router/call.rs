@@ -111,7 +111,7 @@ impl Call {
             request.guarded.brokers.clone(),
             ctx.clone(),
             access.declared(),
-            account.memory(),
+            account.clone(),
             timeouts.paces_fetches,
         );
         let call = Self {
@@ -189,12 +189,16 @@ impl Call {
         self.transport.throttles().wait(&self.ctx, measured).await
     }
 
-    /// Runs work on the threads for scans.
+    /// Runs work on the threads for scans. If it fails while the user is throttled, the error names the quota.
     pub async fn scan<T: Send + 'static>(
         &self,
         scan: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
-        self.state.scans.run(self.account.owner(), scan).await
+        let result = self.state.scans.run(self.account.owner(), scan).await;
+        if result.is_err() {
+            self.wait_for_quota(Measured::FetchedBytes).await?;
+        }
+        result
     }
 
     /// Returns the applications, refusals and history of all brokers, without the resources that the user may not describe,

@@ -15,7 +15,7 @@ use super::CLIENT_ID;
 use crate::error::Error;
 
 /// Longest throttle time for which a new request waits.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The end of the throttle time, by user and by whether it applies to writes.
 #[derive(Default)]
@@ -37,17 +37,20 @@ impl Throttles {
     /// Charges bytes to the user's quota on this node, and returns the throttle time.
     pub fn record(&self, ctx: &Ctx, measured: Measured, bytes: usize) -> Duration {
         let wait_ms = (ctx.node.quotas).record(measured, client(ctx), bytes as f64, ctx.now_ms());
-        let (wait, now) = (
-            Duration::from_millis(wait_ms.max(0).unsigned_abs()),
-            Instant::now(),
-        );
+        let wait = Duration::from_millis(wait_ms.max(0).unsigned_abs());
+        self.extend(ctx, measured, wait);
+        wait
+    }
+
+    /// Throttles the user for at least `wait`.
+    pub fn extend(&self, ctx: &Ctx, measured: Measured, wait: Duration) {
+        let now = Instant::now();
         if let Some(end) = now.checked_add(wait).filter(|end| *end > now) {
             let mut ends = self.0.lock();
             ends.retain(|_, end| *end > now);
             let known = ends.entry(key(ctx, measured)).or_insert(end);
             *known = end.max(*known);
         }
-        wait
     }
 
     /// Waits for the end of a short throttle time, and fails for a long one. A throttle time ends when its quota is removed.

@@ -11,7 +11,7 @@ use ottla_api::authorizer::{Operation, Resource};
 use ottla_api::{Ctx, table};
 use ottla_config::{Address, SettingError, Settings, keys};
 use ottla_peers::brokers::BrokerPeers;
-use ottla_peers::{InProcess, Memory, Peer, PeerError, PeerSettings, Transport, UntypedRequest};
+use ottla_peers::{InProcess, Peer, PeerError, PeerSettings, Transport, UntypedRequest};
 use ottla_quota::Measured;
 use ottla_wire::service::Service;
 use ottla_wire::{WireError, activity, repair};
@@ -20,8 +20,9 @@ use tokio::time::sleep;
 
 use super::access::Permission;
 use super::names;
-use super::quota::Throttles;
+use super::quota::{Throttles, WAIT_MAX};
 use crate::Sources;
+use crate::budget::Account;
 
 pub const CLIENT_ID: &str = "ottla-console";
 /// The health check sends this API to find brokers that do not respond. Brokers require no permission for it.
@@ -79,7 +80,7 @@ pub(super) struct UserTransport {
     /// Connections for fetches and changes, which would delay other users on a shared connection. They are closed with the
     /// HTTP request.
     dedicated: Mutex<Option<BrokerPeers>>,
-    memory: Memory,
+    account: Account,
     paces_fetches: bool,
     declared: Vec<Permission>,
     /// Permissions of the requests to other brokers, since the last request that this node may have denied.
@@ -91,16 +92,16 @@ impl UserTransport {
         brokers: Arc<Brokers>,
         ctx: Ctx,
         declared: Vec<Permission>,
-        memory: Memory,
+        account: Account,
         paces_fetches: bool,
     ) -> Self {
         Self {
             local: InProcess::new(brokers.service.clone(), ctx.connection.clone(), CLIENT_ID)
-                .limited_by(memory.clone()),
+                .limited_by(account.memory()),
             brokers,
             ctx,
             dedicated: Mutex::default(),
-            memory,
+            account,
             paces_fetches,
             declared,
             relayed: Mutex::default(),
@@ -147,7 +148,7 @@ impl UserTransport {
                 client_id: self.client_id(),
                 ..others.settings.clone()
             };
-            BrokerPeers::new(settings).limited_by(self.memory.clone())
+            BrokerPeers::new(settings).limited_by(self.account.memory())
         });
         Ok((dedicated.at(broker_id, address.clone()), permission))
     }
@@ -186,12 +187,10 @@ impl UserTransport {
         request: UntypedRequest<'_>,
         limit: Duration,
     ) -> Result<(i16, Bytes), PeerError> {
-        let not_sent = |why: String| PeerError::NotSent {
-            address: address.clone(),
-            why,
-        };
         let (ctx, key) = (&self.ctx, request.key());
-        let (peer, permission) = self.other(broker_id, address, key).map_err(not_sent)?;
+        let (peer, permission) = self
+            .other(broker_id, address, key)
+            .map_err(|why| not_sent(address, why))?;
         let has_acls = ctx.node.authorizer.is_some();
         let (refusal, request_bytes) = (OnceLock::new(), AtomicUsize::new(0));
         let check = |version: i16, body: &[u8]| {
@@ -202,7 +201,8 @@ impl UserTransport {
             Ok(())
         };
         let response = peer.call_untyped(request.checked_by(&check), limit).await;
-        let (version, mut body) = response.map_err(|error| refusal.get().cloned().map_or(error, not_sent))?;
+        let (version, mut body) =
+            response.map_err(|error| refusal.get().map_or(error, |why| not_sent(address, why)))?;
         if key == PRODUCE {
             let bytes = request_bytes.load(Ordering::Relaxed);
             self.throttles().record(ctx, Measured::ProducedBytes, bytes);
@@ -222,9 +222,9 @@ impl UserTransport {
         }
         if permission.only_describes() {
             // A shared connection belongs to no request, so it cannot reserve the memory before it reads.
-            let reservation = self.memory.reserve(body.len());
+            let reservation = self.account.memory().reserve(body.len());
             body = reservation
-                .map_err(|error| not_sent(error.to_string()))?
+                .map_err(|error| not_sent(address, error))?
                 .attach(body);
         }
         Ok((version, body))
@@ -237,15 +237,23 @@ impl UserTransport {
         limit: Duration,
     ) -> Result<(i16, Bytes), PeerError> {
         self.record_local(request.key());
-        let response = self
+        let (version, body) = self
             .local
             .call(address, request, limit.max(LOCAL_TIMEOUT_MIN))
-            .await;
+            .await?;
         if request.key() == PRODUCE {
             // The broker has counted the bytes, but its throttle time applies only to this HTTP request.
             self.throttles().record(&self.ctx, Measured::ProducedBytes, 0);
+        } else if request.key() == FETCH && !self.paces_fetches {
+            // The response starts with the throttle time, and has no records if there is one.
+            let throttle_ms = body.first_chunk().map_or(0, |field| u32::from_be_bytes(*field));
+            let wait = Duration::from_millis(throttle_ms.into());
+            if wait > WAIT_MAX {
+                self.throttles().extend(&self.ctx, Measured::FetchedBytes, wait);
+                return Err(not_sent(address, "the user is throttled"));
+            }
         }
-        response
+        Ok((version, body))
     }
 
     fn record_local(&self, key: i16) {
@@ -265,11 +273,24 @@ impl Transport for UserTransport {
         request: UntypedRequest<'a>,
         limit: Duration,
     ) -> BoxFuture<'a, Result<(i16, Bytes), PeerError>> {
-        if broker_id == self.ctx.node.config.node_id {
+        if request.key() == FETCH && self.account.check().is_err() {
+            // The client would retry a response that did not fit.
+            Box::pin(std::future::ready(Err(not_sent(
+                address,
+                "the request has reached its memory limit",
+            ))))
+        } else if broker_id == self.ctx.node.config.node_id {
             Box::pin(self.call_local(address, request, limit))
         } else {
             Box::pin(self.relay(broker_id, address, request, limit))
         }
+    }
+}
+
+fn not_sent(address: &Address, why: impl std::fmt::Display) -> PeerError {
+    PeerError::NotSent {
+        address: address.clone(),
+        why: why.to_string(),
     }
 }
 

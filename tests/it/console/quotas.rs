@@ -1,4 +1,4 @@
-//! Tests of the byte rate quotas for records that the console reads and writes, on this broker and on another.
+//! Tests of the byte rate quotas and the budget for records that the console reads and writes, on this broker and on another.
 
 use serde_json::json;
 
@@ -9,14 +9,22 @@ use crate::quotas;
 use crate::records::batch;
 
 /// Returns the controller, the broker with the console and the topic `local`, and the broker with the topic `remote`.
-fn start() -> [Node; 3] {
+fn start(record_bytes: usize) -> [Node; 3] {
     let at = free_address();
     let controller = controller_with(&at, "controller", &[]);
-    let (console, other) = (join_with(&at, "2", &[HERE]), join_with(&at, "3", &[]));
+    let settings = [
+        ("message.max.bytes", "50000000"),
+        ("ottla.console.memory.bytes", "67108864"),
+        HERE,
+    ];
+    let (console, other) = (
+        join_with(&at, "2", &settings),
+        join_with(&at, "3", &settings[..1]),
+    );
     for (name, id, leader) in [("local", 2, &console), ("remote", 3, &other)] {
         let topic = create_with(&mut console.client(), name, &[id], 1);
         wait_until_led(&[&console, &other], &topic, id, &[id]);
-        produce(&mut leader.client(), &topic, batch(&[&"x".repeat(500_000)]));
+        produce(&mut leader.client(), &topic, batch(&[&"x".repeat(record_bytes)]));
     }
     [controller, console, other]
 }
@@ -30,7 +38,7 @@ fn set_quota(node: &Node, key: &str, rate: Option<f64>) {
 #[test]
 fn writes_obey_the_quota_and_name_their_user() {
     for topic in ["local", "remote"] {
-        let [_controller, console, _other] = start();
+        let [_controller, console, _other] = start(1);
         let mut page = Browser::open(&console);
         let record = json!({"topic": topic, "value": {"text": "x".repeat(500_000)}});
         set_quota(&console, "producer_byte_rate", Some(1000.0));
@@ -54,13 +62,26 @@ fn writes_obey_the_quota_and_name_their_user() {
 
 #[test]
 fn a_throttled_reader_is_refused_instead_of_holding_a_connection() {
-    let [_controller, console, _other] = start();
-    let mut page = Browser::open(&console);
-    set_quota(&console, "consumer_byte_rate", Some(1000.0));
-    // The throttle time of one record is several minutes, far longer than the timeout of a response.
-    until("a read is refused", || {
-        let response = page.get("record?topic=remote&partition=0&offset=0");
-        response.status == 429 && response.body.contains("consumer_byte_rate")
-    });
-    assert_eq!(page.get("topics").json()["total"], 2);
+    for topic in ["local", "remote"] {
+        let [_controller, console, _other] = start(500_000);
+        let mut page = Browser::open(&console);
+        set_quota(&console, "consumer_byte_rate", Some(1000.0));
+        // The throttle time of one record is several minutes, far longer than the timeout of a response.
+        until("a read is refused", || {
+            let response = page.get(&format!("record?topic={topic}&partition=0&offset=0"));
+            response.status == 429 && response.body.contains("consumer_byte_rate")
+        });
+        assert_eq!(page.get("topics").json()["total"], 2);
+    }
+}
+
+#[test]
+fn a_batch_that_exceeds_the_share_is_refused() {
+    let [_controller, console, _other] = start(26 << 20);
+    for topic in ["local", "remote"] {
+        // The filter matches nothing, so only the response of the broker needs memory.
+        let query = json!({"topic": topic, "filter": "offset < 0"});
+        let body = Browser::open(&console).post("records/search", &query).body;
+        assert!(body.contains("ottla.console.memory.bytes"), "{topic}: {body}");
+    }
 }
