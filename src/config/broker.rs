@@ -393,28 +393,9 @@ fn read_sources(
     }
     if !is_configured {
         add_controller_listener(&mut originals);
-        restrict_console(&mut originals);
+        super::console::restrict_default_listener(&mut originals);
     }
     Ok(originals)
-}
-
-/// Gives a built-in console on all addresses the host of the first listener, so that it is no more exposed than the node.
-fn restrict_console(originals: &mut BTreeMap<String, OriginalValue>) {
-    const KEY: &str = "ottla.console.listeners";
-    let built_in = originals
-        .get(KEY)
-        .filter(|console| console.location == ValueLocation::BuiltIn);
-    let port = built_in.and_then(|console| console.value.strip_prefix(':'));
-    let host = originals.get("listeners").and_then(|listeners| {
-        let mut entries = listeners.value.split(',').map(str::trim);
-        let (_, address) = entries
-            .find(|entry| !entry.starts_with("CONTROLLER:"))?
-            .split_once("://")?;
-        Some(address.rsplit_once(':')?.0)
-    });
-    if let Some(address) = host.zip(port).map(|(host, port)| format!("{host}:{port}")) {
-        insert(originals, KEY, &address, ValueLocation::BuiltIn);
-    }
 }
 
 /// Returns whether the key defines the node's role, id or quorum. Without such a key, a file or the variables of a

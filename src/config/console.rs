@@ -11,7 +11,7 @@ use ottla_base::address::AddressRange;
 use ottla_pattern::{JavaPattern, Limits};
 
 use super::authorizer::ANONYMOUS;
-use super::broker::BrokerConfig;
+use super::broker::{BrokerConfig, OriginalValue, ValueLocation, insert};
 use super::def::ConfigDef;
 use super::error::SettingError;
 use super::keys::{self, Key};
@@ -125,6 +125,25 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
     let mut reader = Reader::new(config);
     reader.settings();
     reader.findings
+}
+
+/// Gives a built-in console on all addresses the host of the first listener, so that it is no more exposed than the node.
+pub(super) fn restrict_default_listener(originals: &mut BTreeMap<String, OriginalValue>) {
+    const KEY: &str = "ottla.console.listeners";
+    let built_in = originals
+        .get(KEY)
+        .filter(|console| console.location == ValueLocation::BuiltIn);
+    let port = built_in.and_then(|console| console.value.strip_prefix(':'));
+    let host = originals.get("listeners").and_then(|listeners| {
+        let mut entries = listeners.value.split(',').map(str::trim);
+        let (_, address) = entries
+            .find(|entry| !entry.starts_with("CONTROLLER:"))?
+            .split_once("://")?;
+        Some(address.rsplit_once(':')?.0)
+    });
+    if let Some(address) = host.zip(port).map(|(host, port)| format!("{host}:{port}")) {
+        insert(originals, KEY, &address, ValueLocation::BuiltIn);
+    }
 }
 
 /// Returns the name under which a key with a variable part is defined: a key of a Kafka Connect cluster, or a TLS key of a
