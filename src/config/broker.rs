@@ -393,6 +393,7 @@ fn read_sources(
     }
     if !is_configured {
         add_controller_listener(&mut originals);
+        super::console::restrict_default_listener(&mut originals);
     }
     Ok(originals)
 }
