@@ -139,7 +139,7 @@ def test_combined_nodes(ctx, is_dynamic):
 @pytest.mark.slow
 @pytest.mark.parametrize("is_dynamic", [False, True])
 def test_metadata_from_a_broker(ctx, is_dynamic):
-    """Controllers with an old backup continue with the metadata log of a broker, and nothing is lost."""
+    """Controllers with an old backup or with new disks continue with the metadata log of a broker, and nothing is lost."""
     cluster = with_records(ctx, 4, 3, is_dynamic=is_dynamic)
     back_up(*cluster.voters)
     cluster.create("new", [4])
@@ -149,11 +149,29 @@ def test_metadata_from_a_broker(ctx, is_dynamic):
     for node in (*cluster.voters, *cluster.brokers):
         node.kill9()
     for node in cluster.voters:
-        shutil.rmtree(node.data_dir)
-        (node.work_dir / "backup").rename(node.data_dir)
-        shutil.rmtree(node.data_dir / METADATA_LOG)
+        if is_dynamic:
+            shutil.rmtree(node.data_dir)
+            (node.work_dir / "backup").rename(node.data_dir)
+        else:
+            node.wipe().format()
+        shutil.rmtree(node.data_dir / METADATA_LOG, ignore_errors=True)
         shutil.copytree(cluster[1].data_dir / METADATA_LOG, node.data_dir / METADATA_LOG, ignore=shutil.ignore_patterns("quorum-state*"))
     prepare(*cluster.nodes.values())
     cluster.launch()
     cluster.expect_values("new", ["v"])
+    expect_working(cluster, ["a", "b"])
+
+
+@pytest.mark.slow
+def test_voter_without_a_backup(ctx):
+    """Two of three dynamic voters elect a leader after their markers were deleted."""
+    cluster = with_records(ctx, 3, 3, is_dynamic=True)
+    cluster.nodes.pop(103).kill9()
+    eventually(lambda: cluster.wait_for_metadata() or True, "the quorum works", 30)
+    back_up(*cluster.brokers, cluster[101], cluster[102])
+    restore(cluster)
+    prepare(*cluster.nodes.values())
+    for node_id in (101, 102):
+        (cluster[node_id].data_dir / METADATA_LOG / "restored").unlink()
+    cluster.launch()
     expect_working(cluster, ["a", "b"])

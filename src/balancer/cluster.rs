@@ -26,8 +26,6 @@ pub struct Broker {
     pub is_fenced: bool,
     /// Ottla brokers adapt the rate of moves themselves. Others get a fixed rate.
     pub is_ottla: bool,
-    /// A log directory rejects writes.
-    pub has_full_disk: bool,
     /// A write to a log directory has not returned for several seconds.
     pub has_hanging_disk: bool,
     /// `ottla.broker.max.replicas`; `None` if it is unknown.
@@ -47,6 +45,8 @@ pub struct LogDir {
     /// Size of the file system; 0 if it is unknown.
     pub total_bytes: u64,
     pub usable_bytes: u64,
+    /// The directory rejects writes. It may still have free bytes, but lack inodes or file descriptors.
+    pub is_full: bool,
     pub is_cordoned: bool,
     pub is_offline: bool,
 }

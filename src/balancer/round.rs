@@ -270,7 +270,7 @@ fn actions(
             || cluster.markers.contains(&Marker::Maintenance(*id));
         !is_kept && cluster.brokers.get(id).is_some_and(|broker| broker.is_fenced)
     };
-    // The marker is not deleted here: the broker may have returned by then. Ottla's controller deletes it with the registration.
+    // The marker is not deleted here: the broker may have returned by then. Ottla's controller deletes it when it unregisters the broker.
     actions.extend(drained_brokers(model).filter(has_stopped).map(Action::Unregister));
     for (id, broker) in &cluster.brokers {
         let changes = cordons::changes(cluster, *id, broker, planner.uncordoned.contains(id));

@@ -149,7 +149,7 @@ fn has_failed(model: &Model<'_>, triggers: &Triggers, replica: &Replica) -> bool
 
 fn is_full(model: &Model<'_>, broker: i32, log: Option<Log>) -> bool {
     let dir = log.and_then(|log| model.node(broker)?.dirs.get(log.dir));
-    dir.is_some_and(|dir| !dir.is_below(DiskLimits::of(model.cluster).cancel, 0))
+    dir.is_some_and(|dir| dir.is_full || !dir.is_below(DiskLimits::of(model.cluster).cancel, 0))
 }
 
 /// Derives the cause of a running reassignment, which its marker does not record.

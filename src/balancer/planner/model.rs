@@ -67,6 +67,7 @@ pub(crate) struct Dir {
     pub incoming_bytes: u64,
     pub outgoing_bytes: u64,
     pub takes_replicas: bool,
+    pub is_full: bool,
     pub is_draining: bool,
     pub is_shedding: bool,
 }
@@ -201,6 +202,7 @@ impl<'a> Node<'a> {
                 total_bytes: dir.total_bytes,
                 used_bytes: dir.total_bytes.saturating_sub(dir.usable_bytes),
                 takes_replicas: !dir.is_cordoned && !dir.is_offline && !is_draining,
+                is_full: dir.is_full,
                 is_draining,
                 ..Dir::default()
             }
@@ -286,7 +288,7 @@ impl<'a> Node<'a> {
 
     pub fn has_disk_fault(&self) -> bool {
         self.broker
-            .is_some_and(|broker| broker.has_full_disk || broker.has_hanging_disk)
+            .is_some_and(|broker| broker.has_hanging_disk || broker.dirs.iter().any(|dir| dir.is_full))
     }
 
     pub fn is_hanging(&self) -> bool {
@@ -336,6 +338,7 @@ impl Dir {
     pub fn has_room(&self, bytes: u64, percent: u64) -> bool {
         let added_bytes = self.incoming_bytes + bytes;
         self.takes_replicas
+            && !self.is_full
             && !self.is_shedding
             && self.is_below(percent, added_bytes)
             && self.is_below(100, added_bytes + self.growth_bytes)

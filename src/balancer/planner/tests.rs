@@ -268,6 +268,13 @@ fn a_broker_with_a_hanging_disk_gets_no_replica_and_replaces_none() {
 }
 
 #[test]
+fn a_directory_that_rejects_writes_gets_no_replica() {
+    let mut idle = cluster("-----", &STRIPED.repeat(4));
+    idle.brokers.get_mut(&4).unwrap().dirs[0].is_full = true;
+    assert_eq!(replicas_after(&planned(&idle, [Marker::Drain(1)]))[3..], [0, 12]);
+}
+
+#[test]
 fn a_broker_with_a_full_disk_gets_no_leader() {
     let mut cluster = cluster("---", &[&[1, 2, 3][..]; 12]);
     let leaders = |cluster: &Cluster| {
@@ -276,14 +283,14 @@ fn a_broker_with_a_full_disk_gets_no_leader() {
             .leaders
     };
     assert_eq!(leaders(&cluster), 4);
-    cluster.brokers.get_mut(&3).unwrap().has_full_disk = true;
+    cluster.brokers.get_mut(&3).unwrap().dirs[0].is_full = true;
     assert_eq!(leaders(&cluster), 0);
 }
 
 #[test]
 fn a_lower_factor_keeps_the_replica_whose_disk_is_not_full() {
     let mut pair = cluster("--", &[&[1, 2]]);
-    pair.brokers.get_mut(&1).unwrap().has_full_disk = true;
+    pair.brokers.get_mut(&1).unwrap().dirs[0].is_full = true;
     let single = Marker::Replicas(pair.topics[0].id, 1);
     assert_eq!(targets(&planned(&pair, [single.clone()])), [[2]]);
     assert_eq!(

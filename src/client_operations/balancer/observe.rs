@@ -265,6 +265,7 @@ impl Probes {
             configured_path: probe::configured_path(configured, &dir.log_dir).map(str::to_owned),
             total_bytes: unsigned(dir.total_bytes),
             usable_bytes: unsigned(dir.usable_bytes),
+            is_full: probe.is_some_and(|probe| probe.status.full_dirs.contains(&dir.log_dir)),
             is_cordoned: dir.is_cordoned,
             is_offline: dir.error_code != 0,
         });
@@ -272,7 +273,6 @@ impl Probes {
             rack: node.rack.clone(),
             is_fenced,
             is_ottla: probe.is_some_and(|probe| probe.report.is_some()),
-            has_full_disk: probe.is_some_and(|probe| !probe.status.full_dirs.is_empty()),
             has_hanging_disk: probe.is_some_and(|probe| !probe.status.hanging_dirs.is_empty()),
             replicas_max: probe.and_then(|probe| probe.status.replicas_max),
             dirs: dirs.collect(),

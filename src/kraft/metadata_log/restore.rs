@@ -55,8 +55,8 @@ fn set_aside(disk: &Disk, parent: &Path, dir: &Path) -> Result<String, MetadataL
     disk.rename(dir, &kept)?;
     disk.sync_dir(parent)?;
     Ok(format!(
-        "The next start fetches the metadata from the quorum leader. The previous metadata log is in {}; delete it when the cluster is \
-         healthy.",
+        "The next start fetches the metadata from the quorum leader. The previous metadata log is in {}; keep it until you have \
+         verified the topics and the ACLs.",
         kept.display()
     ))
 }

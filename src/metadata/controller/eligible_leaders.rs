@@ -29,7 +29,7 @@ impl Controller {
                 }
                 let mut elr = partition.elr.clone();
                 if min_isr <= 1 {
-                    // The next leader commits alone, and an election does not remove the other members.
+                    // The next leader commits alone, and an election, also by Apache Kafka, leaves the other members in the ELR.
                     elr.sort_by_key(|id| !partition.last_known_elr.contains(id));
                     elr.truncate(1);
                 }

@@ -268,9 +268,10 @@ impl<'a> PartitionChange<'a> {
         match self.partition.last_known_elr.as_slice() {
             [last] if self.tracks_elr() && self.elr.is_empty() && self.isr.is_empty() => {
                 // The last known leader may belong to a cancelled reassignment and no longer be a replica.
-                let may_return = self.replicas.contains(last) && self.is_reachable(*last);
+                let may_return = self.replicas.contains(last) && self.is_alive(*last);
                 may_return
                     .then(|| self.most_complete_replica(*last))?
+                    .filter(|id| self.is_reachable(*id))
                     .map(unclean)
             }
             _ => None,

@@ -34,8 +34,8 @@ pub fn directory_for(image: &Image, broker_id: i32) -> Uuid {
 type Rank = (bool, Option<Impairment>);
 
 impl Controller {
-    /// Returns the replicas of `count` new partitions, with the preferred leader first. They exceed the limit of a broker only if
-    /// they need that broker.
+    /// Returns the replicas of `count` new partitions, with the preferred leader first. A broker gets an even share or, if that
+    /// exceeds its limit and enough other brokers remain, none.
     pub(super) fn place(
         &mut self,
         image: &Image,

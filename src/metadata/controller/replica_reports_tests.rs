@@ -245,6 +245,15 @@ fn a_change_of_the_minimum_isr_does_not_prevent_the_election() {
 }
 
 #[test]
+fn the_election_waits_while_the_broker_with_the_longest_log_is_suspected() {
+    let mut cluster = Cluster::crashed(&[1, 2], &[]);
+    cluster.report(2, log("11"));
+    cluster.controller.sessions.get_mut(&2).unwrap().is_suspected = true;
+    assert_eq!(cluster.report(1, log("1")), NO_LEADER);
+    assert_eq!(cluster.report(2, log("11")), 2);
+}
+
+#[test]
 fn no_replica_is_elected_without_the_last_leader() {
     let mut cluster = Cluster::crashed(&[1, 2], &[]);
     cluster.report(2, log("11"));
