@@ -9,7 +9,8 @@ use std::ops::Range;
 use ottla_base::ErrorCode;
 use ottla_replica::scrub::RequestedScrub;
 use ottla_wire::repair::{
-    self, Action, DAMAGED_RANGES_MAX, Damage, DamageState, Finding, Offsets, RemoteTopic, Scrub, Status,
+    self, Action, DAMAGED_RANGES_MAX, Damage, DamageState, Finding, Offsets, QUARANTINED_FILES_MAX,
+    QuarantinedFile, RemoteTopic, Scrub, Status,
 };
 
 use crate::authorizer::{Operation, Resource};
@@ -96,6 +97,9 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
     }
     let omitted_damage = damage.len().saturating_sub(DAMAGED_RANGES_MAX);
     damage.truncate(DAMAGED_RANGES_MAX);
+    let mut quarantine = quarantined_files(ctx, is_visible);
+    let omitted_quarantine = quarantine.len().saturating_sub(QUARANTINED_FILES_MAX);
+    quarantine.truncate(QUARANTINED_FILES_MAX);
     let scrubber = &ctx.node.scrubber;
     let (progress, interval_ms) = (scrubber.progress(), scrubber.settings().interval_ms);
     let pass_age_ms = progress.iter().map(|dir| dir.age_ms).max();
@@ -103,6 +107,8 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
         remote_topics: remote_topics(ctx, is_visible),
         damage,
         omitted_damage,
+        quarantine,
+        omitted_quarantine,
         repaired_segments: ctx.node.replicas.repair_counts().segments(),
         dropped_offsets: ctx.node.replicas.repair_counts().dropped_offsets(),
         pass_age_ms,
@@ -112,6 +118,25 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
             .requested()
             .map(|requested| scrub(&requested, is_visible)),
     }
+}
+
+/// Returns the files of all log directories, the newest first.
+fn quarantined_files(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<QuarantinedFile> {
+    let (mut found, now_ms) = (Vec::new(), ctx.node.clock.now_ms());
+    for dir in ctx.node.replicas.log_dirs().dirs() {
+        let files = dir.disk().quarantined_files();
+        let visible = files.iter().filter(|file| is_visible(&file.partition.topic));
+        found.extend(visible.map(|file| QuarantinedFile {
+            topic: file.partition.topic.to_string(),
+            partition: file.partition.partition,
+            path: file.path.display().to_string(),
+            reason: file.reason.clone(),
+            size_bytes: file.size_bytes,
+            age_ms: now_ms.saturating_sub(file.added_ms).max(0),
+        }));
+    }
+    found.sort_by_key(|file| file.age_ms);
+    found
 }
 
 fn remote_topics(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<RemoteTopic> {

@@ -299,5 +299,9 @@ fn intervals(config: &BrokerConfig) -> Intervals {
         producer_id_expiration_check_interval_ms: config
             .get(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS)
             .into(),
+        quarantine: ottla_storage::quarantine::QuarantineLimits {
+            retention_ms: config.get(keys::OTTLA_QUARANTINE_RETENTION_MS),
+            retention_bytes: config.get(keys::OTTLA_QUARANTINE_RETENTION_BYTES).unsigned_abs(),
+        },
     }
 }

@@ -1,25 +1,28 @@
-//! `ottla repair`: shows damaged records, and accepts the loss of those that no replica has.
+//! `ottla repair`: shows damaged records and the quarantine, and accepts the loss of those that no replica has.
 
 use clap::Args;
 use ottla_client::Client;
 use ottla_client::repairs::{DamageState, Offsets};
-use ottla_client_operations::repairs::{self, DamageRow, Selection, Unchecked};
+use ottla_client_operations::groups::duration_text;
+use ottla_client_operations::repairs::{self, DamageReport, DamageRow, Selection, Unchecked};
 
 use super::connection::block_on;
 use super::error::{fail_if_any, permission};
 use super::output::{Output, Table, count};
+use super::scrub::bytes_text;
 use super::{CommandError, Confirm, Connection};
 
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  ottla repair                              # damaged offsets on all brokers
+  ottla repair                              # damaged offsets and quarantined files on all brokers
   ottla repair orders --accept-loss         # drop the records that no replica has
   ottla repair orders -p 3 --accept-loss --dry-run
 
 Brokers repair damaged records from other replicas by themselves. A range is 'repairing', 'waiting' for an unreachable
 replica or for disk space, or 'lost' if every replica is damaged there. Consumers and followers stop at a lost
-range until you accept the loss, or restore the segment from a backup while the broker is stopped.")]
+range until you accept the loss, or restore the segment from a backup while the broker is stopped. The quarantine of each
+log directory keeps the files that a repair, a recovery or an accepted loss has replaced.")]
 pub struct Repair {
     /// Only these topics.
     #[arg(value_name = "TOPIC")]
@@ -55,13 +58,16 @@ impl Repair {
                 )));
             }
             let mut report = repairs::damage(&client, &selection).await?;
-            let is_selected =
-                |row: &DamageRow| self.partition.is_none_or(|index| index == row.offsets.partition);
-            report.damage.retain(is_selected);
+            let is_selected = |partition| self.partition.is_none_or(|index| index == partition);
+            report.damage.retain(|row| is_selected(row.offsets.partition));
+            report.quarantine.retain(|row| is_selected(row.file.partition));
             if self.accept_loss {
                 self.accept(&client, &selection, &report.damage).await?;
             } else {
-                self.output.print(&report, || print_damage(&report.damage))?;
+                self.output.print(&report, || {
+                    print_damage(&report.damage);
+                    print_quarantine(&report);
+                })?;
             }
             fail_if_any(&report_unchecked(&report.unchecked, &selection))
         })
@@ -136,6 +142,28 @@ fn print_damage(damage: &[DamageRow]) {
             "Restore the lost records from a backup while the broker is stopped, or drop them with: ottla repair {topic} --accept-loss"
         );
     }
+}
+
+fn print_quarantine(report: &DamageReport) {
+    if report.quarantine.is_empty() {
+        return;
+    }
+    println!("\nFiles in the quarantine:");
+    Table::new(&report.quarantine)
+        .column("TOPIC", |row| &row.file.topic)
+        .column("PARTITION", |row| row.file.partition)
+        .column("BROKER", |row| row.broker)
+        .column("REASON", |row| &row.file.reason)
+        .column("AGE", |row| duration_text(row.file.age_ms))
+        .column("SIZE", |row| bytes_text(row.file.size_bytes))
+        .column("PATH", |row| &row.file.path)
+        .print();
+    if report.omitted_quarantine > 0 {
+        println!("Not shown: {}.", count(report.omitted_quarantine, "older file"));
+    }
+    println!(
+        "The brokers delete these files later. To use one, see \"The quarantine\" in docs/scrubbing.md."
+    );
 }
 
 /// Formats the first and the last offset.

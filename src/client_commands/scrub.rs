@@ -162,6 +162,6 @@ fn print_comparison(comparison: &Comparison) {
     );
 }
 
-fn bytes_text(bytes: u64) -> String {
+pub(super) fn bytes_text(bytes: u64) -> String {
     size(i64::try_from(bytes).unwrap_or(i64::MAX))
 }

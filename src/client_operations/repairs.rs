@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ottla_base::ErrorCode;
-use ottla_client::repairs::{Action, DamageState, Offsets, Scrub, Status};
+use ottla_client::repairs::{Action, DamageState, Offsets, QuarantinedFile, Scrub, Status};
 use ottla_client::{Client, ClientError, Topic};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -58,6 +58,9 @@ pub struct FindingRow {
 #[derive(Debug, Default, Serialize)]
 pub struct DamageReport {
     pub damage: Vec<DamageRow>,
+    pub quarantine: Vec<QuarantineRow>,
+    /// Number of older files beyond the limit of a broker.
+    pub omitted_quarantine: usize,
     pub unchecked: Vec<Unchecked>,
 }
 
@@ -67,6 +70,13 @@ pub struct DamageRow {
     pub offsets: Offsets,
     pub broker: i32,
     pub state: DamageState,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct QuarantineRow {
+    #[serde(flatten)]
+    pub file: QuarantinedFile,
+    pub broker: i32,
 }
 
 impl Selection {
@@ -200,7 +210,7 @@ async fn poll(client: &Client, broker: i32, interval: &mut Duration) -> Result<S
     Ok(status.unwrap_or_default())
 }
 
-/// Returns the damaged ranges that the brokers know.
+/// Returns the damaged ranges that the brokers know, and the files in their quarantines.
 pub async fn damage(client: &Client, selection: &Selection) -> Result<DamageReport, OperationError> {
     let requests = selection.brokers.iter().map(|id| client.describe_repairs(*id));
     let mut report = DamageReport::default();
@@ -212,6 +222,14 @@ pub async fn damage(client: &Client, selection: &Selection) -> Result<DamageRepo
             let reason = format!("it has {} more damaged ranges", status.omitted_damage);
             report.unchecked.push(Unchecked::new(broker, reason));
         }
+        let files = status
+            .quarantine
+            .into_iter()
+            .filter(|file| selection.contains(&file.topic));
+        report
+            .quarantine
+            .extend(files.map(|file| QuarantineRow { file, broker }));
+        report.omitted_quarantine += status.omitted_quarantine;
         let selected = status
             .damage
             .into_iter()
@@ -223,6 +241,7 @@ pub async fn damage(client: &Client, selection: &Selection) -> Result<DamageRepo
         }));
     }
     report.damage.sort();
+    report.quarantine.sort();
     Ok(report)
 }
 

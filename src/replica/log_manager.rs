@@ -1,7 +1,7 @@
 //! Log maintenance, with three tasks per log directory that sleep until they have work.
 //!
-//! - The periodic jobs are retention, checkpoints, `flush.ms` and producer id expiration. They run one at a time, so that
-//!   a checkpoint does not describe a removal of segments that is not durable yet.
+//! - The periodic jobs are retention, checkpoints, `flush.ms`, producer id expiration and the limits of the quarantine.
+//!   They run one at a time, so that a checkpoint does not describe a removal of segments that is not durable yet.
 //! - The second task syncs rolled segments and new directories.
 //! - The third task unlinks deleted files.
 //!
@@ -16,12 +16,13 @@ use std::time::{Duration, Instant};
 
 use ottla_base::Clock;
 use ottla_storage::dirs::LogDir;
+use ottla_storage::quarantine::QuarantineLimits;
 use ottla_storage::{Log, LogDirs, StorageError};
 use ottla_supervisor::{critical, critical_blocking};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// Interval of each job, named after Kafka's broker settings.
+/// Interval of each job, named after Kafka's broker settings, and the limits of the quarantine.
 #[derive(Clone, Copy, Debug)]
 pub struct Intervals {
     pub log_retention_check_interval_ms: i64,
@@ -31,6 +32,7 @@ pub struct Intervals {
     /// Delay of the first retention round, so that it does not slow down the startup.
     pub log_initial_task_delay_ms: i64,
     pub producer_id_expiration_check_interval_ms: i64,
+    pub quarantine: QuarantineLimits,
 }
 
 impl Default for Intervals {
@@ -42,6 +44,10 @@ impl Default for Intervals {
             replica_high_watermark_checkpoint_interval_ms: 5_000,
             log_initial_task_delay_ms: 30_000,
             producer_id_expiration_check_interval_ms: 600_000,
+            quarantine: QuarantineLimits {
+                retention_ms: 604_800_000,
+                retention_bytes: 20 << 30,
+            },
         }
     }
 }
@@ -126,6 +132,8 @@ enum MaintenanceJob {
     FlushByTime,
     ProducerExpiry,
     ReleaseCold,
+    Quarantine,
+    MissingFiles,
 }
 
 /// The jobs of a log directory, and when each is due next.
@@ -164,6 +172,8 @@ impl JobSchedule {
                 MaintenanceJob::ProducerExpiry,
                 intervals.producer_id_expiration_check_interval_ms,
             ),
+            (MaintenanceJob::Quarantine, FILE_CHECK_INTERVAL_MS),
+            (MaintenanceJob::MissingFiles, FILE_CHECK_INTERVAL_MS),
             (MaintenanceJob::ReleaseCold, RELEASE_COLD_INTERVAL_MS),
         ];
         Self {
@@ -229,6 +239,7 @@ impl JobSchedule {
             MaintenanceJob::FlushByTime => self.flush_interval_ms(),
             MaintenanceJob::ProducerExpiry => self.intervals.producer_id_expiration_check_interval_ms,
             MaintenanceJob::ReleaseCold => RELEASE_COLD_INTERVAL_MS,
+            MaintenanceJob::Quarantine | MaintenanceJob::MissingFiles => FILE_CHECK_INTERVAL_MS,
         }
     }
 
@@ -264,6 +275,16 @@ impl JobSchedule {
                 Ok(())
             }),
             MaintenanceJob::ReleaseCold => self.each_log("release cold segments", Log::close_unused_files),
+            MaintenanceJob::MissingFiles => self.each_log("replace missing files", |log| {
+                log.replace_missing_open_files().map(drop)
+            }),
+            MaintenanceJob::Quarantine if self.dir.is_offline() => {}
+            MaintenanceJob::Quarantine => report(
+                "limit the quarantine",
+                self.dir
+                    .disk()
+                    .limit_quarantine(self.intervals.quarantine, now_ms),
+            ),
             MaintenanceJob::Checkpoints => report("write the checkpoints", self.dirs.checkpoint(&self.dir)),
             MaintenanceJob::LogStarts => {
                 report("write the log starts", self.dirs.checkpoint_log_starts(&self.dir))
@@ -297,6 +318,9 @@ const DEFERRED_IO_INTERVAL_MS: i64 = 5_000;
 
 /// Time without use after which the file descriptors of a segment are closed and its indexes are unmapped.
 const RELEASE_COLD_INTERVAL_MS: i64 = 120_000;
+
+/// Interval of the checks of the quarantine, and of the search for open segments that another process has removed.
+const FILE_CHECK_INTERVAL_MS: i64 = 10_000;
 
 /// Lower limit for `flush.ms`, to limit the number of syncs.
 const FLUSH_INTERVAL_MS_MIN: i64 = 20;

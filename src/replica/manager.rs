@@ -490,6 +490,11 @@ impl ReplicaManager {
         let assignments = ids.filter_map(|id| {
             let state = image.topics.by_id(id.topic_id)?.partitions.get(&id.partition)?;
             let (actual, is_unwritable) = match self.hosted.read().entry(&id)? {
+                Entry::Online(partition)
+                    if partition.is_incomplete() && unwritable::has_successor(self.node_id(), state) =>
+                {
+                    return unwritable::as_lost(self.node_id(), state).map(|lost| (id, lost));
+                }
                 Entry::Online(partition) => (Some(partition.log().dir_id()), partition.is_unwritable()),
                 Entry::Offline => (None, true),
             };

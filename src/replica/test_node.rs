@@ -103,10 +103,15 @@ impl TestNode {
 
     /// Simulates a restart after `kill -9`, with the same directories and the metadata of `image`.
     pub fn restart(&mut self, image: Image) {
+        self.restart_on(image, |path| Disk::new(path));
+    }
+
+    /// Like [`TestNode::restart`], with custom disks.
+    pub fn restart_on(&mut self, image: Image, disk: impl Fn(&PathBuf) -> Disk) {
         let paths: Vec<_> = (0..self.dirs.len())
             .map(|i| self.folder.path().join(format!("dir{i}")))
             .collect();
-        let log_dirs = LogDirs::open(&paths, None).unwrap();
+        let log_dirs = LogDirs::open_on(&paths, None, disk).unwrap();
         self.manager = manager(self.id, log_dirs, &self.clock, &image, &[]);
         self.manager.apply(&image, &Delta::from_empty(&image));
         self.image = image;

@@ -5,7 +5,8 @@
 //! controller then removes it from the ISR and elects another leader. When the replica can write again, the broker
 //! assigns it to its actual directory, and it catches up as a follower. See decision 19.
 //!
-//! A broker without file descriptors does the same with all its replicas. See decision 25.
+//! A broker without file descriptors does the same with all its replicas. See decision 25. A replica that lacks a segment does
+//! it until the repair ends, and continues to fetch. See decision 41.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -73,7 +74,10 @@ impl ReplicaManager {
             if exhausted_dirs.contains(&log.dir_id()) {
                 continue;
             }
-            match log.check_writable(WRITABLE_BYTES) {
+            match log
+                .check_writable(WRITABLE_BYTES)
+                .and_then(|()| log.replace_missing_files().map(drop))
+            {
                 Ok(()) => {
                     tracing::info!(partition = %partition.name(), "replica can write again");
                     partition.unwritable.0.store(false, Ordering::Release);
@@ -92,6 +96,18 @@ impl ReplicaManager {
     }
 }
 
+/// Returns whether the partition keeps a leader without this broker. The last in-sync replica stays the leader: it still serves
+/// reads, and no other replica has all records.
+pub(crate) fn has_successor(broker_id: i32, state: &image::Partition) -> bool {
+    state.leader >= 0 && state.isr.iter().any(|id| *id != broker_id)
+}
+
+/// Returns the assignment that keeps a replica out of the ISR although it fetches, or `None` if the metadata has it.
+pub(crate) fn as_lost(broker_id: i32, state: &image::Partition) -> Option<Uuid> {
+    (state.directory_of(broker_id)? != DIRECTORY_LOST || state.isr.contains(&broker_id))
+        .then_some(DIRECTORY_LOST)
+}
+
 /// Returns the directory that a broker must report for its replica, or `None` if the metadata is correct. `actual` is the
 /// directory of the log, if it could be opened.
 pub(crate) fn assignment(
@@ -101,8 +117,7 @@ pub(crate) fn assignment(
     is_unwritable: bool,
 ) -> Option<Uuid> {
     let assigned = state.directory_of(broker_id)?;
-    // The last in-sync replica stays the leader: it still serves reads, and no other replica has all records.
-    if is_unwritable && state.leader >= 0 && state.isr.iter().any(|id| *id != broker_id) {
+    if is_unwritable && has_successor(broker_id, state) {
         if state.isr.contains(&broker_id) {
             return Some(DIRECTORY_LOST);
         }

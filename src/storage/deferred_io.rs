@@ -40,6 +40,8 @@ struct Unlink {
     delay_ms: i64,
     path: PathBuf,
     disk: Arc<Disk>,
+    /// The log in the directory `path`, if there is one.
+    log: Weak<Log>,
 }
 
 impl DeferredIo {
@@ -80,7 +82,22 @@ impl DeferredIo {
                 delay_ms,
                 path,
                 disk: Arc::clone(disk),
+                log: Weak::new(),
             }));
+        });
+    }
+
+    /// Like [`Self::unlink_later`], for the directory of a closed log. Its files are closed then, so that their space is
+    /// free even if a task still refers to the log.
+    pub(crate) fn unlink_log_later(&self, log: &Arc<Log>, now_ms: i64, delay_ms: i64) {
+        self.add(|lists| {
+            lists.unlinks.push(Unlink {
+                due_ms: now_ms.saturating_add(delay_ms),
+                delay_ms,
+                path: log.path(),
+                disk: Arc::clone(log.disk()),
+                log: Arc::downgrade(log),
+            });
         });
     }
 
@@ -117,6 +134,9 @@ impl DeferredIo {
             {
                 tracing::error!(partition = %log.topic_partition(), %error, "failed to sync rolled segment");
             }
+            if let Err(error) = log.replace_missing_open_files() {
+                tracing::error!(partition = %log.topic_partition(), %error, "failed to replace missing files");
+            }
             log.release_rolled();
         }
     }
@@ -135,6 +155,7 @@ impl DeferredIo {
             } else {
                 unlink.disk.remove(&unlink.path)
             };
+            unlink.log.upgrade().inspect(|log| log.release());
             if let Err(error) = removed {
                 tracing::warn!(path = %unlink.path.display(), %error, "failed to delete file");
                 if error.is_transient() || error.is_removal_interrupted() {

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use arc_swap::ArcSwap;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use ottla_base::retry::is_out_of_descriptors;
@@ -20,6 +21,8 @@ use ottla_base::retry::is_out_of_descriptors;
 use crate::error::{Result, StorageError};
 use crate::log_changes::LogChanges;
 use crate::names::DELETED_SUFFIX;
+use crate::quarantine::QuarantinedFile;
+use crate::reads::read_around_bad_sectors;
 
 pub use reserve::{RESERVE_BYTES, RESERVE_FILE};
 
@@ -28,6 +31,8 @@ pub(crate) const SYNC_ALL_FROM: usize = 32;
 
 /// Maximum number of files that a change of a log has open at the same time.
 const FILES_PER_CHANGE_MAX: usize = 8;
+
+const COPY_CHUNK_BYTES: usize = 1 << 20;
 
 /// Type of a disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -45,6 +50,11 @@ pub enum DiskOp {
 /// Injects errors into disk operations in tests.
 pub trait Faults: Send + Sync {
     fn before(&self, op: DiskOp, path: &Path) -> io::Result<()>;
+
+    /// Replaces the result of [`Disk::free_and_total_bytes`].
+    fn free_and_total_bytes(&self) -> Option<(u64, u64)> {
+        None
+    }
 }
 
 /// The disk of a log directory.
@@ -57,6 +67,7 @@ pub struct Disk {
     on_offline: OnceLock<Hook>,
     on_damage: OnceLock<Hook>,
     pub(crate) log_changes: LogChanges,
+    pub(crate) quarantined: ArcSwap<Vec<QuarantinedFile>>,
 }
 
 type Hook = Box<dyn Fn() + Send + Sync>;
@@ -71,6 +82,7 @@ impl Disk {
             on_offline: OnceLock::new(),
             on_damage: OnceLock::new(),
             log_changes: LogChanges::default(),
+            quarantined: ArcSwap::default(),
         }
     }
 
@@ -266,25 +278,81 @@ impl Disk {
         Ok(file)
     }
 
-    /// Checks that `bytes` can be written and several files can be opened, before a change that must not fail halfway.
-    /// Uses a temporary file at `path`.
-    pub(crate) fn check_resources(&self, path: &Path, bytes: usize) -> Result<()> {
-        let file = self.create(path)?;
-        let others: Result<Vec<File>> = (1..FILES_PER_CHANGE_MAX).map(|_| self.open(path)).collect();
-        let zeros = vec![0; bytes];
-        let parts = &mut [IoSlice::new(&zeros)];
-        let written = others.and_then(|_| self.write_at(&file, &|| path.to_owned(), 0, parts));
-        self.remove(path).and(written)
+    /// Writes the content of `source` from position `start` on to a synced file at `path`. Unreadable sectors become invalid
+    /// bytes. A failure leaves no file.
+    pub(crate) fn write_copy(&self, source: &File, start: u64, path: &Path) -> Result<()> {
+        let copy = || {
+            let (file, mut chunk, mut copied) = (self.overwrite(path, &[])?, vec![0; COPY_CHUNK_BYTES], 0);
+            loop {
+                let read = read_around_bad_sectors(source, &mut chunk, start + copied);
+                let len = read.map_err(StorageError::io("read the original of", path))?;
+                if len == 0 {
+                    // Retention uses this time for records without a timestamp.
+                    let dated = source
+                        .metadata()
+                        .and_then(|source| file.set_modified(source.modified()?));
+                    dated.map_err(StorageError::io("date", path))?;
+                    return self.sync(&file, path);
+                }
+                self.write_at(
+                    &file,
+                    &|| path.to_owned(),
+                    copied,
+                    &mut [IoSlice::new(&chunk[..len])],
+                )?;
+                copied += len as u64;
+            }
+        };
+        copy().inspect_err(|_| drop(self.remove(path)))
     }
 
-    /// Fails if a write of `bytes` would leave too little space for appends.
-    pub(crate) fn check_free_space(&self, bytes: u64) -> Result<()> {
-        match nix::sys::statvfs::statvfs(&self.root) {
-            Ok(volume) if volume.blocks_available() * volume.fragment_size() < bytes + bytes / 4 => Err(
-                StorageError::io("write to", &self.root)(io::ErrorKind::StorageFull.into()),
-            ),
-            _ => Ok(()),
+    /// Checks that `bytes` can be written and several files can be opened, before a change that must not fail halfway.
+    /// Uses a temporary file at `path`. If the disk is full, it empties the quarantine for the next attempt.
+    pub(crate) fn check_resources(&self, path: &Path, bytes: usize) -> Result<()> {
+        let check = || {
+            let file = self.create(path)?;
+            let others: Result<Vec<File>> = (1..FILES_PER_CHANGE_MAX).map(|_| self.open(path)).collect();
+            let zeros = vec![0; bytes];
+            let parts = &mut [IoSlice::new(&zeros)];
+            let written = others.and_then(|_| self.write_at(&file, &|| path.to_owned(), 0, parts));
+            self.remove(path).and(written)
+        };
+        let checked = check();
+        if checked.as_ref().is_err_and(StorageError::is_disk_full) {
+            self.evict(|_, _| true)?;
         }
+        checked
+    }
+
+    /// Fails if a write of `bytes` would leave too little space for appends. Deletes files of the quarantine if that is sufficient.
+    pub fn check_free_space(&self, bytes: u64) -> Result<()> {
+        let missing_bytes = || {
+            let space = self.free_and_total_bytes();
+            space.map_or(0, |(free, _)| (bytes + bytes / 4).saturating_sub(free))
+        };
+        if missing_bytes() > 0 {
+            self.evict(|_, quarantined_bytes| (1..=quarantined_bytes).contains(&missing_bytes()))?;
+        }
+        match missing_bytes() {
+            0 => Ok(()),
+            _ => Err(StorageError::io("write to", &self.root)(
+                io::ErrorKind::StorageFull.into(),
+            )),
+        }
+    }
+
+    /// Returns the available space and the size of the file system, or `None` if they are unknown. Blocks.
+    pub fn free_and_total_bytes(&self) -> Option<(u64, u64)> {
+        if let Some(injected) = self
+            .faults
+            .as_ref()
+            .and_then(|faults| faults.free_and_total_bytes())
+        {
+            return Some(injected);
+        }
+        let volume = nix::sys::statvfs::statvfs(&self.root).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(volume.fragment_size());
+        Some((bytes(volume.blocks_available()), bytes(volume.blocks())))
     }
 
     /// Takes the directory offline: all later changes are rejected.

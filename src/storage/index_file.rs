@@ -127,6 +127,16 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         self.exists.load(Ordering::Acquire)
     }
 
+    /// Returns whether another process has removed the file. Blocks.
+    pub fn is_missing(&self) -> bool {
+        self.exists() && !self.path().exists()
+    }
+
+    /// Replaces the file by an empty one. Requires the lock of the log.
+    pub fn clear(&self) -> Result<()> {
+        self.replace(&[], Durability::Unsynced)
+    }
+
     /// Returns whether the file exists and contains all entries.
     pub fn is_complete(&self) -> bool {
         self.exists() && self.generation.load().buffered.lock().is_empty()

@@ -15,6 +15,7 @@
 //! batch           record batch format   batch_iter      iteration over the batches of a file
 //! disk            writes to disks       deferred_io     work that may block, done later
 //! reads           reads that may be forbidden to block
+//! quarantine      copies of the segment files that repairs and recoveries remove
 //! ```
 
 pub mod batch;
@@ -37,6 +38,7 @@ pub mod offset_map;
 mod partition_dir;
 mod partition_metadata;
 pub mod producer_state;
+pub mod quarantine;
 mod reads;
 mod segment;
 pub mod time_index;

@@ -124,9 +124,12 @@ fn parse_topic_partition(name: &str) -> Option<TopicPartition> {
     Some(TopicPartition::new(topic, partition.parse().ok()?))
 }
 
-/// Directories that Kafka or the file system create next to partitions.
+/// Directories that Kafka, Ottla or the file system create next to partitions.
 fn is_foreign_but_allowed(name: &str) -> bool {
-    matches!(name, "remote-log-index-cache" | "lost+found")
+    matches!(
+        name,
+        "remote-log-index-cache" | "lost+found" | crate::quarantine::DIR_NAME
+    )
 }
 
 #[cfg(test)]

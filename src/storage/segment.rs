@@ -167,7 +167,11 @@ impl Segment {
     ) -> Result<()> {
         let start = self.size_bytes();
         self.touch();
-        let file = self.log.open_or_create()?;
+        // If another process has removed the file, a new one would start with a hole.
+        let file = match start {
+            0 => self.log.open_or_create()?,
+            _ => self.log.open(Blocking::Allowed)?,
+        };
         if start == 0 && limits.reserved_bytes > 0 {
             self.dir.disk.reserve(&file, limits.reserved_bytes);
         }

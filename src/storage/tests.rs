@@ -248,6 +248,10 @@ impl Faults for Exhausted {
             _ => Ok(()),
         }
     }
+
+    fn free_and_total_bytes(&self) -> Option<(u64, u64)> {
+        Some((u64::MAX, u64::MAX))
+    }
 }
 
 /// Lets a number of disk operations succeed, then fails only the next one or all later ones.

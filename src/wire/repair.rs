@@ -20,6 +20,8 @@ pub const VERSION: i16 = 0;
 pub const TAG: i32 = DESCRIBE_KEY as i32;
 /// Maximum number of entries in [`Status::damage`].
 pub const DAMAGED_RANGES_MAX: usize = 10_000;
+/// Maximum number of entries in [`Status::quarantine`].
+pub const QUARANTINED_FILES_MAX: usize = 1000;
 
 const ACTION_BYTES_MAX: usize = 1 << 20;
 const STATUS_BYTES_MAX: usize = 8 << 20;
@@ -52,6 +54,10 @@ pub struct Status {
     pub damage: Vec<Damage>,
     /// Number of ranges beyond [`DAMAGED_RANGES_MAX`].
     pub omitted_damage: usize,
+    /// The newest files in the quarantines of the log directories.
+    pub quarantine: Vec<QuarantinedFile>,
+    /// Number of files beyond [`QUARANTINED_FILES_MAX`].
+    pub omitted_quarantine: usize,
     pub repaired_segments: u64,
     pub dropped_offsets: u64,
     /// Time since the end of the last background pass in the log directory in which it is oldest, or since the start of the first
@@ -118,6 +124,19 @@ pub enum DamageState {
     Waiting,
     /// No replica has an intact copy.
     Lost,
+}
+
+/// A segment file that the broker has taken from a log.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct QuarantinedFile {
+    pub topic: String,
+    pub partition: i32,
+    /// Path on the broker.
+    pub path: String,
+    /// `repair`, `recovery`, `overlap`, `reconciliation` or `truncation`.
+    pub reason: String,
+    pub size_bytes: u64,
+    pub age_ms: i64,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

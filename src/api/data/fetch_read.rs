@@ -253,6 +253,7 @@ impl ReadPlan {
         let mut result = match found {
             Ok(found) => PartitionResult::new(found),
             Err(ReplicaError::Read(ReadError::Tiered)) => self.read_remote(replica, &options, read)?,
+            Err(error) if matches!(self.reader, Reader::Repair) => return missing_for_repair(error),
             Err(error) => return Err(error),
         };
         match &self.reader {
@@ -296,6 +297,19 @@ impl ReadPlan {
             found => found.map(PartitionResult::new),
         }
     }
+}
+
+/// Adds the next offset that this replica may have to an error, in the place of the log start offset. The repair would otherwise
+/// have to request each offset of a damaged range.
+#[cold]
+fn missing_for_repair(error: ReplicaError) -> Result<PartitionResult, ReplicaError> {
+    let next_offset = match &error {
+        ReplicaError::Read(error) => error.next_readable_offset(),
+        _ => None,
+    };
+    let mut result = PartitionResult::failed(error.code());
+    result.read.log_start_offset = next_offset.ok_or(error)?;
+    Ok(result)
 }
 
 #[cfg(test)]
@@ -418,6 +432,33 @@ mod tests {
         assert!(read.must_respond && read.bytes > 0);
         assert_eq!(read.partitions[1].read.high_watermark, -1);
         assert_eq!(read.partitions[2].read.high_watermark, 10);
+    }
+
+    #[test]
+    fn a_repair_learns_where_the_damage_and_the_log_end() {
+        let node = node();
+        let led = node.partition(0);
+        for _ in 0..3 {
+            led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+        }
+        assert!(node.damage_log(1, batch(10).size_bytes() as u64 + 30));
+        let plan = ReadPlan {
+            reader: Reader::Repair,
+            bound: ReadBound::LogEnd,
+            ..plan(&node, 1 << 20, &[(0, 10, 1 << 20), (1, 11, 1 << 20)])
+        };
+        let results = read_blocking(&plan, None).partitions.into_iter();
+        let found: Vec<_> = results
+            .map(|result| (result.error, result.read.log_start_offset))
+            .collect();
+        assert_eq!(
+            found,
+            [
+                (ErrorCode::CorruptMessage, 20),
+                (ErrorCode::OffsetOutOfRange, i64::MAX)
+            ]
+        );
     }
 
     #[test]

@@ -30,6 +30,12 @@ config_defs! { OTTLA for Broker:
     OTTLA_CONSOLE_LISTENERS "ottla.console.listeners" List = "", HostPorts, Medium ReadOnly Used,
         "Addresses of the web console and `/metrics`, as `host:port`. Empty disables the console. If a port is in use, the broker logs \
          a warning and starts without it.";
+    OTTLA_QUARANTINE_RETENTION_BYTES
+        "ottla.quarantine.retention.bytes" Long = "21474836480", AtLeast(0), Low ReadOnly Used,
+        "Maximum size of the quarantine in each log directory, which keeps the segment files that repairs and recoveries have \
+         replaced. The oldest files are deleted first, and also when the disk is almost full.";
+    OTTLA_QUARANTINE_RETENTION_MS "ottla.quarantine.retention.ms" Long = "604800000", AtLeast(0), Low ReadOnly Used,
+        "Time for which the quarantine keeps a file.";
     OTTLA_SCRUB_ENABLE "ottla.scrub.enable" Boolean = null, Any, Medium ReadOnly Used,
         "Whether the broker regularly reads all logs from the disk to find damage. By default, it does if the cluster has \
          more than one broker. `ottla scrub` works in either case.";

@@ -105,6 +105,14 @@ impl Partition {
     /// Like [`Self::read`], for consumers. While damaged records are being repaired, the result is empty, so the request waits.
     pub fn read_or_wait(&self, request: &ReadRequest<'_>) -> Result<ReadResult, ReplicaError> {
         match self.read(request) {
+            // The log cannot replace its files without its directory.
+            Err(ReplicaError::Read(ReadError::Storage(cause))) if cause.is_not_found() => {
+                let (error, log) = (ReplicaError::Storage(cause), self.log.load());
+                if !log.is_closed() && !log.path().exists() {
+                    self.record_failed_write(&error);
+                }
+                Err(error)
+            }
             Err(error) if self.awaits_repair(&error) => Ok(self.log.load().empty_result(&request.options)),
             read => read,
         }

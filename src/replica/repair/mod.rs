@@ -5,8 +5,12 @@
 //! ```
 //! The Fetch requests have the replica id [`REPAIR_REPLICA_ID`]. Leaders and followers of Ottla and of Apache Kafka serve them up to
 //! their log end offset, and change no replication state. The damaged replica keeps its role: it replicates new records, and
-//! serves its intact ones to clients and to the repairs of other replicas.
+//! serves its intact ones to clients and to the repairs of other replicas. Only a replica that lacks a whole segment leaves the ISR.
 
+mod latest_values;
+mod missing;
+#[cfg(test)]
+mod proof_tests;
 mod round;
 #[cfg(test)]
 mod sim_tests;
@@ -35,6 +39,7 @@ use tokio::time::Instant;
 use crate::replication::{Connect, Leader};
 use crate::scrub::VerifiedAborts;
 use crate::{NO_EPOCH, Partition, ReplicaError, ReplicaManager};
+use latest_values::LatestValues;
 use round::{Outcome, Round, offsets_of, overlaps};
 pub(crate) use sources::Response;
 use sources::{Source, Sources};
@@ -105,6 +110,7 @@ impl RepairCounts {
 pub(crate) struct RepairState {
     /// Whether a task repairs the partition.
     is_running: AtomicBool,
+    was_incomplete: AtomicBool,
     /// Ends the delay before the next round.
     retry: Notify,
     last_round: Mutex<Outcome>,
@@ -183,7 +189,25 @@ impl Partition {
 
     fn needs_repair(&self) -> bool {
         let log = self.log();
-        !log.is_closed() && !log.is_offline() && !log.segments_to_repair().is_empty()
+        let has_work = log.suspected_gaps().is_some() || !log.segments_to_repair().is_empty();
+        has_work && !log.is_closed() && !log.is_offline()
+    }
+
+    /// Returns whether this replica must stay out of the ISR, because it lacks a whole segment. It stays in if no available replica
+    /// has these records: another leader would be no better, and a smaller ISR could stop the producers.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.log().lacks_segment() && {
+            let last_round = self.repair.last_round.lock();
+            last_round.lost.is_empty() && !last_round.is_waiting
+        }
+    }
+
+    /// Requests new directory assignments if [`Self::is_incomplete`] has changed.
+    fn report_completeness(&self) {
+        let is_incomplete = self.is_incomplete();
+        if self.repair.was_incomplete.swap(is_incomplete, Ordering::AcqRel) != is_incomplete {
+            self.cluster.writability_changed.notify_one();
+        }
     }
 
     pub(crate) fn state(&self) -> Option<Arc<image::Partition>> {
@@ -226,6 +250,7 @@ impl Partition {
             accepted: &accepted,
             counts: &self.cluster.repair_counts,
             now_ms: self.cluster.wall_ms(),
+            unconfirmed: LatestValues::default(),
         };
         let (mut outcome, gaps) = (round.run(), log.gaps());
         let is_damaged = |offsets: &Range<i64>| gaps.iter().any(|gap| overlaps(&offsets_of(gap), offsets));
@@ -300,9 +325,11 @@ impl Repairs {
         let mut backoff = Backoff::default();
         loop {
             let before = partition.log().gaps();
+            partition.report_completeness();
             if let Some(state) = partition.state() {
                 self.round(&partition, state).await;
             }
+            partition.report_completeness();
             if !partition.needs_repair() {
                 return partition.repair.is_running.store(false, Ordering::Release);
             }
@@ -419,7 +446,9 @@ async fn fetch(
         },
         // Apache Kafka returns UNKNOWN_SERVER_ERROR for some damaged headers.
         ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange | ErrorCode::UnknownServerError => {
-            Response::Missing
+            Response::Missing {
+                next_offset: Some(fetched.log_start_offset).filter(|next| *next > offset),
+            }
         }
         error @ ErrorCode::TopicAuthorizationFailed => {
             tracing::warn!(partition = %partition.name(), error = error.name(), "replica rejected the fetch of a repair");

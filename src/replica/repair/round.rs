@@ -5,7 +5,8 @@
 //!
 //! Replicas compact at different times. A batch from another replica could therefore lack the tombstone or the abort marker for a
 //! local record, or the reverse. Unless the fetched batches are the ones that were lost, the round takes all committed
-//! records from one other replica. It combines several only if all of them are damaged.
+//! records from one other replica, which must have the latest value of each local key. If there is none, it combines the
+//! replicas, provided that no tombstone or marker can have expired. Otherwise, the range counts as lost until an operator accepts that.
 
 use std::ops::Range;
 
@@ -13,13 +14,11 @@ use ottla_storage::batch::AnyBatch;
 use ottla_storage::batch_iter::DamagedRange;
 use ottla_storage::cleaner::CleanError;
 use ottla_storage::log::Rewrite;
-use ottla_storage::{Blocking, Log};
+use ottla_storage::{Blocking, Log, ReadError};
 
 use super::RepairCounts;
+use super::latest_values::{LatestValues, first_timestamp_ms};
 use super::sources::{Batches, Found, Local, Sources};
-
-/// Maximum number of Fetch requests per replica for each level of the search for the end of a lost range.
-const PROBES_MAX: usize = 1024;
 
 /// Offsets that a round has left damaged, by reason.
 #[derive(Debug, Default)]
@@ -39,22 +38,28 @@ pub(super) struct Round<'a> {
     pub accepted: &'a [Range<i64>],
     pub counts: &'a RepairCounts,
     pub now_ms: i64,
+    /// Empty except during a rewrite with [`Plan::OneReplica`].
+    pub unconfirmed: LatestValues,
 }
 
 /// Availability of a range of offsets on the other replicas.
 #[derive(Default)]
-struct Survey {
-    bytes: u64,
+pub(super) struct Survey {
+    pub bytes: u64,
     /// Whether compaction has removed records from the range.
     is_compacted: bool,
     lost: Vec<Range<i64>>,
+    /// Whether the range has any offset from the log start offset on.
+    has_offsets: bool,
+    /// Timestamp of the first batch.
+    first_ms: Option<i64>,
 }
 
 impl Survey {
     /// Returns whether the batches can replace `gap` without a difference in compaction.
     fn fits(&self, gap: &DamagedRange) -> bool {
         if self.bytes == 0 {
-            !self.lost.is_empty()
+            !self.lost.is_empty() || !self.has_offsets
         } else {
             self.bytes == gap.end - gap.position
         }
@@ -63,20 +68,20 @@ impl Survey {
 
 /// Origin of the batches that are not damaged.
 #[derive(Clone, PartialEq)]
-enum Plan {
+pub(super) enum Plan {
     /// The local segment, which has these damaged ranges, except for the `preferred` offsets if another replica has them.
     Segment {
         gaps: Vec<DamagedRange>,
         preferred: Range<i64>,
     },
+    /// The local segment, which has these damaged ranges, although the other replicas are compacted differently.
+    Combination { gaps: Vec<DamagedRange> },
     /// The only replica of the sources.
     OneReplica,
-    /// The first replica that has them, and this one last.
-    AnyReplica,
 }
 
 /// Reason why a segment stays damaged.
-enum Stop {
+pub(super) enum Stop {
     Waiting,
     Lost,
     Local(CleanError),
@@ -96,7 +101,16 @@ impl Round<'_> {
         self.accepted
             .iter()
             .for_each(|offsets| drop(self.log.rescan(offsets.start)));
+        let confirmed = self.confirm_start();
+        if confirmed.is_err() {
+            blocked_from = self.log.local_start_offset();
+        }
+        let unconfirmed = self.log.missing_start().filter(|_| confirmed.is_err());
+        self.record(confirmed, &mut outcome);
         for (segment, requested) in self.log.segments_to_repair() {
+            if unconfirmed.as_ref().is_some_and(|start| start.end == segment.end) {
+                continue;
+            }
             let (gaps, preferred) = (self.gaps_in(&segment), requested.unwrap_or_default());
             let repaired = match self.is_exact(&segment, &gaps, &preferred, &mut outcome.lost) {
                 Ok(true) => {
@@ -130,6 +144,10 @@ impl Round<'_> {
                 self.record(repaired, &mut outcome);
             }
         }
+        if self.log.gaps().is_empty() {
+            let filled = self.fill_offset_gaps();
+            self.record(filled, &mut outcome);
+        }
         outcome
     }
 
@@ -161,9 +179,10 @@ impl Round<'_> {
         preferred: &Range<i64>,
         lost: &mut Vec<Range<i64>>,
     ) -> Result<bool, Stop> {
-        let (mut is_exact, mut is_accepted) = (true, true);
+        let (mut is_exact, mut is_accepted, mut fetched_bytes) = (true, true, 0);
         for gap in gaps {
             let survey = self.fetch(offsets_of(gap), None)?;
+            fetched_bytes += survey.bytes;
             let is_original = self.log.is_gapless()
                 && gap.next_offset == segment.end
                 && !survey.is_compacted
@@ -176,17 +195,27 @@ impl Round<'_> {
             let survey = self.fetch(preferred.start..preferred.end.min(segment.end), None)?;
             is_exact &= survey.bytes == 0;
         }
-        if is_accepted {
-            Ok(is_exact)
-        } else {
-            Err(Stop::Lost)
+        if !is_accepted {
+            return Err(Stop::Lost);
         }
+        // The size of a segment whose file is lost says nothing about the space that it needs.
+        self.log
+            .disk()
+            .check_free_space(fetched_bytes)
+            .map_err(CleanError::from)?;
+        Ok(is_exact)
     }
 
     fn is_accepted(&self, lost: &Range<i64>) -> bool {
         self.accepted
             .iter()
             .any(|accepted| accepted.start <= lost.start && lost.end <= accepted.end)
+    }
+
+    /// Returns whether the operator has accepted a loss in one of `gaps`.
+    fn has_accepted(&self, gaps: &[DamagedRange]) -> bool {
+        let is_in_gap = |accepted| gaps.iter().any(|gap| overlaps(&offsets_of(gap), accepted));
+        self.accepted.iter().any(is_in_gap)
     }
 
     /// Returns the damaged ranges of the segments that start in `offsets`.
@@ -198,12 +227,14 @@ impl Round<'_> {
             .collect()
     }
 
-    /// Replaces the segments of `prefix` by those of another replica. Adds the offsets that only outdated replicas have to `lost`.
+    /// Replaces the segments of `prefix` by those of another replica. Adds the offsets to `lost` that only outdated replicas have, or all
+    /// damaged ones if no replica can replace this one.
     fn rewrite_compacted(&mut self, prefix: Range<i64>, lost: &mut Vec<Range<i64>>) -> Result<(), Stop> {
         self.sources.high_watermark_min = prefix.end;
-        let known = lost.len();
+        let (known, mut oldest_ms) = (lost.len(), first_timestamp_ms(self.log));
         for gap in self.gaps_in(&prefix) {
             let survey = self.fetch(offsets_of(&gap), None)?;
+            oldest_ms = oldest_ms.min(survey.first_ms.unwrap_or(i64::MAX));
             lost.extend(
                 survey
                     .lost
@@ -217,7 +248,9 @@ impl Round<'_> {
         let (replicas, mut is_waiting) = (self.sources.replicas.clone(), false);
         for replica in &replicas {
             self.sources.replicas = vec![*replica];
-            match self.rewrite(prefix.clone(), &Plan::OneReplica) {
+            let replaced = self.rewrite(prefix.clone(), &Plan::OneReplica);
+            self.sources.replicas.clone_from(&replicas);
+            match replaced {
                 Err(Stop::Waiting) => is_waiting |= replica.is_in_sync,
                 Err(Stop::Lost) => {}
                 done => return done,
@@ -226,46 +259,58 @@ impl Round<'_> {
         if is_waiting {
             return Err(Stop::Waiting);
         }
-        self.sources.replicas = replicas;
-        self.rewrite(prefix, &Plan::AnyReplica)
+        // A record can lack its tombstone or marker only if that is old enough to have expired on one of the replicas.
+        let is_safe = oldest_ms > self.now_ms.saturating_sub(self.log.config().delete_retention_ms);
+        for (segment, _) in self.log.segments_to_repair() {
+            let gaps = self.gaps_in(&segment);
+            if is_safe || gaps.is_empty() || self.has_accepted(&gaps) {
+                self.rewrite(segment, &Plan::Combination { gaps })?;
+            } else if segment.start < prefix.end {
+                lost.extend(gaps.iter().map(offsets_of).filter(|offsets| !offsets.is_empty()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the local values that the only replica of the sources must have. A replica that is catching up needs no proof, because
+    /// the records that have replaced its values may be beyond its log end.
+    fn values_to_confirm(&mut self, end: i64) -> Result<LatestValues, Stop> {
+        if self.sources.is_catching_up() {
+            return Ok(LatestValues::default());
+        }
+        LatestValues::read(self.log, end, self.now_ms).map_err(|error| match error {
+            ReadError::Storage(error) => Stop::Local(error.into()),
+            _ => Stop::Local(CleanError::Aborted),
+        })
     }
 
     /// Rewrites the segments that contain `offsets`. Damaged offsets come from other replicas.
-    fn rewrite(&mut self, offsets: Range<i64>, plan: &Plan) -> Result<(), Stop> {
+    pub(super) fn rewrite(&mut self, offsets: Range<i64>, plan: &Plan) -> Result<(), Stop> {
         let mut rewrite = self.log.rewrite(offsets, self.now_ms)?;
-        let offsets = rewrite.offsets();
-        let preferred = match plan {
-            Plan::Segment { gaps, .. } if gaps != rewrite.gaps() => return Err(CleanError::Aborted.into()),
-            Plan::Segment { preferred, .. } => preferred,
-            Plan::OneReplica | Plan::AnyReplica => &offsets,
+        let (offsets, gaps) = (rewrite.offsets(), rewrite.gaps().to_vec());
+        let (preferred, unconfirmed) = match plan {
+            Plan::Segment { gaps: planned, .. } | Plan::Combination { gaps: planned } if *planned != gaps => {
+                return Err(CleanError::Aborted.into());
+            }
+            Plan::Segment { preferred, .. } => (preferred, LatestValues::default()),
+            Plan::Combination { .. } => (&(0..0), LatestValues::default()),
+            Plan::OneReplica => (&offsets, self.values_to_confirm(offsets.end)?),
         };
+        self.unconfirmed = unconfirmed;
         let preferred = preferred.start.max(self.log.local_start_offset())..preferred.end;
-        let gaps = rewrite.gaps().to_vec();
         let (mut offset, mut dropped, is_damaged) = (offsets.start, Vec::new(), !gaps.is_empty());
+        let is_compacted_differently = !matches!(plan, Plan::Segment { .. });
         for damaged in gaps.iter().map(Some).chain([None]) {
             let gap = damaged.map_or(offsets.end..offsets.end, offsets_of);
             while offset < gap.start {
-                offset = if preferred.contains(&offset) {
-                    match self
-                        .sources
-                        .find(offset..gap.start.min(preferred.end), offset, Local::Readable)
-                    {
-                        Found::Batches(copy) => self.append(&mut rewrite, &copy, offset..offsets.end)?,
-                        Found::Missing if *plan == Plan::OneReplica => return Err(Stop::Lost),
-                        Found::Missing => rewrite.copy(offset..gap.start, true)?,
-                        Found::Unavailable => return Err(Stop::Waiting),
-                    }
-                } else if offset < preferred.start && preferred.start < gap.start {
-                    rewrite.copy(offset..preferred.start, false)?
-                } else {
-                    rewrite.copy(offset..gap.start, false)?
-                };
+                offset = self.append_intact(&mut rewrite, offset..gap.start, &preferred, plan)?;
             }
             let fetched = self.fetch(offset..gap.end, Some(&mut rewrite))?;
             // The source may differ from the one in the survey, or may have been compacted since.
-            let is_mixed =
-                matches!(plan, Plan::Segment { .. }) && damaged.is_some_and(|gap| !fetched.fits(gap));
-            if is_mixed && !self.log.is_gapless() {
+            if !is_compacted_differently
+                && !self.log.is_gapless()
+                && damaged.is_some_and(|gap| !fetched.fits(gap))
+            {
                 return Err(CleanError::Aborted.into());
             }
             dropped.extend(fetched.lost);
@@ -274,7 +319,12 @@ impl Round<'_> {
             }
             offset = gap.end.max(rewrite.next_offset());
         }
-        let segments = rewrite.finish(!matches!(plan, Plan::Segment { .. }))?;
+        if let Some(offset) = self.unconfirmed.first_unconfirmed() {
+            tracing::warn!(partition = %self.log.topic_partition(), offset, source = ?self.sources.replicas.first().map(|source| source.broker_id),
+                "another replica lacks the latest value of a key; not using it for the repair");
+            return Err(Stop::Lost);
+        }
+        let segments = rewrite.finish(is_compacted_differently)?;
         let partition = self.log.topic_partition();
         if is_damaged {
             tracing::info!(%partition, ?offsets, segments, "repaired damaged segments");
@@ -288,11 +338,48 @@ impl Round<'_> {
         Ok(())
     }
 
+    /// Appends the next batches of `intact`, which has no damaged range. Returns the offset from which to continue.
+    fn append_intact(
+        &mut self,
+        rewrite: &mut Rewrite<'_>,
+        intact: Range<i64>,
+        preferred: &Range<i64>,
+        plan: &Plan,
+    ) -> Result<i64, Stop> {
+        let (offset, is_replaced) = (intact.start, *plan == Plan::OneReplica);
+        if !preferred.contains(&offset) {
+            let end = if offset < preferred.start {
+                preferred.start
+            } else {
+                i64::MAX
+            };
+            return Ok(rewrite.copy(offset..intact.end.min(end), false)?);
+        }
+        match self
+            .sources
+            .find(offset..intact.end.min(preferred.end), offset, Local::Readable)
+        {
+            // A batch that lacks records is not better than the local one.
+            Found::Batches(copy) if is_replaced || !copy.is_compacted => {
+                let end = rewrite.offsets().end;
+                self.append(rewrite, &copy, offset..end)
+            }
+            Found::Unavailable => Err(Stop::Waiting),
+            _ if is_replaced => Err(Stop::Lost),
+            _ => Ok(rewrite.copy(intact, true)?),
+        }
+    }
+
     /// Fetches damaged offsets, and appends them if there is a `rewrite`.
-    fn fetch(&mut self, offsets: Range<i64>, mut rewrite: Option<&mut Rewrite<'_>>) -> Result<Survey, Stop> {
+    pub(super) fn fetch(
+        &mut self,
+        offsets: Range<i64>,
+        mut rewrite: Option<&mut Rewrite<'_>>,
+    ) -> Result<Survey, Stop> {
         let mut survey = Survey::default();
         // The batch that contains the log start offset may start before it.
         let (mut floor, mut offset) = (offsets.start, offsets.start.max(self.log.local_start_offset()));
+        survey.has_offsets = offset < offsets.end;
         while offset < offsets.end {
             offset = match (
                 self.sources.find(offset..offsets.end, floor, Local::Damaged),
@@ -306,13 +393,16 @@ impl Round<'_> {
                         .map(|(_, bytes)| bytes.len() as u64)
                         .sum::<u64>();
                     survey.is_compacted |= copy.is_compacted;
+                    survey.first_ms = survey
+                        .first_ms
+                        .or(copy.batches.first().map(|(batch, _)| batch.max_timestamp()));
                     match rewrite {
                         Some(rewrite) => self.append(rewrite, &copy, floor..offsets.end)?,
                         None => copy.next_offset,
                     }
                 }
-                (Found::Missing, rewrite) => {
-                    let lost = offset..self.first_available(offset + 1..offsets.end, offsets.end)?;
+                (Found::Missing { next_offset }, rewrite) => {
+                    let lost = offset..self.first_available(next_offset..offsets.end)?;
                     if let Some(rewrite) = rewrite {
                         self.is_accepted(&lost).then_some(()).ok_or(Stop::Lost)?;
                         rewrite.append_lost(lost.clone())?;
@@ -326,28 +416,23 @@ impl Round<'_> {
         Ok(survey)
     }
 
-    /// Returns the first of `offsets` that a replica has, or their end. A large range is sampled.
-    fn first_available(&mut self, offsets: Range<i64>, end: i64) -> Result<i64, Stop> {
-        let stride = offsets.size_hint().0.div_ceil(PROBES_MAX).max(1);
-        let mut unknown_from = offsets.start;
-        for offset in offsets.clone().step_by(stride) {
-            match self.sources.find(offset..end, i64::MIN, Local::Damaged) {
+    /// Returns the first of `offsets` that a replica has, or their end. Skips only offsets that all replicas have reported as missing.
+    pub(super) fn first_available(&mut self, mut offsets: Range<i64>) -> Result<i64, Stop> {
+        while !offsets.is_empty() {
+            match self.sources.find(offsets.clone(), i64::MIN, Local::Damaged) {
                 Found::Unavailable => return Err(Stop::Waiting),
-                Found::Batches(_) => return self.first_available(unknown_from..offset, end),
-                Found::Missing => unknown_from = offset + 1,
+                Found::Batches(_) => return Ok(offsets.start),
+                Found::Missing { next_offset } => offsets.start = next_offset,
             }
         }
-        if unknown_from < offsets.end {
-            self.first_available(unknown_from..offsets.end, end)
-        } else {
-            Ok(offsets.end)
-        }
+        Ok(offsets.end)
     }
 
     /// Appends fetched batches, and returns the offset from which to continue.
-    fn append(&self, rewrite: &mut Rewrite<'_>, copy: &Batches, bounds: Range<i64>) -> Result<i64, Stop> {
+    fn append(&mut self, rewrite: &mut Rewrite<'_>, copy: &Batches, bounds: Range<i64>) -> Result<i64, Stop> {
         for (batch, bytes) in &copy.batches {
             self.counts.record_fetched(bytes.len());
+            self.unconfirmed.confirm(batch, bytes);
             match batch {
                 // The replacement for a lost range may exceed the segment.
                 AnyBatch::Current(header)

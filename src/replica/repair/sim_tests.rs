@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
-use ottla_base::ErrorCode;
 use ottla_storage::batch::control::{ControlRecord, EndTxn, control_batch};
 use ottla_storage::batch::{BatchBuilder, BatchHeader, BatchOptions, records};
 use ottla_storage::cleaner::{Cleanable, CleanerMemory};
@@ -287,7 +286,9 @@ impl World {
                         records,
                         high_watermark: log.high_watermark(),
                     },
-                    Err(_) => Response::Missing,
+                    Err(error) => Response::Missing {
+                        next_offset: error.next_readable_offset().filter(|_| source > 0),
+                    },
                 }
             });
     }
@@ -406,14 +407,13 @@ fn set_segment_bytes(node: &TestNode, random: &mut fastrand::Rng) {
     }));
 }
 
-fn read(
+pub(super) fn read(
     log: &Log,
     options: &ReadOptions<'_>,
-) -> Result<(Bytes, Vec<ottla_storage::AbortedRange>), ErrorCode> {
+) -> Result<(Bytes, Vec<ottla_storage::AbortedRange>), ReadError> {
     let result = match log.read(options) {
-        Err(ReadError::Corrupt { .. }) => return Err(ErrorCode::CorruptMessage),
-        Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OffsetOutOfRange),
-        result => result.unwrap(),
+        Err(ReadError::Storage(error)) => panic!("{error}"),
+        result => result?,
     };
     let mut bytes = vec![0; result.records_bytes()];
     if let Some(slice) = result.slice {

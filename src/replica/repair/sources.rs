@@ -28,8 +28,10 @@ pub(crate) enum Response {
         records: Bytes,
         high_watermark: i64,
     },
-    /// The offset is damaged or outside the log.
-    Missing,
+    /// The offset is damaged or outside the log, and so are all offsets before `next_offset`, if the replica has reported it.
+    Missing {
+        next_offset: Option<i64>,
+    },
     /// The replica did not respond, or is in another leader epoch.
     Unavailable,
 }
@@ -68,27 +70,47 @@ pub(super) enum Local {
 /// Result of [`Sources::find`].
 pub(super) enum Found {
     Batches(Batches),
-    /// All replicas have responded, and none has the offset.
-    Missing,
+    /// All replicas have responded, and none has the offset, or any other one before `next_offset`.
+    Missing {
+        next_offset: i64,
+    },
     Unavailable,
 }
 
 impl Sources<'_> {
+    /// Returns whether this replica is outside the ISR, and lacks committed records of the first source.
+    pub fn is_catching_up(&mut self) -> bool {
+        let (Some(source), i64::MIN) = (self.replicas.first(), self.consistent_end) else {
+            return false;
+        };
+        let end = self.log.log_end_offset();
+        matches!((self.fetch)(source.broker_id, end), Response::Records { high_watermark, .. } if high_watermark > end)
+    }
+
     /// Returns the next batches of `offsets` from the first replica that has them. No batch with records starts before `floor`.
     pub fn find(&mut self, offsets: Range<i64>, floor: i64, local: Local) -> Found {
         let (mut other_epoch, mut gap_ends, mut is_unavailable) = (None, Vec::new(), false);
+        let mut missing_end = offsets.end;
         for source in self.replicas.clone() {
             let found = match (self.fetch)(source.broker_id, offsets.start) {
-                Response::Records { high_watermark, .. }
-                    if !source.is_in_sync && high_watermark < self.high_watermark_min =>
+                // Without records, the offset is the log end of that replica.
+                Response::Records {
+                    records,
+                    high_watermark,
+                } if records.is_empty()
+                    || (!source.is_in_sync && high_watermark < self.high_watermark_min) =>
                 {
-                    Found::Missing
+                    Found::Missing {
+                        next_offset: offsets.end,
+                    }
                 }
                 Response::Records {
                     records,
                     high_watermark,
                 } => self.check(source, records, high_watermark, &offsets, floor),
-                Response::Missing => Found::Missing,
+                Response::Missing { next_offset } => Found::Missing {
+                    next_offset: next_offset.unwrap_or(offsets.start),
+                },
                 Response::Unavailable => Found::Unavailable,
             };
             match found {
@@ -97,14 +119,14 @@ impl Sources<'_> {
                 }
                 Found::Batches(copy) if copy.has_other_epoch => other_epoch = other_epoch.or(Some(copy)),
                 Found::Batches(copy) => return Found::Batches(copy),
-                Found::Missing => {}
+                Found::Missing { next_offset } => missing_end = missing_end.min(next_offset),
                 Found::Unavailable => is_unavailable |= source.is_in_sync || local == Local::Damaged,
             }
         }
         // In a log without compaction, an offset gap may be damage of that replica.
         let is_common_gap = local == Local::Damaged && gap_ends.len() == self.replicas.len();
-        let gap = gap_ends.into_iter().min().filter(|_| is_common_gap);
-        let gap = gap.map(|next_offset| Batches {
+        let gap_end = gap_ends.into_iter().min();
+        let gap = gap_end.filter(|_| is_common_gap).map(|next_offset| Batches {
             next_offset,
             is_compacted: true,
             ..Batches::default()
@@ -112,7 +134,11 @@ impl Sources<'_> {
         match other_epoch.or(gap) {
             Some(copy) => Found::Batches(copy),
             None if is_unavailable => Found::Unavailable,
-            None => Found::Missing,
+            None => Found::Missing {
+                next_offset: missing_end
+                    .min(gap_end.unwrap_or(i64::MAX))
+                    .max(offsets.start + 1),
+            },
         }
     }
 
@@ -159,10 +185,12 @@ impl Sources<'_> {
                 && !has_header(self.log, &bytes, first)
             {
                 // An in-sync replica commits or truncates the batch soon.
-                return if is_first && source.is_in_sync {
-                    Found::Unavailable
-                } else {
-                    finished(copy, offsets)
+                return match (is_first, source.is_in_sync) {
+                    (true, true) => Found::Unavailable,
+                    (true, false) if first <= offsets.start => Found::Missing {
+                        next_offset: batch.next_offset(),
+                    },
+                    _ => finished(copy, offsets),
                 };
             }
             if is_other_epoch && !is_first && !copy.has_other_epoch {
@@ -213,7 +241,9 @@ fn finished(copy: Batches, offsets: &Range<i64>) -> Found {
     if copy.next_offset > offsets.start {
         Found::Batches(copy)
     } else {
-        Found::Missing
+        Found::Missing {
+            next_offset: offsets.start + 1,
+        }
     }
 }
 

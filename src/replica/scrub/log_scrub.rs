@@ -1,7 +1,6 @@
 //! Scrubs the segments of one log in order, and passes the findings on to the repair.
 
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,9 +20,8 @@ pub(super) struct LogScrub {
     transactions: Transactions,
     /// The segment up to which `transactions` is complete.
     previous: Option<SegmentExtent>,
-    /// The offset gaps of the last segment that has any. Only these are filled: the log may be a copy of a compacted one, and the
-    /// records of an earlier gap would then return without their transaction markers and tombstones.
-    last_gap: Option<Range<i64>>,
+    /// Starts of the first and the last offset gap. The repair gets them at the end, so that it searches the log only once.
+    gaps: Option<[i64; 2]>,
 }
 
 impl LogScrub {
@@ -35,7 +33,7 @@ impl LogScrub {
             log,
             transactions: Transactions::default(),
             previous: None,
-            last_gap: None,
+            gaps: None,
         }
     }
 
@@ -101,12 +99,14 @@ impl LogScrub {
         }
         request_repair(log, &extent, &mut findings);
         if let Some(gap) = findings.iter().find(|found| found.kind == FindingKind::OffsetGap) {
-            (self.last_gap, self.end_offset) = (Some(gap.offsets.clone()), log.log_end_offset());
+            self.gaps.get_or_insert([gap.offsets.start; 2])[1] = gap.offsets.start;
         }
-        if self.next_offset().is_none()
-            && let Some(gap) = self.last_gap.take()
-        {
-            log.request_rewrite(gap);
+        if self.next_offset().is_none() {
+            self.gaps
+                .take()
+                .into_iter()
+                .flatten()
+                .for_each(|offset| log.suspect_offset_gap(offset));
         }
         Ok(findings)
     }

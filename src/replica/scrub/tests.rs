@@ -329,18 +329,27 @@ fn offset_gaps_are_found_only_without_compaction() {
 }
 
 #[test]
-fn only_the_last_segment_with_offset_gaps_is_filled() {
+fn offset_gaps_are_only_suspected() {
     let fixture = Fixture::small_segments();
     (0..12).for_each(|index| fixture.append_at(10 * index, -1, 0, 50));
     let findings = fixture.scrub();
-    let requested: Vec<_> = fixture
-        .log
-        .segments_to_repair()
-        .into_iter()
-        .map(|(_, gap)| gap)
-        .collect();
-    assert!(findings.len() > 1);
-    assert_eq!(requested, [findings.last().map(|(_, gap)| gap.clone())]);
+    let [(_, first), .., (_, last)] = &findings[..] else {
+        panic!("{findings:?}")
+    };
+    assert_eq!(fixture.log.suspected_gaps(), Some(first.start..=last.start));
+    assert_eq!(fixture.log.segments_to_repair(), []);
+}
+
+#[test]
+fn a_missing_segment_is_damage() {
+    let fixture = Fixture::small_segments();
+    fixture.fill(8);
+    fixture.log.release();
+    for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
+        fs::remove_file(fixture.path(kind, 0)).unwrap();
+    }
+    assert_eq!(fixture.scrub(), [(FindingKind::ReadError, 0..10)]);
+    assert!(fixture.log.lacks_segment());
 }
 
 #[test]

@@ -98,12 +98,11 @@ impl Worker {
             return;
         };
         self.publish(&checkpoint);
-        let logs = self.logs();
-        let size_bytes = logs.iter().map(|log| log.size_bytes()).sum();
+        let size_bytes = self.logs().map(|log| log.size_bytes()).sum();
         let pace = Pace::new(self, background_rate(size_bytes, settings), None);
         let recent = Duration::from_millis(settings.interval_ms.unsigned_abs()) / RECENT_SEGMENT_DIVISOR;
         let mut written_at = Instant::now();
-        for log in logs.iter().filter(|log| *log.topic_partition() >= first) {
+        for log in self.logs().filter(|log| *log.topic_partition() >= first) {
             let name = log.topic_partition();
             let scrub = LogScrub::new(log.clone(), if *name == first { offset } else { 0 });
             let is_complete = pace.scrub_log(name, scrub.without_recent_segment(recent), |next_offset| {
@@ -157,11 +156,13 @@ impl Worker {
         tracing::info!(log_dir = %self.dir.path().display(), "scrubber completed a pass");
     }
 
-    /// Returns the logs of the directory in the order of their names.
-    fn logs(&self) -> Vec<Arc<Log>> {
-        let mut logs = self.scrubber.dirs.logs();
-        logs.retain(|log| log.dir_id() == self.dir.id());
-        logs
+    /// Returns the logs of the directory in the order of their names. A pass takes days, so it must not keep deleted logs alive.
+    fn logs(&self) -> impl Iterator<Item = Arc<Log>> + use<> {
+        let logs = self.scrubber.dirs.logs();
+        let in_dir = logs.iter().filter(|log| log.dir_id() == self.dir.id());
+        Vec::from_iter(in_dir.map(Arc::downgrade))
+            .into_iter()
+            .filter_map(|log| log.upgrade())
     }
 
     fn checkpoint(&self) -> Checkpoint {

@@ -64,7 +64,9 @@ impl Broker {
                     records: records_of(&found),
                     high_watermark: found.high_watermark,
                 },
-                Some(Err(ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange)) => Response::Missing,
+                Some(Err(ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange)) => {
+                    Response::Missing { next_offset: None }
+                }
                 _ => Response::Unavailable,
             }
         });

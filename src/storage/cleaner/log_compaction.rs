@@ -63,15 +63,21 @@ impl<'a> LogCompaction<'a> {
         }
         (self.done.first_dirty, self.done.cleaned_to) = (self.dirty.start, cleaned_to);
         self.log.remove_snapshots_before(self.dirty.end)?;
-        let sources = self.segments_in(0, cleaned_to);
+        let groups = plan::group(
+            &self.segments_in(0, cleaned_to),
+            self.dirty.end,
+            &self.log.config(),
+        );
         let legacy_horizon_ms = self.legacy_horizon_ms()?;
         let mut transactions = TransactionsInPass::default();
-        for group in plan::group(&sources, self.dirty.end, &self.log.config()) {
+        for group in groups {
             let cleaned = self.clean_group(&group, &map, legacy_horizon_ms, &mut transactions);
             if cleaned.is_err() {
                 Output::discard(self.log, group.first().map_or(0, |first| first.base_offset()));
             }
             self.ignore_removed_segment(cleaned, &group)?;
+            // A replaced segment keeps its disk space until it is dropped.
+            self.segments = Arc::new(self.segments.iter().skip(group.len()).cloned().collect());
         }
         Ok(self.done)
     }

@@ -236,7 +236,7 @@ impl Log {
 fn handle_failure(log: &Log, claim: Option<CompactionClaim<'_>>, error: &CleanError) {
     let partition = log.topic_partition();
     match error {
-        // Retention or DeleteRecords has removed a segment. The next compaction no longer includes it.
+        // Retention, DeleteRecords or another process has removed a segment. Retention also replaces missing files.
         CleanError::Storage(cause) if cause.is_not_found() => {
             tracing::warn!(%partition, %error, "log not cleaned this time: a segment file was removed");
         }

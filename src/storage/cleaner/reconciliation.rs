@@ -15,6 +15,7 @@ use crate::batch::{self, AnyBatch, BatchError, rewrite};
 use crate::batch_iter::BatchIter;
 use crate::error::StorageError;
 use crate::log::Log;
+use crate::quarantine::Reason;
 use crate::reads::Blocking;
 use crate::segment::Segment;
 
@@ -56,9 +57,10 @@ impl Log {
         let end = self.log_end_offset();
         self.rewrite_before(end, || {
             self.remove_snapshots_before(end)?;
-            let segments = self.segments();
-            for segment in segments.iter().filter(|segment| segment.base_offset() < end) {
-                let outcome = pass.filter_segment(segment);
+            // A replaced segment keeps its disk space until it is dropped.
+            let segments = self.segments().to_vec();
+            for segment in segments.into_iter().filter(|segment| segment.base_offset() < end) {
+                let outcome = pass.filter_segment(&segment);
                 Output::remove(self, segment.base_offset())?;
                 outcome?;
             }
@@ -89,6 +91,9 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
             output.push_aborted(&txn)?;
         }
         output.finish(segment)?;
+        self.log
+            .quarantine()
+            .link(Reason::Reconciliation, [segment.log().path()])?;
         self.log.exchange_segments(
             std::slice::from_ref(segment),
             &[segment.base_offset()],

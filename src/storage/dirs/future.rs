@@ -121,8 +121,7 @@ impl LogDirs {
         log.close_for_appends();
         log.partition_dir().rename(&suffixed_path(log, "delete"))?;
         let delay_ms = log.config().file_delete_delay_ms;
-        self.deferred_io
-            .unlink_later(log.disk(), vec![log.path()], now_ms, delay_ms);
+        self.deferred_io.unlink_log_later(log, now_ms, delay_ms);
         Ok(())
     }
 }

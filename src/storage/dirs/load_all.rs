@@ -85,6 +85,7 @@ impl LogDirs {
         dir.set_checkpoint_entries(checkpoints::LOG_START, known.log_starts);
         dir.set_checkpoint_entries(checkpoints::HIGH_WATERMARK, known.high_watermarks);
         dir.set_checkpoint_entries(checkpoints::CLEANER, known.cleaned_to);
+        dir.disk().list_quarantine();
         dir.set_loaded();
         Ok(())
     }

@@ -5,6 +5,7 @@
 //!   recovery-point-offset-checkpoint  replication-offset-checkpoint  log-start-offset-checkpoint
 //!   topic-0/                    partition.metadata  leader-epoch-checkpoint  segments
 //!   topic-1.<hex>-delete/       to be deleted (-future, -stray: see names.rs)
+//!   __quarantine-0.ottla-stray/ see quarantine.rs
 //! ```
 //! [`LogDirs::open`] locks the directories and reads their identity. [`LogDirs::load_all`] removes the clean-shutdown
 //! markers and loads all logs. [`LogDirs::close_cleanly`] leaves everything in the state that Apache Kafka expects.
@@ -238,8 +239,7 @@ impl LogDirs {
         }
         for log in renamed {
             let delay_ms = log.config().file_delete_delay_ms;
-            self.deferred_io
-                .unlink_later(log.disk(), vec![log.path()], now_ms, delay_ms);
+            self.deferred_io.unlink_log_later(log, now_ms, delay_ms);
         }
         result
     }
@@ -248,6 +248,7 @@ impl LogDirs {
     /// automatically.
     pub fn set_stray(&self, log: &Arc<Log>) -> Result<()> {
         self.retire(log);
+        log.release();
         log.partition_dir().rename(&suffixed_path(log, "stray"))
     }
 

@@ -78,6 +78,38 @@ pub(super) fn create(dirs: &LogDirs, n: i32) -> Arc<Log> {
 }
 
 #[test]
+fn the_files_of_a_deleted_log_are_closed_although_it_is_still_referenced() {
+    let node = Node::new(1);
+    let dirs = node.start();
+    let log = create(&dirs, 0);
+    append(&log, 1);
+    let file = Arc::downgrade(&log.segments()[0].open_log().unwrap());
+    dirs.delete_logs(std::slice::from_ref(&log), 0).unwrap();
+    dirs.deferred_io().run_unlinks(log.disk(), 60_000);
+    assert_eq!((log.path().exists(), file.strong_count()), (false, 0));
+}
+
+#[test]
+fn the_quarantine_is_listed_after_a_restart() {
+    let node = Node::new(1);
+    let dirs = node.start();
+    append(&create(&dirs, 0), 1);
+    dirs.logs()[0].truncate_to(0).unwrap();
+    dirs.close_cleanly(0).unwrap();
+    // Apache Kafka creates a segment in each stray partition.
+    let of_kafka = node.paths[0]
+        .join(crate::quarantine::DIR_NAME)
+        .join("00000000000000000000.log");
+    std::fs::write(of_kafka, []).unwrap();
+    let files = node.start().dirs()[0].disk().quarantined_files();
+    let listed: Vec<_> = files
+        .iter()
+        .map(|file| (&file.partition, &*file.reason))
+        .collect();
+    assert_eq!(listed, [(&partition(0), "truncation")]);
+}
+
+#[test]
 fn logs_survive_a_clean_stop_and_a_kill() {
     let node = Node::new(2);
     let dirs = node.start();

@@ -231,7 +231,7 @@ impl Log {
         Some((segment.size_bytes(), end_offset))
     }
 
-    /// Handles the error of a lookup in a file that was damaged after it was written or checked. Returns whether the
+    /// Handles the error of a lookup in a file that was damaged or removed after it was checked. Returns whether the
     /// damage was unknown, so that the lookup can be repeated.
     #[cold]
     pub fn record_new_damage(&self, error: &StorageError, blocking: Blocking) -> Result<bool> {
@@ -239,6 +239,10 @@ impl Log {
             return Ok(false);
         };
         let file = path.file_name().and_then(|name| FileKind::parse(name.to_str()?));
+        if file.is_some() && error.is_not_found() {
+            blocking.check()?;
+            return self.replace_missing_files();
+        }
         let Some((kind, base)) = file.filter(|_| error.is_damage()) else {
             return Ok(false);
         };

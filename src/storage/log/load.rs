@@ -7,6 +7,7 @@
 #![deny(clippy::indexing_slicing)]
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -17,6 +18,8 @@ use parking_lot::Mutex;
 
 use super::end::{End, LogEnd};
 use super::integrity;
+use super::leftovers::finish_interrupted_changes;
+use super::overlap::Overlaps;
 use super::recovery::{Recovery, trusted_count};
 use super::{Log, STABLE, Segments, Writer, limits_of};
 use crate::batch_iter::DamagedRange;
@@ -25,14 +28,12 @@ use crate::config::LogConfig;
 use crate::deferred_io::DeferredIo;
 use crate::epoch_cache::{self, EpochCache};
 use crate::error::{Result, StorageError};
-use crate::names::{CLEANED_SUFFIX, DELETED_SUFFIX, FileKind, SWAP_SUFFIX};
+use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::{ProducerState, Verifications};
+use crate::quarantine::{Quarantine, Reason};
 use crate::reads::list;
 use crate::segment::Segment;
-
-/// Suffix of the temporary file that an interrupted index replacement leaves, for all index types.
-const UNFINISHED_INDEX_SUFFIX: &str = "index.tmp";
 
 /// Partition, topic id and directory of a log.
 #[derive(Clone)]
@@ -63,6 +64,11 @@ impl Checkpointed {
         high_watermark: 0,
         cleaned_to: None,
     };
+
+    /// See [`Log::is_gapless`].
+    pub(super) fn is_gapless(&self, config: &LogConfig) -> bool {
+        !config.cleanup_compact && self.cleaned_to.is_none()
+    }
 }
 
 /// A log whose files are listed but not checked yet.
@@ -86,7 +92,7 @@ impl UnrecoveredLog {
         config: Arc<LogConfig>,
         now_ms: i64,
     ) -> Result<Self> {
-        let names = finish_interrupted_changes(&partition_dir)?;
+        let names = finish_interrupted_changes(&partition_dir, quarantine_of(&partition_dir, &identity))?;
         let files = segment_files(&names);
         let limits = limits_of(&config);
         let bases = bases_of(&files, FileKind::Log);
@@ -133,25 +139,20 @@ impl UnrecoveredLog {
     ) -> Result<Arc<Log>> {
         let (mut marked, has_skipped_damage) = self.marked_segments()?;
         let (mut epochs, has_invalid_epochs) = self.load_epochs()?;
+        let checkpointed_start = known.log_start;
         known.log_start = self.confirmed_log_start(&known, &epochs);
         marked.extend(self.restore_lost_files(&known, &epochs, now_ms)?);
-        let mut recovery = Recovery::new(&self.dir, &self.config, &mut epochs, known);
+        let missing = self.resolve_overlaps(&known, now_ms)?;
+        marked.extend(self.restore_start(&known, checkpointed_start, &epochs, now_ms)?);
+        let quarantine = quarantine_of(&self.dir, &self.identity);
+        let mut recovery = Recovery::new(&self.dir, quarantine, &self.config, &mut epochs, known);
         recovery.has_skipped_damage = has_skipped_damage;
         let mut segments = recovery.run(self.segments.clone(), &marked)?;
         let (mut gaps, mut end_offset) = (recovery.gaps, recovery.end_offset);
         let (mut is_as_found, has_skipped_damage) = (!recovery.may_have_removed, recovery.has_skipped_damage);
-        let partition = &self.identity.topic_partition;
-        if end_offset < known.recovery_point {
-            tracing::warn!(%partition, end_offset, recovery_point = known.recovery_point,
-                "log ends before its recovery point; synced records may be lost");
-        }
+        self.warn_of_short_log(end_offset, &known);
         if end_offset < known.log_start {
-            tracing::warn!(%partition, end_offset, log_start = known.log_start,
-                "log end offset is below the log start offset; starting an empty log");
-            for segment in segments.drain(..) {
-                segment.mark_deleted()?;
-            }
-            finish_interrupted_changes(&self.dir)?;
+            self.remove_all(std::mem::take(&mut segments))?;
             gaps.clear();
             is_as_found = false;
         }
@@ -182,18 +183,99 @@ impl UnrecoveredLog {
             offsets_of(&self.dir, FileKind::Snapshot)?
         };
         let log = self.build(recovered, &known, deferred_io, now_ms);
-        if let Some(offset) = known.cleaned_to {
-            log.restore_cleaned_offset(offset);
-        }
+        known
+            .cleaned_to
+            .inspect(|offset| log.restore_cleaned_offset(*offset));
         log.load_producers(snapshots, now_ms)?;
         if has_invalid_epochs || !log.has_cached_epoch(end_offset - 1)? {
             log.rebuild_epochs()?;
         }
+        suspect_gaps(&log, &missing);
         if !log.gaps().is_empty() || !marked.is_empty() {
             log.try_mark_damaged_segments();
         }
         log.release();
         Ok(log)
+    }
+
+    fn warn_of_short_log(&self, end_offset: i64, known: &Checkpointed) {
+        let partition = &self.identity.topic_partition;
+        if end_offset < known.recovery_point {
+            tracing::warn!(%partition, end_offset, recovery_point = known.recovery_point,
+                "log ends before its recovery point; synced records may be lost");
+        }
+        if end_offset < known.log_start {
+            tracing::warn!(%partition, end_offset, log_start = known.log_start,
+                "log end offset is below the log start offset; starting an empty log");
+        }
+    }
+
+    /// Moves segments to the quarantine.
+    fn remove_all(&self, segments: Segments) -> Result<()> {
+        let quarantine = quarantine_of(&self.dir, &self.identity);
+        quarantine.link(
+            Reason::Recovery,
+            segments.iter().map(|segment| segment.log().path()),
+        )?;
+        for segment in segments {
+            segment.mark_deleted()?;
+        }
+        finish_interrupted_changes(&self.dir, quarantine).map(drop)
+    }
+
+    /// The metadata log has its own repair, which runs before the log is loaded.
+    fn is_metadata_log(&self) -> bool {
+        self.identity.topic_id == ids::METADATA_TOPIC_ID
+    }
+
+    /// See [`Overlaps::resolve`].
+    fn resolve_overlaps(&mut self, known: &Checkpointed, now_ms: i64) -> Result<Vec<Range<i64>>> {
+        if self.is_metadata_log() {
+            return Ok(Vec::new());
+        }
+        let overlaps = Overlaps {
+            dir: &self.dir,
+            quarantine: quarantine_of(&self.dir, &self.identity),
+            limits: limits_of(&self.config),
+            is_gapless: known.is_gapless(&self.config),
+            now_ms,
+        };
+        overlaps.resolve(&mut self.segments)
+    }
+
+    /// Creates a placeholder if the leader epochs start before the first segment, and returns its base offset. Otherwise, the log would
+    /// start later, and as a leader make its followers delete their copies. See [`Log::missing_start`].
+    fn restore_start(
+        &mut self,
+        known: &Checkpointed,
+        checkpointed_start: i64,
+        epochs: &EpochCache,
+        now_ms: i64,
+    ) -> Result<Option<i64>> {
+        let Some(first_epoch) = epochs.entries().first() else {
+            return Ok(None);
+        };
+        let (start, first) = (
+            first_epoch.start_offset.max(checkpointed_start),
+            self.segments.first(),
+        );
+        let end = match first {
+            Some(first) => first.base_offset(),
+            None if known.clean_shutdown => known.recovery_point,
+            None => start,
+        };
+        if start >= end || self.config.remote.is_some() || self.is_metadata_log() {
+            return Ok(None);
+        }
+        tracing::warn!(partition = %self.identity.topic_partition, offsets = ?start..end,
+            "first segments are missing; searching the other replicas for their records");
+        let placeholder = match Segment::create(&self.dir, start, limits_of(&self.config), now_ms) {
+            Err(error) if error.is_disk_full() => return Ok(None),
+            created => created?,
+        };
+        first.map_or(Ok(()), |first| placeholder.date_like(first))?;
+        self.segments.insert(0, Arc::new(placeholder));
+        Ok(Some(start))
     }
 
     /// Creates an empty `.log` file for each segment of which only the indexes are left, and returns their base offsets. Recovery
@@ -206,8 +288,8 @@ impl UnrecoveredLog {
         now_ms: i64,
     ) -> Result<Vec<i64>> {
         let log_start = epochs.entries().first().map_or(0, |first| first.start_offset);
-        // The metadata log has its own repair, which removes `.log` files and leaves their indexes.
-        let is_metadata_log = self.identity.topic_id == ids::METADATA_TOPIC_ID;
+        // The repair of the metadata log removes `.log` files and leaves their indexes.
+        let is_metadata_log = self.is_metadata_log();
         let mut lost = Vec::new();
         for base in self.orphans.iter().rev().copied() {
             let at = self
@@ -242,15 +324,6 @@ impl UnrecoveredLog {
                     self.dir.disk.remove(&self.dir.file(kind, base))?;
                 }
             }
-        }
-        if let Some(first) = self.segments.first().map(|first| first.base_offset())
-            && known.clean_shutdown
-            && self.config.remote.is_none()
-            && epochs.latest().is_some()
-            && log_start < first
-        {
-            tracing::warn!(partition = %self.identity.topic_partition, offsets = ?log_start..first,
-                "first segments are missing; if this replica becomes the leader, the others delete these records");
         }
         Ok(lost)
     }
@@ -327,6 +400,7 @@ impl UnrecoveredLog {
         let latest_epoch = parts.epochs.latest().map_or(-1, |entry| i64::from(entry.epoch));
         let seeds = Uuid::new_v4().as_u64_pair();
         Arc::new_cyclic(|me| Log {
+            suspected_gaps: Mutex::default(),
             unchecked_end: AtomicI64::new(parts.unchecked_end()),
             topic_partition: self.identity.topic_partition,
             topic_id: self.identity.topic_id,
@@ -395,6 +469,24 @@ impl Recovered {
     }
 }
 
+fn quarantine_of<'a>(dir: &'a PartitionDir, identity: &'a LogIdentity) -> Quarantine<'a> {
+    Quarantine {
+        disk: &dir.disk,
+        partition: &identity.topic_partition,
+    }
+}
+
+/// Passes the offsets that are `missing` between segments to the repair, unless compaction or known damage explains them.
+fn suspect_gaps(log: &Log, missing: &[Range<i64>]) {
+    let (gaps, offsets) = (log.gaps(), log.local_start_offset()..log.log_end_offset());
+    for missing in missing.iter().filter(|_| log.is_gapless()) {
+        if offsets.contains(&(missing.end - 1)) && gaps.iter().all(|gap| gap.next_offset != missing.end) {
+            tracing::warn!(partition = %log.topic_partition(), offsets = ?missing, "log has an offset gap between two segments");
+            log.suspect_offset_gap(missing.start.max(offsets.start));
+        }
+    }
+}
+
 fn ends_with_damage(segments: &Segments, gaps: &[DamagedRange], end_offset: i64) -> bool {
     let last = segments.last().zip(gaps.last());
     last.is_some_and(|(segment, gap)| {
@@ -410,7 +502,7 @@ pub(super) fn offsets_of(partition_dir: &PartitionDir, kind: FileKind) -> Result
     ))
 }
 
-fn segment_files(names: &[String]) -> BTreeSet<(FileKind, i64)> {
+pub(super) fn segment_files(names: &[String]) -> BTreeSet<(FileKind, i64)> {
     names.iter().filter_map(|name| FileKind::parse(name)).collect()
 }
 
@@ -422,99 +514,11 @@ fn bases_of(names: &BTreeSet<(FileKind, i64)>, of: FileKind) -> BTreeSet<i64> {
         .collect()
 }
 
-fn file_names(dir: &Path) -> Result<Vec<String>> {
+pub(super) fn file_names(dir: &Path) -> Result<Vec<String>> {
     let names = list(dir)?
         .into_iter()
         .map(|entry| entry.file_name().into_string());
     let mut names: Vec<_> = names.flatten().collect();
     names.sort();
     Ok(names)
-}
-
-/// Completes interrupted deletions and replacements, and returns the names of the remaining files.
-fn finish_interrupted_changes(partition_dir: &PartitionDir) -> Result<Vec<String>> {
-    let dir = partition_dir.path();
-    let names = file_names(&dir)?;
-    let is_remnant = |name: &&String| {
-        [
-            DELETED_SUFFIX,
-            CLEANED_SUFFIX,
-            SWAP_SUFFIX,
-            UNFINISHED_INDEX_SUFFIX,
-        ]
-        .iter()
-        .any(|s| name.ends_with(s))
-    };
-    // Usually there is nothing to complete. Return early then, because a start with ten thousand logs must not sync ten
-    // thousand directories.
-    if !names.iter().any(|name| is_remnant(&name)) {
-        return Ok(names);
-    }
-    remove_unfinished(partition_dir, &names)?;
-    let replacements: Vec<(String, i64)> = file_names(&dir)?
-        .into_iter()
-        .filter_map(|name| base_of(&name, SWAP_SUFFIX).map(|base| (name, base)))
-        .collect();
-    for (name, base) in &replacements {
-        if name.contains(FileKind::Log.suffix()) {
-            remove_replaced(partition_dir, *base, &dir.join(name))?;
-        }
-    }
-    for (name, _) in &replacements {
-        if let Some(plain) = name.strip_suffix(SWAP_SUFFIX) {
-            partition_dir.disk.rename(&dir.join(name), &dir.join(plain))?;
-        }
-    }
-    partition_dir.disk.sync_dir(&dir)?;
-    file_names(&dir)
-}
-
-fn base_of(name: &str, suffix: &str) -> Option<i64> {
-    FileKind::parse(name.strip_suffix(suffix)?).map(|(_, base)| base)
-}
-
-fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<()> {
-    // `.cleaned` files mean that a compaction was interrupted before all its files were renamed to `.swap`. Its `.swap`
-    // files, which have the same or a later base offset, are therefore incomplete and must be removed as well.
-    let first_unfinished = names
-        .iter()
-        .filter_map(|name| base_of(name, CLEANED_SUFFIX))
-        .min();
-    for name in names {
-        let is_unfinished = name.ends_with(UNFINISHED_INDEX_SUFFIX)
-            || base_of(name, CLEANED_SUFFIX).is_some()
-            || base_of(name, SWAP_SUFFIX).is_some_and(|base| first_unfinished.is_some_and(|min| base >= min));
-        let is_deleted = name.ends_with(DELETED_SUFFIX) && !name.ends_with(".checkpoint.deleted");
-        // If a deletion was interrupted after the `.log` file, the indexes must not remain, or that file would count as lost.
-        if let Some((FileKind::Log, base)) = name.strip_suffix(DELETED_SUFFIX).and_then(FileKind::parse)
-            && !partition_dir.file(FileKind::Log, base).exists()
-            && !names.contains(&(FileKind::OffsetIndex.file_name(base) + DELETED_SUFFIX))
-        {
-            partition_dir
-                .disk
-                .remove(&partition_dir.file(FileKind::OffsetIndex, base))?;
-        }
-        if is_unfinished || is_deleted {
-            partition_dir.disk.remove(&partition_dir.path().join(name))?;
-        }
-    }
-    Ok(())
-}
-
-/// Removes the segment files that a complete `.swap` file replaces.
-fn remove_replaced(partition_dir: &PartitionDir, base: i64, swap: &Path) -> Result<()> {
-    let file = std::fs::File::open(swap).map_err(StorageError::io("open", swap))?;
-    let size = file.metadata().map_err(StorageError::io("read", swap))?.len();
-    let mut walk = crate::batch_iter::BatchIter::headers(&file, 0, size);
-    // Always remove files with the same base offset, even if the compacted segment is empty.
-    let mut next_offset = base.saturating_add(1);
-    while let Some(Ok(positioned)) = walk.next_header() {
-        next_offset = next_offset.max(positioned.batch.next_offset());
-    }
-    for (kind, other) in segment_files(&file_names(&partition_dir.path())?) {
-        if (base..next_offset).contains(&other) && kind != FileKind::Snapshot {
-            partition_dir.disk.remove(&partition_dir.file(kind, other))?;
-        }
-    }
-    Ok(())
 }

@@ -13,7 +13,7 @@
 //! is in an `ArcSwap`, offsets are atomics, and the log end is published consistently (`end::LogEnd`).
 //!
 //! A log is created empty or by [`load`]. Reading order: [`append`], [`read`], `timestamps`, `roll` (and flushing),
-//! `close`, `retention`, `truncate`, [`load`], `recovery`, `scan`, `integrity`, `producers`,
+//! `close`, `retention`, `truncate`, [`load`], `leftovers`, `overlap`, `recovery`, `scan`, `integrity`, `missing`, `producers`,
 //! `segment_swap`, `repair`, `tiering`.
 
 pub mod append;
@@ -22,7 +22,10 @@ mod end;
 mod epochs;
 mod extent;
 mod integrity;
+mod leftovers;
 pub mod load;
+mod missing;
+mod overlap;
 mod producers;
 pub mod read;
 mod recovery;
@@ -35,7 +38,7 @@ mod tiering;
 mod timestamps;
 mod truncate;
 
-use std::ops::DerefMut;
+use std::ops::{DerefMut, RangeInclusive};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -56,6 +59,7 @@ use crate::epoch_cache::{self, EpochCache, EpochStart};
 use crate::error::StorageError;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::{ProducerEntry, ProducerState, Verifications};
+use crate::quarantine::Quarantine;
 use crate::segment::{Segment, SegmentLimits};
 use end::LogEnd;
 
@@ -85,6 +89,8 @@ pub struct Log {
     gaps: ArcSwap<Vec<DamagedRange>>,
     /// See [`Log::has_skipped_damage`].
     has_skipped_damage: AtomicBool,
+    /// See [`Log::suspected_gaps`].
+    suspected_gaps: Mutex<Option<RangeInclusive<i64>>>,
     /// Reads from this offset on need no check.
     unchecked_end: AtomicI64,
     end: LogEnd,
@@ -428,6 +434,13 @@ impl Log {
 
     pub fn disk(&self) -> &Arc<Disk> {
         &self.dir.disk
+    }
+
+    pub(crate) fn quarantine(&self) -> Quarantine<'_> {
+        Quarantine {
+            disk: &self.dir.disk,
+            partition: &self.topic_partition,
+        }
     }
 
     pub(crate) fn cleaning(&self) -> &CompactionState {

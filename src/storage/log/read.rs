@@ -49,6 +49,20 @@ pub enum ReadError {
     Storage(#[from] StorageError),
 }
 
+impl ReadError {
+    /// Returns the first offset after the requested one that the log may have, if the error shows it.
+    pub fn next_readable_offset(&self) -> Option<i64> {
+        match *self {
+            Self::Corrupt { next_offset, .. } => Some(next_offset),
+            Self::OffsetOutOfRange {
+                offset, log_start, ..
+            } if offset < log_start => Some(log_start),
+            Self::OffsetOutOfRange { .. } => Some(i64::MAX),
+            Self::Tiered | Self::Storage(_) => None,
+        }
+    }
+}
+
 /// Parameters of [`Log::read`].
 #[derive(Clone, Copy, Debug)]
 pub struct ReadOptions<'a> {

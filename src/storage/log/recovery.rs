@@ -4,7 +4,7 @@
 //! are [scanned](super::scan), and their indexes are rebuilt.
 //!
 //! Recovery truncates a torn tail: invalid, unsynced bytes at the end of the log after an unclean shutdown. It never truncates an intact
-//! batch. Other invalid bytes become a [`DamagedRange`], which keeps its offsets until it is [repaired](super::repair).
+//! batch. If the tail has a batch with a valid checksum but an impossible offset, the quarantine gets a copy of the file. Other invalid bytes become a [`DamagedRange`], which keeps its offsets until it is [repaired](super::repair).
 
 #![deny(clippy::indexing_slicing)]
 
@@ -26,17 +26,18 @@ use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::ProducerState;
+use crate::quarantine::{Quarantine, Reason};
 use crate::segment::{Segment, SegmentLimits};
 use crate::txn_index::AbortedTxn;
 
 pub(super) struct Recovery<'a> {
     dir: &'a Arc<PartitionDir>,
+    quarantine: Quarantine<'a>,
     limits: SegmentLimits,
     epochs: &'a mut EpochCache,
     /// Producer state at the current position, needed to rebuild the transaction indexes.
     producers: ProducerState,
-    /// Whether segments must be contiguous, because the log was never compacted. A gap before a segment then means that
-    /// the end of the previous one was lost, even if its last batch is complete.
+    /// Whether this replica is not known to be compacted. It may still be the copy of a compacted log.
     is_gapless: bool,
     /// Whether the high watermark covers only synced records.
     syncs_each_batch: bool,
@@ -57,15 +58,17 @@ pub(super) struct Recovery<'a> {
 impl<'a> Recovery<'a> {
     pub fn new(
         partition_dir: &'a Arc<PartitionDir>,
+        quarantine: Quarantine<'a>,
         config: &LogConfig,
         epochs: &'a mut EpochCache,
         known: Checkpointed,
     ) -> Self {
         Self {
             dir: partition_dir,
+            quarantine,
             limits: limits_of(config),
             epochs,
-            is_gapless: !config.cleanup_compact && known.cleaned_to.is_none(),
+            is_gapless: known.is_gapless(config),
             syncs_each_batch: config.flush_messages == 1,
             known,
             tiered_start: config.remote.map(|_| known.log_start),
@@ -133,7 +136,11 @@ impl<'a> Recovery<'a> {
                 BatchIter::one(&*last.open_log()?, 0, last.size_bytes()).next_complete(),
                 Some(Ok(_))
             )
-            && self.scan(last, None)?.end.0 == 0
+            && let Scanned {
+                end: (0, _),
+                has_valid_tail: false,
+                ..
+            } = self.scan(last, None)?
         {
             kept -= 1;
             let (position, offset) = self.scan(previous, Some(last.base_offset()))?.end;
@@ -170,10 +177,16 @@ impl<'a> Recovery<'a> {
         tracing::debug!(segment = %segment.log().path().display(), "recovering segment");
         let (size, is_synced) = (segment.size_bytes(), segment.base_offset() < self.unclean_from);
         let known_end = next_base.map_or_else(|| self.end_at_shutdown(segment), |base| Ok(Some(base)))?;
-        let Scanned { mut gaps, end } = self.scan(segment, known_end)?;
+        let Scanned {
+            mut gaps,
+            end,
+            has_valid_tail,
+        } = self.scan(segment, known_end)?;
         self.end_offset = end.1;
         if let Some(end_offset) = known_end.or_else(|| self.end_of_synced_records(end.1, end.0 < size)) {
-            let may_be_lost = self.is_gapless || is_marked || next_base.is_none();
+            // A gap in the offsets proves nothing, unless a checkpoint shows that a crash could have removed the batches.
+            let may_be_torn = self.is_gapless && !is_synced && self.known.recovery_point > 0;
+            let may_be_lost = may_be_torn || is_marked || next_base.is_none();
             if end.0 < size
                 || (end.1 < end_offset && (may_be_lost || segment.indexes_refer_to(end.1, end_offset)?))
             {
@@ -183,12 +196,17 @@ impl<'a> Recovery<'a> {
         } else if end.0 < size {
             tracing::warn!(segment = %segment.log().path().display(), position = end.0, cut_bytes = size - end.0,
                 "segment ends with an incomplete batch; truncating");
+            if has_valid_tail {
+                self.quarantine.copy(Reason::Recovery, segment.log().path())?;
+            }
             segment.cut_at(end.0)?;
         }
         let aborts = self.rebuild(segment, gaps)?;
         // Do not create missing index files of the last segment: with thousands of small logs, this would take most of
         // the recovery time. The next roll or clean shutdown creates them.
-        let is_closed = next_base.is_some() || segment.has_some_index();
+        // A placeholder for missing segments never gets them.
+        let is_closed =
+            (next_base.is_some() && !(is_marked && segment.is_placeholder())) || segment.has_some_index();
         // No flush syncs a segment below the recovery point again, and the next start trusts its indexes.
         let durability = if is_synced || self.end_offset <= self.known.recovery_point {
             Durability::Synced

@@ -1,9 +1,11 @@
 //! Rewrites damaged segments. The caller passes the batches in offset order, from this log or from other replicas
 //! (`replica/repair`). The new segments get new indexes, and replace the old ones [atomically](super::segment_swap).
+//! The quarantine keeps the old files, unless the new ones have a copy of each byte.
 
 #![deny(clippy::indexing_slicing)]
 
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::Ordering;
 
 use super::load::offsets_of;
@@ -19,6 +21,7 @@ use crate::epoch_cache::EpochStart;
 use crate::error::StorageError;
 use crate::names::FileKind;
 use crate::producer_state::ProducerState;
+use crate::quarantine::Reason;
 use crate::reads::Blocking;
 use crate::txn_index::AbortedTxn;
 
@@ -42,6 +45,8 @@ pub struct Rewrite<'a> {
     /// Offset after the last batch.
     next_offset: i64,
     size_bytes: u64,
+    /// Size of the batches that were taken from the old segments.
+    copied_bytes: u64,
     /// Position and offset after the last batch that was read from the old segments.
     copied: Option<(u64, i64)>,
     producers: ProducerState,
@@ -57,6 +62,7 @@ impl Log {
     /// Fails with [`CleanError::Aborted`] while the log is being compacted, and if it does not contain the offsets.
     pub fn rewrite(&self, offsets: Range<i64>, now_ms: i64) -> Result<Rewrite<'_>> {
         let claim = self.cleaning.claim_for_repair().ok_or(CleanError::Aborted)?;
+        self.replace_missing_files()?;
         let mut writer = self.lock_writer();
         if self.is_closed() {
             return Err(CleanError::Aborted);
@@ -102,6 +108,7 @@ impl Log {
             output: None,
             next_offset: oldest.base_offset(),
             size_bytes: 0,
+            copied_bytes: 0,
             producers,
             epochs: Vec::new(),
             has_unknown_epoch: false,
@@ -141,6 +148,7 @@ impl Log {
 
     /// Scans the segment that contains `offset` again, and updates [`Log::gaps`]. Blocks.
     pub fn rescan(&self, offset: i64) -> crate::error::Result<()> {
+        self.replace_missing_files()?;
         let segments = self.segments.load_full();
         let segment = segments.get(index_of(&segments, offset));
         segment.map_or(Ok(()), |segment| self.record_damage(segment))
@@ -188,6 +196,7 @@ impl Rewrite<'_> {
             self.copied = Some((positioned.end(), expected));
             if expected > offsets.start {
                 self.append(&positioned.batch, bytes)?;
+                self.copied_bytes += bytes.len() as u64;
                 if is_single_batch {
                     return Ok(expected);
                 }
@@ -260,7 +269,11 @@ impl Rewrite<'_> {
     ) -> Result<Vec<(BatchOptions, ControlRecord)>> {
         let segments = self.log.segments();
         let first = index_of(&segments, offsets.start);
-        let aborted = aborted_txns(&segments, first, offsets.start, offsets.start, Blocking::Allowed)?;
+        let aborted = match aborted_txns(&segments, first, offsets.start, offsets.start, Blocking::Allowed) {
+            // The index is lost with the records, so no outcome is known.
+            Err(StorageError::WrongTxnIndex) => return Ok(Vec::new()),
+            aborted => aborted?,
+        };
         let writer = self.log.lock_writer();
         let mut markers = Vec::new();
         for entry in self
@@ -360,6 +373,15 @@ impl Rewrite<'_> {
             // The cleaner must see all records again. Otherwise, it could remove a tombstone and keep an older record of its key.
             log.cleaning.truncated(self.offsets.start);
             log.lower_checkpoints(&*self.lock_unchanged()?)?;
+        }
+        if self.copied_bytes < old_bytes {
+            // The replacement for a missing file has no blocks.
+            let paths = self.old.iter().map(|segment| segment.log().path());
+            let paths = paths.filter(|path| {
+                path.metadata()
+                    .is_ok_and(|file| file.blocks() > 0 || !log.lacks_segment())
+            });
+            log.quarantine().link(Reason::Repair, paths)?;
         }
         log.exchange_segments(&self.old, &self.bases, self.truncations, self.now_ms)?;
         if is_compacted_differently {

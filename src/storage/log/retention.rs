@@ -56,6 +56,11 @@ impl Log {
     /// Removes the segments that exceed the retention of the topic, and returns their number.
     pub fn apply_retention(&self, now_ms: i64) -> Result<u32> {
         let config = self.config();
+        match self.replace_missing_files() {
+            // Retention must work on a full disk.
+            Err(error) if error.is_disk_full() => {}
+            replaced => drop(replaced?),
+        }
         match self.check_expired_timestamps(&config, now_ms) {
             // Compaction, a truncation or the deletion of the topic has removed a segment in the meantime.
             Err(error) if error.is_not_found() => {}
@@ -144,7 +149,13 @@ impl Log {
         Ok(deletable)
     }
 
-    fn remove_oldest(&self, writer: &Writer, has_copies: bool, count: usize, now_ms: i64) -> Result<()> {
+    pub(super) fn remove_oldest(
+        &self,
+        writer: &Writer,
+        has_copies: bool,
+        count: usize,
+        now_ms: i64,
+    ) -> Result<()> {
         let segments = self.segments.load_full();
         let Some((deletable, kept @ [first_kept, ..])) = segments.split_at_checked(count) else {
             return Ok(());
@@ -174,7 +185,7 @@ impl Log {
     }
 
     /// Advances the log start offset, which never decreases.
-    fn raise_log_start(&self, writer: &Writer, to: i64) -> Result<()> {
+    pub(super) fn raise_log_start(&self, writer: &Writer, to: i64) -> Result<()> {
         if self.log_start.fetch_max(to, Ordering::AcqRel) >= to {
             return Ok(());
         }

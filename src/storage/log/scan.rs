@@ -54,13 +54,15 @@ pub(super) struct Scanned {
     pub gaps: Vec<DamagedRange>,
     /// Position and offset after the last intact batch.
     pub end: (u64, i64),
+    /// Whether a batch after `end` has a valid checksum, although its offset does not fit.
+    pub has_valid_tail: bool,
 }
 
 impl Scan<'_> {
     /// Reads the complete file. Unreadable sectors count as invalid bytes. Blocks.
     pub fn run(&self) -> crate::error::Result<Scanned> {
         let file = self.segment.open_log()?;
-        let runs = self
+        let (runs, valid_end) = self
             .runs(&file)
             .map_err(|error| self.segment.walk_failed(error))?;
         let mut runs = largest_increasing(&runs).into_iter().peekable();
@@ -84,22 +86,27 @@ impl Scan<'_> {
             }
             end = (run.positions.end, run.offsets.end);
         }
-        Ok(Scanned { gaps, end })
+        Ok(Scanned {
+            gaps,
+            end,
+            has_valid_tail: valid_end > end.0,
+        })
     }
 
-    /// Returns all valid batches whose offsets can be in this segment.
-    fn runs(&self, file: &File) -> Result<Vec<Run>> {
-        let (mut runs, mut position, mut invalid_bytes) = (Vec::new(), 0, 0);
+    /// Returns all valid batches whose offsets can be in this segment, and the position after the last valid batch.
+    fn runs(&self, file: &File) -> Result<(Vec<Run>, u64)> {
+        let (mut runs, mut position, mut invalid_bytes, mut valid_end) = (Vec::new(), 0, 0, 0);
         loop {
             let mut walk = BatchIter::batches(file, position, self.size).tolerating_read_errors();
             while let Some((positioned, bytes)) = none_if_invalid(walk.next_complete())? {
+                valid_end = positioned.end();
                 if self.fits(&positioned) {
                     self.add(&mut runs, &positioned, bytes);
                 }
             }
             let invalid = walk.position();
             if invalid == self.size {
-                return Ok(runs);
+                return Ok((runs, valid_end));
             }
             // A header is trusted only if all bytes before it are intact.
             let expected = match runs.as_slice() {
@@ -109,7 +116,7 @@ impl Scan<'_> {
             };
             match self.next_valid(file, invalid, expected, &mut invalid_bytes)? {
                 Some(next) => position = next,
-                None => return Ok(runs),
+                None => return Ok((runs, valid_end)),
             }
         }
     }
@@ -314,7 +321,7 @@ pub(super) fn find_damage(
         end_offset: Some(end_offset),
         is_gapless,
     };
-    let Scanned { mut gaps, end } = scan.run()?;
+    let Scanned { mut gaps, end, .. } = scan.run()?;
     if end.0 < size || segment.indexes_refer_to(end.1, end_offset)? {
         gaps.push(damaged(segment, end.0..size, end.1..end_offset));
     }

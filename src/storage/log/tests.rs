@@ -1,6 +1,7 @@
 //! Tests that compare the log with a model, which is a list of records.
 
 mod blocking;
+mod copied_dirs;
 mod copies;
 mod damage;
 mod faults;

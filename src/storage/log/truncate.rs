@@ -11,6 +11,7 @@ use super::{Log, Writer};
 use crate::dirs::DirCheckpoints;
 use crate::error::{Result, StorageError};
 use crate::names::{DELETED_SUFFIX, FileKind};
+use crate::quarantine::Reason;
 use crate::reads::Blocking;
 use crate::segment::Segment;
 
@@ -24,6 +25,7 @@ impl Log {
     /// may end before `offset`; the leader sends the rest again.
     pub fn truncate_to(&self, offset: i64) -> Result<()> {
         if offset < self.log_end_offset() {
+            self.replace_missing_files()?;
             // Retention may remove the segment during the check.
             retry_if_deleted(
                 || {
@@ -33,6 +35,7 @@ impl Log {
                 StorageError::is_not_found,
             )?;
         }
+        self.keep_committed_records(offset)?;
         let _no_flush = self.flushing.lock();
         let mut writer = self.lock_writer();
         if offset >= self.log_end_offset() {
@@ -43,6 +46,22 @@ impl Log {
         self.check_resources(offset)?;
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.complete_or_offline(self.cut_to(&mut writer, offset))
+    }
+
+    /// Adds the segments with committed records from `offset` on to the quarantine. A follower removes such records only after an
+    /// unclean election, or if the leader has lost them.
+    fn keep_committed_records(&self, offset: i64) -> Result<()> {
+        let (segments, high_watermark) = (self.segments(), self.high_watermark());
+        if offset.max(self.local_start_offset()) >= high_watermark {
+            return Ok(());
+        }
+        let (kept, cut) =
+            segments.split_at(segments.partition_point(|segment| segment.base_offset() <= offset));
+        if let Some(last) = kept.last() {
+            self.quarantine().copy(Reason::Truncation, last.log().path())?;
+        }
+        let cut = cut.iter().map(|segment| segment.log().path());
+        self.quarantine().link(Reason::Truncation, cut)
     }
 
     /// Fails if there is too little disk space or there are too few file descriptors to truncate at `offset`. The log is

@@ -156,6 +156,41 @@ impl Segment {
         }))
     }
 
+    /// Returns whether another process has removed a file. Blocks.
+    pub(crate) fn has_missing_file(&self) -> bool {
+        ((self.size_bytes() > 0 || self.has_some_index()) && !self.log.exists())
+            || self.offset_index.is_missing()
+            || self.time_index.is_missing()
+            || (!self.txn_index.is_empty() && !self.txn_index.file().exists())
+    }
+
+    /// Replaces a missing offset index or time index by an empty one, and requests a rebuild. Requires the lock of the log.
+    pub(crate) fn replace_missing_indexes(&self) -> Result<()> {
+        if self.offset_index.is_missing() {
+            self.offset_index.clear()?;
+            self.report_damaged_index();
+        }
+        if self.time_index.is_missing() {
+            self.time_index.clear()?;
+            self.report_damaged_index();
+        }
+        Ok(())
+    }
+
+    /// Returns whether the segment has neither records nor indexes. Unless it is the active one, it stands for
+    /// [missing segments](crate::Log::missing_start).
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.size_bytes() == 0 && !self.has_some_index()
+    }
+
+    /// Gives the log file the modification time of another one. Retention uses that time for a segment without records.
+    pub(crate) fn date_like(&self, other: &Self) -> Result<()> {
+        let modified = other.log.path().metadata().and_then(|other| other.modified());
+        let file = self.open_log()?;
+        let dated = modified.and_then(|modified| file.set_modified(modified));
+        dated.map_err(StorageError::io("date", &self.log.path()))
+    }
+
     pub(super) fn report_damaged_index(&self) {
         if self.integrity.request_rewrite(self.base_offset..self.base_offset) {
             tracing::warn!(segment = %self.log.path().display(), "index does not match the segment; rebuilding it");

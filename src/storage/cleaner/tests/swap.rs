@@ -221,3 +221,23 @@ fn truncated_or_closed_logs_are_not_replaced() {
         assert_eq!(latest(&bench.log), before, "{what}");
     }
 }
+
+#[test]
+fn a_replaced_segment_is_dropped_before_the_compaction_ends() {
+    let bench = Bench::new(compacted());
+    for key in 0..60 {
+        bench.put(&(key % 50).to_string(), Some("value"));
+    }
+    bench.roll();
+    let (first, was_dropped) = (
+        Arc::downgrade(&bench.log.segments()[0]),
+        std::cell::Cell::new(false),
+    );
+    let observe = |_| {
+        was_dropped.set(first.strong_count() == 0);
+        true
+    };
+    let cleanable = Cleanable::of(&bench.log, 0).unwrap();
+    bench.log.clean(&cleanable, &MEMORY, &observe, 0).unwrap();
+    assert!(was_dropped.get());
+}

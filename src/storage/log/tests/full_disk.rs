@@ -37,6 +37,9 @@ fn retention_frees_space_on_a_full_disk() {
     assert_eq!(appended.first_offset, 80);
     drop(log);
     let log = open(dir.path(), &Arc::new(small()), Checkpointed::NOTHING);
+    // Retention could not write the leader epochs, so the repair must confirm that the records were deleted.
+    log.skip_missing_start(log.missing_start().unwrap().end, 0)
+        .unwrap();
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (80, 81));
     assert_eq!(
         log.epoch_entries(),

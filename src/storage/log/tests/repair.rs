@@ -147,6 +147,7 @@ fn the_records_of_a_missing_log_file_are_damaged() {
 #[test]
 fn indexes_of_deleted_or_merged_segments_are_not_damage() {
     let (mut bench, bases) = written();
+    bench.log.delete_records_before(bases[1]).unwrap();
     bench.log.close().unwrap();
     let [first, second, third] = [0, 1, 2].map(|at| bench.file(&FileKind::Log.file_name(bases[at])));
     std::fs::rename(&first, first.with_extension("log.deleted")).unwrap();

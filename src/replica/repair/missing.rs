@@ -1,0 +1,99 @@
+//! Offsets that a log lacks without a sign of damage. Only the records of another replica prove that they were lost (decision 41).
+
+use std::ops::Range;
+
+use ottla_storage::cleaner::CleanError;
+
+use super::round::{Plan, Round, Stop};
+use super::sources::{Found, Local};
+
+/// Returns the size up to which missing first segments are fetched. Operators delete them when a disk is full, so they must leave a
+/// tenth of the file system free, or be negligible.
+fn room_bytes((free_bytes, total_bytes): (u64, u64)) -> u64 {
+    free_bytes.saturating_sub(total_bytes / 10).max(free_bytes / 100)
+}
+
+impl Round<'_> {
+    /// Advances the log start offset past the [missing first records](ottla_storage::Log::missing_start) that no replica has, or that
+    /// the disk has no room for. The remaining ones are ordinary damage.
+    pub(super) fn confirm_start(&mut self) -> Result<(), Stop> {
+        let Some(missing) = self.log.missing_start() else {
+            return Ok(());
+        };
+        let room_bytes = self
+            .log
+            .disk()
+            .free_and_total_bytes()
+            .map_or(u64::MAX, room_bytes);
+        let first = self.first_available(missing.clone())?;
+        let fits = self.fetch(first..missing.end, None)?.bytes <= room_bytes;
+        let start = if fits { first } else { missing.end };
+        if start > missing.start || missing.is_empty() {
+            tracing::warn!(partition = %self.log.topic_partition(), offsets = ?missing.start..start,
+                "first records are on no other replica, or the disk has no room for them; the log starts after them");
+            self.log
+                .skip_missing_start(start, self.now_ms)
+                .map_err(CleanError::from)?;
+        }
+        Ok(())
+    }
+
+    /// Fills the [suspected offset gaps](ottla_storage::Log::suspect_offset_gap) from the log end backwards, as long as other replicas
+    /// have every record of them. The log may be compacted, and the records of an earlier gap would otherwise return without their
+    /// tombstones and transaction markers.
+    pub(super) fn fill_offset_gaps(&mut self) -> Result<(), Stop> {
+        let Some(suspected) = self.log.suspected_gaps() else {
+            return Ok(());
+        };
+        // The search for gaps reads the log, so first check a known one.
+        let last = (*suspected.end()).max(self.log.local_start_offset());
+        let mut end = if self.has_records(last..i64::MAX, true)? {
+            i64::MAX
+        } else {
+            i64::MIN
+        };
+        while end > *suspected.start() && self.log.is_gapless() {
+            let gaps = self
+                .log
+                .last_offset_gaps(*suspected.start()..end)
+                .map_err(CleanError::from)?;
+            let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else {
+                break;
+            };
+            if !self.has_all_records(&gaps)? {
+                break;
+            }
+            let preferred = first.start..last.end;
+            let plan = Plan::Segment {
+                gaps: Vec::new(),
+                preferred: preferred.clone(),
+            };
+            end = self.log.extent_at(preferred.start).offsets.start;
+            self.rewrite(preferred, &plan)?;
+        }
+        self.log.clear_suspected_gaps(&suspected);
+        Ok(())
+    }
+
+    fn has_all_records(&mut self, gaps: &[Range<i64>]) -> Result<bool, Stop> {
+        for gap in gaps {
+            if !self.has_records(gap.clone(), false)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns whether other replicas have a record at each of `offsets`. With `is_sample`, checks only the first response.
+    fn has_records(&mut self, mut offsets: Range<i64>, is_sample: bool) -> Result<bool, Stop> {
+        while !offsets.is_empty() {
+            match self.sources.find(offsets.clone(), i64::MIN, Local::Damaged) {
+                Found::Batches(copy) if is_sample => return Ok(!copy.batches.is_empty()),
+                Found::Batches(copy) if !copy.is_compacted => offsets.start = copy.next_offset,
+                Found::Batches(_) | Found::Missing { .. } => return Ok(false),
+                Found::Unavailable => return Err(Stop::Waiting),
+            }
+        }
+        Ok(true)
+    }
+}

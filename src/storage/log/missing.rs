@@ -1,0 +1,186 @@
+//! Files that another process has removed from a running log, and offsets that are missing without a sign of damage (decision 41).
+
+#![deny(clippy::indexing_slicing)]
+
+use std::ops::{Range, RangeInclusive};
+use std::sync::atomic::Ordering;
+
+use super::integrity::merge;
+use super::read::index_of;
+use super::scan::damaged;
+use super::{Log, Writer};
+use crate::batch::AnyBatch;
+use crate::disk::{Durability, with_suffix};
+use crate::error::{Result, StorageError};
+use crate::names::DELETED_SUFFIX;
+use crate::partition_dir::LazyFile;
+use crate::partition_metadata;
+use crate::reads::Blocking;
+use crate::segment::Segment;
+
+impl Log {
+    /// Replaces the missing files of all segments, and returns whether there were any. A file that is still open is written again.
+    /// Otherwise, the records of a `.log` file become a damaged range, and an index is marked for a rebuild. Blocks.
+    pub fn replace_missing_files(&self) -> Result<bool> {
+        self.replace_missing_files_of(|_| true)
+    }
+
+    /// Like [`Log::replace_missing_files`], only for open segments, whose content is lost when they are closed.
+    pub fn replace_missing_open_files(&self) -> Result<bool> {
+        self.replace_missing_files_of(|segment| segment.log().is_open())
+    }
+
+    fn replace_missing_files_of(&self, is_selected: impl Fn(&Segment) -> bool) -> Result<bool> {
+        let is_affected = |segment: &Segment| is_selected(segment) && segment.has_missing_file();
+        if !self.segments().iter().any(|segment| is_affected(segment)) {
+            return Ok(false);
+        }
+        // The broker itself removes and renames files only under this lock.
+        let writer = self.lock_writer();
+        if self.is_closed() || !self.dir.path().exists() {
+            return Ok(false);
+        }
+        if !self.dir.path().join(partition_metadata::FILE_NAME).exists() {
+            partition_metadata::write(self.disk(), &self.dir.path(), self.topic_id, Durability::Synced)?;
+        }
+        let segments = self.segments();
+        // Each segment may need the time of the next one.
+        for (index, segment) in segments.iter().enumerate().rev() {
+            if is_affected(segment) {
+                let next = segments.get(index + 1).map(|next| &**next);
+                self.replace_files(&writer, segment, next)?;
+            }
+        }
+        self.disk().sync_dir(&self.dir.path())?;
+        Ok(true)
+    }
+
+    fn replace_files(&self, _writer: &Writer, segment: &Segment, next: Option<&Segment>) -> Result<()> {
+        let (log, aborts) = (segment.log(), segment.txn_index().file());
+        tracing::error!(segment = %log.path().display(), "files of a segment were removed by another process");
+        if !segment.txn_index().is_empty() && !aborts.exists() && !self.write_again(aborts)? {
+            aborts.open_or_create()?;
+            segment.reject_txn_index();
+        }
+        if !log.exists() && !self.write_again(log)? {
+            // A sparse file of the same size keeps all positions valid, and the repair compares the size with the fetched batches.
+            let (file, size) = (log.open_or_create()?, segment.size_bytes());
+            self.disk().truncate(&file, &log.path(), size)?;
+            if let Some(next) = next {
+                segment.date_like(next)?;
+            }
+            if let Some((_, end_offset)) = self.extent_of(segment).filter(|_| size > 0) {
+                let mut gaps = self.gaps.load().to_vec();
+                gaps.retain(|gap| gap.segment_base != segment.base_offset());
+                let lost = damaged(segment, 0..size, segment.base_offset()..end_offset);
+                merge(&mut gaps, segment, vec![lost]);
+                self.set_gaps(gaps);
+            }
+        }
+        segment.replace_missing_indexes()
+    }
+
+    /// Copies the content of a removed file to its path. Returns false if the file is not open. Requires the lock of the log.
+    fn write_again(&self, file: &LazyFile) -> Result<bool> {
+        let Ok(open) = file.open(Blocking::Forbidden) else {
+            return Ok(false);
+        };
+        let temporary = with_suffix(&file.path(), DELETED_SUFFIX);
+        self.disk().write_copy(&open, 0, &temporary)?;
+        self.disk().rename(&temporary, &file.path())?;
+        file.close();
+        Ok(true)
+    }
+
+    /// Returns whether all records of a segment are damaged or missing.
+    pub fn lacks_segment(&self) -> bool {
+        let (gaps, segments) = (self.gaps.load(), self.segments.load());
+        gaps.iter().any(|gap| {
+            let segment = segments.get(index_of(&segments, gap.segment_base));
+            gap.position == 0
+                && gap.next_offset > self.local_start_offset()
+                && segment.is_some_and(|segment| segment.size_bytes() == gap.end)
+        })
+    }
+
+    /// Returns the damaged offsets at the start of the log, if only the leader epochs show that it had them. Their segments were
+    /// removed with the indexes while the broker was stopped, possibly on purpose.
+    pub fn missing_start(&self) -> Option<Range<i64>> {
+        let (segments, gaps) = (self.segments.load(), self.gaps.load());
+        let first = segments.first().filter(|first| first.is_placeholder())?;
+        let gap = gaps
+            .first()
+            .filter(|gap| gap.segment_base == first.base_offset())?;
+        Some(gap.first_offset.max(self.local_start_offset())..gap.next_offset)
+    }
+
+    /// Advances the log start offset to `offset`, at most to the end of [`Log::missing_start`]. Blocks.
+    pub fn skip_missing_start(&self, offset: i64, now_ms: i64) -> Result<()> {
+        let writer = self.lock_writer();
+        let Some(missing) = self.missing_start().filter(|_| !self.is_closed()) else {
+            return Ok(());
+        };
+        let offset = offset.min(missing.end);
+        self.high_watermark.fetch_max(offset, Ordering::AcqRel);
+        if offset < missing.end {
+            return self.raise_log_start(&writer, offset);
+        }
+        self.remove_oldest(&writer, false, 1, now_ms)
+    }
+
+    /// Asks the repair to search the other replicas for the offset gap that starts at `offset`. The gap is no proof of a loss,
+    /// because the log may have been compacted on another broker, or under another cleanup policy. Readers skip it meanwhile.
+    pub fn suspect_offset_gap(&self, offset: i64) {
+        let mut suspected = self.suspected_gaps.lock();
+        let (first, last) = suspected
+            .take()
+            .map_or((offset, offset), RangeInclusive::into_inner);
+        *suspected = Some(first.min(offset)..=last.max(offset));
+        drop(suspected);
+        self.disk().report_damage();
+    }
+
+    /// Returns the lowest and the highest offset that [`Log::suspect_offset_gap`] has received.
+    pub fn suspected_gaps(&self) -> Option<RangeInclusive<i64>> {
+        self.suspected_gaps.lock().clone()
+    }
+
+    /// Forgets the suspected gaps, unless they differ from `examined`.
+    pub fn clear_suspected_gaps(&self, examined: &RangeInclusive<i64>) {
+        self.suspected_gaps
+            .lock()
+            .take_if(|suspected| suspected == examined);
+    }
+
+    /// Returns the offset gaps of the last segment with any, among the segments that overlap `offsets`. Blocks.
+    pub fn last_offset_gaps(&self, offsets: Range<i64>) -> Result<Vec<Range<i64>>, StorageError> {
+        let segments = self.segments();
+        let from_first = segments.iter().skip(index_of(&segments, offsets.start));
+        for segment in from_first
+            .rev()
+            .filter(|segment| segment.base_offset() < offsets.end)
+        {
+            let Some((size, end_offset)) = self.extent_of(segment) else {
+                continue;
+            };
+            let (file, mut gaps) = (segment.open_log()?, Vec::new());
+            let mut walk = segment.walk_headers(&file, 0, size, &[]);
+            let mut expected = segment.base_offset().max(self.local_start_offset());
+            while let Some(next) = walk.next_header() {
+                let batch = next.map_err(|error| segment.walk_failed(error))?.batch;
+                // The header of a compressed message set of magic 0 or 1 has no first offset.
+                if let AnyBatch::Current(header) = batch
+                    && header.base_offset > expected
+                {
+                    gaps.push(expected..header.base_offset);
+                }
+                expected = expected.max(batch.next_offset());
+            }
+            gaps.extend((expected < end_offset).then_some(expected..end_offset));
+            if !gaps.is_empty() {
+                return Ok(gaps);
+            }
+        }
+        Ok(Vec::new())
+    }
+}

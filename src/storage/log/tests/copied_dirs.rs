@@ -1,0 +1,316 @@
+//! Tests of directories that an operator or another program has changed, and of the quarantine.
+
+use std::fs;
+
+use super::damage::{mutate, read_up_to_damage, written};
+use super::integrity::{batch_bytes, damaged_offsets};
+use super::*;
+use crate::disk::DiskOp;
+use crate::names::FileKind;
+use crate::quarantine::{DIR_NAME, QuarantineLimits, Reason};
+
+/// Returns a segment with a record at each offset.
+fn segment(offsets: &[i64], leader_epoch: i32) -> Vec<u8> {
+    let batch = |offset: &i64| {
+        let mut batch = batch_of(1000 + offset, &[&format!("v{offset}")]);
+        batch.assign_offsets(*offset, leader_epoch);
+        [batch.header_bytes().as_slice(), &batch.body].concat()
+    };
+    offsets.iter().flat_map(batch).collect()
+}
+
+/// Returns a directory with `.log` files, which have these base offsets and records.
+fn directory(segments: &[(i64, &[i64])]) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    for (base, offsets) in segments {
+        fs::write(
+            dir.path().join(FileKind::Log.file_name(*base)),
+            segment(offsets, 0),
+        )
+        .unwrap();
+    }
+    dir
+}
+
+fn config(cleanup_compact: bool) -> Arc<LogConfig> {
+    Arc::new(LogConfig {
+        cleanup_compact,
+        ..LogConfig::default()
+    })
+}
+
+fn offsets(log: &Log) -> Vec<i64> {
+    let records = read_from(log, log.log_start_offset(), 1, ReadBound::LogEnd);
+    records.into_iter().map(|(offset, _)| offset).collect()
+}
+
+/// Returns the reason and the content of each file in the quarantine.
+fn quarantined(log: &Log) -> Vec<(String, Vec<u8>)> {
+    let files = log.disk().list_quarantine();
+    files
+        .iter()
+        .map(|file| (file.reason.clone(), fs::read(&file.path).unwrap()))
+        .collect()
+}
+
+fn remove_segment(bench: &Bench, base: i64) {
+    FileKind::ALL
+        .into_iter()
+        .for_each(|kind| drop(fs::remove_file(bench.file(&kind.file_name(base)))));
+}
+
+#[test]
+fn merged_segments_that_have_returned_hide_no_record() {
+    type Case<'a> = (&'a [(i64, &'a [i64])], &'a [i64], usize);
+    let cases: [Case<'_>; 4] = [
+        // The second old segment was active during the first copy, and is incomplete.
+        (
+            &[(0, &[0, 2, 4, 6]), (2, &[2, 3]), (4, &[4]), (8, &[8])],
+            &[0, 2, 4, 6, 8],
+            2,
+        ),
+        // Apache Kafka serves the records after the merged segment from the old one.
+        (
+            &[(0, &[0, 2, 4]), (2, &[2, 3]), (4, &[4, 5]), (8, &[8])],
+            &[0, 2, 4, 5, 8],
+            2,
+        ),
+        (&[(0, &[0, 3]), (2, &[2, 3]), (4, &[4])], &[0, 3, 4], 1),
+        (&[(0, &[0, 1, 2, 3]), (2, &[2])], &[0, 1, 2, 3], 1),
+    ];
+    for (segments, expected, covered) in cases {
+        for crash_after in 0.. {
+            let (dir, faults) = (directory(segments), FailFrom::crash_after(crash_after));
+            drop(try_open(
+                Disk::with_faults(dir.path(), faults.clone()),
+                &config(true),
+                Checkpointed::NOTHING,
+            ));
+            let log = open(dir.path(), &config(true), Checkpointed::NOTHING);
+            assert_eq!(
+                (&offsets(&log)[..], damaged_offsets(&log)),
+                (expected, vec![]),
+                "{crash_after}"
+            );
+            for (_, records) in &segments[1..=covered] {
+                assert!(quarantined(&log).contains(&("overlap".to_owned(), segment(records, 0))));
+            }
+            if !faults.has_failed() {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn an_overlap_is_found_after_a_clean_shutdown() {
+    for is_compacted in [false, true] {
+        let [merged, old] = [directory(&[(0, &[0, 3]), (4, &[4])]), directory(&[(2, &[2])])];
+        for dir in [&merged, &old] {
+            open(dir.path(), &config(is_compacted), Checkpointed::NOTHING)
+                .close()
+                .unwrap();
+        }
+        for name in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex].map(|kind| kind.file_name(2))
+        {
+            fs::copy(old.path().join(&name), merged.path().join(&name)).unwrap();
+        }
+        let known = Checkpointed {
+            clean_shutdown: true,
+            ..synced_to(5)
+        };
+        assert_eq!(
+            offsets(&open(merged.path(), &config(is_compacted), known)),
+            [0, 3, 4]
+        );
+    }
+}
+
+#[test]
+fn a_truncated_segment_that_has_returned_does_not_extend_the_log() {
+    let dir = directory(&[(2, &[2, 3, 4, 5])]);
+    fs::write(
+        dir.path().join(FileKind::Log.file_name(0)),
+        [segment(&[0], 0), segment(&[1, 2, 3], 1)].concat(),
+    )
+    .unwrap();
+    let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
+    assert_eq!((log.log_end_offset(), log.latest_epoch()), (4, Some(1)));
+}
+
+#[test]
+fn one_batch_with_a_raised_offset_does_not_cover_the_next_segment() {
+    let dir = directory(&[(0, &[0, 1]), (2, &[2, 3, 4])]);
+    change_file(&dir.path().join(FileKind::Log.file_name(0)), |bytes| {
+        let at = batch_bytes(bytes) + 7;
+        bytes[at] = 3;
+    });
+    let log = open(dir.path(), &config(true), Checkpointed::NOTHING);
+    assert_eq!((damaged_offsets(&log), quarantined(&log)), (vec![(1, 2)], vec![]));
+}
+
+#[test]
+fn an_outdated_swap_file_does_not_replace_later_records() {
+    let dir = directory(&[(0, &[1, 3, 5]), (6, &[6])]);
+    fs::write(
+        dir.path().join(FileKind::Log.file_name(0) + ".swap"),
+        segment(&[0, 1], 0),
+    )
+    .unwrap();
+    assert_eq!(
+        offsets(&open(dir.path(), &config(true), Checkpointed::NOTHING)),
+        [1, 3, 5, 6]
+    );
+}
+
+#[test]
+fn an_offset_gap_without_checkpoints_is_served_and_only_suspected() {
+    let dir = directory(&[(0, &[0, 1]), (5, &[5])]);
+    let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
+    assert_eq!(
+        (offsets(&log), log.suspected_gaps()),
+        (vec![0, 1, 5], Some(2..=2))
+    );
+}
+
+#[test]
+fn an_offset_gap_after_the_recovery_point_is_damage() {
+    let dir = directory(&[(0, &[0, 1]), (5, &[5])]);
+    assert_eq!(
+        damaged_offsets(&open(dir.path(), &config(false), synced_to(1))),
+        [(2, 5)]
+    );
+}
+
+#[test]
+fn recovery_keeps_a_copy_of_the_valid_batches_that_it_removes() {
+    let above_the_log = Checkpointed {
+        log_start: 9,
+        ..synced_to(9)
+    };
+    for (records, known) in [(&[0, 1 << 40], Checkpointed::NOTHING), (&[0, 1], above_the_log)] {
+        let dir = directory(&[(0, records)]);
+        let log = open(dir.path(), &config(false), known);
+        assert_eq!(quarantined(&log), [("recovery".to_owned(), segment(records, 0))]);
+    }
+}
+
+#[test]
+fn only_the_truncation_of_committed_records_keeps_a_copy() {
+    let (bench, bases) = written();
+    produce(&bench.log, batch_of(0, &["uncommitted"]), 0).unwrap();
+    bench.log.truncate_to(60).unwrap();
+    assert_eq!(quarantined(&bench.log), []);
+    let size_bytes = bench.log.size_bytes();
+    bench.log.truncate_to(bases[0] + 2).unwrap();
+    let kept = quarantined(&bench.log)
+        .into_iter()
+        .map(|(_, bytes)| bytes.len() as u64);
+    assert_eq!(kept.sum::<u64>(), size_bytes);
+}
+
+#[test]
+fn a_segment_from_before_a_reconciliation_can_be_restored() {
+    let dir = directory(&[(0, &[0, 1, 2])]);
+    let log = open(dir.path(), &config(true), Checkpointed::NOTHING);
+    log.reconcile([2, i64::MAX].into_iter(), 0).unwrap();
+    assert_eq!(offsets(&log), [2]);
+    log.close().unwrap();
+    fs::copy(
+        &log.disk().quarantined_files()[0].path,
+        dir.path().join(FileKind::Log.file_name(0)),
+    )
+    .unwrap();
+    fs::remove_file(dir.path().join(FileKind::OffsetIndex.file_name(0))).unwrap();
+    let known = Checkpointed {
+        clean_shutdown: true,
+        ..synced_to(3)
+    };
+    assert_eq!(offsets(&open(dir.path(), &config(true), known)), [0, 1, 2]);
+}
+
+#[test]
+fn the_quarantine_is_limited_by_size_and_age_and_yields_on_a_full_disk() {
+    let faults = Arc::new(Exhausted::default());
+    let bench = Bench::with_faults(small(), faults.clone());
+    let (disk, size_bytes) = (bench.log.disk(), segment(&[0], 0).len() as u64);
+    let add = |count| {
+        for base in 0..count {
+            let path = bench.file(&format!("{base}.file"));
+            fs::write(&path, segment(&[0], 0)).unwrap();
+            bench.log.quarantine().copy(Reason::Repair, path).unwrap();
+        }
+    };
+    let limits = QuarantineLimits {
+        retention_ms: 60_000,
+        retention_bytes: 2 * size_bytes,
+    };
+    add(3);
+    let all = disk.quarantined_files();
+    disk.limit_quarantine(limits, all[0].added_ms).unwrap();
+    assert_eq!(disk.quarantined_files()[..], all[1..]);
+    disk.limit_quarantine(limits, all[2].added_ms + 60_001).unwrap();
+    assert!(!bench.file(DIR_NAME).exists());
+
+    add(1);
+    faults.set(DiskOp::Write, nix::errno::Errno::ENOSPC);
+    add(1);
+    assert_eq!(disk.quarantined_files().len(), 1);
+    assert!(bench.log.check_writable(1).unwrap_err().is_disk_full());
+    assert_eq!(**disk.quarantined_files(), []);
+}
+
+#[test]
+fn a_segment_that_is_removed_from_a_running_log_is_damage() {
+    for index in 0..written().1.len() {
+        let (mut bench, bases) = written();
+        bench.log.release();
+        remove_segment(&bench, bases[index]);
+        assert_eq!(read_up_to_damage(&bench.log, 0), bases[index]);
+        assert_eq!(bench.append(99, &["new"]).first_offset, 60);
+        for restart in [Bench::restart_after_kill, Bench::restart_cleanly] {
+            let end = bases.get(index + 1).copied().unwrap_or(60);
+            assert_eq!(damaged_offsets(&bench.log), [(bases[index], end)]);
+            restart(&mut bench);
+        }
+    }
+}
+
+#[test]
+fn an_append_does_not_hide_that_the_active_segment_is_missing() {
+    let bench = Bench::new(LogConfig::default());
+    bench.append(0, &["first"]);
+    bench.log.release();
+    remove_segment(&bench, 0);
+    assert!(produce(&bench.log, batch_of(0, &["second"]), 0).is_err());
+    assert!(bench.log.replace_missing_files().unwrap() && bench.log.lacks_segment());
+}
+
+#[test]
+fn a_removed_file_that_is_still_open_is_written_again() {
+    let (mut bench, bases) = written();
+    bases.iter().for_each(|base| remove_segment(&bench, *base));
+    assert!(bench.log.replace_missing_open_files().unwrap());
+    bench.append(99, &["new"]);
+    bench.restart_after_kill();
+    assert_eq!(offsets(&bench.log).len(), 61);
+}
+
+#[test]
+fn removed_indexes_hide_no_records() {
+    let (bench, bases) = written();
+    bench.log.release();
+    for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
+        fs::remove_file(bench.file(&kind.file_name(bases[1]))).unwrap();
+    }
+    assert_eq!(offsets(&bench.log).len(), 60);
+    assert_eq!(bench.log.segments_to_repair().len(), 1);
+}
+
+#[test]
+fn a_torn_tail_without_a_valid_batch_is_not_kept() {
+    let (mut bench, bases) = written();
+    mutate(&bench, *bases.last().unwrap(), |bytes| bytes.extend([0; 100]));
+    bench.restart(Checkpointed::NOTHING);
+    assert_eq!(quarantined(&bench.log), []);
+}
