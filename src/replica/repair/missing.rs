@@ -52,7 +52,7 @@ impl Round<'_> {
         } else {
             i64::MIN
         };
-        while end > *suspected.start() && self.log.is_gapless() {
+        while end > *suspected.start() && Some(*suspected.start()) >= self.log.cleaned_to() {
             let gaps = self
                 .log
                 .last_offset_gaps(*suspected.start()..end)

@@ -167,7 +167,8 @@ impl Partition {
 
     /// Starts the next round at once. Called when the role of the replica or the ISR has changed.
     pub(crate) fn repair_if_damaged(&self) {
-        if !self.log().gaps().is_empty() {
+        let log = self.log();
+        if !log.gaps().is_empty() || log.suspected_gaps().is_some() {
             self.repair.retry.notify_one();
             self.cluster.damage_found.notify_one();
         }
@@ -196,7 +197,8 @@ impl Partition {
     /// Returns whether this replica must stay out of the ISR, because it lacks a whole segment. It stays in if no available replica
     /// has these records: another leader would be no better, and a smaller ISR could stop the producers.
     pub(crate) fn is_incomplete(&self) -> bool {
-        self.log().lacks_segment() && {
+        let log = self.log();
+        (log.lacks_segment() || (log.may_lack_segment() && log.gaps().is_empty())) && {
             let last_round = self.repair.last_round.lock();
             last_round.lost.is_empty() && !last_round.is_waiting
         }

@@ -258,12 +258,16 @@ fn a_segment_that_all_replicas_lack_is_lost_and_does_not_shrink_the_isr() {
 
 #[test]
 fn segments_that_were_removed_from_a_stopped_broker_are_fetched() {
-    for bases in [&[0][..], &[5], &[0, 5]] {
-        let mut pair = Pair::filled();
+    let cases = ["delete", "compact"].map(|policy| [&[0][..], &[5], &[0, 5]].map(|bases| (policy, bases)));
+    for (policy, bases) in cases.concat() {
+        let mut pair = Pair::new(policy);
+        (0..2).for_each(|node| pair.append(node, 0..15));
         bases.iter().for_each(|base| pair.remove_segment(0, *base));
         (0..2).for_each(|_| pair.restart(0, 50 << 30));
+        assert!(pair.0[0].partition(0).is_incomplete());
         pair.repair();
-        assert_eq!(pair.offsets(), Vec::from_iter(0..15), "{bases:?}");
+        assert!(!pair.0[0].partition(0).is_incomplete());
+        assert_eq!(pair.offsets(), Vec::from_iter(0..15), "{policy} {bases:?}");
         assert!(!pair.0[0].partition(0).needs_repair());
     }
 }

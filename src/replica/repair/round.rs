@@ -299,7 +299,8 @@ impl Round<'_> {
         self.unconfirmed = unconfirmed;
         let preferred = preferred.start.max(self.log.local_start_offset())..preferred.end;
         let (mut offset, mut dropped, is_damaged) = (offsets.start, Vec::new(), !gaps.is_empty());
-        let is_compacted_differently = !matches!(plan, Plan::Segment { .. });
+        let is_compacted_differently =
+            !matches!(plan, Plan::Segment { .. }) || (!preferred.is_empty() && !self.log.is_gapless());
         for damaged in gaps.iter().map(Some).chain([None]) {
             let gap = damaged.map_or(offsets.end..offsets.end, offsets_of);
             while offset < gap.start {

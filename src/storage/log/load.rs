@@ -190,7 +190,7 @@ impl UnrecoveredLog {
         if has_invalid_epochs || !log.has_cached_epoch(end_offset - 1)? {
             log.rebuild_epochs()?;
         }
-        suspect_gaps(&log, &missing);
+        log.suspect_missing_segments(&missing);
         if !log.gaps().is_empty() || !marked.is_empty() {
             log.try_mark_damaged_segments();
         }
@@ -401,6 +401,7 @@ impl UnrecoveredLog {
         let seeds = Uuid::new_v4().as_u64_pair();
         Arc::new_cyclic(|me| Log {
             suspected_gaps: Mutex::default(),
+            has_gap_between_segments: AtomicBool::new(false),
             unchecked_end: AtomicI64::new(parts.unchecked_end()),
             topic_partition: self.identity.topic_partition,
             topic_id: self.identity.topic_id,
@@ -473,17 +474,6 @@ fn quarantine_of<'a>(dir: &'a PartitionDir, identity: &'a LogIdentity) -> Quaran
     Quarantine {
         disk: &dir.disk,
         partition: &identity.topic_partition,
-    }
-}
-
-/// Passes the offsets that are `missing` between segments to the repair, unless compaction or known damage explains them.
-fn suspect_gaps(log: &Log, missing: &[Range<i64>]) {
-    let (gaps, offsets) = (log.gaps(), log.local_start_offset()..log.log_end_offset());
-    for missing in missing.iter().filter(|_| log.is_gapless()) {
-        if offsets.contains(&(missing.end - 1)) && gaps.iter().all(|gap| gap.next_offset != missing.end) {
-            tracing::warn!(partition = %log.topic_partition(), offsets = ?missing, "log has an offset gap between two segments");
-            log.suspect_offset_gap(missing.start.max(offsets.start));
-        }
     }
 }
 

@@ -92,6 +92,11 @@ impl Log {
         Ok(true)
     }
 
+    /// Returns whether startup has found an offset gap between two segments that the repair has not examined yet.
+    pub fn may_lack_segment(&self) -> bool {
+        self.has_gap_between_segments.load(Ordering::Acquire)
+    }
+
     /// Returns whether all records of a segment are damaged or missing.
     pub fn lacks_segment(&self) -> bool {
         let (gaps, segments) = (self.gaps.load(), self.segments.load());
@@ -140,6 +145,21 @@ impl Log {
         self.disk().report_damage();
     }
 
+    /// Suspects the offsets that startup has found `missing` between segments, unless compaction or known damage explains them.
+    pub(super) fn suspect_missing_segments(&self, missing: &[Range<i64>]) {
+        let (gaps, offsets) = (self.gaps(), self.local_start_offset()..self.log_end_offset());
+        for missing in missing
+            .iter()
+            .filter(|missing| Some(missing.start) >= self.cleaned_to())
+        {
+            if offsets.contains(&(missing.end - 1)) && gaps.iter().all(|gap| gap.next_offset != missing.end) {
+                tracing::warn!(partition = %self.topic_partition, offsets = ?missing, "log has an offset gap between two segments");
+                self.has_gap_between_segments.store(true, Ordering::Release);
+                self.suspect_offset_gap(missing.start.max(offsets.start));
+            }
+        }
+    }
+
     /// Returns the lowest and the highest offset that [`Log::suspect_offset_gap`] has received.
     pub fn suspected_gaps(&self) -> Option<RangeInclusive<i64>> {
         self.suspected_gaps.lock().clone()
@@ -147,6 +167,7 @@ impl Log {
 
     /// Forgets the suspected gaps, unless they differ from `examined`.
     pub fn clear_suspected_gaps(&self, examined: &RangeInclusive<i64>) {
+        self.has_gap_between_segments.store(false, Ordering::Release);
         self.suspected_gaps
             .lock()
             .take_if(|suspected| suspected == examined);

@@ -91,6 +91,8 @@ pub struct Log {
     has_skipped_damage: AtomicBool,
     /// See [`Log::suspected_gaps`].
     suspected_gaps: Mutex<Option<RangeInclusive<i64>>>,
+    /// Whether startup has found one of `suspected_gaps`.
+    has_gap_between_segments: AtomicBool,
     /// Reads from this offset on need no check.
     unchecked_end: AtomicI64,
     end: LogEnd,
