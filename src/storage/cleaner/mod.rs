@@ -110,7 +110,8 @@ pub fn next_log(dirs: &LogDirs, now_ms: i64) -> Found {
         if !config.cleanup_compact || log.is_closed() || log.is_offline() || !log.cleaning().is_idle() {
             continue;
         }
-        if dirs.future_log(log.topic_partition()).is_some() || !log.gaps().is_empty() {
+        let awaits_repair = !log.gaps().is_empty() || log.may_lack_segment();
+        if dirs.future_log(log.topic_partition()).is_some() || awaits_repair {
             continue;
         }
         match Cleanable::of(&log, now_ms) {
@@ -236,7 +237,7 @@ impl Log {
 fn handle_failure(log: &Log, claim: Option<CompactionClaim<'_>>, error: &CleanError) {
     let partition = log.topic_partition();
     match error {
-        // Retention or DeleteRecords has removed a segment. The next compaction no longer includes it.
+        // Retention, DeleteRecords or another process has removed a segment. Retention also replaces missing files.
         CleanError::Storage(cause) if cause.is_not_found() => {
             tracing::warn!(%partition, %error, "log not cleaned this time: a segment file was removed");
         }
