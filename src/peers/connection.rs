@@ -2,15 +2,19 @@
 //!
 //! As always in Kafka, responses arrive in request order. A task owns the stream. When the task ends for any reason,
 //! all waiting callers are notified. The task also ends when a response is overdue, even if its caller no longer waits.
+//!
+//! A response is not overdue while a frame is being transferred, so a slow link delays large frames but does not fail them.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 use super::connect::Stream;
 
@@ -27,6 +31,58 @@ const FIRST_RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// First two bytes of a TLS alert, which a listener with TLS sends in response to a plaintext request.
 const TLS_ALERT: [u8; 2] = [21, 3];
 
+/// The time by which a request fails unless a frame makes progress.
+#[derive(Clone, Copy)]
+pub(super) struct Deadline {
+    pub at: Instant,
+    /// Time for which each progress extends it.
+    pub limit: Duration,
+}
+
+impl Deadline {
+    pub fn after(limit: Duration) -> Self {
+        let at = Instant::now() + limit;
+        Self { at, limit }
+    }
+}
+
+/// Progress of the frames that need several reads or writes. Small requests do not count, because the socket buffer also accepts them
+/// while the other node hangs.
+#[derive(Default)]
+pub(super) struct FrameProgress {
+    last: Mutex<Option<Instant>>,
+    /// Notified when a part of a response has arrived.
+    pub received: Notify,
+}
+
+impl FrameProgress {
+    fn record(&self) {
+        *self.last.lock() = Some(Instant::now());
+    }
+
+    /// Resolves when the deadline has passed, and no frame has made progress within its limit.
+    pub async fn overdue(&self, deadline: Deadline) {
+        let mut due = deadline.at;
+        loop {
+            sleep_until(due).await;
+            let extended = self.last.lock().map(|last| last + deadline.limit);
+            match extended.filter(|extended| *extended > due) {
+                Some(extended) => due = extended,
+                None => return,
+            }
+        }
+    }
+
+    /// Returns `None` if `work` is overdue.
+    pub async fn within<T>(&self, deadline: Deadline, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.overdue(deadline) => None,
+        }
+    }
+}
+
 pub(super) struct Connection {
     requests: mpsc::Sender<RequestFrame>,
     close_error: Arc<OnceLock<io::Error>>,
@@ -38,7 +94,7 @@ struct RequestFrame {
     /// Encoded request, including the size field.
     frame: Bytes,
     response_sender: oneshot::Sender<Bytes>,
-    deadline: Instant,
+    deadline: Deadline,
     /// False for Produce requests with `acks=0`.
     has_response: bool,
 }
@@ -47,7 +103,7 @@ struct RequestFrame {
 struct Waiting {
     correlation_id: i32,
     response_sender: oneshot::Sender<Bytes>,
-    deadline: Instant,
+    deadline: Deadline,
 }
 
 /// Requests in flight, in the order of their responses.
@@ -58,12 +114,12 @@ struct InFlight {
 
 impl InFlight {
     /// Resolves when the deadline of the oldest request has passed.
-    async fn overdue(&mut self) {
+    async fn overdue(&mut self, progress: &FrameProgress) {
         if self.oldest.is_none() {
             self.oldest = self.others.recv().await;
         }
         match &self.oldest {
-            Some(oldest) => sleep_until(oldest.deadline).await,
+            Some(oldest) => progress.overdue(oldest.deadline).await,
             None => std::future::pending().await,
         }
     }
@@ -75,7 +131,7 @@ impl InFlight {
 
 impl Connection {
     /// Starts the connection task. Must be called within a Tokio runtime.
-    pub fn open(stream: Stream, response_bytes_max: usize) -> Self {
+    pub fn open(stream: Stream, response_bytes_max: usize, progress: Arc<FrameProgress>) -> Self {
         let (sender, requests) = mpsc::channel(IN_FLIGHT_MAX);
         let ended = Arc::new(OnceLock::new());
         let why = ended.clone();
@@ -85,14 +141,14 @@ impl Connection {
             let mut in_flight = InFlight { oldest: None, others };
             // Dropping `in_flight` notifies the waiting callers. The error is set before that, so they can read it.
             let reading = async {
-                if let Err(error) = read(from, &mut in_flight, response_bytes_max).await {
+                if let Err(error) = read(from, &mut in_flight, response_bytes_max, &progress).await {
                     tracing::debug!(%error, "connection to node closed");
                     let _ = why.set(error);
                 }
             };
             // When either the reader or the writer ends, the other is cancelled and the stream is closed.
             tokio::select! {
-                _ = write(to, requests, waiting) => {}
+                _ = write(to, requests, waiting, &progress) => {}
                 () = reading => {}
             }
         });
@@ -109,12 +165,12 @@ impl Connection {
     }
 
     /// Sends a request frame and returns the response frame, or `None` if the connection has ended.
-    pub async fn call(&self, correlation_id: i32, frame: Bytes, deadline: Instant) -> Option<Bytes> {
+    pub async fn call(&self, correlation_id: i32, frame: Bytes, deadline: Deadline) -> Option<Bytes> {
         self.request(correlation_id, frame, deadline, true).await
     }
 
     /// Sends a request frame to which there is no response. Returns `None` if the connection has ended.
-    pub async fn send(&self, frame: Bytes, deadline: Instant) -> Option<()> {
+    pub async fn send(&self, frame: Bytes, deadline: Deadline) -> Option<()> {
         self.request(0, frame, deadline, false).await.map(|_| ())
     }
 
@@ -122,7 +178,7 @@ impl Connection {
         &self,
         correlation_id: i32,
         frame: Bytes,
-        deadline: Instant,
+        deadline: Deadline,
         has_response: bool,
     ) -> Option<Bytes> {
         let (response_sender, receiver) = oneshot::channel();
@@ -157,6 +213,7 @@ async fn write(
     mut to: WriteHalf<Stream>,
     mut requests: mpsc::Receiver<RequestFrame>,
     waiting: mpsc::Sender<Waiting>,
+    progress: &FrameProgress,
 ) -> io::Result<()> {
     while let Some(request) = requests.recv().await {
         let RequestFrame {
@@ -167,8 +224,8 @@ async fn write(
             has_response,
         } = request;
         if !has_response {
-            timeout_at(deadline, to.write_all(&frame)).await??;
-            timeout_at(deadline, to.flush()).await??;
+            let written = progress.within(deadline, write_frame(&mut to, frame, progress));
+            written.await.ok_or(io::ErrorKind::TimedOut)??;
             let _ = response_sender.send(Bytes::new());
             continue;
         }
@@ -180,13 +237,32 @@ async fn write(
         if waiting.send(next).await.is_err() {
             break;
         }
-        to.write_all(&frame).await?;
-        to.flush().await?;
+        write_frame(&mut to, frame, progress).await?;
     }
     Ok(())
 }
 
-async fn read(from: ReadHalf<Stream>, in_flight: &mut InFlight, response_bytes_max: usize) -> io::Result<()> {
+async fn write_frame(
+    to: &mut WriteHalf<Stream>,
+    mut frame: Bytes,
+    progress: &FrameProgress,
+) -> io::Result<()> {
+    to.write_buf(&mut frame).await?;
+    while !frame.is_empty() {
+        if to.write_buf(&mut frame).await? == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        progress.record();
+    }
+    to.flush().await
+}
+
+async fn read(
+    from: ReadHalf<Stream>,
+    in_flight: &mut InFlight,
+    response_bytes_max: usize,
+    progress: &FrameProgress,
+) -> io::Result<()> {
     let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
     let mut from = BufReader::with_capacity(READ_BYTES, from);
     let mut largest_bytes = 0;
@@ -197,8 +273,8 @@ async fn read(from: ReadHalf<Stream>, in_flight: &mut InFlight, response_bytes_m
         };
         let frame = tokio::select! {
             biased;
-            frame = read_frame(&mut from, CLAIM_BYTES.max(2 * largest_bytes), bytes_max) => frame?,
-            () = in_flight.overdue() => return Err(io::ErrorKind::TimedOut.into()),
+            frame = read_frame(&mut from, CLAIM_BYTES.max(2 * largest_bytes), bytes_max, progress) => frame?,
+            () = in_flight.overdue(progress) => return Err(io::ErrorKind::TimedOut.into()),
         };
         largest_bytes = largest_bytes.max(frame.len());
         let next = in_flight.take_oldest();
@@ -220,6 +296,7 @@ async fn read_frame(
     from: &mut BufReader<ReadHalf<Stream>>,
     initial_bytes: usize,
     bytes_max: usize,
+    progress: &FrameProgress,
 ) -> io::Result<Bytes> {
     let announced = from.read_i32().await?;
     let size = usize::try_from(announced).unwrap_or(usize::MAX);
@@ -238,6 +315,10 @@ async fn read_frame(
         let mut part = (&mut *from).take(chunk_bytes as u64);
         if part.read_buf(&mut frame).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if frame.len() < size {
+            progress.record();
+            progress.received.notify_waiters();
         }
     }
     Ok(frame.freeze())

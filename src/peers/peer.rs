@@ -19,11 +19,11 @@ use ottla_config::Address;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::{NodeApiVersions, PRIVATE_APIS, PeerRequest, WireError, activity, peer_call};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::PeerError;
 use super::connect::dial;
-use super::connection::Connection;
+use super::connection::{Connection, Deadline, FrameProgress};
 use super::failure_log::{FailureLog, explain};
 use super::login::log_in;
 use super::security::Security;
@@ -38,6 +38,8 @@ const VERSIONS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Version of ApiVersions. All KRaft nodes support it, and later versions only add information about features.
 const VERSIONS_VERSION: i16 = 3;
 const SIZE_BYTES: usize = 4;
+/// Minimum interval between the reports of [`Peer::reporting_progress`].
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a connection may return only [`MISROUTED`] errors before it is replaced. The delay is needed because the
 /// intended node also returns these errors until it has applied a leader change.
 pub(super) const MISROUTED_MAX: Duration = Duration::from_secs(1);
@@ -75,6 +77,7 @@ pub struct Peer {
     /// Replaces the connection for the broker with this id.
     transport: Option<(i32, Arc<dyn Transport>)>,
     connection: Mutex<ConnectionSlot>,
+    progress: Arc<FrameProgress>,
     correlation_id: AtomicI32,
     /// API versions from the latest ApiVersions response.
     api_versions: ArcSwapOption<NodeApiVersions>,
@@ -119,6 +122,7 @@ impl Peer {
                 retry_at: Instant::now(),
                 previous: None,
             }),
+            progress: Arc::default(),
             correlation_id: AtomicI32::new(0),
             api_versions: ArcSwapOption::empty(),
             misrouted_since: parking_lot::Mutex::new(None),
@@ -154,9 +158,9 @@ impl Peer {
         &self.address
     }
 
-    /// Sends a request in the newest version that both nodes support. `limit` includes the time for connecting. When it
-    /// expires, the connection is closed, because later responses would be delayed too. This also happens if the future has
-    /// been dropped.
+    /// Sends a request in the newest version that both nodes support. `limit` includes the time for connecting, and starts again
+    /// whenever a part of a large frame is transferred. When it expires, the connection is closed, because later responses would be
+    /// delayed too. This also happens if the future has been dropped.
     pub async fn call<C: PeerRequest>(&self, request: &C, limit: Duration) -> Result<C::Response, PeerError> {
         self.call_up_to(C::VERSION_MAX, request, limit).await
     }
@@ -184,7 +188,7 @@ impl Peer {
         if self.transport.is_some() {
             return Err(self.unsupported_api(request.key()));
         }
-        let deadline = Instant::now() + limit;
+        let deadline = Deadline::after(limit);
         let sending = async {
             let connected = self.connected().await?;
             let version = request.version(&connected.versions, &self.address)?;
@@ -192,8 +196,24 @@ impl Peer {
             let sent = connected.connection.send(frame.freeze(), deadline).await;
             sent.ok_or_else(|| self.disconnected(&connected.connection))
         };
-        let sent = timeout_at(deadline, sending).await;
-        sent.map_err(|_| self.timed_out())?
+        let sent = self.progress.within(deadline, sending).await;
+        sent.ok_or_else(|| self.timed_out())?
+    }
+
+    /// Runs `calls`, and calls `on_progress` at intervals while the parts of a large response arrive.
+    pub async fn reporting_progress<T>(&self, calls: impl Future<Output = T>, on_progress: impl Fn()) -> T {
+        let mut calls = std::pin::pin!(calls);
+        loop {
+            let progress = async {
+                self.progress.received.notified().await;
+                sleep(PROGRESS_INTERVAL).await;
+            };
+            tokio::select! {
+                biased;
+                done = &mut calls => return done,
+                () = progress => on_progress(),
+            }
+        }
     }
 
     /// Closes the connection. Calls that wait for a response fail, and the next call connects again. Returns whether
@@ -275,6 +295,7 @@ impl Peer {
         deadline: Instant,
     ) -> Result<C::Response, PeerError> {
         let request = UntypedRequest::new(version_max, request);
+        let deadline = Deadline::after(deadline.saturating_duration_since(Instant::now()));
         let (version, body) = self.call_untyped_on(connected, request, deadline).await?;
         self.read::<C>(version, body)
     }
@@ -288,13 +309,14 @@ impl Peer {
         if let Some((broker_id, transport)) = &self.transport {
             return transport.call(*broker_id, &self.address, request, limit).await;
         }
-        let deadline = Instant::now() + limit;
-        let connected = timeout_at(deadline, self.connected())
-            .await
-            .map_err(|_| PeerError::Connect {
-                address: self.address.clone(),
-                source: ErrorKind::TimedOut.into(),
-            })??;
+        let deadline = Deadline::after(limit);
+        let connected =
+            timeout_at(deadline.at, self.connected())
+                .await
+                .map_err(|_| PeerError::Connect {
+                    address: self.address.clone(),
+                    source: ErrorKind::TimedOut.into(),
+                })??;
         self.call_untyped_on(&connected, request, deadline).await
     }
 
@@ -302,7 +324,7 @@ impl Peer {
         &self,
         connected: &Connected,
         request: UntypedRequest<'_>,
-        deadline: Instant,
+        deadline: Deadline,
     ) -> Result<(i16, Bytes), PeerError> {
         let version = request.version(&connected.versions, &self.address)?;
         let body = self
@@ -317,7 +339,7 @@ impl Peer {
         connection: &Connection,
         version: i16,
         request: UntypedRequest<'_>,
-        deadline: Instant,
+        deadline: Deadline,
     ) -> Result<Bytes, PeerError> {
         let correlation_id = self.correlation_id.fetch_add(1, Ordering::Relaxed);
         let frame = self.frame(version, correlation_id, request);
@@ -326,8 +348,8 @@ impl Peer {
             traffic.sent(frame.len());
         }
         let response = connection.call(correlation_id, frame.freeze(), deadline);
-        match timeout_at(deadline, response).await {
-            Ok(Some(mut response)) => {
+        match self.progress.within(deadline, response).await {
+            Some(Some(mut response)) => {
                 if let Some(traffic) = &self.traffic {
                     traffic.received(SIZE_BYTES + response.len());
                 }
@@ -335,8 +357,8 @@ impl Peer {
                     .map_err(|source| self.wire_error(source))?;
                 Ok(response)
             }
-            Ok(None) => Err(self.disconnected(connection)),
-            Err(_) => {
+            Some(None) => Err(self.disconnected(connection)),
+            None => {
                 connection.close();
                 Err(self.timed_out())
             }
@@ -443,7 +465,7 @@ impl Peer {
         fallback: Option<Arc<rustls::ClientConfig>>,
     ) -> Result<(Connection, Vec<ApiVersion>), PeerError> {
         let stream = dial(&self.address, previous, &self.settings.security, fallback).await?;
-        let connection = Connection::open(stream, self.settings.response_bytes_max);
+        let connection = Connection::open(stream, self.settings.response_bytes_max, self.progress.clone());
         let versions = self.request_api_versions(&connection).await;
         let versions = versions.map_err(|error| self.tls_alert(&connection).unwrap_or(error))?;
         Ok((connection, versions))
@@ -453,7 +475,7 @@ impl Peer {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str(activity::SOFTWARE_NAME))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        let deadline = Instant::now() + VERSIONS_WAIT_MAX;
+        let deadline = Deadline::after(VERSIONS_WAIT_MAX);
         let untyped = UntypedRequest::new(VERSIONS_VERSION, &request);
         let body = self
             .request_body(connection, VERSIONS_VERSION, untyped, deadline)

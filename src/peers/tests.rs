@@ -1,6 +1,7 @@
 //! Tests of the client with a fake server, and of the format of its requests.
 
 mod failures;
+mod slow_links;
 
 use std::sync::Arc;
 use std::time::Duration;

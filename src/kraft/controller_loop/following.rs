@@ -40,7 +40,8 @@ const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// generations are ignored.
 pub(super) enum FetchOutcome {
     Fetched(u64, Address, Result<Fetched, PeerError>),
-    SnapshotPiece(u64),
+    /// A part of a snapshot or of a large response has arrived, so the leader is alive.
+    Progress(u64),
     Snapshot(u64, SnapshotId, Result<(), SnapshotFetchError>),
     Registered(Result<(), Problem>),
 }
@@ -128,7 +129,10 @@ impl QuorumMember {
         let (generation, events) = (self.following.generation, self.events.clone());
         self.following.is_pending = true;
         self.options.runtime.spawn(critical("metadata fetch", async move {
-            let response = peer.fetch(&request, fetcher.limit()).await;
+            let on_progress = || drop(events.try_send(Event::Followed(FetchOutcome::Progress(generation))));
+            let response = peer
+                .reporting_progress(peer.fetch(&request, fetcher.limit()), on_progress)
+                .await;
             let followed = FetchOutcome::Fetched(generation, address, response);
             // If the controller has stopped, the result is not needed.
             let _ = events.send(Event::Followed(followed)).await;
@@ -192,7 +196,7 @@ impl QuorumMember {
         let is_old = |generation: u64| generation != self.following.generation;
         match followed {
             FetchOutcome::Fetched(generation, ..)
-            | FetchOutcome::SnapshotPiece(generation)
+            | FetchOutcome::Progress(generation)
             | FetchOutcome::Snapshot(generation, ..)
                 if is_old(generation) => {}
             FetchOutcome::Fetched(_, sender, response) => {
@@ -202,7 +206,7 @@ impl QuorumMember {
                     Err(error) => self.handle_failure(&sender, &error)?,
                 }
             }
-            FetchOutcome::SnapshotPiece(_) => {
+            FetchOutcome::Progress(_) => {
                 let actions = self.quorum.fetched(self.now(), None);
                 self.perform(actions)?;
             }
@@ -356,7 +360,7 @@ impl QuorumMember {
             .spawn_blocking(critical_blocking("metadata snapshot fetch", move || {
                 runtime.block_on(async {
                     let on_piece =
-                        || drop(events.try_send(Event::Followed(FetchOutcome::SnapshotPiece(generation))));
+                        || drop(events.try_send(Event::Followed(FetchOutcome::Progress(generation))));
                     let fetched = fetcher.fetch_snapshot(&peer, epoch, id, &path, on_piece);
                     let followed = FetchOutcome::Snapshot(generation, id, fetched.await);
                     let _ = events.send(Event::Followed(followed)).await;

@@ -108,7 +108,7 @@ impl MetadataFetcher {
         Duration::from_millis(limit_ms)
     }
 
-    /// Fetches a snapshot into the file `path`. Calls `on_piece` for each part. Writes to the disk.
+    /// Fetches a snapshot into the file `path`. Calls `on_piece` for each part, and while a part arrives slowly. Writes to the disk.
     pub async fn fetch_snapshot(
         &self,
         peer: &Peer,
@@ -120,7 +120,8 @@ impl MetadataFetcher {
         let mut file = create(path)?;
         let mut position = 0;
         loop {
-            let piece = self.piece(peer, epoch, id, position).await?;
+            let piece = self.piece(peer, epoch, id, position);
+            let piece = peer.reporting_progress(piece, &on_piece).await?;
             if let Err(error) = file.write_all(&piece.bytes) {
                 // Free the space, because the next attempt may fetch a snapshot with another name.
                 let _ = file.set_len(0);
