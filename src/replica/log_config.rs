@@ -23,23 +23,29 @@ pub fn effective(file: &EffectiveConfig, image: &Image) -> EffectiveConfig {
 /// Returns the log configuration of a topic.
 pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogConfig {
     let own = image.configs.get(&ConfigResource::topic(topic));
+    let is_remote_metadata = topic == REMOTE_LOG_METADATA_TOPIC;
     let may_be_tiered = broker.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
         && !is_internal_topic(topic)
-        && topic != REMOTE_LOG_METADATA_TOPIC;
+        && !is_remote_metadata;
     let topic = broker.topic(pairs(own));
     let policy = topic.get(keys::topic::CLEANUP_POLICY);
     let is_tiered = may_be_tiered && topic.get(keys::topic::REMOTE_STORAGE_ENABLE);
+    // A default of the brokers must not delete the metadata of remote segments.
+    let retention = |key: Key<i64, keys::Topic>| {
+        let applies = !is_remote_metadata || own.contains_key(key.name());
+        if applies { topic.get(key) } else { -1 }
+    };
     LogConfig {
         segment_bytes: topic.get(keys::topic::SEGMENT_BYTES),
         segment_ms: topic.get(keys::topic::SEGMENT_MS),
         segment_jitter_ms: topic.get(keys::topic::SEGMENT_JITTER_MS),
         segment_index_bytes: topic.get(keys::topic::SEGMENT_INDEX_BYTES),
         index_interval_bytes: topic.get(keys::topic::INDEX_INTERVAL_BYTES),
-        retention_ms: topic.get(keys::topic::RETENTION_MS),
-        retention_bytes: topic.get(keys::topic::RETENTION_BYTES),
+        retention_ms: retention(keys::topic::RETENTION_MS),
+        retention_bytes: retention(keys::topic::RETENTION_BYTES),
         cleanup_delete: policy.iter().any(|policy| policy == "delete"),
         // A tiered topic can inherit this policy from a later change of the broker. It must not hide the remote records.
-        cleanup_compact: !is_tiered && policy.iter().any(|policy| policy == "compact"),
+        cleanup_compact: !is_tiered && !is_remote_metadata && policy.iter().any(|policy| policy == "compact"),
         flush_messages: topic.get(keys::topic::FLUSH_MESSAGES),
         flush_ms: topic.get(keys::topic::FLUSH_MS),
         file_delete_delay_ms: topic.get(keys::topic::FILE_DELETE_DELAY_MS),

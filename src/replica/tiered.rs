@@ -115,6 +115,34 @@ mod tests {
     }
 
     #[test]
+    fn defaults_of_the_broker_delete_no_metadata_of_remote_segments() {
+        let (mut node, other) = TestNode::with_leader();
+        let (name, id) = (
+            ottla_base::ids::REMOTE_LOG_METADATA_TOPIC,
+            ottla_base::Uuid::from_u128(7),
+        );
+        node.create_topic(name, id, vec![partition(&[NODE_ID], &[NODE_ID])]);
+        node.set_broker_config("log.retention.ms", "5");
+        node.set_broker_config("log.retention.bytes", "6");
+        node.set_broker_config("log.cleanup.policy", "compact,delete");
+        let metadata = node.manager.by_name(name, 0).unwrap();
+        let limits = |partition: &crate::Partition| {
+            let config = partition.log().config();
+            (
+                config.retention_ms,
+                config.retention_bytes,
+                config.cleanup_compact,
+            )
+        };
+        assert_eq!(
+            (limits(&metadata), limits(&other)),
+            ((-1, -1, false), (5, 6, true))
+        );
+        node.set_config(name, "retention.ms", "7");
+        assert_eq!(limits(&metadata), (7, -1, false));
+    }
+
+    #[test]
     fn an_open_replica_stays_online() {
         let (mut node, _) = TestNode::with_leader();
         node.set_config("t", KEY, "true");

@@ -9,7 +9,7 @@ use kafka_protocol::messages::delete_records_response::{
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, TopicName};
 use ottla_base::ErrorCode;
-use ottla_base::ids::is_internal_topic;
+use ottla_base::ids::{REMOTE_LOG_METADATA_TOPIC, is_internal_topic};
 use ottla_metadata::Image;
 use ottla_replica::{Partition, ReplicaError};
 use tokio::time::Instant;
@@ -69,7 +69,7 @@ fn delete_all(ctx: &Ctx, request: DeleteRecordsRequest) -> Vec<(TopicName, Vec<(
 
 fn delete(ctx: &Ctx, image: &Image, topic: &str, partition: i32, offset: i64) -> Deleted {
     let partition = partition_lookup::by_name(ctx, image, topic, partition)?;
-    if is_internal_topic(topic) {
+    if is_internal_topic(topic) || topic == REMOTE_LOG_METADATA_TOPIC {
         return Err(ErrorCode::InvalidTopicException);
     }
     let start = partition

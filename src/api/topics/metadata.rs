@@ -20,7 +20,7 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use ottla_base::ids::is_internal_topic;
+use ottla_base::ids::{REMOTE_LOG_METADATA_TOPIC, is_internal_topic};
 use ottla_base::{ErrorCode, Uuid};
 use ottla_config::{Settings, keys};
 use ottla_metadata::Image;
@@ -197,6 +197,8 @@ fn missing_topics(ctx: &Ctx, request: &MetadataRequest) -> (Vec<String>, Errors)
         .filter(|topic| topic.topic_id.is_nil());
     let names = names.filter_map(|topic| topic.name.as_ref());
     let names = names.filter(|name| image.topics.by_name(name).is_none());
+    // With the default number of partitions, tiered storage could not use this topic.
+    let names = names.filter(|name| name.as_str() != REMOTE_LOG_METADATA_TOPIC);
     let missing: Vec<String> = names.map(|name| name.to_string()).collect();
     if missing.is_empty() || ctx.allows_on_cluster(Operation::Create) {
         return (missing, Errors::new());

@@ -141,6 +141,7 @@ fn alter_resource(
         };
     }
     validate(defaults, resource, &own, &before)?;
+    super::remote_log_metadata::check_configs(resource, &before, &own)?;
     refuse_unknown(image, defaults.node(), resource)?;
     let elr = image.features.is_elr_enabled();
     let touches_min_isr = changes.iter().any(|(key, _)| key == MIN_ISR);

@@ -23,6 +23,7 @@ mod quotas;
 mod random;
 mod reassignments;
 mod registration;
+mod remote_log_metadata;
 mod replica_limits;
 mod replica_reports;
 mod scram;

@@ -58,6 +58,7 @@ impl Controller {
             .by_name(&request.topic)
             .ok_or_else(|| Problem::new(ErrorCode::UnknownTopicOrPartition, ""))?;
         let additional = additional_partitions(topic, request)?;
+        super::remote_log_metadata::check_new_partitions(&topic.name)?;
         if let Some(assignments) = &request.assignments {
             check_count(additional, assignments)?;
         }

@@ -86,6 +86,7 @@ impl Controller {
                     "This server does not host this topic ID.",
                 )
             })?;
+            super::remote_log_metadata::check_deletion(image, &topic.name)?;
             if seen.insert(id) {
                 permit(topic.partitions.len())?;
                 records.push(RemoveTopicRecord { topic_id: id }.into());

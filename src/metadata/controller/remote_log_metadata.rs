@@ -1,0 +1,181 @@
+//! Refuses the changes of `__remote_log_metadata` that would make remote segments unreadable (decision 43).
+
+use std::collections::BTreeMap;
+
+use ottla_base::ErrorCode;
+use ottla_base::ids::REMOTE_LOG_METADATA_TOPIC as TOPIC;
+use ottla_config::keys;
+
+use super::Problem;
+use crate::image::{ConfigKind, ConfigResource, Image};
+
+const ENABLE: &str = keys::topic::REMOTE_STORAGE_ENABLE.name();
+const POLICY: &str = keys::topic::CLEANUP_POLICY.name();
+const RETENTION: [&str; 2] = [
+    keys::topic::RETENTION_MS.name(),
+    keys::topic::RETENTION_BYTES.name(),
+];
+
+/// The number of partitions determines which of them has the metadata of a segment.
+pub(super) fn check_new_partitions(topic: &str) -> Result<(), Problem> {
+    if topic != TOPIC {
+        return Ok(());
+    }
+    let message = format!(
+        "Partitions cannot be added to {TOPIC}, because the brokers would no longer find the metadata of the remote segments."
+    );
+    Err(Problem::new(ErrorCode::InvalidPartitions, message))
+}
+
+pub(super) fn check_deletion(image: &Image, topic: &str) -> Result<(), Problem> {
+    if topic != TOPIC {
+        return Ok(());
+    }
+    let mut topics = image.configs.of_kind(ConfigKind::Topic);
+    let tiered = topics
+        .find(|(name, configs)| *name != TOPIC && configs.get(ENABLE).is_some_and(|value| is_true(value)));
+    // The message names no topic, because the client may not be allowed to describe it.
+    tiered.map_or(Ok(()), |_| {
+        let message = format!(
+            "{TOPIC} cannot be deleted while topics have {ENABLE}=true, because their remote records would be lost."
+        );
+        Err(Problem::new(ErrorCode::PolicyViolation, message))
+    })
+}
+
+/// Refuses compaction and a lower retention. These settings cannot be removed either, because the defaults of the brokers would apply.
+pub(super) fn check_configs(
+    resource: &ConfigResource,
+    before: &BTreeMap<&str, &str>,
+    after: &BTreeMap<&str, &str>,
+) -> Result<(), Problem> {
+    if resource.kind != ConfigKind::Topic || resource.name != TOPIC {
+        return Ok(());
+    }
+    let limit = |value: Option<&&str>| {
+        value
+            .and_then(|value| value.trim().parse().ok())
+            .unwrap_or(u64::MAX)
+    };
+    let loses_records = |key: &&str| match (before.get(*key), after.get(*key)) {
+        (old, new) if old == new => false,
+        (_, None) => true,
+        (_, Some(policy)) if *key == POLICY => policy.contains("compact"),
+        (old, new) => limit(new) < limit(old),
+    };
+    RETENTION.into_iter().chain([POLICY]).find(loses_records).map_or(Ok(()), |key| {
+        let message = format!(
+            "This change of {key} could delete records of {TOPIC}, without which the remote records of tiered topics cannot be read."
+        );
+        Err(Problem::new(ErrorCode::InvalidConfig, message))
+    })
+}
+
+fn is_true(value: &str) -> bool {
+    value.trim().eq_ignore_ascii_case("true")
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_base::Uuid;
+
+    use super::*;
+    use crate::controller::configs::config_record;
+    use crate::controller::tests::TestController;
+    use crate::controller::{AlterOptions, CreatePartitions, CreateTopic, unlimited};
+
+    const CONFIGS: [(&str, &str); 2] = [(POLICY, "delete"), ("retention.ms", "1000")];
+
+    /// Returns a controller with the metadata topic and the topic `t`, and the id of the former.
+    fn with_topics() -> (TestController, Uuid) {
+        let mut harness = TestController::started();
+        let topics = [TOPIC, "t"].map(|name| CreateTopic {
+            name: name.to_owned(),
+            partitions: 1,
+            replication_factor: 1,
+            configs: CONFIGS
+                .map(|(key, value)| (key.to_owned(), Some(value.to_owned())))
+                .into(),
+            ..CreateTopic::default()
+        });
+        let image = harness.image();
+        let outcome = harness
+            .controller
+            .create_topics(&image, &topics, false, &mut unlimited);
+        let id = harness.done(outcome).remove(0).1.unwrap().id;
+        (harness, id)
+    }
+
+    #[test]
+    fn partitions_cannot_be_added() {
+        let (mut harness, _) = with_topics();
+        let requests = [TOPIC, "t"].map(|topic| CreatePartitions {
+            topic: topic.to_owned(),
+            count: 2,
+            assignments: None,
+        });
+        let image = harness.image();
+        let outcome = harness
+            .controller
+            .create_partitions(&image, &requests, false, &mut unlimited);
+        let codes: Vec<_> = outcome
+            .response
+            .into_iter()
+            .map(|(_, result)| result.map_err(|problem| problem.code))
+            .collect();
+        assert_eq!(codes, [Err(ErrorCode::InvalidPartitions), Ok(())]);
+    }
+
+    #[test]
+    fn the_topic_can_be_deleted_only_without_tiered_topics() {
+        let (mut harness, id) = with_topics();
+        for (is_tiered, expected) in [(true, Err(ErrorCode::PolicyViolation)), (false, Ok(()))] {
+            let resource = ConfigResource::topic("t");
+            harness.write(vec![config_record(
+                &resource,
+                ENABLE.to_owned(),
+                Some(is_tiered.to_string()),
+            )]);
+            let mut outcome = harness
+                .controller
+                .delete_topics(&harness.image(), &[id], &mut unlimited);
+            assert_eq!(
+                outcome.response.remove(0).1.map_err(|problem| problem.code),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn settings_that_delete_records_are_refused() {
+        let (mut harness, _) = with_topics();
+        for (key, value, is_accepted) in [
+            ("retention.ms", Some("999"), false),
+            ("retention.ms", None, false),
+            ("retention.bytes", Some("1000000"), false),
+            (POLICY, Some("delete,compact"), false),
+            (POLICY, None, false),
+            ("retention.ms", Some("1001"), true),
+            ("retention.ms", Some("-1"), true),
+            ("retention.bytes", Some("-1"), true),
+            ("flush.messages", Some("5"), true),
+        ] {
+            let kept = CONFIGS.into_iter().filter(|(other, _)| *other != key);
+            let values = kept.chain(value.map(|value| (key, value)));
+            let values: BTreeMap<_, _> = values
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect();
+            let resources = [TOPIC, "t"].map(|topic| (ConfigResource::topic(topic), values.clone()));
+            let image = harness.image();
+            let outcome = harness
+                .controller
+                .alter_configs(&image, &resources, &AlterOptions::default());
+            let accepted: Vec<_> = outcome
+                .response
+                .iter()
+                .map(|(_, result)| result.is_ok())
+                .collect();
+            assert_eq!(accepted, [is_accepted, true], "{key}={value:?}");
+        }
+    }
+}
