@@ -16,6 +16,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{FutureExt as _, StreamExt as _, stream};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
@@ -48,6 +49,8 @@ const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 
 /// Requests with more partitions than this yield to other tasks between lookups, each of which may read a large batch.
 const IMMEDIATE_PARTITIONS_MAX: usize = 64;
+/// Maximum number of concurrent lookups of a request in tiered partitions. Tiered storage limits their memory.
+const TIERED_LOOKUPS_MAX: usize = 256;
 
 pub fn handle(ctx: &Ctx, mut request: ListOffsetsRequest) -> MaybeReady<ListOffsetsResponse> {
     let lookup = Lookup::new(ctx, &mut request);
@@ -136,15 +139,10 @@ impl Lookup {
         Some(ListOffsetsResponse::default().with_topics(topics.collect::<Option<_>>()?))
     }
 
-    /// Like [`Self::try_respond`], but waits for the disk and for decompression. Partitions are looked up sequentially,
-    /// so a request holds at most one batch in memory.
+    /// Like [`Self::try_respond`], but waits for the disk, for decompression and for remote storage. Partitions that are not tiered are
+    /// looked up sequentially, so they hold at most one batch in memory. The lookups in tiered partitions overlap (KIP-1075).
     async fn respond_waiting(self: Arc<Self>, topics: Vec<ListOffsetsTopic>) -> ListOffsetsResponse {
-        let timeout_ms = match self.timeout_ms {
-            timeout_ms @ 1.. => timeout_ms.into(),
-            _ => (self.ctx.node.replicas.config()).get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS),
-        };
-        let deadline = Instant::now() + Duration::from_millis(timeout_ms.min(i32::MAX.into()).unsigned_abs());
-        let mut topic_responses = Vec::with_capacity(topics.len());
+        let (mut responses, mut tiered) = (Vec::with_capacity(topics.len()), Vec::new());
         for topic in topics {
             let is_allowed = self.may_describe(&topic.name);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -152,35 +150,72 @@ impl Lookup {
                 tokio::task::yield_now().await;
                 let index = wanted.partition_index;
                 let found = match self.partition(&topic.name, &wanted, is_allowed) {
-                    Ok(partition) => self.clone().find_waiting(partition, wanted, deadline).await,
+                    Ok(partition) if wanted.timestamp >= 0 && partition.log().config().remote.is_some() => {
+                        tiered.push(((responses.len(), partitions.len()), partition, wanted));
+                        Err(ErrorCode::RequestTimedOut)
+                    }
+                    Ok(partition) => self.clone().find_waiting(partition, wanted).await,
                     Err(error) => Err(error),
                 };
                 partitions.push(self.partition_response(index, found));
             }
-            topic_responses.push(
+            responses.push(
                 ListOffsetsTopicResponse::default()
                     .with_partitions(partitions)
                     .with_name(topic.name),
             );
         }
-        ListOffsetsResponse::default().with_topics(topic_responses)
+        let mut lookups = Vec::with_capacity(tiered.len());
+        for (position, partition, wanted) in tiered {
+            lookups.push(
+                self.find_tiered(partition, wanted)
+                    .map(move |response| (position, response)),
+            );
+        }
+        let mut lookups = stream::iter(lookups).buffer_unordered(TIERED_LOOKUPS_MAX);
+        let deadline = Instant::now() + self.tiered_timeout();
+        while let Ok(Some(((topic, partition), response))) = timeout_at(deadline, lookups.next()).await {
+            if let Some(entry) = responses
+                .get_mut(topic)
+                .and_then(|topic| topic.partitions.get_mut(partition))
+            {
+                *entry = response;
+            }
+        }
+        ListOffsetsResponse::default().with_topics(responses)
+    }
+
+    fn tiered_timeout(&self) -> Duration {
+        let timeout_ms = match self.timeout_ms {
+            timeout_ms @ 1.. => timeout_ms.into(),
+            _ => (self.ctx.node.replicas.config()).get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS),
+        };
+        Duration::from_millis(timeout_ms.min(i32::MAX.into()).unsigned_abs())
+    }
+
+    async fn find_tiered(
+        &self,
+        partition: Arc<Partition>,
+        wanted: ListOffsetsPartition,
+    ) -> ListOffsetsPartitionResponse {
+        let found = match self.find(&partition, &wanted, Blocking::Forbidden) {
+            Some(found) => found,
+            None => {
+                let found = partition.offset_for_timestamp(wanted.timestamp).await;
+                self.find_with(&partition, &wanted, |_| found)
+                    .map_err(|error| error.code())
+            }
+        };
+        self.partition_response(wanted.partition_index, found)
     }
 
     async fn find_waiting(
         self: Arc<Self>,
         partition: Arc<Partition>,
         wanted: ListOffsetsPartition,
-        deadline: Instant,
     ) -> Result<Found, ErrorCode> {
         if let Some(found) = self.find(&partition, &wanted, Blocking::Forbidden) {
             return found;
-        }
-        if wanted.timestamp >= 0 && partition.log().config().remote.is_some() {
-            let found = timeout_at(deadline, partition.offset_for_timestamp(wanted.timestamp)).await;
-            let found = found.unwrap_or(Err(ReplicaError::TimedOut));
-            return self
-                .find_with(&partition, &wanted, |_| found)
-                .map_err(|error| error.code());
         }
         let looked_up = partition.clone();
         let found = partition
