@@ -22,6 +22,7 @@ mod forwarding;
 pub mod hidden_topics;
 mod internal_requests;
 mod operations;
+mod remote_status;
 mod repairs;
 pub mod request_failures;
 mod request_log;

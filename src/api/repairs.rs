@@ -9,7 +9,7 @@ use std::ops::Range;
 use ottla_base::ErrorCode;
 use ottla_replica::scrub::RequestedScrub;
 use ottla_wire::repair::{
-    self, Action, DAMAGED_RANGES_MAX, Damage, DamageState, Finding, Offsets, RemoteTopic, Scrub, Status,
+    self, Action, DAMAGED_RANGES_MAX, Damage, DamageState, Finding, Offsets, Scrub, Status,
 };
 
 use crate::authorizer::{Operation, Resource};
@@ -100,7 +100,7 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
     let (progress, interval_ms) = (scrubber.progress(), scrubber.settings().interval_ms);
     let pass_age_ms = progress.iter().map(|dir| dir.age_ms).max();
     Status {
-        remote_topics: remote_topics(ctx, is_visible),
+        remote_topics: crate::remote_status::topics(&ctx.node.replicas, is_visible),
         damage,
         omitted_damage,
         repaired_segments: ctx.node.replicas.repair_counts().segments(),
@@ -112,29 +112,6 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
             .requested()
             .map(|requested| scrub(&requested, is_visible)),
     }
-}
-
-fn remote_topics(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<RemoteTopic> {
-    let led = ctx
-        .node
-        .replicas
-        .all()
-        .into_iter()
-        .filter(|partition| partition.is_leader());
-    let parts = led.filter_map(|partition| {
-        let (stats, name) = (partition.remote_stats()?, partition.name());
-        is_visible(&name.topic).then(|| RemoteTopic {
-            topic: name.topic.to_string(),
-            partitions: 1,
-            local_bytes: partition.log().size_bytes(),
-            remote_bytes: stats.size_bytes,
-            remote_segments: stats.segments,
-            copy_lag_bytes: stats.copy_lag_bytes,
-            is_closed: partition.log().config().max_message_bytes == 0,
-            error: stats.failure().map(|error| format!("{name}: {error}")),
-        })
-    });
-    RemoteTopic::totals(parts)
 }
 
 fn scrub(requested: &RequestedScrub, is_visible: impl Fn(&str) -> bool) -> Scrub {

@@ -2,7 +2,9 @@
 
 use ottla_peers::PeerError;
 use ottla_wire::PeerRequest;
-pub use ottla_wire::repair::{Action, Damage, DamageState, Finding, Offsets, RemoteTopic, Scrub, Status};
+pub use ottla_wire::repair::{
+    Action, Damage, DamageState, Finding, Offsets, RemoteTopic, RemoteWait, Scrub, Status,
+};
 use ottla_wire::repair::{DescribeRepairsRequest, StatusResponse};
 
 use crate::{Client, ClientError, check};

@@ -7,13 +7,14 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use ottla_base::TopicPartition;
 use ottla_storage::{Blocking, FoundTimestamp, LogPrefix, ReadOptions, ReadResult, StorageError};
 
 use crate::{FetchPosition, Partition, ReplicaError, ReplicaManager};
 
 /// The remote segments of the partitions of this node.
 pub trait RemoteTier: Send + Sync {
-    /// Reads from the cache. If the records are not there yet, starts their download, and fails with [`ReplicaError::RemotePending`].
+    /// Reads from memory. If the records are not there yet, starts their download, and fails with [`ReplicaError::RemotePending`].
     /// The waiting requests of the partition are woken when the download ends.
     fn read(
         self: Arc<Self>,
@@ -36,6 +37,44 @@ pub trait RemoteTier: Send + Sync {
         leader: i32,
         position: FetchPosition,
     ) -> BoxFuture<'static, Result<LogPrefix, ReplicaError>>;
+
+    /// Returns the work that has waited for more than a few seconds.
+    fn waits(&self) -> Vec<RemoteWait>;
+}
+
+/// Work of a partition that waits for remote storage or for a transaction. Its topic may be deleted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteWait {
+    pub partition: TopicPartition,
+    pub kind: WaitKind,
+    pub duration: Duration,
+    /// The error of the last attempt, if it has failed.
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum WaitKind {
+    Copy,
+    Deletion,
+    Read,
+    /// A follower needs the state at the end of a remote segment before it can fetch.
+    Follower,
+    /// A segment cannot be copied until the transaction that starts at this offset has ended.
+    Transaction {
+        first_offset: i64,
+    },
+}
+
+impl WaitKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Copy => "copy",
+            Self::Deletion => "deletion",
+            Self::Read => "read",
+            Self::Follower => "follower",
+            Self::Transaction { .. } => "transaction",
+        }
+    }
 }
 
 /// Metrics of a tiered partition. The gauges are 0 on followers.
@@ -43,7 +82,7 @@ pub trait RemoteTier: Send + Sync {
 pub struct RemoteStats {
     pub size_bytes: u64,
     pub segments: u64,
-    /// The segments that are due to be copied.
+    /// The segments that are due to be copied, including those that wait for a transaction.
     pub copy_lag_bytes: u64,
     pub copy_lag_segments: u64,
     /// The segments whose deletion has started.
@@ -90,6 +129,12 @@ impl ReplicaManager {
     /// Connects the partitions to remote storage. Must be called at most once.
     pub fn set_remote_tier(&self, tier: Weak<dyn RemoteTier>) {
         self.cluster.remote_tier.get_or_init(|| tier);
+    }
+
+    /// See [`RemoteTier::waits`].
+    pub fn remote_waits(&self) -> Vec<RemoteWait> {
+        let tier = self.cluster.remote_tier.get().and_then(Weak::upgrade);
+        tier.map_or(Vec::new(), |tier| tier.waits())
     }
 }
 

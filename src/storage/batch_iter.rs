@@ -66,6 +66,23 @@ pub enum BatchIterError {
     Batch { position: u64, source: BatchError },
 }
 
+/// Returns the headers of the batches in memory, without verifying their checksums. An error ends the iteration.
+pub fn headers_in(batches: &[u8]) -> impl Iterator<Item = Result<PositionedBatch, BatchIterError>> {
+    let mut next = Some(0);
+    std::iter::from_fn(move || {
+        let position = next.take()?;
+        let rest = batches.get(position as usize..).filter(|rest| !rest.is_empty())?;
+        let found = AnyBatch::parse(rest).and_then(|batch| {
+            let is_complete = batch.size_bytes() <= rest.len();
+            is_complete
+                .then_some(PositionedBatch { batch, position })
+                .ok_or(BatchError::Truncated)
+        });
+        next = found.as_ref().ok().map(PositionedBatch::end);
+        Some(found.map_err(|source| BatchIterError::Batch { position, source }))
+    })
+}
+
 /// Iterates over the batches up to `end`. An error ends the iteration.
 pub struct BatchIter<'a> {
     file: &'a File,

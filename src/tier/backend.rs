@@ -9,51 +9,50 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3Key, AwsCredenti
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
-use object_store::{
-    Certificate, ClientConfigKey, ClientOptions, CredentialProvider, ObjectStore, RetryConfig,
-};
+use object_store::{ClientConfigKey, CredentialProvider, ObjectStore, RetryConfig};
 use ottla_config::SettingError;
 use ottla_config::tiered::{Backend, PluginSettings};
 use parking_lot::Mutex;
 
+use crate::http::Connector;
+
 /// Time after which a file with credentials is read again.
 const CREDENTIALS_TTL: Duration = Duration::from_secs(10);
 
-/// Creates a client without sending a request. `timeout` limits each HTTP request. Blocks.
+/// Creates a client without sending a request. Blocks.
 pub fn open(
     backend: &Backend,
     settings: &PluginSettings<'_>,
-    timeout: Duration,
 ) -> Result<Result<Arc<dyn ObjectStore>, String>, SettingError> {
     // The HTTP client uses the default provider of the process. The call fails if one is installed already.
     let _ = ottla_security::tls::cryptography().install_default();
-    // The tasks and the readers repeat failed operations themselves, and report them.
+    // The tasks and the readers repeat failed operations themselves, and report them. A transfer on a slow link can
+    // fail late, so its duration must not prevent the next attempt.
     let retry = RetryConfig {
         max_retries: 3,
-        retry_timeout: Duration::from_secs(30),
+        retry_timeout: Duration::from_secs(3600),
         ..RetryConfig::default()
     };
     fn shared(store: object_store::Result<impl ObjectStore>) -> Result<Arc<dyn ObjectStore>, String> {
         Ok(Arc::new(store.map_err(|error| error.to_string())?))
     }
-    let timeout = format!("{}s", timeout.as_secs());
     Ok(match backend {
         Backend::S3 { bucket } => shared(
             s3(bucket, settings)?
-                .with_config(S3Key::Client(ClientConfigKey::Timeout), timeout)
+                .with_http_connector(Connector)
                 .with_retry(retry)
                 .build(),
         ),
         Backend::Gcs { bucket } => shared(
             gcs(settings)
-                .with_config(GoogleConfigKey::Client(ClientConfigKey::Timeout), timeout)
+                .with_http_connector(Connector)
                 .with_bucket_name(bucket)
                 .with_retry(retry)
                 .build(),
         ),
         Backend::Azure { container } => shared(
             azure(settings)
-                .with_config(AzureConfigKey::Client(ClientConfigKey::Timeout), timeout)
+                .with_http_connector(Connector)
                 .with_container_name(container)
                 .with_retry(retry)
                 .build(),
@@ -72,8 +71,7 @@ pub fn open(
 
 fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, SettingError> {
     // Not all compatible stores have DeleteObjects. An endpoint with `http://` is always the operator's explicit choice.
-    let builder = with_roots(AmazonS3Builder::from_env(), AmazonS3Builder::with_client_options);
-    let mut builder = builder
+    let mut builder = AmazonS3Builder::from_env()
         .with_bucket_name(bucket)
         .with_disable_bulk_delete(true)
         .with_allow_http(true);
@@ -149,11 +147,8 @@ fn gcs(settings: &PluginSettings<'_>) -> GoogleCloudStorageBuilder {
     let values = keys
         .into_iter()
         .filter_map(|(name, key)| Some((key, settings.get(name)?)));
-    let builder = with_roots(
-        GoogleCloudStorageBuilder::from_env(),
-        GoogleCloudStorageBuilder::with_client_options,
-    )
-    .with_config(GoogleConfigKey::Client(ClientConfigKey::AllowHttp), "true");
+    let builder = GoogleCloudStorageBuilder::from_env()
+        .with_config(GoogleConfigKey::Client(ClientConfigKey::AllowHttp), "true");
     values.fold(builder, |builder, (key, value)| builder.with_config(key, value))
 }
 
@@ -191,24 +186,8 @@ fn azure(settings: &PluginSettings<'_>) -> MicrosoftAzureBuilder {
     let values = keys
         .into_iter()
         .filter_map(|(name, field, key)| Some((key, settings.get(name).or(connection.get(field).copied())?)));
-    let builder = with_roots(
-        MicrosoftAzureBuilder::from_env(),
-        MicrosoftAzureBuilder::with_client_options,
-    )
-    .with_allow_http(true);
+    let builder = MicrosoftAzureBuilder::from_env().with_allow_http(true);
     values.fold(builder, |builder, (key, value)| builder.with_config(key, value))
-}
-
-/// Trusts the certificate authorities of Mozilla if the operating system has none, as in an empty container.
-fn with_roots<B>(builder: B, with_options: fn(B, ClientOptions) -> B) -> B {
-    if !rustls_native_certs::load_native_certs().certs.is_empty() {
-        return builder;
-    }
-    let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS
-        .iter()
-        .flat_map(|root| Certificate::from_der(root));
-    let options = ClientOptions::new().with_no_system_certificates(true);
-    with_options(builder, roots.fold(options, ClientOptions::with_root_certificate))
 }
 
 /// Returns the path of a file of the AWS command line.

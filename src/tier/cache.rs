@@ -1,4 +1,4 @@
-//! A cache of downloaded values with a limit in bytes, which evicts the least recently used ones.
+//! A cache of manifests and indexes with a limit in bytes, which evicts the least recently used ones.
 //!
 //! All readers of a value share one download. It runs to its end even if their requests have ended, so a reader makes progress however
 //! slow the store is.
@@ -8,26 +8,26 @@ use std::hash::Hash;
 use std::num::NonZero;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use lru::LruCache;
 use ottla_base::log_limit::LogLimit;
 use ottla_replica::Partition;
+use ottla_replica::remote::WaitKind;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::error::{Result, TierError};
+use crate::schedule::RETRY_BACKOFF;
+use crate::waits::Waits;
 
 /// Maximum number of downloads that run or wait for memory.
 const LOADS_MAX: usize = 1024;
-/// Number of values that stay even if they exceed the capacity. A read needs neighbouring extents at the same time.
+/// Number of values that stay even if they exceed the capacity.
 const VALUES_MIN: usize = 3;
 const FAILURES_MAX: NonZero<usize> = NonZero::new(1024).unwrap();
-/// Time after which a failed download is repeated.
-const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 pub trait Weighted: Send + Sync + 'static {
     /// Returns the size for the limit of the cache, or `None` if the value is not kept.
@@ -39,8 +39,40 @@ type Load<V> = Shared<BoxFuture<'static, Result<Arc<V>>>>;
 pub struct Cache<K, V> {
     capacity_bytes: u64,
     state: Arc<Mutex<State<K, V>>>,
-    log_limit: Arc<LogLimit>,
+    reporter: Arc<Reporter>,
     runtime: Handle,
+}
+
+/// Reports the results of downloads in the log and in the status.
+pub struct Reporter {
+    waits: Waits,
+    log_limit: LogLimit,
+}
+
+impl Reporter {
+    pub fn new(waits: Waits) -> Self {
+        let log_limit = LogLimit::default();
+        Self { waits, log_limit }
+    }
+
+    pub fn report(&self, partition: &Partition, error: Option<&TierError>, is_retry: bool) {
+        let now = std::time::Instant::now();
+        if let Some(error) = error
+            && let Some(suppressed) = self.log_limit.admit(now)
+        {
+            tracing::error!(partition = %partition.name(), %error, suppressed, "failed to read from remote storage");
+        }
+        if is_retry {
+            partition
+                .update_remote_stats(|stats| stats.read_error = error.map(|error| (error.to_string(), now)));
+        }
+    }
+}
+
+/// Turns a panic into an error, so that the readers of the download do not wait forever.
+pub async fn without_panic<T>(load: impl Future<Output = Result<T>>) -> Result<T> {
+    let result = AssertUnwindSafe(load).catch_unwind().await;
+    result.unwrap_or_else(|_| Err(TierError::local("the download panicked")))
 }
 
 struct State<K, V> {
@@ -79,7 +111,7 @@ impl<V: Weighted> Entry<V> {
 
 impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
     /// Must be called on the runtime.
-    pub fn new(capacity_bytes: u64) -> Self {
+    pub fn new(capacity_bytes: u64, reporter: &Arc<Reporter>) -> Self {
         let state = State {
             values: LruCache::unbounded(),
             bytes: 0,
@@ -89,15 +121,9 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         Self {
             capacity_bytes,
             state: Arc::new(Mutex::new(state)),
-            log_limit: Arc::default(),
+            reporter: reporter.clone(),
             runtime: Handle::current(),
         }
-    }
-
-    /// Returns whether a value is cached or being downloaded.
-    pub fn has(&self, key: K) -> bool {
-        let state = self.state.lock();
-        state.values.contains(&key) || state.loads.contains_key(&key)
     }
 
     /// Looks up a value, and starts `load` if necessary. Its end wakes the requests that wait for `partition`.
@@ -122,12 +148,6 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         Entry::Loading(load, error)
     }
 
-    /// Removes all values.
-    pub fn clear(&self) {
-        let evicted = self.state.lock().evict(0, 0);
-        drop(evicted);
-    }
-
     fn spawn(
         &self,
         key: K,
@@ -135,26 +155,14 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         is_retry: bool,
         load: impl Future<Output = Result<V>> + Send + 'static,
     ) -> Load<V> {
-        let (state, log_limit, capacity_bytes) =
-            (self.state.clone(), self.log_limit.clone(), self.capacity_bytes);
+        let (state, reporter, capacity_bytes) =
+            (self.state.clone(), self.reporter.clone(), self.capacity_bytes);
         let task = self.runtime.spawn(async move {
-            let result = AssertUnwindSafe(load).catch_unwind().await;
-            let result = result.unwrap_or_else(|_| Err(TierError::local("the download panicked"))).map(Arc::new);
-            if let Err(error) = &result
-                && let Some(suppressed) = log_limit.admit(std::time::Instant::now())
-            {
-                tracing::error!(partition = %partition.name(), %error, suppressed, "failed to read from remote storage");
-            }
-            if is_retry {
-                let failure = result.as_ref().err().map(|error| (error.to_string(), std::time::Instant::now()));
-                partition.update_remote_stats(|stats| stats.read_error = failure);
-            }
-            let evicted = state.lock().finish(key, &result, capacity_bytes);
+            let wait = reporter.waits.begin(&partition, WaitKind::Read);
+            let result = wait.during(without_panic(load)).await.map(Arc::new);
+            reporter.report(&partition, result.as_ref().err(), is_retry);
+            state.lock().finish(key, &result, capacity_bytes);
             partition.wake_waiters();
-            if !evicted.is_empty() {
-                // Closing a file frees its blocks, which can wait for the disk.
-                tokio::task::spawn_blocking(move || drop(evicted));
-            }
             result
         });
         task.map(|joined| joined.map_err(TierError::local)?)
@@ -164,8 +172,8 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
 }
 
 impl<K: Eq + Hash, V: Weighted> State<K, V> {
-    /// Stores the result of a download, and returns the evicted values.
-    fn finish(&mut self, key: K, result: &Result<Arc<V>>, capacity_bytes: u64) -> Vec<Arc<V>> {
+    /// Stores the result of a download.
+    fn finish(&mut self, key: K, result: &Result<Arc<V>>, capacity_bytes: u64) {
         self.loads.remove(&key);
         self.failures.pop(&key);
         match result {
@@ -177,18 +185,11 @@ impl<K: Eq + Hash, V: Weighted> State<K, V> {
             }
             Err(error) => drop(self.failures.put(key, (error.clone(), Instant::now()))),
         }
-        self.evict(capacity_bytes, VALUES_MIN)
-    }
-
-    fn evict(&mut self, capacity_bytes: u64, count_min: usize) -> Vec<Arc<V>> {
-        let mut evicted = Vec::new();
         while self.bytes > capacity_bytes
-            && self.values.len() > count_min
+            && self.values.len() > VALUES_MIN
             && let Some((_, value)) = self.values.pop_lru()
         {
             self.bytes -= value.weight_bytes().unwrap_or(0);
-            evicted.push(value);
         }
-        evicted
     }
 }

@@ -14,6 +14,7 @@ use ottla_base::{TopicIdPartition, TopicPartition, Uuid};
 use ottla_config::tiered::TieredSettings;
 use ottla_config::{Settings, keys};
 use ottla_replica::Partition;
+use ottla_replica::remote::WaitKind;
 use ottla_storage::batch::{AnyBatch, Codec};
 use ottla_storage::batch_iter::BatchIter;
 use ottla_storage::txn_index::AbortedTxn;
@@ -79,6 +80,8 @@ impl Attempt {
 pub struct DueSegment {
     pub offsets: Range<i64>,
     pub size_bytes: u64,
+    /// Whether all its records are below the last stable offset. Otherwise, its copy must wait.
+    pub is_stable: bool,
 }
 
 /// Returns the segments that should be copied now. Blocks.
@@ -95,12 +98,13 @@ pub fn due_segments(log: &Log, config: &RemoteConfig, now_ms: i64) -> Result<Vec
             || config.copy_lag_ms.max(config.copy_lag_bytes) < 0
             || (0..=age_ms).contains(&config.copy_lag_ms)
             || u64::try_from(config.copy_lag_bytes).is_ok_and(|lag_bytes| lag_bytes <= later_bytes);
-        if config.is_copy_disabled || !has_lag || next.base_offset() > log.last_stable_offset() {
+        if config.is_copy_disabled || !has_lag {
             break;
         }
         due.push(DueSegment {
             offsets: segment.base_offset()..next.base_offset(),
             size_bytes: segment.size_bytes(),
+            is_stable: next.base_offset() <= log.last_stable_offset(),
         });
     }
     Ok(due)
@@ -152,7 +156,7 @@ impl Tier {
         let current = attempt.insert(current);
         let segment = current.record.clone().into();
         let name = self.store.name(id, partition.name(), &segment);
-        let stored_bytes = self.upload(&name, source, current).await?;
+        let stored_bytes = self.upload(partition, &name, source, current).await?;
         // From here on, the segment may be readable, so its objects must not change.
         *attempt = None;
         let mut finished = self.update_record(id, partition.name(), &segment, State::CopyFinished);
@@ -215,6 +219,7 @@ impl Tier {
     /// Writes the three objects, and returns their size.
     async fn upload(
         self: &Arc<Self>,
+        partition: &Partition,
         name: &ObjectName,
         source: Arc<Source>,
         attempt: &Attempt,
@@ -238,7 +243,9 @@ impl Tier {
             },
             settings.chunk_bytes,
         );
-        let (encoder, log_bytes) = self.upload_log(&name.key(LOG), &source, encoder).await?;
+        let (encoder, log_bytes) = self
+            .upload_log(partition, &name.key(LOG), &source, encoder)
+            .await?;
         let indexes = Indexes {
             offset: source.offset_index.clone(),
             timestamp: source.time_index.clone(),
@@ -269,6 +276,7 @@ impl Tier {
     /// Returns the encoder with the sizes of the chunks, and the size of the object.
     async fn upload_log(
         &self,
+        partition: &Partition,
         key: &str,
         source: &Arc<Source>,
         mut encoder: ChunkEncoder,
@@ -315,6 +323,15 @@ impl Tier {
             match &mut upload {
                 Some(upload) => upload.write(piece.into()).await?,
                 None => self.store.put(key, piece.into()).await?,
+            }
+            // The first pieces only start requests. If other segments are due, these wait even while this one makes progress.
+            let has_progress = position >= PARTS_IN_FLIGHT as u64 * piece_bytes;
+            if has_progress
+                && partition
+                    .remote_stats()
+                    .is_some_and(|stats| stats.copy_lag_segments <= 1)
+            {
+                self.waits.record_progress(partition.id(), WaitKind::Copy);
             }
         }
         if let Some(upload) = upload {

@@ -1,192 +1,101 @@
-//! Downloads remote segments into the cache.
-//!
-//! The unit is an extent: a few MiB of whole batches, between two entries of the offset index. Its batches are verified, and stored in an
-//! unnamed file in a log directory. Responses send them with `sendfile`, so slow consumers hold no memory. An extent never changes, and
-//! disappears with its last file descriptor.
+//! Downloads the extents and the indexes of remote segments into memory (decision 43).
 
-use std::fs::File;
-use std::io::Write as _;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_base::{TopicIdPartition, Uuid};
 use ottla_config::{Settings, keys};
 use ottla_replica::Partition;
+use ottla_replica::remote::WaitKind;
 use ottla_storage::AbortedRange;
-use ottla_storage::batch::AnyBatch;
-use ottla_storage::batch_iter::BatchIter;
 use ottla_storage::txn_index::AbortedTxn;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, timeout};
 
-use crate::cache::{Cache, Entry, Weighted};
+use crate::cache::{Cache, Entry, Reporter, Weighted, without_panic};
 use crate::error::{Result, TierError};
-use crate::format::chunks::{ChunkDecoder, Transform};
-use crate::format::indexes::{decode_aborted, offset_entries};
-use crate::format::manifest::{IndexKind, IndexRanges, Manifest};
-use crate::format::records::ObjectName;
+use crate::extent::Extent;
+use crate::format::indexes::decode_aborted;
+use crate::format::manifest::IndexKind;
+use crate::layout::Layout;
 use crate::limits::{Budget, Pacer};
+use crate::schedule::{LEASE, Lookup, Schedule};
 use crate::segments::RemoteSegment;
-use crate::store::{INDEXES, LOG, MANIFEST};
+use crate::store::{INDEXES, LOG};
+use crate::waits::{Wait, Waits};
 use crate::{Tier, blocking};
 
-/// Size of an extent if the object equals the segment file.
-pub const EXTENT_BYTES: u64 = 4 << 20;
-/// Minimum weight of an extent in the cache, which limits the number of file descriptors.
-const EXTENT_WEIGHT_MIN: u64 = 1 << 20;
-/// Distance between the batches whose positions an extent keeps in memory.
-const MARK_INTERVAL_BYTES: u64 = 4 << 10;
+/// Intervals at which the schedule is checked for leases that have ended, with and without queued downloads.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// An extent is this large only because of a damaged batch length. The default of `socket.request.max.bytes` is 100 MiB.
+const EXTENT_BYTES_MAX: u64 = 256 << 20;
 
 /// A segment and the number of one of its extents.
 pub type ExtentKey = (Uuid, usize);
 
 pub struct Downloads {
     layouts: Cache<Uuid, Layout>,
-    pub extents: Cache<ExtentKey, Extent>,
+    pub schedule: Mutex<Schedule<ExtentKey, Download, Arc<Extent>>>,
+    /// Notified when a queued download may be able to start.
+    schedule_changed: Notify,
+    download_ended: Notify,
     transaction_indexes: Cache<Uuid, Vec<AbortedTxn>>,
     /// The aborted transactions that overlap an extent, with the offsets of their markers. A truncation can change them, so the key
     /// has the number of truncations.
     pub aborted: Cache<(Uuid, usize, u64), Vec<(AbortedRange, i64)>>,
+    /// The remote offsets of a partition that have no abort marker, by local start offset and number of truncations.
+    pub without_aborts: Cache<(TopicIdPartition, i64, u64), Vec<Range<i64>>>,
     /// Has no values. It shares the catch-ups of the readers that find no segment for an offset.
     pub lookups: Cache<(TopicIdPartition, i64), ()>,
-    /// Disk space of the extents that were read ahead and are not used yet.
-    pub read_ahead: Budget,
-    memory: Budget,
+    pub index_memory: Budget,
+    /// The records in responses that are not sent yet.
+    pub response_memory: Budget,
+    reporter: Arc<Reporter>,
     /// Leaves half of the cores to the local traffic.
     threads: Semaphore,
     pacer: Pacer,
 }
 
+/// The download of an extent.
+pub struct Download {
+    partition: Arc<Partition>,
+    layout: Arc<Layout>,
+    number: usize,
+    wait: Wait,
+}
+
 impl Downloads {
-    pub fn new(memory_bytes: u64, cache_bytes: u64) -> Self {
+    /// Must be called on the runtime.
+    pub fn new(memory_bytes: u64, waits: &Waits) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let reporter = Arc::new(Reporter::new(waits.clone()));
         Self {
-            layouts: Cache::new(memory_bytes / 16),
-            extents: Cache::new(cache_bytes),
-            transaction_indexes: Cache::new(memory_bytes / 16),
-            aborted: Cache::new(memory_bytes / 16),
-            lookups: Cache::new(0),
-            read_ahead: Budget::new(cache_bytes / 2),
-            memory: Budget::new(memory_bytes / 4 * 3),
+            schedule: Mutex::new(Schedule::new(memory_bytes / 64 * 37)),
+            index_memory: Budget::new(memory_bytes / 8),
+            response_memory: Budget::new(memory_bytes / 8),
+            layouts: Cache::new(memory_bytes / 8, &reporter),
+            transaction_indexes: Cache::new(memory_bytes / 64, &reporter),
+            aborted: Cache::new(memory_bytes / 64, &reporter),
+            without_aborts: Cache::new(memory_bytes / 64, &reporter),
+            lookups: Cache::new(0, &reporter),
+            schedule_changed: Notify::new(),
+            download_ended: Notify::new(),
+            reporter,
             threads: Semaphore::new(cores.div_ceil(2)),
             pacer: Pacer::default(),
         }
     }
-}
 
-/// The manifest of a segment, and its extents.
-pub struct Layout {
-    pub segment: Arc<RemoteSegment>,
-    pub name: ObjectName,
-    indexes: IndexRanges,
-    decoder: ChunkDecoder,
-    /// The last offset of the first batch of each extent, and its position. The first entry is the start of the segment.
-    starts: Vec<(i64, u64)>,
-}
-
-pub struct Extent {
-    pub file: Arc<File>,
-    pub size_bytes: u64,
-    pub offsets: Range<i64>,
-    pub has_transactions: bool,
-    /// Positions of some batches, each with the end offset of the batch before it.
-    marks: Vec<(i64, u64)>,
-    /// Number of extents that were read ahead together with this one.
-    pub window: usize,
-    pub read_ahead_permit: Mutex<Option<OwnedSemaphorePermit>>,
-    pub has_started_read_ahead: AtomicBool,
-}
-
-impl Layout {
-    pub fn extent_count(&self) -> usize {
-        self.starts.len()
-    }
-
-    /// Returns the extent at which the search for an offset starts.
-    pub fn extent_of(&self, offset: i64) -> usize {
-        self.starts
-            .partition_point(|(start, _)| *start <= offset)
-            .saturating_sub(1)
-    }
-
-    pub fn positions(&self, extent: usize) -> Range<u64> {
-        let start = |extent| {
-            self.starts
-                .get(extent)
-                .map_or(self.decoder.file_bytes, |(_, position): &(_, _)| *position)
-        };
-        start(extent)..start(extent + 1)
-    }
-
-    pub fn weight_of(&self, extent: usize) -> u64 {
-        let positions = self.positions(extent);
-        (positions.end - positions.start).max(EXTENT_WEIGHT_MIN)
-    }
-
-    /// Two neighbouring extents both download the chunk at their boundary, so an extent has several chunks.
-    fn extent_bytes(&self) -> u64 {
-        let chunk_bytes = if self.decoder.transform.is_identity() {
-            0
-        } else {
-            self.decoder.chunk_bytes
-        };
-        (4 * chunk_bytes).clamp(EXTENT_BYTES, chunk_bytes.max(4 * EXTENT_BYTES))
-    }
-}
-
-impl Extent {
-    /// Returns a position from which the batch with `offset` is found.
-    pub fn position_before(&self, offset: i64) -> u64 {
-        let before = self
-            .marks
-            .iter()
-            .take(self.marks.partition_point(|(end, _)| *end <= offset));
-        before.map(|(_, position)| *position).next_back().unwrap_or(0)
-    }
-
-    /// Verifies the batches, which must be within `limits`. The checksum does not cover their offsets. Blocks.
-    fn verified(file: File, size_bytes: u64, limits: Range<i64>) -> Result<Self, String> {
-        let (mut offsets, mut marks, mut has_transactions) = (limits.start..limits.start, Vec::new(), false);
-        let (mut batches, mut marked_position) = (BatchIter::batches(&file, 0, size_bytes), 0);
-        while let Some(found) = batches.next_complete() {
-            let (found, bytes) = found.map_err(|error| error.to_string())?;
-            let first_offset = found.batch.first_offset(bytes);
-            if first_offset < offsets.end || found.batch.next_offset() > limits.end {
-                return Err(format!("the batch with offset {first_offset} is out of order"));
-            }
-            if found.position == 0 {
-                offsets.start = first_offset;
-            } else if found.position - marked_position >= MARK_INTERVAL_BYTES {
-                marks.push((offsets.end, found.position));
-                marked_position = found.position;
-            }
-            offsets.end = found.batch.next_offset();
-            has_transactions |= matches!(found.batch, AnyBatch::Current(header) if header.is_transactional());
+    /// See [`Schedule::release`].
+    pub fn release(&self, key: ExtentKey) {
+        let mut schedule = self.schedule.lock();
+        if schedule.release(key) && schedule.has_queue() {
+            self.schedule_changed.notify_one();
         }
-        drop(batches);
-        Ok(Self {
-            file: Arc::new(file),
-            size_bytes,
-            offsets,
-            has_transactions,
-            marks,
-            window: 0,
-            read_ahead_permit: Mutex::new(None),
-            has_started_read_ahead: AtomicBool::new(false),
-        })
-    }
-}
-
-impl Weighted for Layout {
-    fn weight_bytes(&self) -> Option<u64> {
-        Some((2048 + size_of_val(self.starts.as_slice()) + self.decoder.memory_bytes()) as u64)
-    }
-}
-
-impl Weighted for Extent {
-    fn weight_bytes(&self) -> Option<u64> {
-        Some(self.size_bytes.max(EXTENT_WEIGHT_MIN))
     }
 }
 
@@ -203,6 +112,28 @@ impl Weighted for () {
 }
 
 impl Tier {
+    /// Starts the queued downloads. Never returns.
+    pub(crate) async fn run_downloads(self: Arc<Self>) {
+        let mut checked_at = Instant::now();
+        loop {
+            let (now, mut expiring) = (Instant::now(), Vec::new());
+            let (admitted, has_queue) = {
+                let mut schedule = self.downloads.schedule.lock();
+                if now >= checked_at + BUSY_INTERVAL {
+                    expiring.extend(schedule.expiring(now).map(|download| download.partition.clone()));
+                    self.waits.expire();
+                    checked_at = now;
+                }
+                (schedule.admit(now), schedule.has_queue())
+            };
+            admitted.into_iter().for_each(|download| self.start(download));
+            // The requests that still wait read again, which keeps their downloads in the queue.
+            expiring.iter().for_each(|partition| partition.wake_waiters());
+            let interval = if has_queue { BUSY_INTERVAL } else { IDLE_INTERVAL };
+            let _ = timeout(interval, self.downloads.schedule_changed.notified()).await;
+        }
+    }
+
     pub(crate) fn layout(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -218,30 +149,116 @@ impl Tier {
         })
     }
 
-    /// `read_ahead` has the window and the permit if no reader waits for the extent yet.
+    /// Returns an extent, or queues its download. The end of that wakes the requests that wait for `partition`.
     pub(crate) fn extent(
-        self: &Arc<Self>,
+        &self,
         partition: &Arc<Partition>,
         layout: &Arc<Layout>,
         number: usize,
-        read_ahead: Option<(usize, OwnedSemaphorePermit)>,
-    ) -> Entry<Extent> {
-        self.downloads
-            .extents
-            .get((layout.segment.id, number), partition, || {
-                let (tier, partition, layout) = (self.clone(), partition.clone(), layout.clone());
-                async move {
-                    let extent = tier.load_extent(layout, number).await;
-                    let bytes = extent.as_ref().map_or(0, |extent| extent.size_bytes);
-                    partition.update_remote_stats(|stats| stats.fetches.record(extent.is_ok(), bytes));
-                    let (window, permit) = read_ahead.unzip();
-                    Ok(Extent {
-                        window: window.unwrap_or(0),
-                        read_ahead_permit: Mutex::new(permit),
-                        ..extent?
-                    })
-                }
-            })
+    ) -> Lookup<Arc<Extent>> {
+        let (key, cost) = (
+            (layout.segment.id, number),
+            layout.cost(&layout.positions(number)),
+        );
+        if cost.kept_bytes > EXTENT_BYTES_MAX.max(2 * layout.extent_bytes()) {
+            let why = format!(
+                "the batch at byte {} of the segment is invalid or too large",
+                layout.positions(number).start
+            );
+            return Lookup::Failed(TierError::damaged(&layout.name.key(LOG))(why));
+        }
+        let found = self
+            .downloads
+            .schedule
+            .lock()
+            .request(key, cost, Instant::now(), || {
+                self.downloads.schedule_changed.notify_one();
+                self.new_download(partition, layout, number)
+            });
+        if let Lookup::Ready(extent) = &found {
+            layout.set_end(number, extent.offsets.end);
+        }
+        found
+    }
+
+    pub(crate) async fn wait_for_extent(
+        &self,
+        partition: &Arc<Partition>,
+        layout: &Arc<Layout>,
+        number: usize,
+    ) -> Result<Arc<Extent>> {
+        loop {
+            let ended = self.downloads.download_ended.notified();
+            match self.extent(partition, layout, number) {
+                Lookup::Ready(extent) => return Ok(extent),
+                Lookup::Failed(error) => return Err(error),
+                Lookup::Pending(_) => drop(timeout(LEASE / 4, ended).await),
+            }
+        }
+    }
+
+    /// Starts the downloads of these extents, as far as the link and the memory have room. Returns whether they have.
+    pub(crate) fn read_extents_ahead(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        layout: &Arc<Layout>,
+        numbers: Range<usize>,
+        window: usize,
+    ) -> bool {
+        let now = Instant::now();
+        for number in numbers.start..numbers.end.min(layout.extent_count()) {
+            let (key, cost) = (
+                (layout.segment.id, number),
+                layout.cost(&layout.positions(number)),
+            );
+            let mut schedule = self.downloads.schedule.lock();
+            if schedule.read_ahead(key, cost, window, now) {
+                drop(schedule);
+                self.start(self.new_download(partition, layout, number));
+            } else if !schedule.has(key) {
+                return false;
+            }
+        }
+        true
+    }
+
+    fn new_download(&self, partition: &Arc<Partition>, layout: &Arc<Layout>, number: usize) -> Download {
+        Download {
+            partition: partition.clone(),
+            layout: layout.clone(),
+            number,
+            wait: self.waits.begin(partition, WaitKind::Read),
+        }
+    }
+
+    /// The download runs to its end even if its requests have ended, so a reader makes progress however slow the store is.
+    fn start(self: &Arc<Self>, download: Download) {
+        let tier = self.clone();
+        self.runtime.spawn(async move {
+            let Download {
+                partition,
+                layout,
+                number,
+                wait,
+            } = download;
+            let result = wait
+                .during(without_panic(tier.load_extent(&layout, number)))
+                .await;
+            let bytes = result
+                .as_ref()
+                .map_or(0, |(extent, _)| extent.batches.len() as u64);
+            partition.update_remote_stats(|stats| stats.fetches.record(result.is_ok(), bytes));
+            let (downloads, error) = (&tier.downloads, result.as_ref().err().cloned());
+            let is_retry =
+                downloads
+                    .schedule
+                    .lock()
+                    .finish((layout.segment.id, number), result, Instant::now());
+            downloads.reporter.report(&partition, error.as_ref(), is_retry);
+            partition.wake_waiters();
+            downloads.download_ended.notify_waiters();
+            downloads.schedule_changed.notify_one();
+        });
     }
 
     pub(crate) fn transaction_index(
@@ -262,149 +279,60 @@ impl Tier {
 
     /// Downloads an index. It is not cached.
     pub(crate) async fn index(&self, layout: &Layout, kind: IndexKind) -> Result<Vec<u8>> {
-        let size_bytes = layout.indexes.of(kind).size;
-        let _memory = self.downloads.memory.acquire(2 * u64::from(size_bytes)).await;
         let cipher = layout.decoder.transform.cipher.as_ref();
+        let copies = 1 + u64::from(cipher.is_some());
+        let _memory = self
+            .downloads
+            .index_memory
+            .acquire(copies * u64::from(layout.indexes.of(kind).size))
+            .await;
         self.store
             .index(&layout.name.key(INDEXES), &layout.indexes, cipher, kind)
             .await
     }
 
-    async fn load_layout(
-        self: &Arc<Self>,
-        partition: &Partition,
-        segment: Arc<RemoteSegment>,
-    ) -> Result<Layout> {
-        let (tier, name) = (
-            self.clone(),
-            self.store.name(partition.id(), partition.name(), &segment),
-        );
-        let key = name.key(MANIFEST);
-        let manifest = self.store.manifest(&key).await?;
-        let mut layout = self
-            .decode(move || {
-                let manifest: Manifest =
-                    serde_json::from_slice(&manifest).map_err(TierError::damaged(&key))?;
-                let cipher = manifest
-                    .encryption
-                    .map(|wrapped| tier.store.keys.open(&wrapped))
-                    .transpose();
-                let decoder = cipher.and_then(|cipher| {
-                    ChunkDecoder::new(
-                        &manifest.chunk_index,
-                        Transform {
-                            is_compressed: manifest.compression,
-                            cipher,
-                        },
-                    )
-                });
-                let decoder = decoder.map_err(TierError::damaged(&key))?;
-                if decoder.file_bytes != u64::from(segment.size_bytes) {
-                    return Err(TierError::damaged(&key)(
-                        "the size of the segment differs from its metadata",
-                    ));
-                }
-                let starts = vec![(segment.offsets.start, 0)];
-                Ok(Layout {
-                    segment,
-                    name,
-                    indexes: manifest.segment_indexes,
-                    decoder,
-                    starts,
-                })
-            })
+    /// Also returns the duration of the transfer.
+    async fn load_extent(&self, layout: &Arc<Layout>, number: usize) -> Result<(Arc<Extent>, Duration)> {
+        let (positions, offsets) = (layout.positions(number), layout.segment.offsets.clone());
+        let (batches, duration) = self.download(layout, positions.clone()).await?;
+        let extent = self
+            .decode(move || Ok(Extent::verified(batches, offsets)))
             .await?;
-        let (extent_bytes, file_bytes, offsets) = (
-            layout.extent_bytes(),
-            layout.decoder.file_bytes,
-            layout.segment.offsets.clone(),
-        );
-        if file_bytes > extent_bytes {
-            let index = self.index(&layout, IndexKind::Offset).await?;
-            for (offset, position) in offset_entries(&index, offsets.start) {
-                let (last_offset, last_position) = layout.starts.last().copied().unwrap_or_default();
-                if (last_position + extent_bytes..file_bytes).contains(&position)
-                    && (last_offset + 1..offsets.end).contains(&offset)
-                {
-                    layout.starts.push((offset, position));
-                }
-            }
-        }
-        Ok(layout)
+        let extent = extent.map_err(|why| {
+            let why = format!("in the range from byte {} of the segment: {why}", positions.start);
+            TierError::damaged(&layout.name.key(LOG))(why)
+        })?;
+        layout.set_end(number, extent.offsets.end);
+        Ok((Arc::new(extent), duration))
     }
 
-    async fn load_extent(self: &Arc<Self>, layout: Arc<Layout>, number: usize) -> Result<Extent> {
-        let (positions, key, mut file) = (layout.positions(number), layout.name.key(LOG), None);
-        // An extent needs several requests only if its batches or the gaps of the index are very large.
-        let request_bytes = 2 * layout.extent_bytes();
-        for start in positions.clone().step_by(request_bytes as usize) {
-            let plain = start..positions.end.min(start + request_bytes);
-            let stored = layout.decoder.stored_range(&plain);
-            let stored_bytes = stored.end - stored.start;
-            let rate = self
-                .replicas
-                .config()
-                .get(keys::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND);
-            self.downloads.pacer.wait(stored_bytes, rate).await;
-            let _memory = self.downloads.memory.acquire(stored_bytes).await;
-            let stored = self.store.get_range(&key, stored).await?;
-            let (tier, layout) = (self.clone(), layout.clone());
-            file = Some(
-                self.decode(move || tier.append_to_cache(file, &layout, &plain, &stored))
-                    .await?,
-            );
+    /// Returns a range of the segment file, and the duration of its transfer. The caller must have reserved the memory.
+    pub(crate) async fn download(
+        &self,
+        layout: &Arc<Layout>,
+        plain: Range<u64>,
+    ) -> Result<(Bytes, Duration)> {
+        let (key, stored) = (layout.name.key(LOG), layout.decoder.stored_range(&plain));
+        let rate = (self.replicas.config()).get(keys::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND);
+        self.downloads.pacer.wait(stored.end - stored.start, rate).await;
+        let start = Instant::now();
+        let stored = self.store.get_range(&key, stored).await?;
+        let (duration, layout) = (start.elapsed(), layout.clone());
+        if layout.decoder.transform.is_identity() {
+            return Ok((stored, duration));
         }
-        let (tier, offsets) = (self.clone(), layout.segment.offsets.clone());
         self.decode(move || {
-            let file = file.map_or_else(|| tier.create_cache_file(), Ok)?;
-            let extent = Extent::verified(file, positions.end - positions.start, offsets);
-            extent.map_err(|why| {
-                TierError::damaged(&key)(format!(
-                    "in the range from byte {} of the segment: {why}",
-                    positions.start
-                ))
-            })
+            let mut bytes = Vec::with_capacity((plain.end - plain.start) as usize);
+            let decoded = layout
+                .decoder
+                .decode(&plain, &stored, |part| bytes.extend_from_slice(part));
+            decoded.map_err(TierError::damaged(&key))?;
+            Ok((bytes.into(), duration))
         })
         .await
     }
 
-    /// Blocks.
-    fn append_to_cache(
-        &self,
-        file: Option<File>,
-        layout: &Layout,
-        plain: &Range<u64>,
-        stored: &[u8],
-    ) -> Result<File> {
-        let (mut file, mut written) = (file.map_or_else(|| self.create_cache_file(), Ok)?, Ok(()));
-        let decoded = layout.decoder.decode(plain, stored, |bytes| {
-            if written.is_ok() {
-                written = file.write_all(bytes);
-            }
-        });
-        decoded.map_err(TierError::damaged(&layout.name.key(LOG)))?;
-        written.map(|()| file).map_err(|error| {
-            // The disk may be full, and the logs need the space more.
-            self.downloads.extents.clear();
-            TierError::Local(format!("failed to write to the cache: {error}"))
-        })
-    }
-
-    fn create_cache_file(&self) -> Result<File> {
-        let online = self
-            .replicas
-            .log_dirs()
-            .dirs()
-            .iter()
-            .filter(|dir| !dir.is_offline());
-        let mut created = Err(std::io::Error::other("all log directories are offline"));
-        for dir in online {
-            created = created.or_else(|_| tempfile::tempfile_in(dir.path()));
-        }
-        created.map_err(|error| TierError::Local(format!("failed to create a file for the cache: {error}")))
-    }
-
-    /// Runs the CPU work and the disk I/O of a read.
+    /// Runs the CPU work of a read.
     pub(crate) async fn decode<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T> + Send + 'static,

@@ -147,6 +147,8 @@ pub struct Comparison {
     pub missing: Vec<Finding>,
     /// The objects of segments that the metadata does not list.
     pub orphaned: Vec<Finding>,
+    /// The objects of segments whose deletion has started, or whose topic is no longer tiered.
+    pub undeleted: Vec<Finding>,
 }
 
 #[derive(Debug, Serialize)]
@@ -163,7 +165,7 @@ pub struct Finding {
 impl Comparison {
     /// Removes the findings for segments whose state has changed during the comparison.
     pub fn ignore(&mut self, changed: &HashSet<Uuid>) {
-        for findings in [&mut self.missing, &mut self.orphaned] {
+        for findings in [&mut self.missing, &mut self.orphaned, &mut self.undeleted] {
             findings.retain(|finding| !changed.contains(&finding.segment));
         }
     }
@@ -210,8 +212,14 @@ impl RemoteStore {
     }
 
     /// Compares the objects of a topic with `catalog`. Brokers may copy and delete segments meanwhile, so the caller must then read the
-    /// new metadata records, and call [`Comparison::ignore`].
-    pub async fn compare(&self, topic: &StoredTopic, catalog: &Catalog) -> Result<Comparison> {
+    /// new metadata records, and call [`Comparison::ignore`]. If `is_disabled`, the topic is no longer tiered, and all its
+    /// segments should be deleted.
+    pub async fn compare(
+        &self,
+        topic: &StoredTopic,
+        catalog: &Catalog,
+        is_disabled: bool,
+    ) -> Result<Comparison> {
         let listing = self.listing(topic).await?;
         let stored = &listing.segments;
         let finding = |key, segment: SegmentKey, end_offset| Finding {
@@ -221,14 +229,17 @@ impl RemoteStore {
             end_offset,
             segment: segment.id,
         };
-        let mut orphaned = Vec::new();
+        let (mut orphaned, mut undeleted) = (Vec::new(), Vec::new());
         for (segment, sizes) in stored {
-            if catalog.state(topic.id, segment.partition, segment.id).is_none() {
-                let found = SUFFIXES.iter().zip(sizes).filter(|(_, size)| size.is_some());
-                orphaned.extend(
-                    found.map(|(suffix, _)| finding(self.key_of(topic, *segment, suffix), *segment, None)),
-                );
-            }
+            let findings = match catalog.state(topic.id, segment.partition, segment.id) {
+                None => &mut orphaned,
+                Some(state) if is_disabled || state == State::DeleteStarted => &mut undeleted,
+                Some(_) => continue,
+            };
+            let found = SUFFIXES.iter().zip(sizes).filter(|(_, size)| size.is_some());
+            findings.extend(
+                found.map(|(suffix, _)| finding(self.key_of(topic, *segment, suffix), *segment, None)),
+            );
         }
         let mut unlisted = Vec::new();
         for (id, segments) in catalog
@@ -258,6 +269,7 @@ impl RemoteStore {
             size_bytes: listing.size_bytes(),
             missing: self.confirm_missing(unlisted).await?,
             orphaned,
+            undeleted,
         })
     }
 

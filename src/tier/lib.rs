@@ -4,8 +4,8 @@
 //! The partitions use this crate only through [`RemoteTier`](ottla_replica::remote::RemoteTier).
 //!
 //! Reading order: `format` (objects and records), `segments` (the remote segments of a partition, and which of them belong to a log),
-//! `metadata` (the topic), `store` and `backend` (the object store), `tasks` (which partitions need work), `maintenance` (retention and
-//! deletion), `copy`, `read`, `download` and `cache`, `follower`, `inventory` and `restore`.
+//! `metadata` (the topic), `store`, `backend` and `http` (the object store), `tasks` (which partitions need work), `maintenance` (retention and
+//! deletion), `copy` and `upload`, `read`, `layout` and `extent`, `download`, `schedule` and `cache`, `follower`, `waits`, `inventory` and `restore`.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -14,17 +14,23 @@ mod cache;
 mod copy;
 mod download;
 mod error;
+mod extent;
 mod follower;
 pub mod format;
+mod http;
 mod inventory;
+mod layout;
 mod limits;
 mod maintenance;
 mod metadata;
 mod read;
 mod restore;
+mod schedule;
 mod segments;
 mod store;
 mod tasks;
+mod upload;
+mod waits;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -47,6 +53,7 @@ pub use tasks::TierTasks;
 use download::Downloads;
 use limits::Pacer;
 use metadata::RemoteMetadata;
+use waits::Waits;
 
 /// Tiered storage of a broker.
 pub struct Tier {
@@ -58,6 +65,7 @@ pub struct Tier {
     /// One permit for each upload in progress.
     uploads: Semaphore,
     upload_pacer: Pacer,
+    waits: Waits,
     /// `remote.log.manager.task.interval.ms`
     interval: Duration,
     /// Reads also run on threads that are not part of the runtime.
@@ -76,12 +84,13 @@ impl Tier {
         let config = replicas.config();
         // Uploads and reads each get half of the memory.
         let memory_bytes = config.get(keys::OTTLA_TIERED_MEMORY_BYTES).unsigned_abs() / 2;
-        let cache_bytes = config.get(keys::OTTLA_TIERED_CACHE_BYTES).unsigned_abs();
+        let waits = Waits::default();
         let interval_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS);
         let topic = store.settings.metadata_topic;
         let tier = Arc::new(Self {
             metadata: RemoteMetadata::new(topic, replicas.clone(), controller, peers, clock.clone()),
-            downloads: Downloads::new(memory_bytes, cache_bytes),
+            downloads: Downloads::new(memory_bytes, &waits),
+            waits,
             uploads: Semaphore::new((memory_bytes / copy::memory_bytes(&store.settings)).max(1) as usize),
             upload_pacer: Pacer::default(),
             runtime: Handle::current(),

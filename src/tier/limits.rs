@@ -1,11 +1,119 @@
-//! Limits for the memory and the rate of transfers.
+//! Limits for the memory, the rate and the concurrency of transfers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
+
+/// Time after which a request without progress fails.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Rate that is assumed for bytes whose progress cannot be observed.
+const UNOBSERVED_BYTES_PER_SECOND: u64 = 128 << 10;
+/// A transfer that takes longer shows that too many share the link.
+const SLOW_TRANSFER: Duration = Duration::from_secs(10);
+
+/// Returns the time after which a request fails if it shows no progress while it transfers these bytes.
+pub fn stall_timeout(unobserved_bytes: u64) -> Duration {
+    STALL_TIMEOUT + Duration::from_secs(unobserved_bytes / UNOBSERVED_BYTES_PER_SECOND)
+}
+
+/// The bytes in flight in one direction. Their limit grows while the transfers are fast, and is halved by each slow one.
+pub struct InFlight {
+    bytes: u64,
+    limit_bytes: u64,
+    limit_bytes_min: u64,
+}
+
+impl InFlight {
+    pub fn new(limit_bytes: u64, limit_bytes_min: u64) -> Self {
+        Self {
+            bytes: 0,
+            limit_bytes,
+            limit_bytes_min,
+        }
+    }
+
+    /// Returns whether another transfer of any size may start.
+    pub fn has_room(&self) -> bool {
+        self.bytes < self.limit_bytes
+    }
+
+    pub fn start(&mut self, bytes: u64) {
+        self.bytes += bytes;
+    }
+
+    /// `duration` is `None` if it says nothing about the link.
+    pub fn finish(&mut self, bytes: u64, duration: Option<Duration>) {
+        match duration {
+            Some(duration) if duration > SLOW_TRANSFER => {
+                self.limit_bytes = (self.limit_bytes / 2).max(self.limit_bytes_min)
+            }
+            Some(duration) if duration < SLOW_TRANSFER / 2 && 2 * self.bytes >= self.limit_bytes => {
+                self.limit_bytes += bytes
+            }
+            _ => {}
+        }
+        self.bytes -= bytes;
+    }
+}
+
+/// Starts transfers in the order of their arrival, within an [`InFlight`] limit.
+pub struct Link {
+    in_flight: Mutex<InFlight>,
+    /// Held by the next transfer while it waits.
+    turn: tokio::sync::Mutex<()>,
+    finished: Notify,
+}
+
+/// Ends a transfer, also if it is cancelled.
+struct Transfer<'a> {
+    link: &'a Link,
+    bytes: u64,
+    duration: Option<Duration>,
+}
+
+impl Link {
+    pub fn new(in_flight: InFlight) -> Self {
+        Self {
+            in_flight: Mutex::new(in_flight),
+            turn: tokio::sync::Mutex::default(),
+            finished: Notify::new(),
+        }
+    }
+
+    pub async fn transfer<T, E>(
+        &self,
+        bytes: u64,
+        request: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let turn = self.turn.lock().await;
+        while !self.in_flight.lock().has_room() {
+            self.finished.notified().await;
+        }
+        self.in_flight.lock().start(bytes);
+        drop(turn);
+        let mut transfer = Transfer {
+            link: self,
+            bytes,
+            duration: None,
+        };
+        let start = Instant::now();
+        let result = request.await;
+        transfer.duration =
+            Some(start.elapsed()).filter(|duration| result.is_ok() || *duration > SLOW_TRANSFER);
+        drop(transfer);
+        result
+    }
+}
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        self.link.in_flight.lock().finish(self.bytes, self.duration);
+        self.link.finished.notify_one();
+    }
+}
 
 /// Spreads transfers over time, so that they keep a rate.
 #[derive(Default)]
@@ -63,5 +171,38 @@ impl Budget {
 
     fn permits(&self, bytes: u64) -> u32 {
         bytes.div_ceil(1 << 10).min(self.total_kib.into()) as u32
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures::future::join_all;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// Runs 40 transfers of one byte that each take `duration`. Returns the number in flight when the last one starts.
+    async fn concurrency(link: &Link, duration: Duration) -> u32 {
+        let (running, last) = (Cell::new(0), Cell::new(0));
+        let request = async || {
+            running.set(running.get() + 1);
+            last.set(running.get());
+            sleep(duration).await;
+            running.set(running.get() - 1);
+            Ok::<_, ()>(())
+        };
+        join_all((0..40).map(|_| link.transfer(1, request()))).await;
+        last.get()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn concurrency_follows_the_speed_of_the_link() {
+        let link = Link::new(InFlight::new(2, 1));
+        assert!(concurrency(&link, Duration::from_secs(1)).await >= 8);
+        assert_eq!(concurrency(&link, 2 * SLOW_TRANSFER).await, 1);
+        assert!(concurrency(&link, Duration::from_secs(1)).await >= 8);
+        assert_eq!(link.in_flight.lock().bytes, 0);
     }
 }

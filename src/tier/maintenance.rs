@@ -9,13 +9,15 @@ use std::sync::Arc;
 use futures::{TryStreamExt as _, stream};
 use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_replica::Partition;
+use ottla_replica::remote::WaitKind;
 use ottla_storage::LogConfig;
 
-use crate::copy::{Attempt, due_segments, segment_id};
+use crate::copy::{Attempt, DueSegment, due_segments, segment_id};
 use crate::error::{Result, TierError};
 use crate::format::records::{MetadataRecord, ObjectName, State, UpdateRecord};
 use crate::segments::{Lineage, PartitionSegments, RemoteSegment, Retention};
 use crate::store::{MANIFEST, SUFFIXES};
+use crate::waits::Wait;
 use crate::{Tier, blocking};
 
 /// Number of segments whose deletion shares the writes to the metadata topic.
@@ -29,6 +31,14 @@ const PROBED_SEGMENTS: usize = 3;
 pub struct Progress {
     is_store_verified: bool,
     attempt: Option<Attempt>,
+    /// The first offset of the open transaction for which the next copy waits.
+    transaction: Option<(i64, Wait)>,
+}
+
+impl Progress {
+    pub fn awaited_transaction(&self) -> Option<i64> {
+        self.transaction.as_ref().map(|(first_offset, _)| *first_offset)
+    }
 }
 
 impl Tier {
@@ -48,34 +58,76 @@ impl Tier {
             // The lag is also reported while the metadata is not available.
             let (tier, here) = (self.clone(), partition.clone());
             let next = blocking(move || tier.update_tiered_end(&here)).await?;
-            is_current.clone()?;
-            if !partition.is_leader() {
-                return Ok(());
+            self.track_transaction(partition, next.as_ref(), progress);
+            let next = next.filter(|next| next.is_stable);
+            let wait = next
+                .is_some()
+                .then(|| self.waits.begin(partition, WaitKind::Copy));
+            let step = async {
+                is_current.clone()?;
+                self.step(partition, next, progress, &mut deletion).await
+            };
+            let has_more = step.await;
+            match wait {
+                Some(wait) => wait.end(&has_more),
+                None => self.waits.record_progress(id, WaitKind::Copy),
             }
-            // A file system can be unmounted at any time, so each copy is preceded by a check.
-            if !progress.is_store_verified || next.is_some() {
-                self.verify_store(partition).await?;
-                progress.is_store_verified = true;
+            if !has_more? {
+                break;
             }
-            // A store that denies deletions must not stop the copies.
-            if deletion.is_ok() {
-                deletion = self.expire(partition).await;
-            }
-            match next.filter(|(_, end)| *end > partition.log().log_start_offset()) {
-                Some((base_offset, _)) => {
-                    let copied = self.copy(partition, base_offset, &mut progress.attempt).await;
-                    let bytes = *copied.as_ref().unwrap_or(&0);
-                    partition.update_remote_stats(|stats| stats.copies.record(copied.is_ok(), bytes));
-                    copied?;
-                    self.check_progress(partition, base_offset)?;
-                }
-                None if deletion == Ok(true) => {}
-                None => break,
-            }
+        }
+        if !partition.is_leader() {
+            return Ok(());
         }
         deletion?;
         let (tier, partition) = (self.clone(), partition.clone());
         blocking(move || tier.check_complete(&partition)).await
+    }
+
+    /// Deletes some segments, and copies `next`. Returns whether there may be more work. `deletion` is the result of the last deletion.
+    async fn step(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        next: Option<DueSegment>,
+        progress: &mut Progress,
+        deletion: &mut Result<bool>,
+    ) -> Result<bool> {
+        if !partition.is_leader() {
+            return Ok(false);
+        }
+        // A file system can be unmounted at any time, so each copy is preceded by a check.
+        if !progress.is_store_verified || next.is_some() {
+            self.verify_store(partition).await?;
+            progress.is_store_verified = true;
+        }
+        // A store that denies deletions must not stop the copies.
+        if deletion.is_ok() {
+            *deletion = self.expire(partition).await;
+        }
+        let Some(next) = next.filter(|next| next.offsets.end > partition.log().log_start_offset()) else {
+            return Ok(*deletion == Ok(true));
+        };
+        let copied = self
+            .copy(partition, next.offsets.start, &mut progress.attempt)
+            .await;
+        let bytes = *copied.as_ref().unwrap_or(&0);
+        partition.update_remote_stats(|stats| stats.copies.record(copied.is_ok(), bytes));
+        copied?;
+        self.check_progress(partition, next.offsets.start).map(|()| true)
+    }
+
+    fn track_transaction(&self, partition: &Partition, next: Option<&DueSegment>, progress: &mut Progress) {
+        let log = partition.log();
+        // Without an open transaction, the last stable offset is at least this high watermark.
+        let (high_watermark, first_offset) = (log.high_watermark(), log.last_stable_offset());
+        let is_waiting = next.is_some_and(|next| !next.is_stable) && first_offset < high_watermark;
+        if progress.awaited_transaction() != is_waiting.then_some(first_offset) {
+            let wait = || {
+                self.waits
+                    .begin(partition, WaitKind::Transaction { first_offset })
+            };
+            progress.transaction = is_waiting.then(|| (first_offset, wait()));
+        }
     }
 
     /// Fails if the log has offsets that are in neither tier. Blocks.
@@ -101,8 +153,8 @@ impl Tier {
             .ok_or_else(|| TierError::local("the copied segment does not match the leader epochs of the log"))
     }
 
-    /// Updates the log and the metrics from the metadata. Returns the offsets of the next segment to copy. Blocks.
-    fn update_tiered_end(&self, partition: &Partition) -> Result<Option<(i64, i64)>> {
+    /// Updates the log and the metrics from the metadata. Returns the next segment to copy. Blocks.
+    fn update_tiered_end(&self, partition: &Partition) -> Result<Option<DueSegment>> {
         let (log, is_leader) = (partition.log(), partition.is_leader());
         let (truncations, lineage) = (log.truncations(), Lineage::of(&log));
         let end = self.metadata.with(partition.id(), |segments| {
@@ -131,9 +183,7 @@ impl Tier {
             stats.copy_lag_segments = due.len() as u64;
             stats.copy_lag_bytes = due.iter().map(|segment| segment.size_bytes).sum();
         });
-        Ok(due
-            .first()
-            .map(|segment| (segment.offsets.start, segment.offsets.end)))
+        Ok(due.into_iter().next())
     }
 
     /// Fails if the newest segments are all missing, as they are with a wrong bucket or prefix. Copies would then be unreadable for the other
@@ -287,21 +337,34 @@ impl Tier {
             (segments.name.clone(), started.cloned().collect::<Vec<_>>())
         });
         if started.is_empty() {
+            self.waits.record_progress(id, WaitKind::Deletion);
             return Ok(false);
         }
-        self.store.check_root().await?;
-        let names = started.iter().map(|segment| self.store.name(id, &name, segment));
+        let wait = self.waits.begin_by_id(id, &name, WaitKind::Deletion);
+        wait.during(self.delete_objects(id, &name, &started))
+            .await
+            .map(|()| true)
+    }
+
+    async fn delete_objects(
+        &self,
+        id: TopicIdPartition,
+        name: &TopicPartition,
+        started: &[Arc<RemoteSegment>],
+    ) -> Result<()> {
+        self.store.prepare_deletions().await?;
+        let names = started.iter().map(|segment| self.store.name(id, name, segment));
         let delete = |name: ObjectName| async move {
             for suffix in SUFFIXES {
                 self.store.delete(&name.key(suffix)).await?;
             }
+            self.waits.record_progress(id, WaitKind::Deletion);
             Ok::<_, TierError>(())
         };
         stream::iter(names.map(Ok).collect::<Vec<_>>())
             .try_for_each_concurrent(DELETES_IN_FLIGHT, delete)
             .await?;
-        self.set_state(id, &started, State::DeleteFinished).await?;
-        Ok(true)
+        self.set_state(id, started, State::DeleteFinished).await
     }
 
     async fn set_state(

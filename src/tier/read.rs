@@ -1,36 +1,36 @@
 //! Reads of consumers, and lookups by timestamp.
 //!
-//! A read never waits for the store. It starts the downloads that it needs, and the request waits like one at the log end. A reader
-//! that continues through an extent starts the download of the following ones, in a window that doubles each time.
+//! A read never waits for the store. It queues the downloads that it needs, and the request waits like one at the log end. A reader
+//! that continues through an extent starts the download of the following ones.
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use ottla_base::FileSlice;
-use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
-use ottla_replica::remote::RemoteTier;
+use ottla_replica::remote::{RemoteTier, RemoteWait, WaitKind};
 use ottla_replica::{FetchPosition, Partition, ReplicaError};
-use ottla_storage::batch::find_record;
-use ottla_storage::batch_iter::{BatchIter, BatchIterError, PositionedBatch};
-use ottla_storage::{
-    AbortedRange, Blocking, FoundTimestamp, LogPrefix, ReadBound, ReadError, ReadOptions, ReadResult,
-    StorageError,
-};
+use ottla_storage::batch_iter::PositionedBatch;
+use ottla_storage::{AbortedRange, FoundTimestamp, LogPrefix, ReadBound, ReadError, ReadOptions, ReadResult};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::cache::{Entry, Weighted};
-use crate::download::{EXTENT_BYTES, Extent, Layout};
 use crate::error::{Result, TierError};
+use crate::extent::Extent;
 use crate::format::indexes::time_entries;
 use crate::format::manifest::IndexKind;
+use crate::layout::Layout;
+use crate::schedule::Lookup;
 use crate::segments::{Lineage, Located, RemoteSegment};
 use crate::store::LOG;
 use crate::{Tier, blocking};
 
-/// Maximum number of extents that are read ahead for one reader.
-const WINDOW_MAX: usize = 16;
+/// Limits for the number of extents that are read ahead for one reader.
+const WINDOW_MIN: usize = 2;
+const WINDOW_MAX: usize = 64;
+/// Size of a response while the memory for responses is used up, unless its first batch is larger.
+const SMALL_RESPONSE_BYTES: usize = 256 << 10;
 
 /// The first batch of a read.
 struct Found {
@@ -38,6 +38,18 @@ struct Found {
     number: usize,
     extent: Arc<Extent>,
     first: PositionedBatch,
+}
+
+/// Records that count towards the memory for responses until they are sent.
+struct Counted {
+    records: Bytes,
+    _memory: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.records
+    }
 }
 
 impl RemoteTier for Tier {
@@ -64,7 +76,7 @@ impl RemoteTier for Tier {
                 ready(self.look_up_again(partition, offset))?;
                 return Err(ReplicaError::RemotePending);
             };
-            match self.first_batch(partition, &segment, offset, options.blocking)? {
+            match self.first_batch(partition, &segment, offset)? {
                 Some(found) if found.first.batch.last_offset() < end => {
                     return self.result(partition, &found, end.min(bound), options, empty);
                 }
@@ -93,37 +105,20 @@ impl RemoteTier for Tier {
         leader: i32,
         position: FetchPosition,
     ) -> BoxFuture<'static, Result<LogPrefix, ReplicaError>> {
-        let prefix = async move { self.prefix_for_follower(&partition, leader, position).await };
+        let wait = self.waits.begin(&partition, WaitKind::Follower);
+        let prefix = wait.during(async move { self.prefix_for_follower(&partition, leader, position).await });
         prefix
             .map(|prefix| prefix.map_err(|error| ReplicaError::Remote(error.to_string())))
             .boxed()
+    }
+
+    fn waits(&self) -> Vec<RemoteWait> {
+        self.waits.reported()
     }
 }
 
 fn ready<V: Weighted>(entry: Entry<V>) -> Result<Arc<V>, ReplicaError> {
     entry.now()?.ok_or(ReplicaError::RemotePending)
-}
-
-impl Extent {
-    /// Returns the first batch that ends at or after `offset`.
-    fn find(&self, offset: i64, blocking: Blocking) -> Result<Option<PositionedBatch>, ReplicaError> {
-        if offset >= self.offsets.end {
-            return Ok(None);
-        }
-        let headers = BatchIter::headers(&self.file, self.position_before(offset), self.size_bytes);
-        let mut headers = headers.with_blocking(blocking);
-        let mut all = std::iter::from_fn(|| headers.next_header());
-        let found = all.find(|found| {
-            found
-                .as_ref()
-                .ok()
-                .is_none_or(|found| found.batch.last_offset() >= offset)
-        });
-        found.transpose().map_err(|error| match error {
-            BatchIterError::WouldBlock => StorageError::WouldBlock.into(),
-            error => ReplicaError::Remote(format!("failed to read the cache: {error}")),
-        })
-    }
 }
 
 impl Tier {
@@ -158,18 +153,30 @@ impl Tier {
         partition: &Arc<Partition>,
         segment: &Arc<RemoteSegment>,
         offset: i64,
-        blocking: Blocking,
     ) -> Result<Option<Found>, ReplicaError> {
         let layout = ready(self.layout(partition, segment))?;
-        let extent = |number| ready(self.extent(partition, &layout, number, None));
+        let extent = |number| match self.extent(partition, &layout, number) {
+            Lookup::Ready(extent) => Ok(extent),
+            Lookup::Pending(None) => Err(ReplicaError::RemotePending),
+            Lookup::Pending(Some(error)) | Lookup::Failed(error) => Err(ReplicaError::from(error)),
+        };
         let mut start = layout.extent_of(offset);
+        if let Some(previous) = start.checked_sub(1) {
+            self.downloads.release((segment.id, previous));
+        }
         // The offset index has no checksum, so it may point past the batch.
-        while start > 0 && extent(start)?.offsets.start > offset {
+        while start > 0 && !layout.ends_before(start, offset) && extent(start)?.offsets.start > offset {
             start -= 1;
         }
         for number in start..layout.extent_count() {
+            if layout.ends_before(number, offset) {
+                self.downloads.release((segment.id, number));
+                continue;
+            }
             let extent = extent(number)?;
-            if let Some(first) = extent.find(offset, blocking)? {
+            let first = extent.batches_from(offset).next();
+            if let Some(first) = first {
+                let layout = layout.clone();
                 return Ok(Some(Found {
                     layout,
                     number,
@@ -191,12 +198,14 @@ impl Tier {
         mut result: ReadResult,
     ) -> Result<ReadResult, ReplicaError> {
         let Found { extent, first, .. } = found;
+        let (position, size_bytes) = (first.position as usize, extent.batches.len());
         let end_position = extent
-            .find(end, options.blocking)?
-            .map_or(extent.size_bytes, |batch| batch.position);
+            .batches_from(end)
+            .next()
+            .map_or(size_bytes, |batch| batch.position as usize);
         let first_bytes = first.batch.size_bytes();
         result.first_batch_too_large = first_bytes > options.max_bytes && !options.min_one_batch;
-        if end_position <= first.position || result.first_batch_too_large {
+        if end_position <= position || result.first_batch_too_large {
             return Ok(result);
         }
         if options.bound == ReadBound::LastStable && extent.has_transactions {
@@ -210,32 +219,40 @@ impl Tier {
                 .filter(|(_, marker_offset)| *marker_offset >= options.offset);
             result.aborted = Some(overlapping.map(|(range, _)| *range).collect());
         }
-        let len = options
-            .max_bytes
-            .max(first_bytes)
-            .min((end_position - first.position) as usize);
-        extent.read_ahead_permit.lock().take();
-        let is_sequential = extent.window > 0 || 2 * (first.position + len as u64) >= extent.size_bytes;
-        if is_sequential && !extent.has_started_read_ahead.swap(true, Ordering::Relaxed) {
-            self.read_ahead(partition, found);
-        }
-        let slice = FileSlice {
-            file: extent.file.clone(),
-            position: first.position,
-            len,
+        result.has_more = true;
+        let len = options.max_bytes.max(first_bytes).min(end_position - position);
+        // Clients that do not read their responses must not stop the others, so each response has some records.
+        let records = match self.downloads.response_memory.try_acquire(len as u64) {
+            Some(_memory) => Bytes::from_owner(Counted {
+                records: extent.part(position, len),
+                _memory,
+            }),
+            None if options.min_one_batch => {
+                extent.part(position, len.min(SMALL_RESPONSE_BYTES.max(first_bytes)))
+            }
+            None => return Ok(result),
         };
+        let (key, read_end) = ((found.layout.segment.id, found.number), position + records.len());
+        let window = (self.downloads.schedule.lock()).record_read(
+            key,
+            2 * read_end >= size_bytes,
+            read_end == size_bytes,
+        );
+        if let Some(window) = window {
+            self.read_ahead(partition, found, window.clamp(WINDOW_MIN, WINDOW_MAX));
+        }
         Ok(ReadResult {
-            slice: Some(slice),
+            downloaded: Some(records),
             first_offset: first.first_offset(),
-            has_more: true,
             ..result
         })
     }
 
-    fn read_ahead(self: &Arc<Self>, partition: &Arc<Partition>, found: &Found) {
-        let window = (2 * found.extent.window).clamp(2, WINDOW_MAX);
+    fn read_ahead(self: &Arc<Self>, partition: &Arc<Partition>, found: &Found, window: usize) {
         let next = found.number + 1;
-        self.start_extents(partition, &found.layout, next..next + window, window);
+        if !self.read_extents_ahead(partition, &found.layout, next..next + window, window) {
+            return;
+        }
         let mut remaining = (next + window).saturating_sub(found.layout.extent_count());
         let (log, mut offset) = (partition.log(), found.layout.segment.offsets.end);
         let lineage = Lineage::of(&log);
@@ -250,29 +267,30 @@ impl Tier {
             self.runtime.spawn(async move {
                 if let Ok(layout) = layout.wait().await {
                     let first = layout.extent_of(offset);
-                    tier.start_extents(&partition, &layout, first..first + remaining, window);
+                    tier.read_extents_ahead(&partition, &layout, first..first + remaining, window);
                 }
             });
-            remaining = remaining
-                .saturating_sub(u64::from(segment.size_bytes).div_ceil(EXTENT_BYTES).max(1) as usize);
+            let extents = u64::from(segment.size_bytes).div_ceil(found.layout.extent_bytes());
+            remaining = remaining.saturating_sub(extents.max(1) as usize);
             offset = end;
         }
     }
 
-    fn start_extents(
-        self: &Arc<Self>,
-        partition: &Arc<Partition>,
-        layout: &Arc<Layout>,
-        numbers: Range<usize>,
-        window: usize,
-    ) {
-        for number in numbers.start..numbers.end.min(layout.extent_count()) {
-            if !self.downloads.extents.has((layout.segment.id, number))
-                && let Some(permit) = self.downloads.read_ahead.try_acquire(layout.weight_of(number))
-            {
-                self.extent(partition, layout, number, Some((window, permit)));
-            }
-        }
+    /// Returns the remote offsets that are known to have no abort marker (KIP-1058), in order.
+    fn without_aborts(self: &Arc<Self>, partition: &Arc<Partition>) -> Entry<Vec<Range<i64>>> {
+        let (id, log) = (partition.id(), partition.log());
+        let remote = log.log_start_offset()..log.local_start_offset();
+        self.downloads
+            .without_aborts
+            .get((id, remote.end, log.truncations()), partition, || {
+                let (tier, partition) = (self.clone(), partition.clone());
+                blocking(move || {
+                    let lineage = Lineage::of(&partition.log());
+                    Ok(tier
+                        .metadata
+                        .with(id, |segments| segments.without_aborts(remote, &lineage)))
+                })
+            })
     }
 
     fn aborted(
@@ -295,9 +313,15 @@ impl Tier {
         offsets: Range<i64>,
     ) -> Result<Vec<(AbortedRange, i64)>> {
         let log = partition.log();
+        let without_aborts = self.without_aborts(partition).wait().await?;
         let (mut found, mut offset) = (Vec::new(), offsets.start);
         loop {
+            tokio::task::yield_now().await;
             offset = offset.max(log.log_start_offset());
+            let next = without_aborts.get(without_aborts.partition_point(|range| range.end <= offset));
+            offset = next
+                .filter(|range| range.start <= offset)
+                .map_or(offset, |range| range.end);
             let (markers, entries) = if offset < log.local_start_offset() {
                 let (segment, end) = self.locate(partition, offset).await?;
                 let mut entries = Arc::default();
@@ -352,6 +376,7 @@ impl Tier {
     ) -> Result<Option<FoundTimestamp>> {
         let mut offset = offsets.start;
         while offset < offsets.end {
+            tokio::task::coop::consume_budget().await;
             let located = self.locate(partition, offset).await;
             let log_start = partition.log().log_start_offset();
             if offset < log_start {
@@ -387,42 +412,22 @@ impl Tier {
             floor = older.last().map_or(floor, |(_, offset)| offset.max(floor));
         }
         for number in layout.extent_of(floor)..layout.extent_count() {
-            let extent = self.extent(partition, &layout, number, None).wait().await?;
+            let extent = self.wait_for_extent(partition, &layout, number).await?;
             let (offsets, key) = (offsets.clone(), layout.name.key(LOG));
-            let found = self
-                .decode(move || search_extent(&extent, offsets, timestamp).map_err(TierError::damaged(&key)));
+            // The search has its own reference, so the extent stays in memory only until another download needs the space.
+            self.downloads
+                .schedule
+                .lock()
+                .record_read((segment.id, number), false, true);
+            let found = self.decode(move || {
+                extent
+                    .search(offsets, timestamp)
+                    .map_err(TierError::damaged(&key))
+            });
             if let Some(found) = found.await? {
                 return Ok(Some(found));
             }
         }
         Ok(None)
     }
-}
-
-/// Blocks.
-fn search_extent(
-    extent: &Extent,
-    offsets: Range<i64>,
-    timestamp: i64,
-) -> Result<Option<FoundTimestamp>, String> {
-    let mut batches = BatchIter::batches(
-        &extent.file,
-        extent.position_before(offsets.start),
-        extent.size_bytes,
-    );
-    while let Some(next) = batches.next_complete() {
-        let (PositionedBatch { batch, .. }, bytes) = next.map_err(|error| error.to_string())?;
-        let is_wanted = |offset, time| time >= timestamp && offsets.contains(&offset);
-        if batch.max_timestamp() >= timestamp
-            && let Some((offset, timestamp)) = find_record(bytes, DECOMPRESSED_BATCH_BYTES_MAX, is_wanted)
-                .map_err(|error| error.to_string())?
-        {
-            return Ok(Some(FoundTimestamp {
-                offset,
-                timestamp,
-                leader_epoch: batch.leader_epoch(),
-            }));
-        }
-    }
-    Ok(None)
 }

@@ -12,6 +12,7 @@ use ottla_base::{TopicPartition, Uuid};
 use ottla_storage::{EpochStart, Log};
 
 use crate::format::records::{MetadataRecord, SegmentRecord, State, UpdateRecord};
+use crate::inventory::merged;
 
 /// The broker id in the metadata of a segment that `ottla tier restore` has copied.
 pub const RESTORED_BROKER_ID: i32 = -1;
@@ -243,6 +244,13 @@ impl PartitionSegments {
         found
     }
 
+    /// Returns the ranges of the log whose segments have no abort marker, in order. Offsets without a segment are in none of them.
+    pub fn without_aborts(&self, offsets: Range<i64>, lineage: &Lineage) -> Vec<Range<i64>> {
+        let segments = self.of_log(offsets.clone(), lineage).into_iter();
+        let without = segments.filter(|(segment, _)| !segment.may_have_aborts);
+        merged(without.map(|(segment, end)| segment.offsets.start..end.min(offsets.end)))
+    }
+
     /// Returns the first of the `offsets` of the log that no segment has.
     pub fn first_missing(&self, offsets: Range<i64>, lineage: &Lineage) -> Option<i64> {
         let mut offset = offsets.start;
@@ -407,6 +415,22 @@ mod tests {
             numbers(segments.of_log(0..20, &lineage(&[(0, 0)], 30))),
             [(1, 12), (3, 20)]
         );
+    }
+
+    #[test]
+    fn the_search_for_aborts_skips_neither_segments_with_aborts_nor_holes() {
+        let mut segments = finished(&[
+            (&[(0, 0)], 10),
+            (&[(0, 10)], 20),
+            (&[(0, 20)], 30),
+            (&[(0, 30)], 40),
+            (&[(0, 50)], 60),
+        ]);
+        for segment in segments.finished.values_mut() {
+            Arc::make_mut(segment).may_have_aborts = segment.offsets.start == 20;
+        }
+        let log = lineage(&[(0, 0), (1, 55)], 70);
+        assert_eq!(segments.without_aborts(0..70, &log), [0..20, 30..40, 50..55]);
     }
 
     #[test]

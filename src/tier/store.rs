@@ -4,14 +4,12 @@ use std::error::Error;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use object_store::path::Path;
 use object_store::{
     Attribute, Attributes, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMultipartOptions, PutOptions,
-    WriteMultipart,
 };
 use ottla_base::ids::{random_id, uuid_to_string};
 use ottla_base::{TopicIdPartition, TopicPartition};
@@ -28,7 +26,9 @@ use crate::format::encryption::{Cipher, KeyRing};
 use crate::format::indexes::{self, CHECKSUMS_BYTES};
 use crate::format::manifest::{IndexKind, IndexRanges};
 use crate::format::records::ObjectName;
+use crate::limits::{InFlight, Link, stall_timeout};
 use crate::segments::RemoteSegment;
+use crate::upload::Upload;
 
 pub const LOG: &str = "log";
 pub const INDEXES: &str = "indexes";
@@ -43,9 +43,10 @@ pub const PARTS_IN_FLIGHT: usize = 2;
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 const INDEX_BYTES_MAX: u32 = 256 << 20;
 const MESSAGE_CHARS_MAX: usize = 600;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout of the operations on a whole segment: the end of an upload, and a copy inside the store.
-const SEGMENT_TIMEOUT: Duration = Duration::from_secs(600);
+/// Smaller uploads do not wait for the parts of other segments.
+const LINK_BYTES_MIN: u64 = 1 << 20;
+/// An empty directory in the root of a file system, which shows that it is mounted after its last object is deleted.
+const MOUNT_MARKER: &str = "ottla-mounted";
 /// Each request to a file system occupies a thread of the blocking pool, which the logs also need.
 const FILE_REQUESTS_MAX: usize = 32;
 
@@ -54,6 +55,7 @@ pub struct RemoteStore {
     objects: Arc<dyn ObjectStore>,
     attributes: Attributes,
     file_requests: Arc<Semaphore>,
+    uploads: Arc<Link>,
     pub(crate) settings: TieredSettings,
     pub(crate) keys: KeyRing,
 }
@@ -89,12 +91,6 @@ impl RemoteStore {
         if let Backend::FileSystem { creates_root, .. } = &mut settings.backend {
             *creates_root &= is_broker;
         }
-        // A copy inside the store is a single request.
-        let timeout = if is_broker {
-            REQUEST_TIMEOUT
-        } else {
-            SEGMENT_TIMEOUT
-        };
         let plugin = PluginSettings::of_storage(config);
         let invalid = |key: &str, why: String| match config.raw_value(keys::OTTLA_TIERED_URL.name()) {
             Some(_) => config.locate(SettingError::new(keys::OTTLA_TIERED_URL.name(), why)),
@@ -102,7 +98,7 @@ impl RemoteStore {
         };
         path(&format!("{}x", settings.key_prefix))
             .map_err(|error| invalid("key.prefix", error.to_string()))?;
-        let objects = backend::open(&settings.backend, &plugin, timeout)?
+        let objects = backend::open(&settings.backend, &plugin)?
             .map_err(|why| invalid("storage.backend.class", why))?;
         let class = plugin
             .get("storage.s3.storage.class")
@@ -112,6 +108,10 @@ impl RemoteStore {
             objects,
             attributes: attributes.into_iter().collect(),
             file_requests: Arc::new(Semaphore::new(FILE_REQUESTS_MAX)),
+            uploads: Arc::new(Link::new(InFlight::new(
+                (PARTS_IN_FLIGHT * PART_BYTES) as u64,
+                PART_BYTES as u64,
+            ))),
             keys: key_ring(&settings, &plugin)?,
             settings,
         }))
@@ -140,23 +140,49 @@ impl RemoteStore {
             return Ok(false);
         };
         let directory = root.clone();
-        let read = self.on_file_system(async { tokio::fs::read_dir(directory).await?.next_entry().await });
+        let read = self.on_file_system(0, async {
+            tokio::fs::read_dir(directory).await?.next_entry().await
+        });
         let first = read.await.and_then(|read| read);
         first
             .map(|first| first.is_none())
             .map_err(|error| TierError::local(format!("{} is not available: {error}", root.display())))
     }
 
-    /// Limits the number and the duration of the requests to a file system. After a timeout, a request keeps its permit until it ends.
+    /// Fails if the directory of a file system is missing or empty. Deletions would then succeed, although the file system that has the
+    /// objects may not be mounted.
+    pub(crate) async fn prepare_deletions(&self) -> Result<()> {
+        let Backend::FileSystem { root, .. } = &self.settings.backend else {
+            return Ok(());
+        };
+        if self.is_empty_directory().await? {
+            return Err(TierError::Local(format!(
+                "{self} is empty, but the metadata lists segments. Mount the file system that all brokers share. If the objects are lost, create any file in the directory"
+            )));
+        }
+        // Deletions must also work on a full file system, so an error is ignored.
+        let _ = self
+            .on_file_system(0, tokio::fs::create_dir(root.join(MOUNT_MARKER)))
+            .await;
+        Ok(())
+    }
+
+    fn is_file_system(&self) -> bool {
+        matches!(self.settings.backend, Backend::FileSystem { .. })
+    }
+
+    /// Limits the number and the duration of the requests to a file system, which shows no progress while it transfers `bytes`. After a
+    /// timeout, a request keeps its permit until it ends.
     async fn on_file_system<T: Send + 'static>(
         &self,
+        bytes: u64,
         request: impl Future<Output = T> + Send + 'static,
     ) -> std::io::Result<T> {
         let limited = async {
             let permit = self.file_requests.clone().acquire_owned().await;
             tokio::spawn(async move { (request.await, permit).0 }).await
         };
-        Ok(timeout(REQUEST_TIMEOUT, limited).await??)
+        Ok(timeout(stall_timeout(bytes), limited).await??)
     }
 
     async fn request<T: Send + 'static, F>(
@@ -167,10 +193,23 @@ impl RemoteStore {
     where
         F: Future<Output = object_store::Result<T>> + Send + 'static,
     {
+        self.transfer(key, 0, send).await
+    }
+
+    /// Sends a request that reads or writes up to `bytes`.
+    async fn transfer<T: Send + 'static, F>(
+        &self,
+        key: &str,
+        bytes: u64,
+        send: impl FnOnce(Arc<dyn ObjectStore>, Path) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = object_store::Result<T>> + Send + 'static,
+    {
         let request = send(self.objects.clone(), path(key)?);
         let response = match self.settings.backend {
             Backend::FileSystem { .. } => self
-                .on_file_system(request)
+                .on_file_system(bytes, request)
                 .await
                 .map_err(|error| store_error(key, &error))?,
             _ => request.await,
@@ -238,9 +277,11 @@ impl RemoteStore {
     }
 
     async fn get_at_most(&self, key: &str, range: Range<u64>) -> Result<Bytes> {
-        self.request(key, |objects, path| async move {
-            objects.get_range(&path, range).await
-        })
+        self.transfer(
+            key,
+            range.end.saturating_sub(range.start),
+            |objects, path| async move { objects.get_range(&path, range).await },
+        )
         .await
     }
 
@@ -297,7 +338,7 @@ impl RemoteStore {
     pub(crate) async fn copy(&self, from: &str, to: &str) -> Result<()> {
         let target = path(to)?;
         // On a file system, a copy is a hard link and a rename. If the target is the same inode, the rename leaves the temporary link behind.
-        self.delete(to).await?;
+        self.remove(to).await?;
         self.request(
             from,
             |objects, path| async move { objects.copy(&path, &target).await },
@@ -311,11 +352,15 @@ impl RemoteStore {
     }
 
     pub(crate) async fn put(&self, key: &str, bytes: Bytes) -> Result<()> {
-        let options = PutOptions::from(self.attributes.clone());
-        let written = self.request(key, |objects, path| async move {
+        let (options, size_bytes) = (PutOptions::from(self.attributes.clone()), bytes.len() as u64);
+        let written = self.transfer(key, size_bytes, |objects, path| async move {
             objects.put_opts(&path, bytes.into(), options).await
         });
-        written.await.map(drop).map_err(|error| self.of_bucket(error))
+        let written = match size_bytes {
+            LINK_BYTES_MIN.. => self.uploads.transfer(size_bytes, written).await,
+            _ => written.await,
+        };
+        written.map(drop).map_err(|error| self.of_bucket(error))
     }
 
     /// Explains the status 404 for a request that needs no object.
@@ -332,18 +377,37 @@ impl RemoteStore {
             objects.put_multipart_opts(&path, options).await
         });
         let upload = upload.await.map_err(|error| self.of_bucket(error))?;
-        Ok(Upload {
-            key: key.to_owned(),
-            parts: Some(WriteMultipart::new_with_chunk_size(upload, PART_BYTES)),
-        })
+        Ok(Upload::new(
+            key,
+            upload,
+            self.uploads.clone(),
+            self.is_file_system(),
+        ))
     }
 
     /// Succeeds also if the object does not exist.
     pub(crate) async fn delete(&self, key: &str) -> Result<()> {
+        if self.remove(key).await? || self.is_file_system() {
+            return Ok(());
+        }
+        // The status 404 is also the response for a missing bucket, and that of a gateway without a route. Only the deletion of an
+        // existing object proves that the request has reached the bucket.
+        self.put(key, Bytes::new()).await?;
+        let why =
+            || "the store reports that the object does not exist, although it was just written".to_owned();
+        let is_removed = self.remove(key).await?;
+        is_removed.then_some(()).ok_or_else(|| TierError::Store {
+            key: key.to_owned(),
+            why: why(),
+        })
+    }
+
+    /// Returns false if the store reports that the object does not exist.
+    async fn remove(&self, key: &str) -> Result<bool> {
         if let Backend::FileSystem { root, .. } = &self.settings.backend {
             // A crash during an upload leaves a temporary file. The client numbers them, and can neither list nor delete them.
             let file = root.join(key).display().to_string();
-            let removed = self.on_file_system(async move {
+            let removed = self.on_file_system(0, async move {
                 for number in 0.. {
                     // Copies count from 0, and uploads from 1.
                     if tokio::fs::remove_file(format!("{file}#{number}")).await.is_err() && number > 0 {
@@ -357,49 +421,8 @@ impl RemoteStore {
             .request(key, |objects, path| async move { objects.delete(&path).await })
             .await
         {
-            Err(TierError::NotFound { .. }) => Ok(()),
-            deleted => deleted,
-        }
-    }
-}
-
-/// A multipart upload. It is aborted if it is dropped, because the store would keep its parts.
-pub struct Upload {
-    key: String,
-    parts: Option<WriteMultipart>,
-}
-
-impl Upload {
-    pub async fn write(&mut self, bytes: Bytes) -> Result<()> {
-        if let Some(parts) = &mut self.parts {
-            within_segment_timeout(&self.key, parts.wait_for_capacity(PARTS_IN_FLIGHT)).await?;
-            parts.put(bytes);
-        }
-        Ok(())
-    }
-
-    pub async fn finish(mut self) -> Result<()> {
-        match self.parts.take() {
-            Some(parts) => within_segment_timeout(&self.key, parts.finish()).await.map(drop),
-            None => Ok(()),
-        }
-    }
-}
-
-async fn within_segment_timeout<T>(
-    key: &str,
-    request: impl Future<Output = object_store::Result<T>>,
-) -> Result<T> {
-    let response = timeout(SEGMENT_TIMEOUT, request).await;
-    response
-        .map_err(|error| store_error(key, &error))?
-        .map_err(failed(key))
-}
-
-impl Drop for Upload {
-    fn drop(&mut self) {
-        if let (Some(parts), Ok(runtime)) = (self.parts.take(), tokio::runtime::Handle::try_current()) {
-            runtime.spawn(parts.abort());
+            Err(TierError::NotFound { .. }) => Ok(false),
+            deleted => deleted.map(|()| true),
         }
     }
 }
@@ -414,7 +437,7 @@ fn path(key: &str) -> Result<Path> {
     })
 }
 
-fn failed(key: &str) -> impl Fn(object_store::Error) -> TierError {
+pub(crate) fn failed(key: &str) -> impl Fn(object_store::Error) -> TierError {
     move |error| match error {
         object_store::Error::NotFound { .. } => TierError::NotFound { key: key.to_owned() },
         error => store_error(key, &error),

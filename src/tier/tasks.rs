@@ -1,16 +1,16 @@
-//! Background tasks of tiered storage: one for each tiered partition, one for each partition of a deleted topic, and one that completes
-//! interrupted deletions of topics.
+//! Background tasks of tiered storage: one for each tiered partition, one for each partition whose remote segments are deleted, one that
+//! completes interrupted deletions, and one that starts the downloads.
 //!
 //! The task of a partition is replaced when its leader epoch or its configuration changes, which also cancels an upload.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_base::ids::REMOTE_LOG_METADATA_TOPIC;
 use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_config::keys;
-use ottla_metadata::image::ConfigResource;
+use ottla_metadata::image::{ConfigKind, ConfigResource, Topic};
 use ottla_metadata::{Delta, Image};
 use ottla_replica::Partition;
 use ottla_storage::RemoteConfig;
@@ -29,6 +29,8 @@ use crate::{Tier, blocking};
 const ENABLE: &str = keys::topic::REMOTE_STORAGE_ENABLE.name();
 const DELETE_ON_DISABLE: &str = keys::topic::REMOTE_LOG_DELETE_ON_DISABLE.name();
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval at which a task checks whether the transaction that delays its copy has ended.
+const TRANSACTION_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 /// Failures before this one are not reported. They are normal while leaders change.
 const FIRST_REPORTED_FAILURE: u32 = 3;
@@ -62,9 +64,13 @@ impl TierTasks {
     /// Must be called on the runtime.
     pub fn start(tier: Arc<Tier>) -> Arc<Self> {
         let mut running = Running::default();
+        running.tasks.spawn(critical(
+            "tiered storage",
+            tier.clone().finish_interrupted_deletions(),
+        ));
         running
             .tasks
-            .spawn(critical("tiered storage", tier.clone().finish_deleted_topics()));
+            .spawn(critical("tiered storage", tier.clone().run_downloads()));
         Arc::new(Self {
             tier,
             runtime: Handle::current(),
@@ -79,8 +85,18 @@ impl TierTasks {
             return;
         };
         while running.tasks.try_join_next().is_some() {}
-        if !(delta.topics.is_empty() && delta.deleted_topics.is_empty() && delta.configs.is_empty()) {
-            self.assign_partitions(running, image);
+        let changed = match running.previous_image {
+            Some(_) => changed_partitions(image, delta, running.partitions.keys()),
+            None => self
+                .tier
+                .replicas
+                .all()
+                .iter()
+                .map(|partition| partition.id())
+                .collect(),
+        };
+        for id in changed {
+            self.assign(running, image, id);
         }
         if let Some(previous) = running.previous_image.replace(image.clone()) {
             self.delete_topics(running, &previous, delta);
@@ -95,63 +111,60 @@ impl TierTasks {
         self.running.lock().take();
     }
 
-    fn assign_partitions(&self, running: &mut Running, image: &Image) {
-        let mut previous = std::mem::take(&mut running.partitions);
-        for partition in self.tier.replicas.all() {
-            let (id, leader_epoch, config) = (
-                partition.id(),
-                partition.leader_epoch(),
-                partition.log().config().remote,
-            );
+    /// Starts, replaces or stops the task of a partition.
+    fn assign(&self, running: &mut Running, image: &Image, id: TopicIdPartition) {
+        let previous = running.partitions.remove(&id);
+        let assignment = self.tier.replicas.get(&id).and_then(|partition| {
+            let (leader_epoch, config) = (partition.leader_epoch(), partition.log().config().remote);
             let topic = &partition.name().topic;
-            let is_disabled = || is_set(image, topic, DELETE_ON_DISABLE) && !is_set(image, topic, ENABLE);
-            if config.is_none() && !is_disabled() {
-                continue;
-            }
-            let is_unchanged = |(old, _): &(Assignment, _)| {
-                Arc::ptr_eq(&old.partition, &partition)
-                    && (old.leader_epoch, old.config) == (leader_epoch, config)
+            // Tiered storage can only be disabled together with the deletion. That continues if its setting is removed afterwards.
+            let is_disabled = || {
+                (previous.is_some() || is_set(image, topic, DELETE_ON_DISABLE))
+                    && !is_set(image, topic, ENABLE)
             };
-            if previous.get(&id).is_some_and(is_unchanged) {
-                running.partitions.extend(previous.remove_entry(&id));
-                continue;
-            }
-            let (tier, here) = (self.tier.clone(), partition.clone());
-            let task = match config {
-                Some(_) => self.spawn(running, tier.run_partition(here)),
-                None => self.spawn(running, tier.run_disabled(here)),
+            (config.is_some() || is_disabled()).then(|| Assignment {
+                partition: partition.clone(),
+                leader_epoch,
+                config,
+            })
+        });
+        if let Some((old, task)) = previous {
+            let is_same = |new: &Assignment| {
+                Arc::ptr_eq(&old.partition, &new.partition)
+                    && (old.leader_epoch, old.config) == (new.leader_epoch, new.config)
             };
-            running.partitions.insert(
-                id,
-                (
-                    Assignment {
-                        partition,
-                        leader_epoch,
-                        config,
-                    },
-                    task,
-                ),
-            );
+            if assignment.as_ref().is_some_and(is_same) {
+                running.partitions.insert(id, (old, task));
+                return;
+            }
+            task.abort();
         }
-        previous.values().for_each(|(_, task)| task.abort());
+        if let Some(assignment) = assignment {
+            let (tier, partition) = (self.tier.clone(), assignment.partition.clone());
+            let task = match assignment.config {
+                Some(_) => self.spawn(running, tier.run_partition(partition)),
+                None => self.spawn(running, tier.run_disabled(partition)),
+            };
+            running.partitions.insert(id, (assignment, task));
+        }
     }
 
     /// Deletes the segments of deleted topics. That a topic is missing in an image is no proof of a deletion, because the image may be old.
     fn delete_topics(&self, running: &mut Running, previous: &Image, delta: &Delta) {
         let node_id = self.tier.replicas.node_id();
         for topic in delta.deleted_topics.values() {
-            if !is_set(previous, &topic.name, ENABLE) && !is_set(previous, &topic.name, DELETE_ON_DISABLE) {
-                continue;
-            }
+            let is_tiered =
+                is_set(previous, &topic.name, ENABLE) || is_set(previous, &topic.name, DELETE_ON_DISABLE);
             for (index, state) in topic.partitions.iter() {
                 let id = TopicIdPartition {
                     topic_id: topic.id,
                     partition: *index,
                 };
                 let metadata = previous.partition(REMOTE_LOG_METADATA_TOPIC, self.tier.metadata.index_of(id));
-                // The leader of the metadata partition takes over if the leader of the partition is offline.
+                // The leader of the metadata partition takes over if the leader of the partition is offline. It also finds the segments
+                // of a topic that has lost these settings.
                 let delay = match metadata {
-                    _ if state.leader == node_id => Duration::ZERO,
+                    _ if is_tiered && state.leader == node_id => Duration::ZERO,
                     Some(metadata) if metadata.leader == node_id => self.tier.interval,
                     _ => continue,
                 };
@@ -171,6 +184,54 @@ impl TierTasks {
         running
             .tasks
             .spawn_on(critical("tiered storage", task), &self.runtime)
+    }
+}
+
+/// Returns the partitions whose task may be affected by `delta`. `assigned` are those that have one.
+fn changed_partitions<'a>(
+    image: &Image,
+    delta: &Delta,
+    assigned: impl Iterator<Item = &'a TopicIdPartition>,
+) -> HashSet<TopicIdPartition> {
+    let id = |topic_id, partition: &i32| TopicIdPartition {
+        topic_id,
+        partition: *partition,
+    };
+    let mut changed = HashSet::new();
+    for (topic_id, topic) in &delta.topics {
+        changed.extend(topic.partitions.iter().map(|index| id(*topic_id, index)));
+    }
+    let mut add_all =
+        |topic: &Topic| changed.extend(topic.partitions.keys().map(|index| id(topic.id, index)));
+    delta.deleted_topics.values().for_each(|topic| add_all(topic));
+    let configured = delta
+        .configs
+        .iter()
+        .filter(|resource| resource.kind == ConfigKind::Topic);
+    configured
+        .filter_map(|resource| image.topics.by_name(&resource.name))
+        .for_each(|topic| add_all(topic));
+    // The defaults of a broker can change the limits of a tiered topic, but not whether a topic is tiered.
+    if delta
+        .configs
+        .iter()
+        .any(|resource| resource.kind == ConfigKind::Broker)
+    {
+        changed.extend(assigned);
+    }
+    changed
+}
+
+/// Resolves when the transaction that starts at `first_offset` has ended. Never resolves without one.
+async fn transaction_end(partition: &Partition, first_offset: Option<i64>) {
+    let Some(first_offset) = first_offset else {
+        return std::future::pending().await;
+    };
+    loop {
+        sleep(TRANSACTION_INTERVAL).await;
+        if partition.log().last_stable_offset() != first_offset {
+            return;
+        }
     }
 }
 
@@ -208,7 +269,11 @@ impl Tier {
                 Ok(()) => {
                     backoff = Backoff::default();
                     partition.update_remote_stats(|stats| stats.error = None);
-                    sleep(self.interval).await;
+                    let _ = timeout(
+                        self.interval,
+                        transaction_end(&partition, progress.awaited_transaction()),
+                    )
+                    .await;
                 }
                 Err(error) => {
                     if backoff.0 + 1 >= FIRST_REPORTED_FAILURE {
@@ -272,8 +337,8 @@ impl Tier {
         Ok(())
     }
 
-    /// Removes the objects of deleted topics whose deletion was started by a broker that has stopped since.
-    async fn finish_deleted_topics(self: Arc<Self>) {
+    /// Removes the objects whose deletion was started by a broker that has stopped since, if their topic is deleted or no longer tiered.
+    async fn finish_interrupted_deletions(self: Arc<Self>) {
         loop {
             sleep(self.interval).await;
             for index in self.metadata.led().collect::<Vec<_>>() {
@@ -281,16 +346,48 @@ impl Tier {
                     continue;
                 }
                 let (image, ids) = (self.replicas.image(), self.metadata.partitions_in(index));
-                for id in ids
-                    .into_iter()
-                    .filter(|id| image.topics.by_id(id.topic_id).is_none())
-                {
+                let is_tiered = |id: &TopicIdPartition| {
+                    let topic = image.topics.by_id(id.topic_id);
+                    topic.is_some_and(|topic| is_set(&image, &topic.name, ENABLE))
+                };
+                for id in ids.into_iter().filter(|id| !is_tiered(id)) {
                     if let Err(error) = self.finish_all_deletions(id).await {
-                        tracing::warn!(%error, "failed to delete the remote segments of a deleted topic");
+                        tracing::warn!(%error, "failed to delete the remote segments of a topic that is deleted or no longer tiered");
                         break;
                     }
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_base::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn only_the_partitions_of_a_delta_are_visited() {
+        let [changed, tiered] = [1, 2].map(|topic| TopicIdPartition {
+            topic_id: Uuid::from_u128(topic),
+            partition: 3,
+        });
+        let (image, mut delta) = (Image::empty(), Delta::default());
+        delta
+            .topics
+            .entry(changed.topic_id)
+            .or_default()
+            .partitions
+            .insert(3);
+        assert_eq!(
+            changed_partitions(&image, &delta, [tiered].iter()),
+            [changed].into()
+        );
+        delta.configs.insert(ConfigResource::cluster_default());
+        assert_eq!(
+            changed_partitions(&image, &delta, [tiered].iter()),
+            [changed, tiered].into()
+        );
     }
 }

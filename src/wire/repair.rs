@@ -66,7 +66,7 @@ pub struct Status {
     pub remote_topics: Vec<RemoteTopic>,
 }
 
-/// The partitions of a tiered topic that a broker leads. The sizes are those of the segment files, before the compression of the tier.
+/// The partitions of a tiered topic that a broker leads, and the waits of all its replicas. The sizes are those of the segment files, before the compression of the tier.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RemoteTopic {
@@ -80,6 +80,20 @@ pub struct RemoteTopic {
     pub error: Option<String>,
     /// Whether the topic has `max.message.bytes=0`, as it does during a restore.
     pub is_closed: bool,
+    /// For each broker and kind of work, the wait that is longest.
+    pub waits: Vec<RemoteWait>,
+}
+
+/// Work that has waited for remote storage or for an open transaction for more than a few seconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RemoteWait {
+    /// `copy`, `deletion`, `read`, `follower` or `transaction`.
+    pub kind: String,
+    /// Number of the partitions of the topic whose work of this kind waits on the broker.
+    pub partitions: u64,
+    /// Names the partition and the broker, the duration and the cause.
+    pub message: String,
 }
 
 impl RemoteTopic {
@@ -97,6 +111,7 @@ impl RemoteTopic {
                 copy_lag_bytes: total.copy_lag_bytes.saturating_add(part.copy_lag_bytes),
                 error: total.error.take().or(part.error),
                 is_closed: total.is_closed || part.is_closed,
+                waits: total.waits.drain(..).chain(part.waits).collect(),
             };
         }
         topics.into_values().collect()

@@ -10,7 +10,7 @@
 //! Version 5 adds log start offsets, 7 fetch sessions (KIP-227), 9 leader epochs, 12 diverging epochs (KIP-595), 13
 //! topic ids (KIP-516), 15 the replica id as a tagged field, 16 the current leader (KIP-951). With Kafka's
 //! RackAwareReplicaSelector, consumers are redirected to a replica in their rack (KIP-392). Records in
-//! remote storage (KIP-405) are sent from the files of a cache, and a fetch waits for their download as it does for new records.
+//! remote storage (KIP-405) are sent from memory, and a fetch waits for their download as it does for new records.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

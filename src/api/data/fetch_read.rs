@@ -262,7 +262,7 @@ impl ReadPlan {
             } => {
                 result.preferred_replica = replica.preferred_replica(rack, listener, partition.fetch_offset);
                 if result.preferred_replica.is_some() {
-                    (result.read.slice, result.read.new_batch) = (None, None);
+                    (result.read.slice, result.read.new_batch, result.read.downloaded) = (None, None, None);
                 }
             }
             Reader::Follower { replica_id, .. } => replica.check_replica(*replica_id)?,

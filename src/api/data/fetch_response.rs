@@ -3,6 +3,7 @@
 //!
 //! Optional tagged fields (version 12 and newer) are omitted if they have their default value.
 
+use bytes::Bytes;
 use ottla_base::{ErrorCode, FileSlice};
 use ottla_storage::AbortedRange;
 use ottla_storage::batch::{HEADER_BYTES, ValidBatch};
@@ -81,7 +82,10 @@ fn write_partition(out: &mut ResponseWriter, version: i16, index: i32, result: &
     if version >= PREFERRED_REPLICA_FROM {
         out.i32(result.preferred_replica.unwrap_or(-1));
     }
-    write_records(out, result.read.slice.take(), result.read.new_batch.take());
+    match result.read.downloaded.take() {
+        Some(batches) => write_downloaded(out, batches),
+        None => write_records(out, result.read.slice.take(), result.read.new_batch.take()),
+    }
     if version >= FLEXIBLE_FROM {
         write_partition_tags(out, result.read.diverging_epoch, result.current_leader);
     }
@@ -108,6 +112,11 @@ fn write_aborted(out: &mut ResponseWriter, result: &PartitionResult) {
         out.i64(*first_offset);
         out.tags(0);
     }
+}
+
+pub fn write_downloaded(out: &mut ResponseWriter, batches: Bytes) {
+    out.length(batches.len());
+    out.records(Chunk::Bytes(batches));
 }
 
 pub fn write_records(out: &mut ResponseWriter, records: Option<FileSlice>, new_batch: Option<ValidBatch>) {
@@ -149,7 +158,6 @@ mod tests {
     use std::os::unix::fs::FileExt;
     use std::sync::Arc;
 
-    use bytes::Bytes;
     use kafka_protocol::messages::FetchResponse;
     use kafka_protocol::protocol::{Decodable, StrBytes};
     use ottla_base::Uuid;

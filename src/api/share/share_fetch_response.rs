@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use ottla_base::{ErrorCode, FileSlice, TopicIdPartition, Uuid};
-use ottla_replica::share::{AcquiredData, AcquiredRecords};
+use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
+use ottla_replica::share::{AcquiredData, AcquiredRecords, Batches};
 use ottla_wire::{Body, ResponseWriter};
 
 use super::acknowledgements::Acknowledged;
-use crate::data::fetch_response::write_records;
+use crate::data::fetch_response::{write_downloaded, write_records};
 use crate::data::partition_lookup::write_endpoint;
 use crate::endpoints::Endpoint;
 
@@ -31,7 +31,7 @@ pub struct FetchedShare {
     acknowledge_message: Option<String>,
     /// Leader id and leader epoch, if the request was sent to the wrong broker.
     pub current_leader: (i32, i32),
-    records: Option<FileSlice>,
+    records: Option<Batches>,
     acquired: Vec<AcquiredRecords>,
 }
 
@@ -57,7 +57,7 @@ impl FetchedShare {
     }
 
     pub fn records_bytes(&self) -> usize {
-        self.records.as_ref().map_or(0, |slice| slice.len)
+        self.records.as_ref().map_or(0, Batches::len_bytes)
     }
 }
 
@@ -133,7 +133,11 @@ fn write_partition(out: &mut ResponseWriter, partition: FetchedShare) {
     out.i32(leader_id);
     out.i32(leader_epoch);
     out.tags(0);
-    write_records(out, partition.records, None);
+    match partition.records {
+        Some(Batches::File(slice)) => write_records(out, Some(slice), None),
+        Some(Batches::Downloaded(batches)) => write_downloaded(out, batches),
+        None => write_records(out, None, None),
+    }
     out.length(partition.acquired.len());
     for records in &partition.acquired {
         out.i64(records.first_offset);

@@ -203,6 +203,7 @@ pub fn status(progress: &Progress) -> Vec<String> {
     let dirs = status.drained_dirs.iter();
     notes.extend(dirs.map(|(id, path)| format!("Log directory {path} of broker {id} is drained.")));
     notes.extend(warnings(plan, &progress.observation));
+    notes.extend(progress.remote_warnings().map(|wait| format!("Warning: {wait}")));
     lines.extend((!notes.is_empty()).then(String::new));
     lines.extend(notes);
     lines

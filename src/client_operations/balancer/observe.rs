@@ -7,6 +7,7 @@ use futures::future::join_all;
 use ottla_activity::BalancerActivity;
 use ottla_balancer::{Broker, Cluster, Log, LogDir, Partition, Replica, Topic, Traffic};
 use ottla_base::{ErrorCode, TopicPartition};
+use ottla_client::repairs::RemoteWait;
 use ottla_client::time::now_ms;
 use ottla_client::{Client, ClientError, Node, Reassignment, join};
 use ottla_config::balancer::{BalancerSettings, Maintenance, Marker, PREFIX};
@@ -34,6 +35,8 @@ pub struct Observation {
     pub cluster: Arc<Cluster>,
     /// Unfenced brokers whose figures are missing, with the error.
     pub unresponsive: BTreeMap<i32, String>,
+    /// The work of tiered storage that waits, for the topics of `cluster`.
+    pub remote_waits: Vec<RemoteWait>,
     /// The state of the built-in driver; `None` while it has no work.
     pub(super) activity: Option<BalancerActivity>,
     /// Unfenced brokers that may or may not be Ottla brokers.
@@ -127,6 +130,7 @@ impl Observation {
             unidentified.extend((!probes.by_broker.contains_key(&node.id)).then_some(node.id));
         }
         let activity = (probes.by_broker.values()).find_map(|probe| probe.report.as_ref()?.balancer.clone());
+        let remote_waits = probes.remote_waits(&cluster.topics);
         let cluster = planning(move || {
             probes.add_figures(&mut cluster);
             Arc::new(cluster)
@@ -134,6 +138,7 @@ impl Observation {
         Ok(Self {
             cluster: cluster.await?,
             unresponsive,
+            remote_waits,
             activity,
             unidentified,
             source,
@@ -195,6 +200,14 @@ impl Observation {
 }
 
 impl Probes {
+    fn remote_waits(&self, topics: &[Topic]) -> Vec<RemoteWait> {
+        let reports = self.by_broker.values().flat_map(|probe| &probe.remote_topics);
+        let visible = reports.filter(|report| {
+            !report.waits.is_empty() && topics.iter().any(|topic| *topic.name == *report.topic)
+        });
+        visible.flat_map(|report| report.waits.clone()).collect()
+    }
+
     /// Finds out which brokers respond, and which of them are Ottla brokers. Returns a client that is pinned to the best one.
     async fn identify(client: &Client) -> Result<(Client, Self), ClientError> {
         let patient = client.without_retries(SLOW_RESPONSE_WAIT_MAX);

@@ -8,7 +8,7 @@ use ottla_activity::{Query, Report};
 use ottla_base::ErrorCode;
 use ottla_client::configs::{ConfigEntry, ConfigResource, ConfigSource, ResourceKind};
 use ottla_client::partitions::log_dirs::DescribeLogDirsResult;
-use ottla_client::repairs::Damage;
+use ottla_client::repairs::{Damage, RemoteTopic};
 use ottla_client::{Client, ClientError};
 use tokio::time::{Instant, sleep};
 
@@ -30,6 +30,7 @@ pub(super) struct Probe {
     pub configured_dirs: String,
     pub dirs: Vec<DescribeLogDirsResult>,
     pub damage: Vec<Damage>,
+    pub remote_topics: Vec<RemoteTopic>,
 }
 
 /// Returns the report of an Ottla broker, or `None` if another broker responds.
@@ -140,8 +141,8 @@ impl Probe {
         };
         self.configured_dirs = value("log.dirs").or(value("log.dir")).unwrap_or_default();
         self.configs = Some(own_values(entries, Some(broker)));
-        let repairs = client.describe_repairs(broker).await?;
-        self.damage = repairs.map(|status| status.damage).unwrap_or_default();
+        let status = client.describe_repairs(broker).await?.unwrap_or_default();
+        (self.damage, self.remote_topics) = (status.damage, status.remote_topics);
         // This request is the last one, because a disk that hangs delays it.
         self.dirs = client.log_dirs(broker).await?;
         Ok(())

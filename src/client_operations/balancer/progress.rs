@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_activity::BalancerActivity;
 use ottla_balancer::{Blocked, BrokerState, Cluster, Reason, Status};
+use ottla_client::repairs::RemoteWait;
 use ottla_client::{count, join};
 use ottla_config::balancer::{Marker, is_key};
 use serde::Serialize;
@@ -29,6 +30,8 @@ pub struct Progress {
     pub throttles: BTreeMap<i32, u64>,
     /// Unfenced brokers whose figures are missing, with the error.
     pub unresponsive: BTreeMap<i32, String>,
+    /// The work of tiered storage that waits for the object store or for an open transaction.
+    pub remote_waits: Vec<RemoteWait>,
     #[serde(flatten)]
     pub status: Status,
     #[serde(skip)]
@@ -73,6 +76,7 @@ impl Progress {
             driver_obstacles: activity.waiting,
             throttles: throttles.collect(),
             unresponsive: observation.unresponsive.clone(),
+            remote_waits: observation.remote_waits.clone(),
             status,
             observation,
             is_driving,
@@ -102,7 +106,16 @@ impl Progress {
         let failure = self.driver_error.iter();
         let failure = failure.map(|error| format!("the last round of the balancer failed: {error}"));
         let all = blocked.chain(self.driver_obstacles.iter().cloned());
-        all.chain(unresponsive).chain(failure).collect()
+        // A new replica of a tiered topic copies nothing before it has read from the store.
+        let followers = self.remote_waits.iter().filter(|wait| is_of_follower(wait));
+        let followers = followers.map(|wait| wait.message.clone());
+        all.chain(followers).chain(unresponsive).chain(failure).collect()
+    }
+
+    /// Describes the waits of tiered storage that are not among the [`Self::obstacles`]. Moves copy the records that these keep on the disks.
+    pub fn remote_warnings(&self) -> impl Iterator<Item = &String> {
+        let others = self.remote_waits.iter().filter(|wait| !is_of_follower(wait));
+        others.map(|wait| &wait.message)
     }
 
     /// Returns the largest deviation of an active broker from its share, without its sign.
@@ -164,6 +177,10 @@ impl Progress {
             .collect(),
         }
     }
+}
+
+fn is_of_follower(wait: &RemoteWait) -> bool {
+    wait.kind == "follower"
 }
 
 fn needs_history(blocked: &Blocked) -> bool {

@@ -77,6 +77,8 @@ pub enum ProblemKind {
     ScrubOverdue,
     /// A leader cannot copy, read or delete remote segments.
     RemoteStorage,
+    /// Work of tiered storage waits for the object store or for an open transaction.
+    RemoteWait,
 }
 
 impl Problem {
@@ -369,7 +371,9 @@ impl Health {
             partitions,
             controller: state.quorum.as_ref().map(|quorum| quorum.leader),
             problems,
-            warnings: repairs::overdue_scrubs(&state.repairs),
+            warnings: (repairs::overdue_scrubs(&state.repairs).into_iter())
+                .chain(repairs::remote_waits(&state.repairs))
+                .collect(),
             repairs: RepairSummary::of(&state.repairs),
             required_nodes: required_nodes.collect(),
             unchecked: state.unchecked(),

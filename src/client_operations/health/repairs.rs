@@ -107,3 +107,29 @@ pub(super) fn remote_failures(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
     };
     brokers.iter().filter_map(problem).collect()
 }
+
+/// Returns one warning for each broker and kind of work that waits, unless it is the error of its topic.
+pub(super) fn remote_waits(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
+    let mut groups = BTreeMap::<_, (u64, &str)>::new();
+    for (broker, status) in brokers {
+        let topics = status.remote_topics.iter();
+        let waits = topics.flat_map(|topic| {
+            topic
+                .waits
+                .iter()
+                .filter(|wait| topic.error.as_ref() != Some(&wait.message))
+        });
+        for wait in waits {
+            let (partitions, _) = groups.entry((*broker, &wait.kind)).or_insert((0, &wait.message));
+            *partitions = partitions.saturating_add(wait.partitions);
+        }
+    }
+    let warning = |((broker, _), (partitions, first)): ((i32, _), (u64, &str))| {
+        let message = format!(
+            "Tiered storage is delayed for {}. {first}",
+            count(partitions as usize, "partition")
+        );
+        Problem::new(ProblemKind::RemoteWait, Some(broker), message)
+    };
+    groups.into_iter().map(warning).collect()
+}

@@ -216,3 +216,31 @@ fn damage_is_a_problem_and_an_overdue_scrub_is_a_warning() {
     );
     assert!(problem.message.contains("offset 7"));
 }
+
+#[test]
+fn a_wait_of_tiered_storage_is_a_warning_until_an_attempt_fails() {
+    use ottla_client::repairs::{RemoteTopic, RemoteWait};
+
+    for (error, expected) in [(None, (0, 1)), (Some("t-0 waits".to_owned()), (1, 0))] {
+        let wait = RemoteWait {
+            kind: "follower".to_owned(),
+            partitions: 2,
+            message: "t-0 waits".to_owned(),
+        };
+        let mut state = State::default();
+        state
+            .repairs
+            .entry(1)
+            .or_default()
+            .remote_topics
+            .push(RemoteTopic {
+                error,
+                waits: vec![wait],
+                ..RemoteTopic::default()
+            });
+        let health = Health::of(&state);
+        assert_eq!((health.problems.len(), health.warnings.len()), expected);
+        let mut all = health.problems.iter().chain(&health.warnings);
+        assert!(all.all(|found| found.nodes == [1] && found.message.ends_with("t-0 waits")));
+    }
+}

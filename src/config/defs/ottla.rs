@@ -39,10 +39,8 @@ config_defs! { OTTLA for Broker:
     OTTLA_SCRUB_IO_MAX_BYTES_PER_SECOND
         "ottla.scrub.io.max.bytes.per.second" Long = "52428800", AtLeast(65536), Low ReadOnly Used,
         "Maximum rate at which the scrubber reads each log directory. `ottla scrub` reads at this rate.";
-    OTTLA_TIERED_CACHE_BYTES "ottla.tiered.cache.bytes" Long = "1073741824", AtLeast(1), Low ReadOnly Used,
-        "Disk space in a log directory for records that were downloaded from remote storage.";
     OTTLA_TIERED_MEMORY_BYTES "ottla.tiered.memory.bytes" Long = "268435456", Between(67108864, 68719476736), Low ReadOnly Used,
-        "Memory for uploads, downloads and indexes of remote segments. The list of remote segments is not included.";
+        "Memory for uploads, downloaded records and indexes of remote segments. The list of remote segments is not included.";
     OTTLA_TIERED_URL "ottla.tiered.url" String = null, NonEmpty, Medium ReadOnly Used,
         "Enables tiered storage, and sets the place of the remote segments: `s3://bucket/prefix`, `gs://bucket/prefix`, \
          `az://container/prefix` or `file:///path`.";

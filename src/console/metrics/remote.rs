@@ -47,4 +47,12 @@ pub(super) fn write(page: &mut Page, node: &Node) {
             samples.with(&[topic], partitions.iter().map(value).sum::<u64>());
         }
     }
+    let mut waits = BTreeMap::<_, u64>::new();
+    for wait in node.replicas.remote_waits() {
+        *waits.entry((wait.partition.topic, wait.kind.name())).or_default() += 1;
+    }
+    let mut samples = page.family(&REMOTE_WAITS);
+    for ((topic, kind), partitions) in waits {
+        samples.with(&[&topic, kind], partitions);
+    }
 }

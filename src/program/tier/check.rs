@@ -14,6 +14,7 @@ use super::{StoreOptions, failed, size};
 
 /// Number of keys that the text shows for each kind of finding in a topic.
 const KEYS_MAX: usize = 20;
+const ENABLE: &str = ottla_config::keys::topic::REMOTE_STORAGE_ENABLE.name();
 
 #[derive(Args)]
 pub struct Check {
@@ -46,9 +47,11 @@ impl Check {
         let existing = client.all_topics().await?;
         let mut rows = Vec::new();
         for topic in &topics {
-            let mut comparison = store.compare(topic, &metadata.catalog).await.map_err(failed)?;
-            comparison.ignore(&metadata.changes().await?);
             let live = existing.iter().find(|live| live.id == topic.id);
+            let is_disabled = live.is_some() && is_disabled(&client, &topic.name).await?;
+            let comparison = store.compare(topic, &metadata.catalog, is_disabled).await;
+            let mut comparison = comparison.map_err(failed)?;
+            comparison.ignore(&metadata.changes().await?);
             let (is_in_cluster, mut without_metadata) = (live.is_some(), Vec::new());
             match live {
                 Some(live) => {
@@ -98,6 +101,13 @@ impl Check {
     }
 }
 
+/// Returns false also if the user may not describe the settings of the topic.
+async fn is_disabled(client: &Client, topic: &str) -> Result<bool, CommandError> {
+    let configs = client.topic_configs(&[topic], Some(ENABLE)).await?;
+    let mut entries = configs.into_values().flatten().flatten();
+    Ok(entries.any(|entry| entry.name == ENABLE && entry.value.is_some_and(|value| value == "false")))
+}
+
 async fn partitions_without_metadata(
     client: &Client,
     topic: &Topic,
@@ -144,6 +154,7 @@ fn print(rows: &[Row], store: &RemoteStore) {
         for (kind, findings) in [
             ("missing", &row.comparison.missing),
             ("orphaned", &row.comparison.orphaned),
+            ("not yet deleted", &row.comparison.undeleted),
         ] {
             for found in findings.iter().take(KEYS_MAX) {
                 let offsets = found
@@ -173,6 +184,12 @@ fn state(row: &Row) -> String {
     match (row.comparison.missing.len(), row.comparison.orphaned.len()) {
         _ if !row.is_in_cluster => "not in this cluster".to_owned(),
         _ if !row.without_metadata.is_empty() => "metadata is missing".to_owned(),
+        (0, 0) if !row.comparison.undeleted.is_empty() => {
+            format!(
+                "{} not yet deleted",
+                count(row.comparison.undeleted.len(), "object")
+            )
+        }
         (0, 0) => "ok".to_owned(),
         (missing, 0) => count(missing, "missing object"),
         (0, orphaned) => count(orphaned, "orphaned object"),

@@ -14,6 +14,9 @@ use ottla_tier::Catalog;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
+/// A response must arrive within the request timeout, also on a slow link.
+const FETCH_BYTES: i32 = 256 << 10;
+
 pub struct MetadataReader {
     client: Arc<Client>,
     /// The offsets up to which the partitions are read.
@@ -70,6 +73,7 @@ impl MetadataReader {
             .await?;
         let settings = ConsumerSettings {
             reset: None,
+            max_bytes: FETCH_BYTES,
             ..ConsumerSettings::new(&ClientConfig::default())?
         };
         let mut consumer = Consumer::new(self.client.clone(), settings);

@@ -37,7 +37,7 @@ pub(super) struct Tier {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show the local and the remote size of the tiered topics, and the segments that wait for their copy.
+    /// Show the local and the remote size of the tiered topics, and the work that waits for the store or a transaction.
     Status {
         /// Default: all tiered topics.
         topics: Vec<String>,
@@ -144,9 +144,22 @@ fn print_status(status: &TierStatus) {
         .column("STATE", |row| match row.error {
             Some(_) => "failing",
             None if row.is_closed => "closed",
+            None if !row.waits.is_empty() => "waiting",
             None => "ok",
         })
         .print();
+    for topic in &status.topics {
+        for wait in topic
+            .waits
+            .iter()
+            .filter(|wait| topic.error.as_ref() != Some(&wait.message))
+        {
+            match wait.partitions {
+                0 | 1 => println!("{}", wait.message),
+                all => println!("{} ({all} partitions wait)", wait.message),
+            }
+        }
+    }
 }
 
 fn size(bytes: u64) -> String {

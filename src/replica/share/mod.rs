@@ -22,7 +22,7 @@ pub use acquire::{AcquireRequest, AcquiredRecords};
 pub use dead_letters::DeadLetterQueues;
 pub use partition::{AcknowledgeError, SharePartition};
 pub use partitions::SharePartitions;
-pub use reading::{AcquiredData, ShareRead, UnacquiredBatches};
+pub use reading::{AcquiredData, Batches, ShareRead, UnacquiredBatches};
 pub use settings::ShareSettings;
 pub use states::ShareStates;
 

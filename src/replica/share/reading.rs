@@ -3,11 +3,13 @@
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
+use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ottla_base::{ErrorCode, FileSlice};
 use ottla_storage::batch::{AnyBatch, BatchError};
-use ottla_storage::batch_iter::{BatchIter, BatchIterError};
+use ottla_storage::batch_iter::{BatchIter, BatchIterError, PositionedBatch, headers_in};
 use ottla_storage::{AbortedRange, Blocking, ReadBound, ReadError, ReadOptions, ReadResult, StorageError};
 
 use super::acquire::{AcquireRequest, AcquiredRecords, LogBatch};
@@ -27,25 +29,76 @@ pub struct ShareRead {
     pub blocking: Blocking,
 }
 
+/// Batches in a segment file, or from remote storage.
+#[derive(Debug)]
+pub enum Batches {
+    File(FileSlice),
+    Downloaded(Bytes),
+}
+
+impl Batches {
+    /// Returns their positions in the file or the buffer.
+    fn positions(&self) -> Range<u64> {
+        match self {
+            Self::File(slice) => slice.position..slice.position + slice.len as u64,
+            Self::Downloaded(bytes) => 0..bytes.len() as u64,
+        }
+    }
+
+    pub fn len_bytes(&self) -> usize {
+        let positions = self.positions();
+        (positions.end - positions.start) as usize
+    }
+
+    /// `positions` must be within [`Self::positions`].
+    fn part(self, positions: Range<u64>) -> Option<Self> {
+        let len = usize::try_from(positions.end.checked_sub(positions.start)?).ok()?;
+        Some(match self {
+            Self::File(slice) => Self::File(FileSlice {
+                position: positions.start,
+                len,
+                ..slice
+            }),
+            Self::Downloaded(bytes) => {
+                Self::Downloaded(bytes.slice(positions.start as usize..positions.end as usize))
+            }
+        })
+    }
+
+    fn headers(
+        &self,
+        blocking: Blocking,
+    ) -> Box<dyn Iterator<Item = Result<PositionedBatch, BatchIterError>> + '_> {
+        match self {
+            Self::File(slice) => {
+                let end = self.positions().end;
+                let mut walk = BatchIter::headers(&slice.file, slice.position, end).with_blocking(blocking);
+                Box::new(std::iter::from_fn(move || walk.next_header()))
+            }
+            Self::Downloaded(bytes) => Box::new(headers_in(bytes)),
+        }
+    }
+}
+
 /// Batches that were read but not acquired yet.
 #[derive(Debug)]
 pub struct UnacquiredBatches {
     /// Requested offset.
     from: i64,
-    slice: FileSlice,
+    slice: Batches,
     /// Batches that can be used. The slice may contain more.
     pub(super) batches: Vec<LogBatch>,
-    /// End position of each batch in the file.
+    /// End position of each batch.
     ends: Vec<u64>,
     /// More data is available in later segments, so the request need not wait for new records.
     pub has_more: bool,
 }
 
-/// Records that a member has acquired, with their position in the file.
+/// Records that a member has acquired, with their batches.
 #[derive(Debug)]
 pub struct AcquiredData {
     pub acquired: Vec<AcquiredRecords>,
-    pub slice: FileSlice,
+    pub slice: Batches,
 }
 
 impl SharePartition {
@@ -96,14 +149,16 @@ impl AcquiredData {
 impl UnacquiredBatches {
     /// Parses the batches up to `reach` offsets after `from`. The slice may contain many more batches.
     fn of(from: i64, reach: i64, read: ReadResult, blocking: Blocking) -> Result<Option<Self>, ReplicaError> {
-        let Some(slice) = read.slice else {
+        let Some(slice) = read
+            .slice
+            .map(Batches::File)
+            .or(read.downloaded.map(Batches::Downloaded))
+        else {
             return Ok(None);
         };
         let mut aborted = Aborted::new(read.aborted.unwrap_or_default());
         let (mut batches, mut ends) = (Vec::new(), Vec::new());
-        let end = slice.position + slice.len as u64;
-        let mut walk = BatchIter::headers(&slice.file, slice.position, end).with_blocking(blocking);
-        while let Some(next) = walk.next_header() {
+        for next in slice.headers(blocking) {
             let positioned = match next {
                 Ok(positioned) => positioned,
                 // The last batch may be incomplete.
@@ -146,7 +201,7 @@ impl UnacquiredBatches {
     }
 
     pub fn len_bytes(&self) -> usize {
-        self.slice.len
+        self.slice.len_bytes()
     }
 
     /// Acquires records for a member. Returns `None` if other members have acquired all of them first.
@@ -162,15 +217,10 @@ impl UnacquiredBatches {
         let begin = self.batches.partition_point(|batch| batch.last < first);
         let behind = self.batches.partition_point(|batch| batch.first <= last);
         let end_of = |count: usize| count.checked_sub(1).and_then(|at| self.ends.get(at));
-        let position = end_of(begin).map_or(self.slice.position, |end| *end);
-        let end = *end_of(behind)?;
-        let slice = FileSlice {
-            file: self.slice.file,
-            position,
-            len: usize::try_from(end.checked_sub(position)?).ok()?,
-        };
+        let position = end_of(begin).map_or(self.slice.positions().start, |end| *end);
+        let slice = self.slice.part(position..*end_of(behind)?)?;
         if let Ok(partition) = share.led() {
-            partition.traffic().consumed(slice.len);
+            partition.traffic().consumed(slice.len_bytes());
         }
         Some(AcquiredData { acquired, slice })
     }

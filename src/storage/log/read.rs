@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arc_swap::Guard;
+use bytes::Bytes;
 use ottla_base::FileSlice;
 
 use super::end::End;
@@ -95,6 +96,8 @@ pub struct ReadResult {
     pub slice: Option<FileSlice>,
     /// The batch in `slice`, if it is exactly [`ReadOptions::new_batch`].
     pub new_batch: Option<ValidBatch>,
+    /// Batches from remote storage, which are in no file. If they are set, `slice` is `None`.
+    pub downloaded: Option<Bytes>,
     /// Base offset of the first batch in `slice`, or the requested offset.
     pub first_offset: i64,
     pub high_watermark: i64,
@@ -117,6 +120,7 @@ impl ReadResult {
         Self {
             slice: None,
             new_batch: None,
+            downloaded: None,
             first_offset: -1,
             high_watermark: -1,
             last_stable_offset: -1,
@@ -130,7 +134,10 @@ impl ReadResult {
     }
 
     pub fn records_bytes(&self) -> usize {
-        self.slice.as_ref().map_or(0, |slice| slice.len)
+        match &self.slice {
+            Some(slice) => slice.len,
+            None => self.downloaded.as_ref().map_or(0, Bytes::len),
+        }
     }
 }
 

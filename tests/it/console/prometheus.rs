@@ -180,6 +180,7 @@ fn docs_list_all_metrics() {
             "_balancer_blocked_",
             "topicmetrics_remote",
             "topicmetrics_buildremote",
+            "ottla_tiered_",
         ]
         .map(|part| family.name.contains(part));
         if family.labels == ["group"] || is_of_event.contains(&true) {

@@ -1,0 +1,120 @@
+//! The state of tiered storage in the response to DescribeRepairs.
+
+use std::collections::BTreeMap;
+
+use ottla_replica::ReplicaManager;
+use ottla_replica::remote::{RemoteWait, WaitKind};
+use ottla_wire::repair::{self, RemoteTopic};
+
+pub(crate) fn topics(replicas: &ReplicaManager, is_visible: impl Fn(&str) -> bool) -> Vec<RemoteTopic> {
+    let led = replicas
+        .all()
+        .into_iter()
+        .filter(|partition| partition.is_leader());
+    let parts = led.filter_map(|partition| {
+        let (stats, name) = (partition.remote_stats()?, partition.name());
+        Some(RemoteTopic {
+            topic: name.topic.to_string(),
+            partitions: 1,
+            local_bytes: partition.log().size_bytes(),
+            remote_bytes: stats.size_bytes,
+            remote_segments: stats.segments,
+            copy_lag_bytes: stats.copy_lag_bytes,
+            is_closed: partition.log().config().max_message_bytes == 0,
+            error: stats.failure().map(|error| format!("{name}: {error}")),
+            waits: Vec::new(),
+        })
+    });
+    let mut topics = RemoteTopic::totals(parts.chain(waiting(&replicas.remote_waits(), replicas.node_id())));
+    topics.retain(|topic| is_visible(&topic.topic));
+    topics
+}
+
+/// Returns one entry for each topic and kind of work. A wait whose attempts fail is also an error of its topic.
+fn waiting(waits: &[RemoteWait], broker: i32) -> Vec<RemoteTopic> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for wait in waits {
+        groups
+            .entry((&wait.partition.topic, wait.kind.name()))
+            .or_default()
+            .push(wait);
+    }
+    let entry = |group: Vec<&RemoteWait>| {
+        let worst = group
+            .iter()
+            .max_by_key(|wait| (wait.error.is_some(), wait.duration))?;
+        let message = describe(worst, broker);
+        Some(RemoteTopic {
+            topic: worst.partition.topic.to_string(),
+            error: worst.error.is_some().then(|| message.clone()),
+            waits: vec![repair::RemoteWait {
+                kind: worst.kind.name().to_owned(),
+                partitions: group.len() as u64,
+                message,
+            }],
+            ..RemoteTopic::default()
+        })
+    };
+    groups.into_values().filter_map(entry).collect()
+}
+
+fn describe(wait: &RemoteWait, broker: i32) -> String {
+    let (partition, seconds) = (&wait.partition, wait.duration.as_secs());
+    let work = match wait.kind {
+        WaitKind::Copy => "the copy of a segment",
+        WaitKind::Deletion => "the deletion of segments",
+        WaitKind::Read => "a read",
+        WaitKind::Follower => "the start of the follower",
+        WaitKind::Transaction { first_offset } => {
+            return format!(
+                "{partition}: the copy of a segment on broker {broker} has waited {seconds} s for the open transaction at offset \
+                 {first_offset}; see 'ottla txn list'"
+            );
+        }
+    };
+    let cause = wait
+        .error
+        .as_ref()
+        .map_or(String::new(), |error| format!(": {error}"));
+    format!("{partition}: {work} on broker {broker} has waited {seconds} s for the object store{cause}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use ottla_base::TopicPartition;
+
+    use super::*;
+
+    #[test]
+    fn each_kind_of_wait_is_reported_once_and_a_failure_takes_precedence() {
+        let wait = |partition, kind, seconds, error: Option<&str>| RemoteWait {
+            partition: TopicPartition::new("t", partition),
+            kind,
+            duration: Duration::from_secs(seconds),
+            error: error.map(str::to_owned),
+        };
+        let waits = [
+            wait(0, WaitKind::Follower, 9, None),
+            wait(1, WaitKind::Follower, 6, Some("denied")),
+            wait(2, WaitKind::Transaction { first_offset: 4 }, 7, None),
+            wait(3, WaitKind::Transaction { first_offset: 5 }, 8, None),
+        ];
+        let [topic] = <[_; 1]>::try_from(RemoteTopic::totals(waiting(&waits, 2))).unwrap();
+        let failure =
+            "t-1: the start of the follower on broker 2 has waited 6 s for the object store: denied";
+        assert_eq!((topic.partitions, topic.error.as_deref()), (0, Some(failure)));
+        let kinds: Vec<_> = topic
+            .waits
+            .iter()
+            .map(|wait| (&*wait.kind, wait.partitions))
+            .collect();
+        assert_eq!(kinds, [("follower", 2), ("transaction", 2)]);
+        assert!(
+            topic.waits[1]
+                .message
+                .contains("8 s for the open transaction at offset 5")
+        );
+    }
+}

@@ -1,0 +1,319 @@
+//! The HTTP client for the object stores. Its timeouts apply to requests without progress, so a slow link fails no transfer.
+//!
+//! The client of the library can only limit the duration of a whole upload.
+
+use std::convert::Infallible;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Body, Frame, SizeHint};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
+    HttpResponseBody, HttpService,
+};
+use object_store::{ClientConfigKey as Key, ClientOptions};
+use parking_lot::Mutex;
+use reqwest::{Certificate, NoProxy, Proxy};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::limits::{STALL_TIMEOUT, stall_timeout};
+
+/// Unit in which the progress of an upload is observed.
+const PIECE_BYTES: usize = 64 << 10;
+/// The largest send buffer that Linux gives a socket by default. The progress of the bytes in it cannot be observed.
+const SEND_BUFFER_BYTES: u64 = 4 << 20;
+/// Maximum factor by which uploads that have timed out extend the time for these bytes.
+const SLOWNESS_MAX: u64 = 16;
+/// A stalled request of this size is repeated at once, because its failure would waste the other parts of the upload.
+const REPEATED_BYTES_MIN: usize = 1 << 20;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A store may be silent while it copies an object.
+const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
+
+#[derive(Debug)]
+pub struct Connector;
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let client = client(options).map_err(|error| object_store::Error::Generic {
+            store: "HTTP client",
+            source: error.into(),
+        })?;
+        Ok(HttpClient::new(Service {
+            client,
+            slowness: Slowness::default(),
+        }))
+    }
+}
+
+/// Blocks.
+fn client(options: &ClientOptions) -> reqwest::Result<reqwest::Client> {
+    let option = |key| options.get_config_value(&key);
+    let is_set = |key| option(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let connect_s = option(Key::ConnectTimeout).and_then(|value| value.strip_suffix('s')?.parse().ok());
+    let mut builder = reqwest::Client::builder()
+        .user_agent(concat!("ottla/", env!("CARGO_PKG_VERSION")))
+        .http1_only()
+        .connect_timeout(connect_s.map_or(CONNECT_TIMEOUT, Duration::from_secs))
+        .https_only(!is_set(Key::AllowHttp))
+        .tls_danger_accept_invalid_certs(is_set(Key::AllowInvalidCertificates));
+    // An empty container has no certificate authorities, so those of Mozilla are trusted.
+    if rustls_native_certs::load_native_certs().certs.is_empty() {
+        let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
+        builder = builder.tls_certs_only(roots.flat_map(|root| Certificate::from_der(root)));
+    }
+    if let Some(url) = option(Key::ProxyUrl) {
+        let excluded = option(Key::ProxyExcludes).and_then(|hosts| NoProxy::from_string(&hosts));
+        builder = builder.proxy(Proxy::all(url)?.no_proxy(excluded));
+    }
+    if let Some(pem) = option(Key::ProxyCaCertificate) {
+        builder = builder.tls_certs_merge([Certificate::from_pem(pem.as_bytes())?]);
+    }
+    builder.build()
+}
+
+#[derive(Debug)]
+struct Service {
+    client: reqwest::Client,
+    slowness: Slowness,
+}
+
+/// A factor for the time that the bytes in the socket buffer may take. An upload that times out cannot be told from one on a very slow
+/// link, so it doubles the factor for the next attempts. A fast upload resets it.
+#[derive(Debug, Default)]
+struct Slowness(AtomicU64);
+
+impl Slowness {
+    fn factor(&self) -> u64 {
+        self.0.load(Ordering::Relaxed).max(1)
+    }
+
+    /// `factor` is the one that the upload has used. `duration` is `None` if it has timed out.
+    fn record(&self, factor: u64, size_bytes: u64, duration: Option<Duration>) {
+        match duration {
+            _ if size_bytes <= PIECE_BYTES as u64 => {}
+            None => self.0.store((2 * factor).min(SLOWNESS_MAX), Ordering::Relaxed),
+            Some(duration) if STALL_TIMEOUT + duration < stall_timeout(size_bytes) => {
+                self.0.store(1, Ordering::Relaxed)
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Service {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let url = head.uri.to_string().parse::<reqwest::Url>();
+        let url = url.map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
+        let is_copy = head
+            .headers
+            .keys()
+            .any(|name| name.as_str().ends_with("-copy-source"));
+        let due = Arc::new(Mutex::new(
+            Instant::now() + if is_copy { COPY_TIMEOUT } else { STALL_TIMEOUT },
+        ));
+        let (size_bytes, factor, start) = (body.content_length(), self.slowness.factor(), Instant::now());
+        let kind = match size_bytes {
+            REPEATED_BYTES_MIN.. => HttpErrorKind::Timeout,
+            _ => HttpErrorKind::Unknown,
+        };
+        let mut request = reqwest::Request::new(head.method, url);
+        *request.headers_mut() = head.headers;
+        *request.body_mut() = Some(match body.as_bytes().cloned() {
+            Some(bytes) if bytes.len() <= PIECE_BYTES => bytes.into(),
+            _ => reqwest::Body::wrap(ObservedBody::new(body, factor, due.clone())),
+        });
+        let response = until_due(&due, self.client.execute(request)).await;
+        if response.as_ref().is_none_or(|response| {
+            response
+                .as_ref()
+                .is_ok_and(|response| response.status().is_success())
+        }) {
+            self.slowness.record(
+                factor,
+                size_bytes as u64,
+                response.as_ref().map(|_| start.elapsed()),
+            );
+        }
+        let response = response.ok_or_else(|| stalled(kind))?.map_err(failed)?;
+        let response = hyper::Response::<reqwest::Body>::from(response);
+        Ok(response.map(|body| with_stall_timeout(body.map_err(failed))))
+    }
+}
+
+/// Returns `None` if `due` passes first. It may move meanwhile.
+async fn until_due<T>(due: &Mutex<Instant>, response: impl Future<Output = T>) -> Option<T> {
+    let mut response = pin!(response);
+    loop {
+        let deadline = *due.lock();
+        match timeout_at(deadline, &mut response).await {
+            Err(_) if *due.lock() > deadline => {}
+            response => return response.ok(),
+        }
+    }
+}
+
+fn with_stall_timeout<B>(body: B) -> HttpResponseBody
+where
+    B: Body<Data = Bytes, Error = HttpError> + Send + Sync + Unpin + 'static,
+{
+    let frames = stream::try_unfold(body, |mut body| async move {
+        let frame = timeout(STALL_TIMEOUT, body.frame()).await;
+        let frame = frame.map_err(|_| stalled(HttpErrorKind::Timeout))?.transpose()?;
+        Ok::<_, HttpError>(frame.map(|frame| (frame, body)))
+    });
+    HttpResponseBody::new(StreamBody::new(frames))
+}
+
+/// The body of a request, which moves the deadline whenever the connection takes a piece.
+struct ObservedBody {
+    rest: HttpRequestBody,
+    current: Bytes,
+    size_bytes: u64,
+    taken_bytes: u64,
+    /// See [`Slowness`].
+    factor: u64,
+    due: Arc<Mutex<Instant>>,
+}
+
+impl ObservedBody {
+    fn new(body: HttpRequestBody, factor: u64, due: Arc<Mutex<Instant>>) -> Self {
+        Self {
+            size_bytes: body.content_length() as u64,
+            rest: body,
+            current: Bytes::new(),
+            taken_bytes: 0,
+            factor,
+            due,
+        }
+    }
+}
+
+impl Body for ObservedBody {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        while self.current.is_empty() {
+            // The body is in memory, so it has only data, and cannot fail.
+            match std::task::ready!(Pin::new(&mut self.rest).poll_frame(context)) {
+                Some(Ok(frame)) => self.current = frame.into_data().unwrap_or_default(),
+                _ => return Poll::Ready(None),
+            }
+        }
+        let len = self.current.len().min(PIECE_BYTES);
+        self.taken_bytes += len as u64;
+        let extended = Instant::now() + stall_timeout(self.factor * self.taken_bytes.min(SEND_BUFFER_BYTES));
+        let piece = self.current.split_to(len);
+        let mut due = self.due.lock();
+        *due = extended.max(*due);
+        Poll::Ready(Some(Ok(Frame::data(piece))))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.size_bytes - self.taken_bytes)
+    }
+}
+
+fn stalled(kind: HttpErrorKind) -> HttpError {
+    HttpError::new_boxed(kind, "the request timed out without progress".into())
+}
+
+/// The kind of the error determines whether the library repeats the request.
+fn failed(error: reqwest::Error) -> HttpError {
+    let kind = match &error {
+        error if error.is_builder() => HttpErrorKind::InvalidRequest,
+        error if error.is_connect() => HttpErrorKind::Connect,
+        error if error.is_request() => HttpErrorKind::Request,
+        _ => HttpErrorKind::Interrupted,
+    };
+    HttpError::new(kind, error.without_url())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt as _;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const PAUSE: Duration = Duration::from_secs(20);
+
+    /// Simulates a store that takes this number of pieces of a request of ten, with a pause after each. It responds only to all ten.
+    async fn upload(pieces: usize) -> (Option<usize>, Duration) {
+        let (start, body) = (Instant::now(), vec![0; 10 * PIECE_BYTES]);
+        let due = Arc::new(Mutex::new(start + STALL_TIMEOUT));
+        let mut body = ObservedBody::new(body.into(), 1, due.clone());
+        let store = async {
+            let mut received_bytes = 0;
+            for _ in 0..pieces {
+                received_bytes += body.frame().await.unwrap().unwrap().into_data().unwrap().len();
+                sleep(PAUSE).await;
+            }
+            if body.size_hint().exact() != Some(0) {
+                std::future::pending::<()>().await;
+            }
+            received_bytes
+        };
+        (until_due(&due, store).await, start.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_times_out_only_without_progress() {
+        assert_eq!(upload(10).await, (Some(10 * PIECE_BYTES), 10 * PAUSE));
+        assert_eq!(upload(0).await, (None, STALL_TIMEOUT));
+        assert_eq!(
+            upload(4).await,
+            (None, 3 * PAUSE + stall_timeout(4 * PIECE_BYTES as u64))
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_that_the_socket_buffer_hides_succeeds_after_a_few_attempts() {
+        const BYTES: u64 = 2 << 20;
+        let slowness = Slowness::default();
+        // The socket takes the whole body at once, and the link needs 200 s for it.
+        for is_successful in [false, false, false, false, true, true] {
+            let (start, factor) = (Instant::now(), slowness.factor());
+            let due = Arc::new(Mutex::new(start + STALL_TIMEOUT));
+            let body = ObservedBody::new(vec![0; BYTES as usize].into(), factor, due.clone());
+            let store = async {
+                body.collect().await.unwrap();
+                sleep(10 * PAUSE).await;
+            };
+            let duration = until_due(&due, store).await.map(|()| start.elapsed());
+            assert_eq!(duration.is_some(), is_successful);
+            slowness.record(factor, BYTES, duration);
+        }
+        slowness.record(slowness.factor(), BYTES, Some(Duration::from_secs(1)));
+        assert_eq!(slowness.factor(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_download_times_out_only_without_progress() {
+        for (last_pause, expected) in [(PAUSE, Ok(6)), (2 * PAUSE, Err(HttpErrorKind::Timeout))] {
+            let frames = stream::iter([PAUSE; 5].into_iter().chain([last_pause])).then(|pause| async move {
+                sleep(pause).await;
+                Ok(Frame::data(Bytes::from_static(b"x")))
+            });
+            let body = with_stall_timeout(StreamBody::new(Box::pin(frames)))
+                .bytes()
+                .await;
+            assert_eq!(
+                body.map(|bytes| bytes.len()).map_err(|error| error.kind()),
+                expected
+            );
+        }
+    }
+}

@@ -1,0 +1,365 @@
+//! Decides which extents are downloaded, and which stay in memory. Pure bookkeeping: the caller passes the time, and runs the downloads.
+//!
+//! A cache that evicts for each new download would, with more readers than memory, evict extents before they are read. So a download
+//! waits in a queue instead, until the link has room and its memory is free. An extent is protected from eviction by a lease, which each
+//! read renews, and which ends soon after the last batch is read.
+
+use std::collections::{HashMap, VecDeque};
+use std::hash::Hash;
+use std::num::NonZero;
+use std::time::Duration;
+
+use lru::LruCache;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use crate::error::{Result, TierError};
+use crate::limits::{Budget, InFlight};
+
+/// Time for which an extent or a queued download is kept after a request for it.
+pub const LEASE: Duration = Duration::from_secs(2);
+/// Lease after the last batch is read. A fetch reads again if another of its partitions needs the disk.
+const FINAL_LEASE: Duration = Duration::from_millis(250);
+/// Lease for a reader that has missed the previous download of the extent. It is also the maximum for all leases of an extent together,
+/// and the time after which an unused extent is dropped.
+const LONG_LEASE: Duration = Duration::from_secs(30);
+/// Time after which an unused extent is evicted even for a read-ahead.
+const ABANDONED: Duration = Duration::from_secs(10);
+/// Time after which a failed download is repeated.
+pub const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// Maximum number of queued downloads, and of extents in memory.
+const SLOTS_MAX: NonZero<usize> = NonZero::new(4096).unwrap();
+const IN_FLIGHT_BYTES_FIRST: u64 = 8 << 20;
+const IN_FLIGHT_BYTES_MIN: u64 = 2 << 20;
+
+/// `J` describes a download, and `V` is a downloaded extent.
+pub struct Schedule<K, J, V> {
+    capacity_bytes: u64,
+    used_bytes: u64,
+    in_flight: InFlight,
+    slots: HashMap<K, Slot<J, V>>,
+    queue: VecDeque<K>,
+    /// Time of the last request for a queued download. Leases end relative to it, so that the queued downloads of a reader that has
+    /// paused do not evict its other extents.
+    demanded_at: Option<Instant>,
+    /// The extents that were requested, and were dropped before any read.
+    missed: LruCache<K, ()>,
+    long_leases: Budget,
+    failures: LruCache<K, (TierError, Instant)>,
+}
+
+/// The sizes of a download.
+#[derive(Clone, Copy)]
+pub struct Cost {
+    /// Bytes on the link.
+    pub stored_bytes: u64,
+    /// Memory during the download.
+    pub peak_bytes: u64,
+    /// Memory afterwards.
+    pub kept_bytes: u64,
+}
+
+struct Slot<J, V> {
+    stage: Stage<J, V>,
+    cost: Cost,
+    usage: Usage,
+    used_at: Instant,
+    /// Size of the read-ahead that has started the download, in extents.
+    window: usize,
+    /// Whether a reader has waited for the download.
+    is_awaited: bool,
+    has_started_read_ahead: bool,
+    long_lease: Option<OwnedSemaphorePermit>,
+}
+
+enum Stage<J, V> {
+    Queued(J),
+    Loading,
+    Ready(V, Instant),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Usage {
+    Unread,
+    Reading,
+    /// The last batch was read.
+    Finished,
+    /// The reader has continued after the extent.
+    Released,
+}
+
+pub enum Lookup<V> {
+    Ready(V),
+    /// A download is queued or in progress. The error is that of the previous attempt.
+    Pending(Option<TierError>),
+    Failed(TierError),
+}
+
+impl<J, V> Slot<J, V> {
+    fn lease(&self) -> Duration {
+        match self.usage {
+            Usage::Unread if self.long_lease.is_some() => LONG_LEASE,
+            Usage::Unread | Usage::Reading => LEASE,
+            Usage::Finished => FINAL_LEASE,
+            Usage::Released => Duration::ZERO,
+        }
+    }
+
+    /// Returns `None` unless the extent is in memory.
+    fn lease_end(&self) -> Option<Instant> {
+        match self.stage {
+            Stage::Ready(_, loaded_at) => Some((self.used_at + self.lease()).min(loaded_at + LONG_LEASE)),
+            _ => None,
+        }
+    }
+
+    fn is_done(&self, now: Instant) -> bool {
+        matches!(self.usage, Usage::Finished | Usage::Released) && self.used_at + self.lease() <= now
+    }
+}
+
+impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
+    pub fn new(capacity_bytes: u64) -> Self {
+        Self {
+            capacity_bytes,
+            used_bytes: 0,
+            in_flight: InFlight::new(IN_FLIGHT_BYTES_FIRST, IN_FLIGHT_BYTES_MIN),
+            slots: HashMap::new(),
+            queue: VecDeque::new(),
+            demanded_at: None,
+            missed: LruCache::new(SLOTS_MAX),
+            long_leases: Budget::new(capacity_bytes / 4),
+            failures: LruCache::new(SLOTS_MAX),
+        }
+    }
+
+    /// Returns an extent and renews its lease, or queues its download. Call [`Self::admit`] afterwards if `job` was called.
+    pub fn request(&mut self, key: K, cost: Cost, now: Instant, job: impl FnOnce() -> J) -> Lookup<V> {
+        let (error, failed_at) = self.failures.get(&key).cloned().unzip();
+        if let Some(slot) = self.slots.get_mut(&key) {
+            slot.used_at = now;
+            match &slot.stage {
+                Stage::Ready(extent, _) => {
+                    if slot.usage != Usage::Unread {
+                        slot.usage = Usage::Reading;
+                    }
+                    return Lookup::Ready(extent.clone());
+                }
+                Stage::Queued(_) => self.demanded_at = Some(now),
+                Stage::Loading => {}
+            }
+            slot.is_awaited = true;
+            return Lookup::Pending(error);
+        }
+        if let Some(error) = error
+            .as_ref()
+            .filter(|_| failed_at.is_some_and(|at| now < at + RETRY_BACKOFF))
+        {
+            return Lookup::Failed(error.clone());
+        }
+        if self.queue.len() < SLOTS_MAX.get() {
+            let mut slot = self.new_slot(Stage::Queued(job()), cost, now);
+            slot.is_awaited = true;
+            if self.missed.pop(&key).is_some() {
+                slot.long_lease = self.long_leases.try_acquire(slot.cost.kept_bytes);
+            }
+            self.slots.insert(key, slot);
+            self.queue.push_back(key);
+            self.demanded_at = Some(now);
+        }
+        Lookup::Pending(error)
+    }
+
+    /// Returns whether an extent is in memory, or its download is queued or in progress.
+    pub fn has(&self, key: K) -> bool {
+        self.slots.contains_key(&key)
+    }
+
+    /// Returns whether the caller must start the download of an extent that no reader needs yet. It never delays other downloads, and leaves a
+    /// quarter of the memory to them.
+    pub fn read_ahead(&mut self, key: K, cost: Cost, window: usize, now: Instant) -> bool {
+        if self.has(key)
+            || self.failures.contains(&key)
+            || !self.queue.is_empty()
+            || !self.in_flight.has_room()
+        {
+            return false;
+        }
+        let mut slot = self.new_slot(Stage::Loading, cost, now);
+        slot.window = window;
+        let others_bytes_max = (self.capacity_bytes / 4 * 3).checked_sub(slot.cost.peak_bytes);
+        let is_unused = |slot: &Slot<J, V>| slot.is_done(now) || slot.used_at + ABANDONED <= now;
+        if !others_bytes_max.is_some_and(|bytes| self.shrink_to(bytes, is_unused)) {
+            return false;
+        }
+        self.start(slot.cost);
+        self.slots.insert(key, slot);
+        true
+    }
+
+    /// Returns the queued downloads that the caller must start now. Drops the downloads and the extents that are no longer requested.
+    pub fn admit(&mut self, now: Instant) -> Vec<J> {
+        self.drop_unused(now);
+        let (mut admitted, demanded_at) = (Vec::new(), self.demanded_at);
+        while self.in_flight.has_room()
+            && let Some(key) = self.queue.front().copied()
+            && let Some(cost) = self.slots.get(&key).map(|slot| slot.cost)
+        {
+            // An extent that exceeds the capacity is the only one in memory.
+            let others_bytes_max = self.capacity_bytes.saturating_sub(cost.peak_bytes);
+            if !self.shrink_to(others_bytes_max, |slot| {
+                slot.is_done(now) || slot.lease_end() <= demanded_at
+            }) {
+                break;
+            }
+            self.queue.pop_front();
+            self.start(cost);
+            let stage = self
+                .slots
+                .get_mut(&key)
+                .map(|slot| std::mem::replace(&mut slot.stage, Stage::Loading));
+            if let Some(Stage::Queued(job)) = stage {
+                admitted.push(job);
+            }
+        }
+        admitted
+    }
+
+    pub fn has_queue(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// Returns the queued downloads that are dropped unless their readers repeat the request soon.
+    pub fn expiring(&self, now: Instant) -> impl Iterator<Item = &J> {
+        self.slots.values().filter_map(move |slot| match &slot.stage {
+            Stage::Queued(job) if slot.used_at + slot.lease() <= now + LEASE / 2 => Some(job),
+            _ => None,
+        })
+    }
+
+    /// Stores the result of a download, with the duration of its transfer. Returns whether the previous attempt had failed.
+    pub fn finish(&mut self, key: K, result: Result<(V, Duration)>, now: Instant) -> bool {
+        let is_retry = self.failures.pop(&key).is_some();
+        let Some(mut slot) = self.slots.remove(&key) else {
+            return is_retry;
+        };
+        self.used_bytes -= slot.cost.peak_bytes;
+        // An object that hangs must not reduce the concurrency for the others.
+        let duration = result.as_ref().ok().map(|(_, duration)| *duration);
+        self.in_flight.finish(slot.cost.stored_bytes, duration);
+        match result {
+            Ok((extent, _)) => {
+                self.used_bytes += slot.cost.kept_bytes;
+                (slot.stage, slot.used_at) = (Stage::Ready(extent, now), now);
+                self.slots.insert(key, slot);
+            }
+            Err(error) => drop(self.failures.put(key, (error, now))),
+        }
+        is_retry
+    }
+
+    /// Records a read of a requested extent. Returns the number of extents to read ahead, at most once for each extent. The window
+    /// doubles only if the reader was faster than the download.
+    pub fn record_read(&mut self, key: K, is_past_middle: bool, is_at_end: bool) -> Option<usize> {
+        let slot = self.slots.get_mut(&key)?;
+        slot.usage = if is_at_end {
+            Usage::Finished
+        } else {
+            Usage::Reading
+        };
+        slot.long_lease = None;
+        let is_sequential = slot.window > 0 || is_past_middle;
+        if !is_sequential || std::mem::replace(&mut slot.has_started_read_ahead, true) {
+            return None;
+        }
+        Some(if slot.is_awaited {
+            2 * slot.window
+        } else {
+            slot.window
+        })
+    }
+
+    /// Ends the lease of an extent whose last batch was read. Returns whether there was one.
+    pub fn release(&mut self, key: K) -> bool {
+        let finished = self
+            .slots
+            .get_mut(&key)
+            .filter(|slot| slot.usage == Usage::Finished);
+        finished.map(|slot| slot.usage = Usage::Released).is_some()
+    }
+
+    fn new_slot(&self, stage: Stage<J, V>, cost: Cost, now: Instant) -> Slot<J, V> {
+        let bytes_min = self.capacity_bytes / SLOTS_MAX.get() as u64;
+        Slot {
+            stage,
+            cost: Cost {
+                peak_bytes: cost.peak_bytes.max(bytes_min),
+                kept_bytes: cost.kept_bytes.max(bytes_min),
+                ..cost
+            },
+            usage: Usage::Unread,
+            used_at: now,
+            window: 0,
+            is_awaited: false,
+            has_started_read_ahead: false,
+            long_lease: None,
+        }
+    }
+
+    fn start(&mut self, cost: Cost) {
+        self.used_bytes += cost.peak_bytes;
+        self.in_flight.start(cost.stored_bytes);
+    }
+
+    /// Evicts extents, in the order in which their leases end, until at most `bytes_max` are used. Evicts none if that is impossible.
+    fn shrink_to(&mut self, bytes_max: u64, is_evictable: impl Fn(&Slot<J, V>) -> bool) -> bool {
+        if self.used_bytes <= bytes_max {
+            return true;
+        }
+        let ready = self
+            .slots
+            .iter()
+            .filter_map(|(key, slot)| Some((slot.lease_end()?, *key, slot)));
+        let mut candidates: Vec<_> = ready
+            .filter(|(.., slot)| is_evictable(slot))
+            .map(|(end, key, slot)| (end, key, slot.cost.kept_bytes))
+            .collect();
+        if self.used_bytes - candidates.iter().map(|(.., bytes)| bytes).sum::<u64>() > bytes_max {
+            return false;
+        }
+        candidates.sort_unstable_by_key(|(end, ..)| *end);
+        for (_, key, _) in candidates {
+            if self.used_bytes > bytes_max {
+                self.remove(key);
+            }
+        }
+        true
+    }
+
+    fn drop_unused(&mut self, now: Instant) {
+        let unused = self.slots.iter().filter(|(_, slot)| match slot.stage {
+            Stage::Queued(_) => slot.used_at + slot.lease() <= now,
+            Stage::Loading => false,
+            Stage::Ready(..) => slot.used_at + LONG_LEASE <= now,
+        });
+        for key in unused.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.remove(key);
+        }
+        self.queue.retain(|key| self.slots.contains_key(key));
+    }
+
+    fn remove(&mut self, key: K) {
+        let Some(slot) = self.slots.remove(&key) else {
+            return;
+        };
+        if matches!(slot.stage, Stage::Ready(..)) {
+            self.used_bytes -= slot.cost.kept_bytes;
+        }
+        if slot.is_awaited && slot.usage == Usage::Unread {
+            self.missed.put(key, ());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

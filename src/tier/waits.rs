@@ -1,0 +1,182 @@
+//! The work that waits for the store or for a transaction, for the status commands, the health check and the metrics.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_base::{TopicIdPartition, TopicPartition};
+use ottla_replica::Partition;
+use ottla_replica::remote::{RemoteWait, WaitKind};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::error::Result;
+
+/// Shorter waits are normal, and are not reported.
+const REPORTED_MIN: Duration = Duration::from_secs(5);
+/// Time for which failed work counts as waiting. The next attempt, if there is one, starts within this time.
+const FAILURE_TTL: Duration = Duration::from_secs(60);
+
+type Key = (TopicIdPartition, WaitKind);
+
+#[derive(Clone, Default)]
+pub struct Waits(Arc<Mutex<HashMap<Key, Entry>>>);
+
+struct Entry {
+    name: TopicPartition,
+    /// The start of the first attempt, or the last progress.
+    since: Instant,
+    /// Number of attempts in progress.
+    attempts: usize,
+    failure: Option<(String, Instant)>,
+}
+
+/// An attempt in progress. It ends without a result if it is dropped.
+pub struct Wait {
+    waits: Waits,
+    key: Key,
+}
+
+impl Entry {
+    /// Returns the time up to which the work is known to have waited, or `None` if it no longer does.
+    fn waited_until(&self, now: Instant) -> Option<Instant> {
+        let failed_at = self.failure.as_ref().map(|(_, at)| *at);
+        (self.attempts > 0)
+            .then_some(now)
+            .or(failed_at.filter(|at| now < *at + FAILURE_TTL))
+    }
+}
+
+impl Waits {
+    pub fn begin(&self, partition: &Partition, kind: WaitKind) -> Wait {
+        self.begin_by_id(partition.id(), partition.name(), kind)
+    }
+
+    pub fn begin_by_id(&self, id: TopicIdPartition, name: &TopicPartition, kind: WaitKind) -> Wait {
+        let (key, now, mut entries) = ((id, kind), Instant::now(), self.0.lock());
+        let previous = entries
+            .remove(&key)
+            .filter(|entry| entry.waited_until(now).is_some());
+        let mut entry = previous.unwrap_or_else(|| Entry {
+            name: name.clone(),
+            since: now,
+            attempts: 0,
+            failure: None,
+        });
+        entry.attempts += 1;
+        entries.insert(key, entry);
+        let waits = self.clone();
+        Wait { waits, key }
+    }
+
+    /// Starts the wait again, or ends it if no attempt is in progress.
+    pub fn record_progress(&self, id: TopicIdPartition, kind: WaitKind) {
+        if let Some(entry) = self.0.lock().get_mut(&(id, kind)) {
+            (entry.since, entry.failure) = (Instant::now(), None);
+        }
+    }
+
+    /// Removes the entries of work that has ended.
+    pub fn expire(&self) {
+        let now = Instant::now();
+        self.0.lock().retain(|_, entry| entry.waited_until(now).is_some());
+    }
+
+    pub fn reported(&self) -> Vec<RemoteWait> {
+        let (now, entries) = (Instant::now(), self.0.lock());
+        let report = |((_, kind), entry): (&Key, &Entry)| {
+            let duration = entry.waited_until(now)?.saturating_duration_since(entry.since);
+            (duration >= REPORTED_MIN).then(|| RemoteWait {
+                partition: entry.name.clone(),
+                kind: *kind,
+                duration,
+                error: entry.failure.as_ref().map(|(error, _)| error.clone()),
+            })
+        };
+        entries.iter().filter_map(report).collect()
+    }
+}
+
+impl Wait {
+    pub fn end<T>(self, result: &Result<T>) {
+        match result {
+            Ok(_) => self.waits.record_progress(self.key.0, self.key.1),
+            Err(error) => {
+                if let Some(entry) = self.waits.0.lock().get_mut(&self.key) {
+                    entry.failure = Some((error.to_string(), Instant::now()));
+                }
+            }
+        }
+    }
+
+    /// Runs the attempt.
+    pub async fn during<T>(self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let result = work.await;
+        self.end(&result);
+        result
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        if let Some(entry) = self.waits.0.lock().get_mut(&self.key) {
+            entry.attempts -= 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_base::Uuid;
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::TierError;
+
+    fn begin(waits: &Waits) -> Wait {
+        let id = TopicIdPartition {
+            topic_id: Uuid::nil(),
+            partition: 0,
+        };
+        waits.begin_by_id(id, &TopicPartition::new("t", 0), WaitKind::Follower)
+    }
+
+    fn reported(waits: &Waits) -> Vec<(Duration, Option<String>)> {
+        waits
+            .reported()
+            .into_iter()
+            .map(|wait| (wait.duration, wait.error))
+            .collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_attempt_that_hangs_is_reported_until_it_is_cancelled() {
+        let waits = Waits::default();
+        let wait = begin(&waits);
+        assert_eq!(reported(&waits), []);
+        sleep(REPORTED_MIN).await;
+        assert_eq!(reported(&waits), [(REPORTED_MIN, None)]);
+        drop(wait);
+        assert_eq!(reported(&waits), []);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn repeated_failures_are_one_wait_until_a_success_or_the_end_of_the_attempts() {
+        for has_success in [true, false] {
+            let (waits, failure) = (Waits::default(), Err::<(), _>(TierError::local("denied")));
+            begin(&waits).end(&failure);
+            sleep(2 * REPORTED_MIN).await;
+            assert_eq!(reported(&waits), []);
+            begin(&waits).end(&failure);
+            assert_eq!(reported(&waits), [(2 * REPORTED_MIN, Some("denied".to_owned()))]);
+            if has_success {
+                begin(&waits).end(&Ok(()));
+            } else {
+                sleep(FAILURE_TTL).await;
+            }
+            assert_eq!(reported(&waits), []);
+            waits.expire();
+            assert!(waits.0.lock().is_empty());
+        }
+    }
+}
