@@ -90,10 +90,10 @@ def azure_settings(ctx):
 
 class Proxy:
     """An HTTP proxy for a store. `fault` is called with the method and the path of each request, whose body is then in `last_body`. It can wait, and returns a status for an
-    error response, "damage", "truncate" or None."""
+    error response, "damage", "truncate" or None. `bytes_per_second` limits the rate of each body."""
 
     def __init__(self, ctx, target_port):
-        self.fault = lambda method, path: None
+        self.fault, self.bytes_per_second = lambda method, path: None, None
         proxy = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -114,7 +114,7 @@ class Proxy:
         ctx.processes.append(self)
 
     def forward(self, request, port):
-        body = request.rfile.read(int(request.headers.get("Content-Length", 0)))
+        body = b"".join(request.rfile.read(end - start) for start, end in self.pieces(int(request.headers.get("Content-Length", 0))))
         self.last_body = body
         fault = self.fault(request.command, request.path)
         status, headers, body = (fault, {}, b"") if isinstance(fault, int) else _send(port, request, body)
@@ -124,8 +124,17 @@ class Proxy:
         for name, value in {"Content-Length": len(body), **headers}.items():
             request.send_header(name, value)
         request.end_headers()
-        request.wfile.write(body[: len(body) // 2] if fault == "truncate" else body)
+        for start, end in self.pieces(len(body) // 2 if fault == "truncate" else len(body)):
+            request.wfile.write(body[start:end])
         request.close_connection = fault == "truncate"
+
+    def pieces(self, size):
+        """Yields the ranges of a body at the rate of the link."""
+        rate = self.bytes_per_second
+        step = rate // 10 if rate else max(size, 1)
+        for start in range(0, size, step):
+            yield start, min(start + step, size)
+            time.sleep(0.1 if rate else 0)
 
     def delay(self, seconds):
         self.fault = lambda method, path: time.sleep(seconds)

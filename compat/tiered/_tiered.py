@@ -3,6 +3,7 @@
 import urllib.request
 
 import _records
+import _stores
 from _cluster import Cluster, ottla, succeeded
 
 from harness import eventually, expect, expect_eq
@@ -28,6 +29,15 @@ def tiered_cluster(ctx, brokers=1, store=None, start=True, **options):
     if start:
         cluster.start()
     return cluster
+
+
+def behind_proxy(ctx, brokers=1, **settings):
+    """Returns a cluster whose store is S3, and the proxy between them."""
+    server = _stores.s3(ctx)
+    proxy = _stores.Proxy(ctx, server.port)
+    cluster = tiered_cluster(ctx, brokers, {**_stores.s3_settings(proxy.port), **settings})
+    cluster.stored_keys = lambda: server.request("GET", f"/{_stores.BUCKET}?list-type=2")[1].count(b"<Key>")
+    return cluster, proxy
 
 
 def objects(cluster, suffix="*"):
@@ -63,6 +73,21 @@ def three_segments(ctx, brokers=3, replicas=(1, 2), **options):
     cluster = tiered_cluster(ctx, brokers, **options)
     cluster.create("t", list(replicas), **TIERED)
     return cluster, write_segments(cluster, "t", *(_records.numbered(3, name) for name in "abc"))
+
+
+def with_fragile_metadata(ctx):
+    """Returns a cluster like `three_segments`, and a function that deletes the records of its metadata topic."""
+    cluster = tiered_cluster(ctx)
+    cluster.create(METADATA_TOPIC, [1], [1], retention_ms=1, cleanup_policy="")
+    cluster.create("t", [1], **TIERED)
+    write_segments(cluster, "t", *(_records.numbered(3, name) for name in "abc"))
+
+    def lose_metadata():
+        cluster.alter(METADATA_TOPIC, cleanup_policy="delete")
+        eventually(lambda: all(len(set(cluster.offsets(METADATA_TOPIC, partition))) == 1 for partition in range(2)), "the metadata expires")
+        cluster[1].restart()
+
+    return cluster, lose_metadata
 
 
 def after_unclean_election(ctx):
@@ -110,10 +135,13 @@ def expect_values(cluster, topic, values, start=0):
     expect_eq([record.value.decode() for record in consume(cluster.leader(topic), topic, start)], values, "values")
 
 
-def metric(node, name, topic="t"):
+def sample(node, name):
     with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics_port}/metrics") as response:
-        prefix = f'kafka_server_brokertopicmetrics_{name}{{topic="{topic}"}} '
-        return next((int(line.removeprefix(prefix)) for line in response.read().decode().splitlines() if line.startswith(prefix)), 0)
+        return next((int(line.removeprefix(name)) for line in response.read().decode().splitlines() if line.startswith(f"{name} ")), 0)
+
+
+def metric(node, name, topic="t"):
+    return sample(node, f'kafka_server_brokertopicmetrics_{name}{{topic="{topic}"}}')
 
 
 def delete_records(cluster, topic, before):

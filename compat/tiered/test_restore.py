@@ -11,7 +11,6 @@ from _records import numbered
 from _tiered import (
     EARLIEST_LOCAL,
     LATEST,
-    METADATA_TOPIC,
     TIERED,
     after_unclean_election,
     consume,
@@ -23,6 +22,7 @@ from _tiered import (
     tier,
     tiered_cluster,
     wait_until_remote,
+    with_fragile_metadata,
     write_segments,
 )
 
@@ -196,7 +196,7 @@ def test_unclean_election_in_the_source(ctx):
 
 def test_check(ctx):
     """The check names missing and orphaned objects, and only the missing ones make it fail."""
-    cluster, _ = three_segments(ctx)
+    cluster, lose_metadata = with_fragile_metadata(ctx)
     code, output = tier(cluster, "check")
     expect(code == 0 and output.endswith(" ok\n"), output)
     path = objects(cluster, "indexes")[0]
@@ -206,7 +206,7 @@ def test_check(ctx):
     path.unlink()
     code, output = tier(cluster, "check")
     expect(code == 1 and f"missing: {path.relative_to(cluster.root)} (offsets 0 to" in output, output)
-    cluster.delete(METADATA_TOPIC)
+    lose_metadata()
     eventually(lambda: "has no segment" in tier(cluster, "status")[1], "the metadata is lost")
     code, output = tier(cluster, "check")
     expect(code == 1 and "metadata is missing" in output and "orphaned" not in output, output)

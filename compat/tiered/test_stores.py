@@ -4,17 +4,19 @@ import threading
 
 import _stores
 import pytest
-from _cluster import ottla, stays
+from _cluster import ottla, stays, succeeded
 from _tiered import (
     EARLIEST_LOCAL,
     LATEST_TIERED,
     METADATA_TOPIC,
     TIERED,
     UNKNOWN_SERVER_ERROR,
+    behind_proxy,
     delete_records,
     expect_values,
     metric,
     offset,
+    tier,
     tiered_cluster,
     wait_until_remote,
     write_segments,
@@ -23,14 +25,6 @@ from _tiered import (
 from harness import eventually, expect, expect_eq, expect_in
 
 pytestmark = pytest.mark.ottla
-
-
-def behind_proxy(ctx, brokers=1):
-    server = _stores.s3(ctx)
-    proxy = _stores.Proxy(ctx, server.port)
-    cluster = tiered_cluster(ctx, brokers, _stores.s3_settings(proxy.port))
-    cluster.stored_keys = lambda: server.request("GET", f"/{_stores.BUCKET}?list-type=2")[1].count(b"<Key>")
-    return cluster, proxy
 
 
 @pytest.mark.parametrize("store", ["s3", "azure"])
@@ -96,6 +90,65 @@ def test_slow_and_damaged_responses(ctx):
         eventually(lambda errors=errors: not cluster[1].fetch("t", 0)["Records"] and metric(cluster[1], "remotefetcherrors_total") > errors, "the download fails", 40)
     proxy.delay(1)
     expect_values(cluster, "t", values)
+
+
+def test_slow_link(ctx):
+    """An upload and a download that each take longer than the timeout of 30 s succeed. The socket buffers hide the progress of the upload, so it may be repeated."""
+    cluster, proxy = behind_proxy(ctx)
+    cluster.create("t", [1], **TIERED)
+    proxy.bytes_per_second, value = 25_000, "x" * 900_000
+    cluster.write("t", value)
+    eventually(lambda: offset(cluster, "t", EARLIEST_LOCAL) == 1, "the segment is copied", 240)
+    eventually(lambda: succeeded(cluster[1].fetch("t", 0))["Records"], "the segment is downloaded", 120)
+    expect_values(cluster, "t", [value])
+    expect_eq(metric(cluster[1], "remotefetcherrors_total"), 0, "failed downloads")
+
+
+def test_lookups_by_time_overlap(ctx):
+    """The store responds only when it has the requests for all partitions of a ListOffsets request."""
+    (cluster, proxy), partitions = behind_proxy(ctx), range(6)
+    cluster.create("t", *[[1] for _ in partitions], **TIERED)
+    for partition in partitions:
+        cluster.write("t", "a", partition=partition)
+    eventually(lambda: not any(cluster[1].stored("t", partition) for partition in partitions), "all partitions are remote", 30)
+    barrier = threading.Barrier(len(partitions), timeout=15)
+
+    def wait_for_all(method, _):
+        if method == "GET":
+            barrier.wait()
+
+    proxy.fault = wait_for_all
+    topics = [{"Name": "t", "Partitions": [{"PartitionIndex": partition, "Timestamp": 0} for partition in partitions]}]
+    found = cluster[1].call("ListOffsets", version=11, ReplicaId=-1, Topics=topics, TimeoutMs=10_000)["Topics"][0]["Partitions"]
+    expect_eq([(one["PartitionIndex"], one["ErrorCode"], one["Offset"]) for one in found], [(partition, 0, 0) for partition in partitions])
+
+
+def test_deletion_without_a_bucket(ctx):
+    """The status 404 does not count as a deletion, and the status names the topic although it is deleted."""
+    cluster, proxy = behind_proxy(ctx)
+    cluster.create("t", [1], **TIERED)
+    write_segments(cluster, "t", ["a"])
+    proxy.fault = lambda method, path: 404 if method == "DELETE" else None
+    cluster.delete("t")
+    eventually(lambda: "t-0: the deletion of segments on broker 1 has waited" in tier(cluster, "status")[1], "the status has the deletion", 30)
+    proxy.fault = lambda method, path: None
+    eventually(lambda: cluster.stored_keys() == 0, "the objects are deleted")
+    eventually(lambda: tier(cluster, "status")[0] == 0, "the status has recovered")
+
+
+def test_disabled_during_an_outage(ctx):
+    """A deletion that has started is finished after a restart, although the topic has lost all settings of tiered storage."""
+    cluster, proxy = behind_proxy(ctx)
+    cluster.create("t", [1], **TIERED)
+    write_segments(cluster, "t", ["a"])
+    proxy.fault = lambda method, path: 403 if method == "DELETE" else None
+    cluster.alter("t", remote_storage_enable="false", remote_log_delete_on_disable="true")
+    eventually(lambda: "the deletion of segments" in tier(cluster, "status")[1], "the deletion has started", 30)
+    cluster.alter("t", remote_storage_enable=None, remote_log_delete_on_disable=None, local_retention_ms=None)
+    cluster[1].restart()
+    expect_in("3 objects not yet deleted", tier(cluster, "check")[1])
+    proxy.fault = lambda method, path: None
+    eventually(lambda: cluster.stored_keys() == 0, "the objects are deleted")
 
 
 def test_late_request_of_a_failed_upload(ctx):

@@ -29,13 +29,14 @@ from _tiered import (
     tier,
     tiered_cluster,
     wait_until_remote,
+    with_fragile_metadata,
     write_segments,
 )
 
 from harness import eventually, expect, expect_eq, expect_in
 
 pytestmark = pytest.mark.ottla
-INVALID_CONFIG = 40
+INVALID_TOPIC, INVALID_CONFIG = 17, 40
 
 
 def restart_replicas(cluster, between=lambda node: None, is_crash=False):
@@ -102,9 +103,9 @@ def test_marker_in_later_segments(ctx):
 
 
 def test_large_segments(ctx):
-    """Segments of several extents and upload parts are read from any offset and by time, also through the smallest cache."""
+    """Segments of several extents and upload parts are read from any offset and by time."""
     for compression in ("false", "true"):
-        store = {"ottla.tiered.cache.bytes": 1, "rsm.config.compression.enabled": compression, "rsm.config.chunk.size": 300_000}
+        store = {"rsm.config.compression.enabled": compression, "rsm.config.chunk.size": 300_000}
         cluster = tiered_cluster(ctx, 3, {**store, "ottla.tiered.url": f"file://{ctx.work_dir}/store-{compression}"})
         cluster.create("t", [1, 2], remote_storage_enable="true")
         ctx.tool("kafka-producer-perf-test", "--topic", "t", "--num-records", 2000, "--record-size", 10_000, "--throughput", -1, broker=cluster[1])
@@ -117,6 +118,47 @@ def test_large_segments(ctx):
             expect_eq(offset(cluster, "t", times[start]), next(number for number, found in enumerate(times) if found >= times[start]))
         for node in cluster.nodes.values():
             node.kill9()
+
+
+def test_more_readers_than_memory(ctx):
+    """A consumer of more partitions than extents fit into the memory reads all records, and each is downloaded about once."""
+    cluster, partitions, count = tiered_cluster(ctx, store={"ottla.tiered.memory.bytes": 64 << 20}), range(40), 3
+    cluster.create("t", *[[1] for _ in partitions], remote_storage_enable="true")
+    batch = _records.encode(["x" * 900_000])
+    for partition in [*partitions] * count:
+        cluster.append("t", batch, partition)
+    cluster.alter("t", local_retention_ms=1)
+    eventually(lambda: not any(path.stat().st_size for partition in partitions for path in cluster[1].segments("t", partition)), "all partitions are remote", 120)
+    positions = dict.fromkeys(partitions, 0)
+
+    def fetch():
+        wanted = [{"Partition": partition, "FetchOffset": start, "PartitionMaxBytes": 1 << 20} for partition, start in positions.items() if start < count]
+        response = cluster[1].call("Fetch", version=12, ReplicaId=-1, MaxWaitMs=500, MinBytes=1, MaxBytes=50 << 20, Topics=[{"Topic": "t", "Partitions": wanted}])
+        for found in response["Responses"][0]["Partitions"]:
+            positions[found["PartitionIndex"]] += len(succeeded(found)["Records"] or b"") // len(batch)
+        return all(start == count for start in positions.values())
+
+    eventually(fetch, "the consumer reaches all ends", 120, interval_s=0)
+    downloaded_bytes = metric(cluster[1], "remotefetchbytes_total")
+    expect(downloaded_bytes <= 1.5 * len(partitions) * count * len(batch), f"{downloaded_bytes} bytes were downloaded")
+
+
+def test_sparse_offset_index(ctx):
+    """A large segment whose offset index is useless is read in extents, and not as a whole."""
+    cluster, count = tiered_cluster(ctx), 20
+    cluster.create("t", [1], remote_storage_enable="true")
+    batch = _records.encode(["x" * 900_000])
+    for _ in range(count):
+        cluster.append("t", batch)
+    cluster.alter("t", local_retention_ms=1)
+    eventually(lambda: offset(cluster, "t", EARLIEST_LOCAL) == count, "all records are copied", 60)
+    (path,) = objects(cluster, "indexes")
+    size = json.loads(path.with_suffix(".rsm-manifest").read_text())["segmentIndexes"]["offset"]["size"]
+    path.write_bytes(bytes(size) + path.read_bytes()[size:])
+    for start in (count - 1, 0, 11):
+        records = eventually(lambda start=start: succeeded(cluster[1].fetch("t", start))["Records"], "the fetch has records", 30)
+        expect_eq(int.from_bytes(records[:8], "big"), start, "base offset")
+        expect(start != count - 1 or metric(cluster[1], "remotefetchbytes_total") < 5 * len(batch), "the segment is one extent")
 
 
 def read_lines(ctx, cluster, start):
@@ -290,11 +332,29 @@ def test_lost_checkpoint(ctx, file):
     expect_values(cluster, "t", [*values, "local"])
 
 
+def test_metadata_topic_is_protected(ctx):
+    """Clients can neither create the metadata topic by accident, nor delete its records, nor change its number of partitions."""
+    cluster = tiered_cluster(ctx, store={"auto.create.topics.enable": "true"})
+    node = cluster[1]
+    node.call("Metadata", Topics=[{"Name": METADATA_TOPIC}], AllowAutoTopicCreation=True)
+    cluster.create("t", [1], **TIERED)
+    values = write_segments(cluster, "t", ["a"])
+    grown = node.call("CreatePartitions", Topics=[{"Name": METADATA_TOPIC, "Count": 3, "Assignments": None}], TimeoutMs=5000)
+    expect_in("Partitions cannot be added", grown["Results"][0]["ErrorMessage"])
+    topics = [{"Name": METADATA_TOPIC, "Partitions": [{"PartitionIndex": partition, "Offset": -1} for partition in range(2)]}]
+    trimmed = node.call("DeleteRecords", Topics=topics, TimeoutMs=5000)["Topics"][0]["Partitions"]
+    expect_eq([partition["ErrorCode"] for partition in trimmed], [INVALID_TOPIC] * 2)
+    expect_in("cannot be deleted while", ottla("topic", "delete", METADATA_TOPIC, "--yes", "-b", node.bootstrap)[1])
+    expect_in("could delete records", ottla("config", "set", f"topic/{METADATA_TOPIC}", "retention.ms=1", "--yes", "-b", node.bootstrap)[1])
+    node.restart()
+    expect_values(cluster, "t", values)
+
+
 def test_lost_metadata(ctx):
-    """Without the metadata topic, consumers get an error instead of a later offset, and no object is deleted."""
-    cluster, _ = three_segments(ctx)
+    """Without the metadata, consumers get an error instead of a later offset, and no object is deleted."""
+    cluster, lose_metadata = with_fragile_metadata(ctx)
     before = objects(cluster)
-    cluster.delete(METADATA_TOPIC)
+    lose_metadata()
     eventually(lambda: cluster[1].fetch("t", 0)["ErrorCode"] == UNKNOWN_SERVER_ERROR, "the fetch fails")
     stays(lambda: offset(cluster, "t", EARLIEST) == 0 and objects(cluster) == before, "nothing is deleted", 1)
     eventually(lambda: "has no segment with offset 0" in ottla("cluster", "health", "-b", cluster[1].bootstrap)[1], "the health check has the cause")
@@ -419,6 +479,17 @@ def test_unmounted_store(ctx, has_mount_point, topic):
     mounted.replace(cluster.root)
     wait_until_remote(cluster, topic)
     expect_values(cluster, topic, [*values, "late"])
+
+
+def test_deletion_on_an_unmounted_store(ctx):
+    """The objects of a topic that is deleted while the mount point is empty are deleted when the file system is back."""
+    cluster, _ = three_segments(ctx, 1, (1,))
+    mounted = cluster.root.rename(cluster.root.with_name("mounted"))
+    cluster.root.mkdir()
+    cluster.delete("t")
+    eventually(lambda: "is empty, but the metadata lists segments" in tier(cluster, "status")[1], "the deletion fails", 30)
+    mounted.replace(cluster.root)
+    eventually(lambda: not objects(cluster), "all objects are deleted")
 
 
 def test_lost_file_system(ctx):
