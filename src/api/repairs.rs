@@ -10,7 +10,7 @@ use ottla_base::ErrorCode;
 use ottla_replica::scrub::RequestedScrub;
 use ottla_wire::repair::{
     self, Action, DAMAGED_RANGES_MAX, Damage, DamageState, Finding, Offsets, QUARANTINED_FILES_MAX,
-    QuarantinedFile, RemoteTopic, Scrub, Status,
+    QuarantinedFile, Scrub, Status,
 };
 
 use crate::authorizer::{Operation, Resource};
@@ -112,7 +112,7 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
         replicas_max: usize::try_from(replicas.replicas_max())
             .ok()
             .filter(|max| *max > 0),
-        remote_topics: remote_topics(ctx, is_visible),
+        remote_topics: crate::remote_status::topics(replicas, is_visible),
         damage,
         omitted_damage,
         quarantine,
@@ -145,29 +145,6 @@ fn quarantined_files(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<Quaran
     }
     found.sort_by_key(|file| file.age_ms);
     found
-}
-
-fn remote_topics(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<RemoteTopic> {
-    let led = ctx
-        .node
-        .replicas
-        .all()
-        .into_iter()
-        .filter(|partition| partition.is_leader());
-    let parts = led.filter_map(|partition| {
-        let (stats, name) = (partition.remote_stats()?, partition.name());
-        is_visible(&name.topic).then(|| RemoteTopic {
-            topic: name.topic.to_string(),
-            partitions: 1,
-            local_bytes: partition.log().size_bytes(),
-            remote_bytes: stats.size_bytes,
-            remote_segments: stats.segments,
-            copy_lag_bytes: stats.copy_lag_bytes,
-            is_closed: partition.log().config().max_message_bytes == 0,
-            error: stats.failure().map(|error| format!("{name}: {error}")),
-        })
-    });
-    RemoteTopic::totals(parts)
 }
 
 fn scrub(requested: &RequestedScrub, is_visible: impl Fn(&str) -> bool) -> Scrub {

@@ -3,7 +3,7 @@
 use ottla_peers::PeerError;
 use ottla_wire::PeerRequest;
 pub use ottla_wire::repair::{
-    Action, Damage, DamageState, Finding, Offsets, QuarantinedFile, RemoteTopic, Scrub, Status,
+    Action, Damage, DamageState, Finding, Offsets, QuarantinedFile, RemoteTopic, RemoteWait, Scrub, Status,
 };
 use ottla_wire::repair::{DescribeRepairsRequest, StatusResponse};
 

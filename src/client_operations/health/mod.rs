@@ -84,6 +84,8 @@ pub enum ProblemKind {
     ScrubOverdue,
     /// A leader cannot copy, read or delete remote segments.
     RemoteStorage,
+    /// Work of tiered storage waits for the object store or for an open transaction.
+    RemoteWait,
 }
 
 impl Problem {
@@ -367,6 +369,7 @@ impl Health {
             check_quorum(quorum, state, &mut problems, &mut required);
         }
         let mut warnings = repairs::overdue_scrubs(&state.repairs);
+        warnings.extend(repairs::remote_waits(&state.repairs));
         warnings.extend(replica_states::warnings(state));
         let required_nodes = required
             .into_iter()
