@@ -41,6 +41,5 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: .ci/cargo-run
-      - run: just count
       # Some checks need root for network namespaces and loop devices.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" just compat-ci
