@@ -73,6 +73,11 @@ impl StatusTopic {
     /// Maximum total size of the latest records of all keys.
     pub const BYTES_MAX: usize = 32 << 20;
 
+    /// Returns the estimated memory of the states.
+    pub fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+
     /// Applies a record. Call it in offset order for each partition. `value` is `None` for a tombstone.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StatusRecordError> {
         let id = parse_key(key).ok_or(StatusRecordError::InvalidKey)?;

@@ -1,26 +1,57 @@
 //! The audit log: one line for each change and each export. Log levels do not apply to it.
+//!
+//! A client without any permission can cause refusals and choose their texts, so their number and size are limited.
 
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::mem::take;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use ottla_api::configs::loggers::AUDIT_TARGET;
+use parking_lot::Mutex;
+use tokio::time::sleep;
 
+use crate::budget::Owner;
 use crate::error::Error;
 use crate::router::Difference;
 
-/// Limit for a text in an audit line. A user without any permission can choose the resource and the result.
+/// Limits for a text after escaping.
 const TEXT_BYTES_MAX: usize = 2000;
+const REFUSED_TEXT_BYTES_MAX: usize = 300;
+/// Number of an owner's refusals that are logged in each period. The others are counted.
+const REFUSAL_LINES_MAX: u64 = 10;
+const REFUSAL_PERIOD: Duration = Duration::from_secs(60);
+/// Addresses are cheap, so those beyond this number of owners count as one.
+const OWNERS_MAX: usize = 20;
+const OTHER_NETWORKS: Owner = Owner::Network(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
 
-/// The user and the resource of an attempt. The `Debug` format escapes control characters, so a name cannot forge a line.
+/// The user and the outcome of an attempt. The `Debug` format escapes control characters, so a name cannot forge a line.
 pub struct Attempt<'a> {
+    pub refusals: &'a Arc<Refusals>,
+    pub owner: &'a Owner,
     pub principal: &'a str,
-    pub address: std::net::IpAddr,
-    /// Type and name, as in `topic/orders`.
-    pub resource: &'a str,
-    pub error: Option<&'a Error>,
+    pub address: IpAddr,
+    pub outcome: Outcome<'a>,
+}
+
+#[derive(Clone, Copy)]
+pub enum Outcome<'a> {
+    Succeeded,
+    /// The attempt was authorized.
+    Failed(&'a Error),
+    /// The attempt has ended before it was authorized, and had no effect.
+    Refused(&'a Error),
 }
 
 impl Attempt<'_> {
-    pub fn log_change(&self, change: &str, differences: &[Difference]) {
+    /// `resource` is the type and the name, as in `topic/orders`.
+    pub fn log_change(&self, change: &str, resource: &str, differences: &[Difference]) {
+        if !self.claim_line() {
+            return;
+        }
         let values = differences.iter().map(|Difference { name, old, new }| {
             let [old, new] = [old, new].map(|value| value.as_deref().unwrap_or("(none)"));
             format!("{name}: {old} -> {new}")
@@ -32,25 +63,111 @@ impl Attempt<'_> {
             change,
             principal = ?self.principal,
             address = %self.address,
-            resource = ?shortened(self.resource),
+            resource = ?self.shortened(resource),
             values = ?values,
-            result = ?self.error.map_or("applied", |error| shortened(&error.message)),
+            result = ?self.result("applied"),
             "change requested in the console"
         );
     }
 
-    /// `selection` describes the exported records.
-    pub fn log_export(&self, selection: &str) {
+    /// `range` describes the offsets of an export that has started. Its valid filter has a limited size, and is logged in full.
+    pub fn log_export(&self, topic: &str, filter: &str, range: &str) {
+        if !self.claim_line() {
+            return;
+        }
+        let filter = match self.outcome {
+            Outcome::Succeeded => filter.into(),
+            _ => self.shortened(filter),
+        };
         tracing::info!(
             target: AUDIT_TARGET,
             number = next_number(),
             principal = ?self.principal,
             address = %self.address,
-            resource = ?shortened(self.resource),
-            selection = ?shortened(selection),
-            result = ?self.error.map_or("started", |error| shortened(&error.message)),
+            resource = ?format!("topic/{}", self.shortened(topic)),
+            filter = ?filter,
+            result = ?self.result("started"),
+            range = ?range,
             "export requested in the console"
         );
+    }
+
+    /// Counts a refusal. Returns whether the attempt gets a line of its own.
+    fn claim_line(&self) -> bool {
+        !matches!(self.outcome, Outcome::Refused(_)) || self.refusals.add(self.owner) <= REFUSAL_LINES_MAX
+    }
+
+    fn result(&self, success: &'static str) -> Cow<'_, str> {
+        match self.outcome {
+            Outcome::Succeeded => success.into(),
+            Outcome::Failed(error) | Outcome::Refused(error) => self.shortened(&error.message),
+        }
+    }
+
+    fn shortened<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        let bytes_max = match self.outcome {
+            Outcome::Refused(_) => REFUSED_TEXT_BYTES_MAX,
+            _ => TEXT_BYTES_MAX,
+        };
+        let mut escaped_bytes = 0;
+        for (index, character) in text.char_indices() {
+            escaped_bytes += character.escape_debug().map(char::len_utf8).sum::<usize>();
+            if escaped_bytes > bytes_max {
+                return format!("{}...", &text[..index]).into();
+            }
+        }
+        text.into()
+    }
+}
+
+/// The number of refused attempts of each owner in the current period, which starts with its first refusal.
+#[derive(Default)]
+pub struct Refusals(Mutex<HashMap<Owner, u64>>);
+
+impl Refusals {
+    /// Returns the new count of the owner.
+    fn add(self: &Arc<Self>, owner: &Owner) -> u64 {
+        let mut counts = self.0.lock();
+        if counts.is_empty() {
+            let refusals = Arc::downgrade(self);
+            tokio::spawn(async move {
+                sleep(REFUSAL_PERIOD).await;
+                if let Some(refusals) = refusals.upgrade() {
+                    refusals.end_period();
+                }
+            });
+        }
+        let owner = match owner {
+            Owner::Network(_) if counts.len() >= OWNERS_MAX && !counts.contains_key(owner) => OTHER_NETWORKS,
+            _ => owner.clone(),
+        };
+        let count = counts.entry(owner).or_default();
+        *count += 1;
+        *count
+    }
+
+    fn end_period(&self) {
+        let counts = take(&mut *self.0.lock());
+        for (owner, count) in counts.into_iter().filter(|(_, count)| *count > REFUSAL_LINES_MAX) {
+            let client = match owner {
+                _ if owner == OTHER_NETWORKS => "other addresses".to_owned(),
+                Owner::Network(network) => network.to_string(),
+                Owner::Principal(principal) => principal.to_string(),
+            };
+            tracing::info!(
+                target: AUDIT_TARGET,
+                number = next_number(),
+                client = ?client,
+                count = count - REFUSAL_LINES_MAX,
+                "further changes and exports refused in the console"
+            );
+        }
+    }
+}
+
+impl Drop for Refusals {
+    fn drop(&mut self) {
+        self.end_period();
     }
 }
 
@@ -60,6 +177,18 @@ fn next_number() -> u64 {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-fn shortened(text: &str) -> &str {
-    &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn further_addresses_share_one_count_until_the_period_ends() {
+        let refusals = Arc::<Refusals>::default();
+        for _ in 0..2 {
+            let counts = (0..100).map(|number| refusals.add(&Owner::Network([10, 0, 0, number].into())));
+            assert_eq!(counts.max(), Some(80));
+            assert_eq!(refusals.add(&Owner::Principal("User:a".into())), 1);
+            sleep(REFUSAL_PERIOD * 2).await;
+        }
+    }
 }

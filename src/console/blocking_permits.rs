@@ -3,63 +3,45 @@
 //! The threads are not those of tokio's pool. The allocator keeps freed memory for each thread, so large buffers must stay on
 //! a few of them.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Weak, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use crate::budget::Owner;
+use crate::fair_semaphore::{FairPermit, FairSemaphore};
 
 type Job = Box<dyn FnOnce() + Send>;
 /// The threads without work. A thread ends when its sender is dropped.
 type IdleThreads = Arc<Mutex<Vec<mpsc::Sender<Job>>>>;
 
 pub struct BlockingPermits {
-    count: usize,
-    shared: Arc<Semaphore>,
-    /// An owner has at most `count` places in the queue of `shared`, so its other requests do not delay other owners.
-    by_owner: Mutex<HashMap<Owner, Weak<Semaphore>>>,
+    permits: FairSemaphore,
     idle: IdleThreads,
 }
 
 /// Permit for one piece of work.
 pub struct BlockingPermit {
-    _permits: [Option<OwnedSemaphorePermit>; 2],
+    _permit: FairPermit,
     idle: IdleThreads,
 }
 
 impl BlockingPermits {
     pub fn new(count: usize) -> Self {
         Self {
-            count,
-            shared: Arc::new(Semaphore::new(count)),
-            by_owner: Mutex::default(),
+            permits: FairSemaphore::new(count),
             idle: IdleThreads::default(),
         }
     }
 
     /// Waits until a permit is available. Owners take turns.
     pub async fn acquire(&self, owner: &Owner) -> BlockingPermit {
-        // Acquiring a permit only fails if the semaphore is closed, which never happens.
-        let place = self.places_of(owner).acquire_owned().await.ok();
         BlockingPermit {
-            _permits: [self.shared.clone().acquire_owned().await.ok(), place],
+            _permit: self.permits.acquire(owner).await,
             idle: self.idle.clone(),
         }
-    }
-
-    fn places_of(&self, owner: &Owner) -> Arc<Semaphore> {
-        let mut by_owner = self.by_owner.lock();
-        if let Some(places) = by_owner.get(owner).and_then(Weak::upgrade) {
-            return places;
-        }
-        by_owner.retain(|_, places| places.strong_count() > 0);
-        let places = Arc::new(Semaphore::new(self.count));
-        by_owner.insert(owner.clone(), Arc::downgrade(&places));
-        places
     }
 }
 
@@ -120,16 +102,5 @@ mod tests {
         );
         drop(end);
         assert_eq!(permits.acquire(&owner).await.run(|| 1).await, Some(1));
-    }
-
-    #[tokio::test]
-    async fn the_queue_of_one_owner_does_not_delay_another() {
-        let (permits, busy, other) = (BlockingPermits::new(1), owner("busy"), owner("other"));
-        let running = permits.acquire(&busy).await;
-        let mut queue = [&busy, &busy, &other].map(|owner| Box::pin(permits.acquire(owner)));
-        let mut poll = || queue.each_mut().map(|waiting| waiting.now_or_never().is_some());
-        assert_eq!(poll(), [false; 3]);
-        drop(running);
-        assert_eq!(poll(), [false, false, true]);
     }
 }

@@ -81,24 +81,36 @@ impl Budget {
     }
 }
 
-impl MemoryLimit for Limit {
+impl Limit {
     /// An owner can hold as much as it leaves free: half of the budget if it is alone, and a third if there are two. Addresses
     /// are cheap, so clients without a login together leave a quarter to the principals.
-    fn try_reserve(&self, bytes: usize) -> bool {
-        let (total_bytes, mut used) = (self.budget.total_bytes, self.budget.used.lock());
-        let is_anonymous = matches!(self.owner, Owner::Network(_));
+    fn available_bytes_with(&self, used: &Used) -> usize {
+        let total_bytes = self.budget.total_bytes;
         let mut free_bytes = total_bytes - used.bytes;
-        if is_anonymous {
+        if let Owner::Network(_) = self.owner {
             free_bytes = free_bytes.min(total_bytes / 4 * 3 - used.anonymous_bytes);
         }
         let own_bytes = used.by_owner.get(&self.owner).copied().unwrap_or(0);
-        if own_bytes.saturating_add(bytes) > free_bytes.saturating_sub(bytes) {
+        free_bytes.saturating_sub(own_bytes) / 2
+    }
+}
+
+impl MemoryLimit for Limit {
+    fn available_bytes(&self) -> usize {
+        self.available_bytes_with(&self.budget.used.lock())
+    }
+
+    fn try_reserve(&self, bytes: usize) -> bool {
+        let mut used = self.budget.used.lock();
+        if bytes > self.available_bytes_with(&used) {
             self.has_refused.store(true, Ordering::Relaxed);
             return false;
         }
         used.bytes += bytes;
-        used.anonymous_bytes += if is_anonymous { bytes } else { 0 };
-        used.by_owner.insert(self.owner.clone(), own_bytes + bytes);
+        if let Owner::Network(_) = self.owner {
+            used.anonymous_bytes += bytes;
+        }
+        *used.by_owner.entry(self.owner.clone()).or_default() += bytes;
         true
     }
 
@@ -193,5 +205,16 @@ mod tests {
             [usize::MAX >> 8, 0].map(|replicas| budget.admit(principal(1), replicas).unwrap());
         assert!(large.reserve(30 << 20).is_err() && large.check().is_err());
         assert!(small.reserve(29 << 20).is_ok() && small.check().is_ok());
+    }
+
+    /// `docs/console.md` states these limits.
+    #[test]
+    fn eight_full_shares_exclude_other_owners_of_their_kind() {
+        let network = |number: u8| Owner::Network([10, 0, 0, number].into());
+        for owner in [principal as fn(u8) -> Owner, network] {
+            let budget = Budget::new(256 << 20);
+            let held = Vec::from_iter((0..9).map(|number| fill(&budget, &owner(number))));
+            assert_eq!(held.iter().position(Vec::is_empty), Some(8));
+        }
     }
 }

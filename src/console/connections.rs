@@ -1,7 +1,8 @@
 //! Connections that the budget does not cover: idle ones, and those of logins, files, scrapes and probes.
 //!
-//! Their number is limited, but a new connection is never refused. It replaces the least recently used connection of the network
-//! that has the most, so a client can only displace itself and clients with more connections.
+//! Their number is limited, but a new connection is never refused. It replaces a connection of the network that has the most, so
+//! a client can only displace itself and clients with more connections. Many clients can share an address, so connections without
+//! a running request are closed first, the least recently used one before the others.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
@@ -45,6 +46,8 @@ struct Holder {
     network: IpAddr,
     /// Position in the order of use, lowest first; `None` while the budget covers the connection.
     used: Option<u64>,
+    /// Number of [`Running`] guards.
+    running: usize,
     is_closing: bool,
     close: Arc<Notify>,
 }
@@ -115,6 +118,7 @@ impl Slots {
         let holder = Holder {
             network,
             used: Some(id),
+            running: 0,
             is_closing: false,
             close: close.clone(),
         };
@@ -148,6 +152,7 @@ impl Taken {
         let rank = |holder: &Holder| {
             (
                 std::cmp::Reverse(counts.get(&holder.network).copied()),
+                holder.running > 0,
                 holder.used,
             )
         };
@@ -184,6 +189,13 @@ impl Connection {
             .update(|holder, number| (holder.network, holder.used) = (network, Some(number)));
     }
 
+    /// Marks a request as running until the guard is dropped. Its body must have arrived, because a client can delay that at no
+    /// cost.
+    pub fn start_request(self: &Arc<Self>) -> Running {
+        self.slot.update(|holder, _| holder.running += 1);
+        Running(self.clone())
+    }
+
     /// Exempts the connection from the limit until the guard is dropped, for a request that the budget has admitted.
     pub fn exempt(&self) -> Exemption<'_> {
         self.slot.update(|holder, _| holder.used = None);
@@ -199,22 +211,27 @@ impl Connection {
         self.stream.lock().is_some()
     }
 
-    /// Counts a page of metrics until it is sent. Its size grows with the number of partitions.
-    pub async fn hold_page(&self, network: IpAddr, page: String) -> Bytes {
+    /// Extends a scrape until its page is sent, and counts a large page. Its size grows with the number of partitions.
+    pub async fn hold_page(self: &Arc<Self>, network: IpAddr, page: String) -> Bytes {
         struct Held {
             page: String,
-            _slot: Slot,
+            _running: Running,
+            _slot: Option<Slot>,
         }
         impl AsRef<[u8]> for Held {
             fn as_ref(&self) -> &[u8] {
                 self.page.as_bytes()
             }
         }
-        if page.len() < LARGE_PAGE_BYTES {
-            return page.into();
-        }
-        let _slot = self.large_pages.take(network, &self.close).await;
-        Bytes::from_owner(Held { page, _slot })
+        let _slot = match page.len() {
+            ..LARGE_PAGE_BYTES => None,
+            _ => Some(self.large_pages.take(network, &self.close).await),
+        };
+        Bytes::from_owner(Held {
+            page,
+            _running: self.start_request(),
+            _slot,
+        })
     }
 
     /// Completes when the connection must be closed in favour of a new one.
@@ -228,6 +245,14 @@ impl Connection {
         if self.has_sent_request.load(Ordering::Relaxed) {
             pending().await
         }
+    }
+}
+
+pub(super) struct Running(Arc<Connection>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.slot.update(|holder, _| holder.running -= 1);
     }
 }
 
@@ -270,6 +295,22 @@ mod tests {
     }
 
     #[test]
+    fn empty_connections_displace_no_running_request_of_their_network() {
+        let connections = Connections::new(3);
+        let admit = || connections.admit(network(1)).now_or_never().map(Arc::new);
+        let [login, scrape, mut empty] = [(); 3].map(|()| admit().unwrap());
+        let _running = login.start_request();
+        let page = scrape.hold_page(network(1), "page".to_owned()).now_or_never();
+        for _ in 0..10 {
+            assert!(admit().is_none() && is_displaced(&empty));
+            drop(empty);
+            empty = admit().unwrap();
+        }
+        drop(page);
+        assert!(admit().is_none() && is_displaced(&scrape) && !is_displaced(&login));
+    }
+
+    #[test]
     fn a_request_of_the_budget_does_not_count() {
         let connections = Connections::new(1);
         let admit = || connections.admit(network(1)).now_or_never();
@@ -284,7 +325,7 @@ mod tests {
     fn unread_pages_of_metrics_displace_each_other() {
         let connections = Connections::new(64);
         let scrape = |number| {
-            let connection = connections.admit(network(number)).now_or_never().unwrap();
+            let connection = Arc::new(connections.admit(network(number)).now_or_never().unwrap());
             let page = connection.hold_page(network(number), "x".repeat(LARGE_PAGE_BYTES));
             let page = page.now_or_never();
             (connection, page)

@@ -80,6 +80,11 @@ impl Error {
         Self::new(Code::Internal, "Internal error. See the log of this node.")
     }
 
+    /// Returns whether an ACL or a setting forbids the request.
+    pub fn is_denial(&self) -> bool {
+        self.status() == StatusCode::FORBIDDEN
+    }
+
     fn status(&self) -> StatusCode {
         match self.code {
             Code::InvalidRequest | Code::ConfirmationRequired => StatusCode::BAD_REQUEST,

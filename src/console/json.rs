@@ -6,15 +6,11 @@ use std::io;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use ottla_peers::Reservation;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::ser::{Formatter, Serializer};
 
 use crate::budget::Account;
 use crate::error::Error;
-
-/// Amount by which the reservation of a text grows.
-const STEP_BYTES: usize = 4 << 10;
 
 /// Serializes a value. Use structs and not `serde_json::Value`, which does not keep the types of numbers.
 pub fn to_vec(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
@@ -24,33 +20,39 @@ pub fn to_vec(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
 }
 
 /// Serializes a value, followed by `suffix`, to a buffer that counts towards the budget until it is sent.
+///
+/// A first pass measures the text. A buffer that grows would leave its smaller copies in the allocator, outside the budget.
 pub fn to_reserved(account: &Account, value: &impl Serialize, suffix: &[u8]) -> Result<Bytes, Error> {
-    let mut text = Reserved {
-        bytes: Vec::new(),
-        reservation: account.reserve(0)?,
+    let write = |output: &mut Output| {
+        let written = value.serialize(&mut Serializer::with_formatter(output, QuoteLongs::default()));
+        written.map_err(|error| {
+            tracing::error!(%error, "failed to serialize a response of the console");
+            Error::internal()
+        })
     };
-    let written = value.serialize(&mut Serializer::with_formatter(&mut text, QuoteLongs::default()));
-    if let Err(error) = written {
-        account.check()?;
-        tracing::error!(%error, "failed to serialize a response of the console");
-        return Err(Error::internal());
-    }
-    text.bytes.extend_from_slice(suffix);
-    text.bytes.shrink_to_fit();
-    Ok(text.reservation.attach(text.bytes.into()))
+    let mut output = Output::default();
+    write(&mut output)?;
+    let reservation = account.reserve(output.size_bytes + suffix.len())?;
+    output.bytes = Some(Vec::with_capacity(reservation.bytes()));
+    write(&mut output)?;
+    let mut bytes = output.bytes.unwrap_or_default();
+    bytes.extend_from_slice(suffix);
+    Ok(reservation.attach(bytes.into()))
 }
 
-struct Reserved {
-    bytes: Vec<u8>,
-    reservation: Reservation,
+/// Counts the written bytes if it has no buffer. Both passes use this type, so each serializer is compiled once.
+#[derive(Default)]
+struct Output {
+    bytes: Option<Vec<u8>>,
+    size_bytes: usize,
 }
 
-impl io::Write for Reserved {
+impl io::Write for Output {
     fn write(&mut self, part: &[u8]) -> io::Result<usize> {
-        let missing_bytes = (self.bytes.len() + part.len()).saturating_sub(self.reservation.bytes());
-        let grown = self.reservation.grow(missing_bytes.next_multiple_of(STEP_BYTES));
-        grown.map_err(io::Error::other)?;
-        self.bytes.extend_from_slice(part);
+        match &mut self.bytes {
+            Some(bytes) => bytes.extend_from_slice(part),
+            None => self.size_bytes += part.len(),
+        }
         Ok(part.len())
     }
 

@@ -5,7 +5,7 @@
 //!
 //! Reading order: `server` (sockets, time limits), `connections`, `budget`, `write_timeout`, `caller`, `allowed_hosts`, `router`
 //! (checks, changes, streams and the path to the brokers), `audit`, `login`, `api` (the routes), `error`, `json`, `web_files` with
-//! `web/` (the page), `blocking_permits`, `scan_threads`, [`metrics`].
+//! `web/` (the page), `fair_semaphore`, `blocking_permits`, `scan_threads`, [`metrics`].
 
 mod allowed_hosts;
 mod api;
@@ -16,6 +16,7 @@ mod caller;
 mod connect_clusters;
 mod connections;
 mod error;
+mod fair_semaphore;
 mod json;
 mod login;
 pub mod metrics;

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use ottla_api::Node;
 use ottla_client_serdes::{Decoder, Registry};
 use ottla_config::{ConsoleSettings, keys};
-use tokio::sync::Semaphore;
 
+use crate::audit::Refusals;
 use crate::blocking_permits::BlockingPermits;
 use crate::budget::Budget;
 use crate::connect_clusters::{self, Cluster};
 use crate::error::{Code, Error};
+use crate::fair_semaphore::FairSemaphore;
 use crate::login::{Backoff, Oidc, Sessions};
 use crate::protobuf_types::ProtobufTypes;
 use crate::scan_threads::ScanThreads;
@@ -34,9 +35,10 @@ pub struct State {
     pub decoder: Decoder,
     pub protobuf_types: ProtobufTypes,
     pub scans: ScanThreads,
+    pub refusals: Arc<Refusals>,
     pub budget: Arc<Budget>,
     /// An observation and a plan of the balancer need hundreds of megabytes in a large cluster.
-    pub plans: Arc<Semaphore>,
+    pub plans: FairSemaphore,
     /// Separate from `work_permits`, so that unauthenticated clients cannot delay the pages of users.
     pub login_permits: BlockingPermits,
     pub work_permits: BlockingPermits,
@@ -55,8 +57,9 @@ impl State {
             protobuf_types: ProtobufTypes::load(settings),
             registry,
             scans: ScanThreads::new(),
+            refusals: Arc::default(),
             budget: Budget::new(settings.memory_bytes),
-            plans: Arc::new(Semaphore::new(PLANS_MAX)),
+            plans: FairSemaphore::new(PLANS_MAX),
             login_permits: BlockingPermits::new(LOGIN_THREADS_MAX),
             work_permits: BlockingPermits::new(WORK_THREADS_MAX),
             settings: settings.clone(),

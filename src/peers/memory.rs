@@ -15,6 +15,9 @@ pub trait MemoryLimit: Send + Sync {
     fn try_reserve(&self, bytes: usize) -> bool;
 
     fn release(&self, bytes: usize);
+
+    /// Returns the size of the largest reservation that would succeed now.
+    fn available_bytes(&self) -> usize;
 }
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
@@ -46,6 +49,13 @@ impl Memory {
         };
         reservation.grow(bytes)?;
         Ok(reservation)
+    }
+
+    /// Returns the size of the largest reservation that would succeed now, or `usize::MAX` without a limit.
+    pub fn available_bytes(&self) -> usize {
+        self.0
+            .as_ref()
+            .map_or(usize::MAX, |limit| limit.available_bytes())
     }
 
     /// Reserves the memory for a response of another node, or of this one.

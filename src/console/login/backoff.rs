@@ -39,6 +39,8 @@ struct Failures {
     count: u32,
     first_ms: i64,
     last_ms: i64,
+    /// Value of `last_ms` before the latest attempt, which a success restores.
+    previous_ms: i64,
 }
 
 impl Source {
@@ -62,22 +64,22 @@ impl Source {
 }
 
 impl Attempts {
-    fn sources(&self, user: Option<&str>, network: IpAddr) -> Vec<Source> {
-        let mut sources = vec![Source::Network(network)];
-        if let Some(user) = user {
-            sources.push(Source::UserAtNetwork(user.to_owned(), network));
-            if !self.known.get(user).is_some_and(|known| known.contains(&network)) {
-                sources.push(Source::User(user.to_owned()));
-            }
+    fn sources(&self, user: &str, network: IpAddr) -> Vec<Source> {
+        let mut sources = vec![
+            Source::Network(network),
+            Source::UserAtNetwork(user.to_owned(), network),
+        ];
+        if !self.known.get(user).is_some_and(|known| known.contains(&network)) {
+            sources.push(Source::User(user.to_owned()));
         }
         sources
     }
 }
 
 impl Backoff {
-    /// Counts an attempt as failed before it is checked, so that concurrent attempts are limited too. An OpenID Connect login
-    /// has no `user`. The error is the number of seconds until the next attempt is allowed.
-    pub(super) fn start_attempt(&self, user: Option<&str>, network: IpAddr, now_ms: i64) -> Result<(), u32> {
+    /// Counts an attempt as failed before it is checked, so that concurrent attempts are limited too. The error is the
+    /// number of seconds until the next attempt is allowed.
+    pub(super) fn start_attempt(&self, user: &str, network: IpAddr, now_ms: i64) -> Result<(), u32> {
         let mut attempts = self.0.lock();
         let sources = attempts.sources(user, network);
         let all = &mut attempts.failures;
@@ -103,30 +105,30 @@ impl Backoff {
                 count: 0,
                 first_ms: now_ms,
                 last_ms: now_ms,
+                previous_ms: now_ms,
             });
             failures.count = failures.count.saturating_add(1);
-            failures.last_ms = now_ms;
+            (failures.previous_ms, failures.last_ms) = (failures.last_ms, now_ms);
         }
         Ok(())
     }
 
     /// Forgets the failures of the user at this network. The other counts only lose this attempt, so that one known password
     /// does not allow more guesses at others.
-    pub(super) fn record_success(&self, user: Option<&str>, network: IpAddr) {
+    pub(super) fn record_success(&self, user: &str, network: IpAddr) {
         let mut attempts = self.0.lock();
         for source in attempts.sources(user, network) {
             if let Source::UserAtNetwork(..) = source {
                 attempts.failures.remove(&source);
             } else if let Some(failures) = attempts.failures.get_mut(&source) {
                 failures.count = failures.count.saturating_sub(1);
+                failures.last_ms = failures.previous_ms;
             }
         }
-        if let Some(user) = user {
-            let known = attempts.known.entry(user.to_owned()).or_default();
-            known.retain(|other| *other != network);
-            known.push_front(network);
-            known.truncate(KNOWN_NETWORKS_MAX);
-        }
+        let known = attempts.known.entry(user.to_owned()).or_default();
+        known.retain(|other| *other != network);
+        known.push_front(network);
+        known.truncate(KNOWN_NETWORKS_MAX);
     }
 }
 
@@ -134,7 +136,7 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    const USER: Option<&str> = Some("a");
+    const USER: &str = "a";
 
     fn address(number: u8) -> IpAddr {
         [10, 0, 0, number].into()
@@ -180,8 +182,20 @@ mod tests {
                 backoff.record_success(USER, address(1));
             }
             let other = format!("user{number}");
-            backoff.start_attempt(Some(&other), address(1), 0).is_ok()
+            backoff.start_attempt(&other, address(1), 0).is_ok()
         });
         assert_eq!(allowed.count(), 20);
+    }
+
+    #[test]
+    fn a_success_neither_delays_its_address_nor_keeps_its_failures() {
+        let backoff = Backoff::default();
+        let guess = |number: i64, now_ms| backoff.start_attempt(&number.to_string(), address(1), now_ms);
+        assert!((0..20).all(|number| guess(number, 0).is_ok()));
+        for now_ms in [1000, 1000, MEMORY_MS - 1] {
+            assert_eq!(backoff.start_attempt(USER, address(1), now_ms), Ok(()));
+            backoff.record_success(USER, address(1));
+        }
+        assert!((0..20).all(|number| guess(number, MEMORY_MS).is_ok()));
     }
 }

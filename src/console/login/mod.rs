@@ -242,7 +242,10 @@ async fn log_in(request: Request) -> Result<Response, Error> {
         return Err(Error::invalid("The user name is too long."));
     }
     let network = request.caller.network();
-    start_attempt(&request, Some(&username))?;
+    let attempt = state
+        .backoff
+        .start_attempt(&username, network, state.monotonic_ms());
+    attempt.map_err(|delay_s| Error::too_many_requests("failed logins", delay_s))?;
     let check = {
         let (state, username) = (state.clone(), username.clone());
         move || {
@@ -263,7 +266,7 @@ async fn log_in(request: Request) -> Result<Response, Error> {
         info!(user = ?username, %address, "console login failed: wrong user name or password");
         return Err(Error::new(Code::LoginFailed, "Wrong user name or password."));
     };
-    state.backoff.record_success(Some(&username), network);
+    state.backoff.record_success(&username, network);
     end_session(&request);
     let principal = format!("User:{username}");
     info!(?principal, %address, "user logged in to the console with a password");
@@ -273,15 +276,6 @@ async fn log_in(request: Request) -> Result<Response, Error> {
     let mut response = describe(&request, Some(&user));
     set_session_cookie(&mut response, &request, Some(&user), "");
     Ok(response)
-}
-
-/// Counts an attempt to log in, or fails if the client must wait.
-fn start_attempt(request: &Request, user: Option<&str>) -> Result<(), Error> {
-    let state = &request.state;
-    let attempt = state
-        .backoff
-        .start_attempt(user, request.caller.network(), state.monotonic_ms());
-    attempt.map_err(|delay_s| Error::too_many_requests("failed logins", delay_s))
 }
 
 async fn log_out(request: Request) -> Result<Response, Error> {

@@ -23,9 +23,10 @@ use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use super::sessions::random_id;
-use super::{LoginView, User, set_cookie, set_session_cookie, start_attempt};
+use super::{LoginView, User, set_cookie, set_session_cookie};
 use crate::budget::Owner;
 use crate::error::{Code, Error};
+use crate::fair_semaphore::FairSemaphore;
 use crate::json;
 use crate::router::Request;
 
@@ -37,6 +38,8 @@ const LOGIN_TIME_MAX_S: u32 = 600;
 const RETURN_TO_BYTES_MAX: usize = 2000;
 /// Timeout for connecting to the provider, and for each of its responses.
 const TIMEOUT_MS: u64 = 5000;
+/// Maximum number of callbacks that call the provider at the same time. Any client can start a login.
+const CALLBACKS_MAX: usize = 8;
 
 pub struct Oidc {
     settings: OidcSettings,
@@ -45,6 +48,7 @@ pub struct Oidc {
     /// Discovered at the first login, so that an unreachable provider does not delay the start.
     endpoints: OnceCell<Endpoints>,
     failed_discoveries: AtomicU64,
+    callbacks: FairSemaphore,
 }
 
 struct Endpoints {
@@ -104,6 +108,7 @@ impl Oidc {
             console_url: settings.url.clone()?,
             endpoints: OnceCell::new(),
             failed_discoveries: AtomicU64::new(0),
+            callbacks: FairSemaphore::new(CALLBACKS_MAX),
         })
     }
 
@@ -335,22 +340,15 @@ async fn verify(request: &Request, oidc: &Oidc, callback: Callback) -> Result<(S
     let Some(code) = callback.code else {
         return Err(Failure::new("denied", callback.error.unwrap_or_default()));
     };
-    // Any client can start a login, so the calls to the provider count like attempts with a password.
-    start_attempt(request, None).map_err(|error| Failure::new("delayed", error.message))?;
+    let owner = Owner::Network(request.caller.network());
+    let _permit = oidc.callbacks.acquire(&owner).await;
     let verifier = state.sessions.derive("verifier", seed);
     let (token, keys) = oidc.redeem(&code, &verifier).await?;
     let (settings, nonce) = (oidc.settings.clone(), state.sessions.derive("nonce", seed));
     let now_ms = state.node.clock.now_ms();
     let check = move || check_token(&token, &keys, &settings, &nonce, now_ms);
-    let network = request.caller.network();
-    let checked = state
-        .login_permits
-        .acquire(&Owner::Network(network))
-        .await
-        .run(check)
-        .await;
+    let checked = state.login_permits.acquire(&owner).await.run(check).await;
     let principal = checked.ok_or_else(|| Failure::token("the validation panicked"))??;
-    state.backoff.record_success(None, network);
     let return_to = BASE64
         .decode(return_to)
         .ok()

@@ -1,6 +1,7 @@
 //! An authorized request: the handler's access to the metadata, the ACLs and the brokers.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_api::Ctx;
@@ -86,6 +87,7 @@ pub struct Call {
     pub account: Account,
     user: User,
     required: Arc<[(Permission, String)]>,
+    has_grant: Arc<AtomicBool>,
     transport: Arc<UserTransport>,
     timeouts: Timeouts,
 }
@@ -120,6 +122,7 @@ impl Call {
             account,
             user,
             required: access.required(input).into(),
+            has_grant: Arc::default(),
             transport: Arc::new(transport),
             timeouts,
         };
@@ -136,6 +139,16 @@ impl Call {
         self.account.check()
     }
 
+    /// Returns whether a permission has been granted. Some handlers check theirs only after they have validated the input.
+    pub(super) fn has_grant(&self) -> bool {
+        self.has_grant.load(Ordering::Relaxed)
+    }
+
+    fn record_grant(&self, is_granted: bool) -> bool {
+        self.has_grant.fetch_or(is_granted, Ordering::Relaxed);
+        is_granted
+    }
+
     fn check_required(&self) -> Result<(), Error> {
         for (permission, name) in self.required.iter() {
             self.require(permission.operation, permission.resource, name)?;
@@ -149,7 +162,7 @@ impl Call {
     }
 
     pub fn allows_on_cluster(&self, operation: Operation) -> bool {
-        self.allows(operation, Resource::Cluster, CLUSTER)
+        self.record_grant(self.allows(operation, Resource::Cluster, CLUSTER))
     }
 
     /// Fails with an error that names the permission, unless the user has it. Denials are logged.
@@ -159,7 +172,7 @@ impl Call {
                 "A name can have at most {NAME_BYTES_MAX} bytes."
             )));
         }
-        if self.ctx.authorize(operation, resource, name) {
+        if self.record_grant(self.ctx.authorize(operation, resource, name)) {
             return Ok(());
         }
         let (principal, permission) = (&self.user.principal, Permission { operation, resource });

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::call::Timeouts;
 use super::{Access, Call, Request, Route};
-use crate::audit::Attempt;
+use crate::audit::Outcome;
 use crate::budget::Account;
 use crate::error::{Code, Error};
 use crate::json;
@@ -128,6 +128,14 @@ struct Submitted<C> {
     fingerprint: Option<String>,
 }
 
+/// The state of an attempt, for the audit log.
+#[derive(Default)]
+struct Progress {
+    is_authorized: bool,
+    /// Set before the change starts, because a failed change may have taken effect in part.
+    differences: Vec<Difference>,
+}
+
 impl Route {
     /// Returns the routes `changes/NAME/preview` and `changes/NAME/apply`.
     pub fn change<C: Change>() -> [Self; 2] {
@@ -149,7 +157,7 @@ impl Route {
 
 async fn preview<C: Change>(request: Request, account: Account) -> Result<Response, Error> {
     let submitted: Submitted<C> = request.input()?;
-    let (preview, _) = prepare(&request, &account, &submitted.change).await?;
+    let (preview, _) = prepare(&request, &account, &submitted.change, &mut Progress::default()).await?;
     preview.respond(&account)
 }
 
@@ -157,15 +165,15 @@ async fn apply<C: Change>(request: Request, account: Account) -> Result<Response
     let submitted: Submitted<C> = request.input()?;
     let (threads, owner) = (request.guarded.handlers.clone(), account.owner().clone());
     let change = async move {
-        let mut differences = Vec::new();
-        let result = confirm_and_apply(&request, &account, &submitted, &mut differences).await;
-        let attempt = Attempt {
-            principal: request.user.as_ref().map_or("", |user| user.principal.as_str()),
-            address: request.caller.address,
-            resource: &submitted.change.resource(),
-            error: result.as_ref().err(),
+        let mut progress = Progress::default();
+        let result = confirm_and_apply(&request, &account, &submitted, &mut progress).await;
+        let outcome = match &result {
+            Ok(_) => Outcome::Succeeded,
+            Err(error) if progress.is_authorized => Outcome::Failed(error),
+            Err(error) => Outcome::Refused(error),
         };
-        attempt.log_change(C::NAME, &differences);
+        let attempt = request.attempt(&account, outcome);
+        attempt.log_change(C::NAME, &submitted.change.resource(), &progress.differences);
         result
     };
     // A separate task finishes the change and writes the audit line even if the browser disconnects. It keeps the account.
@@ -177,24 +185,28 @@ async fn prepare<C: Change>(
     request: &Request,
     account: &Account,
     change: &C,
+    progress: &mut Progress,
 ) -> Result<(Preview, C::Plan), Error> {
     if let Some(reason) = read_only_reason(&request.state, &request.caller, request.user.as_ref()) {
         return Err(Error::new(Code::ReadOnly, reason));
     }
     let call = Call::authorize(request, account.clone(), &C::access(), change, Timeouts::PAGE)?;
     let prepared = change.preview(&call).await;
+    progress.is_authorized = match &prepared {
+        Ok(_) => true,
+        Err(error) => call.has_grant() && !error.is_denial(),
+    };
     prepared.map_err(|error| call.explain(error))
 }
 
-/// Sets `differences` before the change starts, because a failed change may have taken effect in part.
 async fn confirm_and_apply<C: Change>(
     request: &Request,
     account: &Account,
     submitted: &Submitted<C>,
-    differences: &mut Vec<Difference>,
+    progress: &mut Progress,
 ) -> Result<Response, Error> {
     let change = &submitted.change;
-    let (preview, plan) = prepare(request, account, change).await?;
+    let (preview, plan) = prepare(request, account, change, progress).await?;
     let seen = submitted.fingerprint.as_ref().filter(|_| !C::FOLLOWS_TRAFFIC);
     if seen.is_some_and(|seen| *seen != preview.fingerprint()) {
         let why = "The cluster has changed since the preview, so nothing was applied. Check the new preview.";
@@ -210,7 +222,7 @@ async fn confirm_and_apply<C: Change>(
     }
     // The response is reserved first, so that an applied change cannot fail for lack of memory.
     let response = preview.respond(account)?;
-    differences.clone_from(&preview.differences);
+    progress.differences.clone_from(&preview.differences);
     let call = Call::authorize(request, account.clone(), &C::access(), change, Timeouts::LONG)?;
     let applied = change.apply(&call, plan).await;
     applied.map_err(|error| call.explain(error))?;

@@ -10,6 +10,7 @@ mod access;
 mod body;
 mod call;
 mod change;
+mod described_groups;
 mod names;
 mod quota;
 mod request;
@@ -158,7 +159,7 @@ fn add(router: Router, route: Route, state: Arc<State>, guarded: Arc<Guarded>) -
 }
 
 async fn scrape(scraper: Arc<metrics::Scraper>, client: Client, options: metrics::Options) -> Response {
-    let network = client.caller.network();
+    let (network, _running) = (client.caller.network(), client.connection.start_request());
     match scraper.scrape(&Owner::Network(network), options).await {
         Some(page) => {
             let page = client.connection.hold_page(network, page).await;

@@ -10,6 +10,7 @@ use ottla_base::Uuid;
 use ottla_wire::{WireError, schema};
 
 use super::access::Permission;
+use super::described_groups;
 
 const LIST_GROUPS: i16 = 16;
 const LIST_TRANSACTIONS: i16 = 66;
@@ -166,7 +167,14 @@ pub(super) fn filter_response(
         LIST_TRANSACTIONS => declared
             .iter()
             .any(|one| (one.operation, one.resource) == (Alter, Cluster)),
-        _ => rules.is_empty(),
+        _ if rules.is_empty() => {
+            return described_groups::filter(
+                &|name| acls.allows(Describe, Topic, name),
+                (key, version),
+                body,
+            );
+        }
+        _ => false,
     };
     if is_complete {
         return Ok(None);
@@ -278,6 +286,32 @@ mod tests {
                 let filtered = filter(&Nothing).unwrap();
                 assert!(filtered.len() < body.len(), "{} {version}", row.name);
                 assert_eq!(schema::check_response(row.key, version, &filtered), Ok(0));
+            }
+        }
+    }
+
+    #[test]
+    fn each_version_of_each_group_with_a_hidden_topic_becomes_an_error() {
+        for row in [69, 77, 89].map(|key| table::row(key).unwrap()) {
+            for version in row.versions.clone() {
+                let body = sample::sample(schema::response_message(row.key).unwrap(), version, false).body;
+                let [visible, hidden] = [None, Some(Topic)].map(|resource| {
+                    let filtered = filter_response(&Except(resource), &[], (row.key, version), &body);
+                    filtered.unwrap().unwrap()
+                });
+                // The error code of the first group follows the throttle time and the number of groups.
+                assert_eq!(
+                    (visible.len(), &visible[5..7]),
+                    (body.len(), &body[5..7]),
+                    "{} {version}",
+                    row.name
+                );
+                assert!(
+                    hidden.len() < body.len() && hidden[5..7] == [0, 29],
+                    "{} {version}",
+                    row.name
+                );
+                assert_eq!(schema::check_response(row.key, version, &hidden), Ok(0));
             }
         }
     }

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use subtle::ConstantTimeEq;
 
 use super::Guarded;
+use crate::audit::{Attempt, Outcome};
 use crate::budget::{Account, Owner};
 use crate::caller::Caller;
 use crate::error::{Code, Error};
@@ -81,6 +82,16 @@ impl Request {
         let image = self.state.node.image.load();
         let replicas = image.brokers.keys().map(|id| image.topics.replica_count(*id));
         self.state.budget.admit(owner, replicas.sum())
+    }
+
+    pub(super) fn attempt<'a>(&'a self, account: &'a Account, outcome: Outcome<'a>) -> Attempt<'a> {
+        Attempt {
+            refusals: &self.state.refusals,
+            owner: account.owner(),
+            principal: self.user.as_ref().map_or("", |user| user.principal.as_str()),
+            address: self.caller.address,
+            outcome,
+        }
     }
 
     /// Refuses a request that a page of another origin has started. Such a page cannot read the response, but it could make a

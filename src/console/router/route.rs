@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::call::Timeouts;
 use super::{Access, Call, Items, Request, body, stream};
+use crate::audit::{Attempt, Outcome};
 use crate::budget::Account;
 use crate::connections::Connection;
 use crate::error::Error;
@@ -54,7 +55,12 @@ impl Route {
     {
         let (checks, access) = (access.describe(), Arc::new(access));
         Self::new(method, path, summary, checks, move |request, account| {
-            let authorized = authorize(&request, account, &access, Timeouts::PAGE);
+            let authorized = request.input().and_then(|input: I| {
+                Ok((
+                    Call::authorize(&request, account, &access, &input, Timeouts::PAGE)?,
+                    input,
+                ))
+            });
             async move {
                 // The reservation of the body covers the input.
                 let (_request, (call, input)) = (request, authorized?);
@@ -76,9 +82,31 @@ impl Route {
         I: DeserializeOwned + Send + 'static,
         F: Future<Output = Result<Items, Error>> + Send + 'static,
     {
+        Self::audited_stream(method, path, summary, access, handler, |_, _| {})
+    }
+
+    /// Like [`Self::stream`], and passes each request that `access` denies to `log_denial`.
+    pub fn audited_stream<I, F>(
+        method: Method,
+        path: &str,
+        summary: &str,
+        access: Access<I>,
+        handler: fn(Call, I) -> F,
+        log_denial: fn(&Attempt<'_>, &I),
+    ) -> Self
+    where
+        I: DeserializeOwned + Send + 'static,
+        F: Future<Output = Result<Items, Error>> + Send + 'static,
+    {
         let (checks, access) = (access.describe(), Arc::new(access));
         let mut route = Self::new(method, path, summary, checks, move |request, account| {
-            let authorized = authorize(&request, account, &access, Timeouts::LONG);
+            let authorized = request.input().and_then(|input: I| {
+                let call = Call::authorize(&request, account.clone(), &access, &input, Timeouts::LONG);
+                if let Err(error) = &call {
+                    log_denial(&request.attempt(&account, Outcome::Refused(error)), &input);
+                }
+                Ok((call?, input))
+            });
             async move {
                 let (_request, (call, input)) = (request, authorized?);
                 let items = handler(call.clone(), input).await;
@@ -141,13 +169,14 @@ impl Route {
         self: Arc<Self>,
         mut request: Request,
         body: Body,
-        connection: &Connection,
+        connection: &Arc<Connection>,
     ) -> Response {
         let admitted = self.admit(&request);
         request.body = match body::read(body, admitted.as_ref().map(Option::as_ref)).await {
             Ok(body) => body,
             Err(error) => return error.into_response(),
         };
+        let _running = connection.start_request();
         let Ok(Some(account)) = admitted else {
             return self.handle(request, None).await.into_response();
         };
@@ -179,19 +208,6 @@ impl Route {
             Handler::Admitted(handler) => handler(request, account.ok_or_else(Error::login_required)?).await,
         }
     }
-}
-
-fn authorize<I: DeserializeOwned>(
-    request: &Request,
-    account: Account,
-    access: &Access<I>,
-    timeouts: Timeouts,
-) -> Result<(Call, I), Error> {
-    let input: I = request.input()?;
-    Ok((
-        Call::authorize(request, account, access, &input, timeouts)?,
-        input,
-    ))
 }
 
 /// Returns the OpenAPI description of the console's routes. `x-authorization` lists the checks of each; it is empty if the route

@@ -1,24 +1,27 @@
 //! Attacks on the console of a broker process. Its memory stays within the limit of `docs/console.md`, an administrator can
 //! work, and the metrics and the probes are served.
 
-use std::io::Write;
+use std::collections::VecDeque;
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::thread;
 
 use bytes::Bytes;
 use ottla_storage::batch::{BatchBuilder, BatchOptions, Codec};
-use serde_json::{Value, json};
+use serde_json::json;
 use tempfile::TempDir;
 
 use super::records::{Stream, search};
 use super::stand_in::StandIn;
-use super::{Browser, HERE, connect, get_as, produce};
+use super::{Browser, HERE, connect, get_as, produce, produce_to_each, send};
 use crate::cluster::{NO_RETENTION, free_address, until};
 use crate::command_line::Running;
 use crate::node::Node;
-use crate::records::{Topic, batch, create_topic, produce_request};
+use crate::records::{batch, create_topic};
 
-/// The default budget, and the working memory of two threads for scans.
-const GROWTH_BYTES_MAX: usize = (256 + 2 * 128) << 20;
+const SMALL_BUDGET: (&str, &str) = ("ottla.console.memory.bytes", "67108864");
+/// The share of one user in the small budget, and a margin for the connections and the administrator.
+const SMALL_GROWTH_BYTES_MAX: usize = (32 + 16) << 20;
 const USERS: &str =
     r#"org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="a" user_mallory="m";"#;
 
@@ -28,11 +31,12 @@ struct Target {
     metrics: SocketAddr,
     probes: SocketAddr,
     idle_bytes: usize,
+    growth_bytes_max: usize,
     _folder: TempDir,
 }
 
 impl Target {
-    fn start(more: &[(&str, &str)]) -> Self {
+    fn start(growth_bytes_max: usize, more: &[(&str, &str)]) -> Self {
         let (folder, addresses) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| free_address()));
         let settings = [
             (
@@ -65,6 +69,7 @@ impl Target {
         let [console, metrics, probes] = addresses.map(|address| address.parse().unwrap());
         Self {
             idle_bytes: process.peak_memory_bytes(),
+            growth_bytes_max,
             process,
             console,
             metrics,
@@ -87,31 +92,10 @@ impl Target {
         page
     }
 
-    /// Creates a topic with four partitions, each of which has the batch three times.
-    fn fill(&self, name: &str, records: &Bytes) -> Topic {
-        let mut admin = self.user(2, "admin");
-        admin
-            .change("create-topic/apply", &json!({"topic": name, "partitions": 4}))
-            .json();
-        let topic = Topic {
-            name: kafka_protocol::messages::TopicName(name.to_owned().into()),
-            id: uuid::Uuid::nil(),
-        };
-        for index in (0..4).cycle().take(12) {
-            let mut request = produce_request(&topic, 12, -1, records.clone());
-            request.topic_data[0].partition_data[0].index = index;
-            until("the batch is written", || {
-                let response = self.process.client().call(12, &request);
-                response.responses[0].partition_responses[0].error_code == 0
-            });
-        }
-        topic
-    }
-
     fn check_memory(&self, attack: &str) {
         let growth_bytes = self.process.peak_memory_bytes() - self.idle_bytes;
         assert!(
-            growth_bytes <= GROWTH_BYTES_MAX,
+            growth_bytes <= self.growth_bytes_max,
             "{attack}: {} MiB",
             growth_bytes >> 20
         );
@@ -135,24 +119,26 @@ impl Target {
         }
         self.check_memory(attack);
         println!(
-            "{attack}: {} MiB at the peak",
-            self.process.peak_memory_bytes() >> 20
+            "{attack}: {} MiB more at the peak",
+            (self.process.peak_memory_bytes() - self.idle_bytes) >> 20
         );
     }
 
-    /// Waits until each connection has a record or the end of its response. Reads nothing.
-    fn wait_for(&self, attack: &str, connections: &[TcpStream]) {
-        let mut buffer = vec![0; 64 << 10];
-        for connection in connections {
-            until(attack, || {
-                self.check_memory(attack);
-                let length = connection.peek(&mut buffer).unwrap();
-                let text = String::from_utf8_lossy(&buffer[..length]);
-                ["\"offset\"", "\"error\"", "\"end\"", "\"summary\""]
-                    .iter()
-                    .any(|mark| text.contains(mark))
-            });
-        }
+    /// Returns true when the response contains `mark`, or false when the node reports that it is overloaded. Any other error
+    /// means that the attack has not happened. Reads nothing.
+    fn is_served(&self, attack: &str, connection: &TcpStream, mark: &str) -> bool {
+        let (mut buffer, mut text) = (vec![0; 64 << 10], String::new());
+        until(attack, || {
+            self.check_memory(attack);
+            let length = connection.peek(&mut buffer).unwrap_or(0);
+            text = String::from_utf8_lossy(&buffer[..length]).into_owned();
+            text.contains(mark) || text.contains("retry_after_s")
+        });
+        let is_overloaded = ["ottla.console.memory.bytes", r#""code":"unavailable""#]
+            .iter()
+            .any(|why| text.contains(why));
+        assert!(text.contains(mark) || is_overloaded, "{attack}: {text}");
+        text.contains(mark)
     }
 }
 
@@ -176,89 +162,108 @@ fn bomb(value: &[u8]) -> Bytes {
     builder.build()
 }
 
+/// Part of every record in a response.
+const RECORD: &str = r#""timestamp_ms""#;
+
+/// Starts a node whose topic `bombs` has the batch in each of two partitions. Its limit is the share of one user in the default
+/// budget, and the working memory of each thread for scans.
+fn with_bombs(records: &Bytes) -> Target {
+    let threads = if thread::available_parallelism().unwrap().get() < 4 {
+        1
+    } else {
+        2
+    };
+    let target = Target::start((128 + threads * 128) << 20, &[]);
+    let topic = json!({"topic": "bombs", "partitions": 2});
+    target
+        .user(2, "admin")
+        .change("create-topic/apply", &topic)
+        .json();
+    produce_to_each(&mut target.process.client(), "bombs", 2, records);
+    target
+}
+
 #[test]
 fn compression_bombs_in_unread_responses() {
-    let target = Target::start(&[]);
     let letters = bomb(&vec![b'a'; 30_000_000]);
-    let topic = target.fill("letters", &letters);
     // Each control character is six bytes of JSON, and each nested array of MessagePack would be an allocation.
-    target.fill("controls", &bomb(&vec![1; 4 << 20]));
+    let controls = bomb(&vec![1; 4 << 20]);
     let nested = [vec![0x91; 49], vec![0xc0]].concat().repeat(40_000);
-    target.fill("arrays", &bomb(&[b"\xdc\x9c\x40", &nested[..]].concat()));
-    let mut mallory = target.user(3, "mallory");
-    let post = |route: &str, body: Value| mallory.request("POST", route, &body.to_string());
-    let copy = json!({"topic": "letters", "records": [{"partition": 0, "offset": "0"}], "to": "orders"});
-    let record = "record?topic=controls&partition=0&offset=0&value_encoding=text";
-    let attacks = [
-        (
-            "searches",
-            24,
-            post("records/search", json!({"topic": "letters", "limit": 1000})),
-        ),
-        (
-            "exports",
-            8,
-            post(
-                "records/export",
-                json!({"search": {"topic": "letters"}, "format": "csv"}),
-            ),
-        ),
-        (
-            "copies",
-            24,
-            post("changes/send-again/preview", json!({"change": copy})),
-        ),
-        ("single records", 24, mallory.request("GET", record, "")),
-        (
-            "decoded values",
-            1,
-            post("records/search", json!({"topic": "arrays", "limit": 1})),
-        ),
-    ];
-    let tail = post("records/tail", json!({"topic": "letters"}));
-    for (attack, count, request) in attacks {
+    let arrays = bomb(&[b"\xdc\x9c\x40", &nested[..]].concat());
+    let search = Some(json!({"topic": "bombs"}));
+    let export = Some(json!({"search": search, "format": "csv"}));
+    let copy = json!({"topic": "bombs", "records": [{"partition": 0, "offset": "0"}], "to": "orders"});
+    let copy = Some(json!({"change": copy}));
+    let record = "record?topic=bombs&partition=0&offset=0&value_encoding=text";
+    for (records, count, route, body, mark) in [
+        (&letters, 16, "records/search", &search, RECORD),
+        (&letters, 8, "records/export", &export, "too large for an export"),
+        (&letters, 16, "changes/send-again/preview", &copy, r#""summary""#),
+        (&controls, 10, record, &None, RECORD),
+        (&arrays, 0, "records/search", &search, RECORD),
+    ] {
+        let target = with_bombs(records);
+        let mallory = target.user(3, "mallory");
+        let request = match body {
+            Some(body) => mallory.request("POST", route, &body.to_string()),
+            None => mallory.request("GET", route, ""),
+        };
+        // A single request succeeds, which shows that it reaches the bomb.
+        until(route, || {
+            target.is_served(route, &flood(target.console, 1, &request)[0], mark)
+        });
         let connections = flood(target.console, count, &request);
-        target.wait_for(attack, &connections);
-        target.check(attack);
-        drop(connections);
-        until("the share is free", || {
-            mallory.get("record?topic=letters&partition=0&offset=0").status == 200
-        });
+        for connection in &connections {
+            target.is_served(route, connection, mark);
+        }
+        target.check(route);
     }
-    let tails = flood(target.console, 24, &tail);
-    for connection in &tails {
-        until("the tail is ready", || {
-            let mut buffer = [0; 4096];
-            let length = connection.peek(&mut buffer).unwrap();
-            String::from_utf8_lossy(&buffer[..length]).contains(r#""is_ready":true"#)
-        });
+}
+
+#[test]
+fn compression_bombs_in_unread_tails() {
+    let letters = bomb(&vec![b'a'; 30_000_000]);
+    let target = with_bombs(&letters);
+    let request = target
+        .user(3, "mallory")
+        .request("POST", "records/tail", r#"{"topic": "bombs"}"#);
+    let tails = flood(target.console, 16, &request);
+    for tail in &tails {
+        assert!(target.is_served("tails", tail, r#""is_ready":true"#));
     }
-    produce(&mut target.process.client(), &topic, letters);
-    target.wait_for("tails", &tails);
+    produce_to_each(&mut target.process.client(), "bombs", 1, &letters);
+    let served = tails
+        .iter()
+        .filter(|tail| target.is_served("tails", tail, RECORD));
+    assert!(served.count() > 0);
     target.check("tails");
 }
 
 #[test]
 fn streams_bodies_connections_and_wrong_passwords() {
-    let target = Target::start(&[]);
+    let target = Target::start(SMALL_GROWTH_BYTES_MAX, &[SMALL_BUDGET]);
     let mallory = target.user(3, "mallory");
+    // The 30 bodies fit in the share as requests, but their 60 MiB do not.
+    let mut incomplete = mallory.request("POST", "records/search", &" ".repeat(2 << 20));
+    incomplete.pop();
+    let bodies = flood(target.console, 30, &incomplete);
+    target.check("incomplete bodies");
+    for body in bodies {
+        assert_eq!(send(body, " ").error(), "429 too_many_requests");
+    }
+    target.check_memory("completed bodies");
+
     let tail = || Stream::open(&mallory, "records/tail", &json!({"topic": "orders"}));
     let streams: Vec<Stream> = std::iter::repeat_with(tail)
-        .take(200)
+        .take(40)
         .take_while(|one| one.status == 200)
         .collect();
-    assert!((100..=128).contains(&streams.len()), "{}", streams.len());
+    assert!((28..=32).contains(&streams.len()), "{}", streams.len());
     target.check("streams");
     drop(streams);
 
-    let mut incomplete = mallory.request("POST", "records/search", &" ".repeat(2 << 20));
-    incomplete.pop();
-    let bodies = flood(target.console, 100, &incomplete);
-    target.check("incomplete bodies");
-    drop(bodies);
-
-    let scrapes = "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(20);
-    let held = [target.console, target.metrics, target.probes].map(|address| flood(address, 80, &scrapes));
+    let scrape = "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    let held = [target.console, target.metrics, target.probes].map(|address| flood(address, 80, scrape));
     target.check("connections");
     drop(held);
 
@@ -271,49 +276,122 @@ fn streams_bodies_connections_and_wrong_passwords() {
     target.check("wrong passwords");
 }
 
+/// Opens empty connections without a pause while `work` runs. It starts once the node has closed 100 of them.
+fn while_flooded(address: SocketAddr, work: impl FnOnce() + Send) {
+    let mut open = VecDeque::from(flood(address, 80, ""));
+    let mut replace_oldest = || {
+        open.push_back(connect(address));
+        // Waiting for the node keeps its accept queue from overflowing.
+        open.pop_front().unwrap().read_to_end(&mut Vec::new()).ok();
+    };
+    (0..100).for_each(|_| replace_oldest());
+    thread::scope(|scope| {
+        let work = scope.spawn(work);
+        while !work.is_finished() {
+            replace_oldest();
+        }
+    });
+}
+
+#[test]
+fn scrapes_and_probes_during_a_flood_from_their_own_address() {
+    let target = Target::start(SMALL_GROWTH_BYTES_MAX, &[]);
+    for (address, path) in [(target.metrics, "/metrics"), (target.probes, "/live")] {
+        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        // The flood can close a connection before the node has read its request, but not afterwards.
+        let is_served = || {
+            let mut response = String::new();
+            flood(address, 1, &request)[0].read_to_string(&mut response).ok();
+            response.starts_with("HTTP/1.1 200")
+        };
+        while_flooded(address, || (0..10).for_each(|_| until(path, is_served)));
+    }
+    target.check("flood");
+}
+
+/// An OpenID provider whose token endpoint accepts connections and never responds.
+struct HangingProvider {
+    endpoint: TcpListener,
+    discovery: StandIn,
+}
+
+impl HangingProvider {
+    fn start() -> Self {
+        let endpoint = TcpListener::bind("127.0.0.1:0").unwrap();
+        endpoint.set_nonblocking(true).unwrap();
+        let url = format!("http://{}", endpoint.local_addr().unwrap());
+        let issuer = std::sync::Arc::new(std::sync::OnceLock::<String>::new());
+        let named = issuer.clone();
+        let discovery = StandIn::start(move |_, _| {
+            let document = json!({"issuer": named.get(), "authorization_endpoint": url, "token_endpoint": url, "jwks_uri": url});
+            (200, document)
+        });
+        issuer.get_or_init(|| discovery.url.clone());
+        Self { endpoint, discovery }
+    }
+
+    fn start_target(&self) -> Target {
+        let settings = [
+            ("ottla.console.url", "http://localhost:9644"),
+            ("ottla.console.oidc.issuer.url", &self.discovery.url),
+            ("ottla.console.oidc.client.id", "console"),
+        ];
+        Target::start(SMALL_GROWTH_BYTES_MAX, &settings)
+    }
+
+    fn accept(&self) -> TcpStream {
+        let mut accepted = None;
+        until("the node calls the provider", || {
+            accepted = self.endpoint.accept().ok();
+            accepted.is_some()
+        });
+        accepted.unwrap().0
+    }
+}
+
+/// Starts a login, and returns the request of its callback.
+fn callback(mut visitor: Browser) -> String {
+    let started = visitor.post("login/oidc", &json!({})).json();
+    let mut parameters = started["url"].as_str().unwrap().split('&');
+    let state = parameters.find(|parameter| parameter.starts_with("state="));
+    visitor.request("GET", &format!("login/callback?code=c&{}", state.unwrap()), "")
+}
+
+fn assert_provider_has_failed(callback: TcpStream) {
+    assert_eq!(
+        send(callback, "").headers("location"),
+        ["../../../#/login?error=provider"]
+    );
+}
+
 #[test]
 fn callbacks_while_the_openid_provider_hangs() {
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let endpoint = format!("http://{}", silent.local_addr().unwrap());
-    let issuer = std::sync::Arc::new(std::sync::OnceLock::<String>::new());
-    let named = issuer.clone();
-    let discovery = StandIn::start(move |_, _| {
-        let document = json!({"issuer": named.get(), "authorization_endpoint": endpoint, "token_endpoint": endpoint, "jwks_uri": endpoint});
-        (200, document)
+    let provider = HangingProvider::start();
+    let target = provider.start_target();
+    // The administrator has the same address, and 20 wrong passwords would delay it.
+    let callbacks = flood(target.console, 24, &callback(target.visitor(2)));
+    let calls = [(); 8].map(|()| provider.accept());
+    target.check("waiting callbacks");
+    drop((calls, provider));
+    callbacks.into_iter().for_each(assert_provider_has_failed);
+    target.check("failed callbacks");
+}
+
+#[test]
+fn a_running_login_survives_a_flood_from_its_own_address() {
+    let provider = HangingProvider::start();
+    let target = provider.start_target();
+    let login = flood(target.console, 1, &callback(Browser::at(target.console))).remove(0);
+    let call = provider.accept();
+    while_flooded(target.console, || {
+        drop((call, provider));
+        assert_provider_has_failed(login);
     });
-    let target = Target::start(&[
-        ("ottla.console.url", "http://localhost:9644"),
-        (
-            "ottla.console.oidc.issuer.url",
-            issuer.get_or_init(|| discovery.url.clone()),
-        ),
-        ("ottla.console.oidc.client.id", "console"),
-    ]);
-    let mut held = Vec::new();
-    for host in 10..15 {
-        let mut visitor = target.visitor(host);
-        let started = visitor.post("login/oidc", &json!({})).json();
-        let mut parameters = started["url"].as_str().unwrap().split('&');
-        let state = parameters
-            .find(|parameter| parameter.starts_with("state="))
-            .unwrap();
-        let callback = format!("login/callback?code=c&{state}");
-        for _ in 0..20 {
-            held.extend(flood(target.console, 1, &visitor.request("GET", &callback, "")));
-            held.push(silent.accept().unwrap().0);
-        }
-        // The delay starts at one second, which may have passed.
-        until("the callbacks are delayed", || {
-            visitor.clone().get(&callback).headers("location") == ["../../../#/login?error=delayed"]
-        });
-    }
-    target.check("callbacks");
 }
 
 #[test]
 fn the_port_of_an_open_console_serves_metrics_and_other_addresses() {
-    let budget = ("ottla.console.memory.bytes", "67108864");
-    let node = Node::start_with(&[HERE, budget, ("ottla.console.trusted.proxies", "127.0.0.1")]);
+    let node = Node::start_with(&[HERE, SMALL_BUDGET, ("ottla.console.trusted.proxies", "127.0.0.1")]);
     create_topic(&mut node.client(), "t");
     let (mut attacker, mut other) = (Browser::open(&node), Browser::open(&node));
     attacker.set("x-forwarded-for", "127.0.0.2");

@@ -2,9 +2,10 @@
 
 use serde_json::json;
 
-use super::Browser;
+use super::{Browser, produce};
 use crate::cluster::free_address;
 use crate::command_line::{FREE_PORTS, Running};
+use crate::records::{batch, create_topic};
 
 #[test]
 fn each_attempt_is_one_line_that_a_name_cannot_break() {
@@ -55,14 +56,77 @@ fn changes_and_exports_are_logged_at_every_log_level() {
     let export = json!({"search": {"topic": "t", "filter": "a\nb", "limit": 7}, "format": "csv"});
     assert_eq!(page.post("records/export", &export).status, 200);
 
+    for _ in 0..15 {
+        assert_eq!(
+            page.change("delete-topic/apply", &json!({"topic": "absent"}))
+                .status,
+            404
+        );
+    }
+
     let log = node.stop_and_read_log();
     assert_eq!(log.matches(r#"change="set-log-level""#).count(), 2, "{log}");
+    assert_eq!(log.matches(r#"change="delete-topic""#).count(), 15, "{log}");
     for line in [
         r#"change="create-topic""#,
-        r#"principal="User:ANONYMOUS" address=127.0.0.1 resource="topic/t" selection="limit 7, filter a\nb" result="started""#,
+        r#"principal="User:ANONYMOUS" address=127.0.0.1 resource="topic/t" filter="a\nb" result="started""#,
     ] {
         assert!(log.contains(line), "{line}: {log}");
     }
+}
+
+#[test]
+fn an_export_logs_the_offsets_of_its_cursor_and_its_whole_filter() {
+    let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+    let console = format!("--override=ottla.console.listeners={address}");
+    let node = Running::start(folder.path(), &[&FREE_PORTS[..], &[console.as_str()]].concat());
+    let topic = create_topic(&mut node.client(), "t");
+    produce(&mut node.client(), &topic, batch(&["a", "b", "c"]));
+    let mut page = Browser::at(address.parse().unwrap());
+    let (_, progress) = super::records::search(&page, &json!({"topic": "t", "limit": 1}));
+    let filter = format!("{}secret", "x".repeat(4000));
+    // The cursor overrides `until`.
+    let search = json!({"topic": "t", "partitions": vec![0; 2000], "until": {"offset": "0"}, "cursor": progress["cursor"], "filter": filter});
+    let export = json!({"search": search, "format": "csv"});
+    assert_eq!(page.post("records/export", &export).status, 200);
+
+    let log = node.stop_and_read_log();
+    let line = format!(r#"filter="{filter}" result="started" range="last 50 matches in [0:0..2]""#);
+    assert!(log.contains(&line), "{log}");
+}
+
+#[test]
+fn refused_attempts_have_a_few_short_lines_and_then_a_count() {
+    let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+    let settings = [
+        ("ottla.console.listeners", address.as_str()),
+        ("ottla.console.principal", "User:guest"),
+        ("super.users", "User:ANONYMOUS"),
+        crate::acls::AUTHORIZER,
+    ];
+    let settings = settings.map(|(key, value)| format!("--override={key}={value}"));
+    let arguments = [&FREE_PORTS[..], &settings.each_ref().map(String::as_str)].concat();
+    let node = Running::start(folder.path(), &arguments);
+    let mut page = Browser::at(address.parse().unwrap());
+    let export = json!({"search": {"topic": "t"}, "format": "csv"});
+    assert_eq!(page.post("records/export", &export).error(), "403 forbidden");
+    for _ in 0..29 {
+        let change = json!({"topic": "\u{1b}".repeat(2000)});
+        assert_eq!(page.change("create-topic/apply", &change).status, 403);
+    }
+
+    let log = node.stop_and_read_log();
+    let lines = Vec::from_iter(log.lines().filter(|line| line.contains("ottla_console::audit")));
+    assert!(
+        lines[0].contains(r#"resource="topic/t" filter="" result="User:guest lacks"#),
+        "{log}"
+    );
+    assert!(lines.iter().all(|line| line.len() < 1000), "{log}");
+    let counts = lines.iter().map(|line| {
+        line.split_once(" count=")
+            .map_or(1, |(_, count)| count.parse().unwrap())
+    });
+    assert!(counts.sum::<usize>() == 30 && lines.len() < 30, "{log}");
 }
 
 #[test]

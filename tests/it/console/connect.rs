@@ -105,7 +105,7 @@ fn the_lag_of_a_sink_is_that_of_its_group() {
 
 #[test]
 fn the_status_topic_shows_states_without_messages() {
-    let node = Node::start_with(&[HERE]);
+    let node = Node::start_with(&[HERE, ("ottla.console.memory.bytes", "67108864")]);
     let (mut client, mut page) = (node.client(), Browser::open(&node));
     let (status, other) = (
         create_topic(&mut client, "status"),

@@ -202,10 +202,10 @@ fn another_name_does_not_reveal_a_hidden_subject() {
     }
 }
 
-/// `benches/console` measures the latency of Produce under this load.
+/// `benches/console` measures the latency of Produce under such a load.
 #[test]
-fn metrics_and_produce_are_served_beside_50_searches_and_50_tails() {
-    let node = Node::start_with(&[HERE, ("ottla.console.memory.bytes", "2147483648")]);
+fn metrics_and_produce_are_served_beside_20_searches_and_20_tails() {
+    let node = Node::start_with(&[HERE]);
     let (searched, followed) = (
         create_topic(&mut node.client(), "searched"),
         create_topic(&mut node.client(), "followed"),
@@ -217,7 +217,7 @@ fn metrics_and_produce_are_served_beside_50_searches_and_50_tails() {
     }
     let page = Browser::open(&node);
     let open =
-        |route: &str, query: Value| Vec::from_iter((0..50).map(|_| Stream::open(&page, route, &query)));
+        |route: &str, query: Value| Vec::from_iter((0..20).map(|_| Stream::open(&page, route, &query)));
     let mut tails = open("records/tail", json!({"topic": "followed"}));
     for tail in &mut tails {
         until("the tail is ready", || {

@@ -216,6 +216,21 @@ fn produce(client: &mut Client, topic: &Topic, records: Bytes) {
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
+/// Writes a batch to each partition of a topic that may just have been created.
+fn produce_to_each(client: &mut Client, name: &str, partitions: i32, records: &Bytes) {
+    let topic = Topic {
+        name: kafka_protocol::messages::TopicName(name.to_owned().into()),
+        id: uuid::Uuid::nil(),
+    };
+    for index in 0..partitions {
+        let mut request = produce_request(&topic, 12, -1, records.clone());
+        request.topic_data[0].partition_data[0].index = index;
+        crate::cluster::until("the batch is written", || {
+            client.call(12, &request).responses[0].partition_responses[0].error_code == 0
+        });
+    }
+}
+
 /// Commits an offset for the group `readers`.
 pub fn commit(client: &mut Client, topic: &str, offset: i64) {
     find_coordinator(client);

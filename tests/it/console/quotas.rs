@@ -2,7 +2,8 @@
 
 use serde_json::json;
 
-use super::{Browser, HERE, produce};
+use super::records::search;
+use super::{Browser, HERE, produce, produce_to_each};
 use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led};
 use crate::node::Node;
 use crate::quotas;
@@ -83,5 +84,30 @@ fn a_batch_that_exceeds_the_share_is_refused() {
         let query = json!({"topic": topic, "filter": "offset < 0"});
         let body = Browser::open(&console).post("records/search", &query).body;
         assert!(body.contains("ottla.console.memory.bytes"), "{topic}: {body}");
+    }
+}
+
+#[test]
+fn searches_adapt_to_a_small_share() {
+    let settings = [
+        HERE,
+        ("message.max.bytes", "50000000"),
+        ("ottla.console.memory.bytes", "67108864"),
+    ];
+    let node = Node::start_with(&settings);
+    let mut page = Browser::open(&node);
+    // The newest matches of all partitions exceed the share of 24 MiB, and so do eight of the large batches.
+    for (name, partitions, records, record_bytes) in [("wide", 32, 50, 20_000), ("large", 8, 1, 4 << 20)] {
+        let topic = json!({"topic": name, "partitions": partitions});
+        page.change("create-topic/apply", &topic).json();
+        let value = "x".repeat(record_bytes);
+        produce_to_each(
+            &mut node.client(),
+            name,
+            partitions,
+            &batch(&vec![value.as_str(); records]),
+        );
+        let (found, _) = search(&page, &json!({"topic": name}));
+        assert_eq!(found.len(), 50.min(partitions as usize * records), "{name}");
     }
 }

@@ -33,6 +33,11 @@ use partition::PartitionSearch;
 
 /// Limit for the matches that wait for their turn. Above it, the partitions that are needed last discard theirs.
 const BUFFERED_BYTES_MAX: usize = 32 << 20;
+/// The matches and the responses each take at most this fraction of the available memory. The rest is for a decompressed
+/// batch, and for other searches.
+const MEMORY_DIVISOR: usize = 4;
+/// Number of full windows that fit in the buffer.
+const WINDOWS_PER_BUFFER: usize = 8;
 /// Maximum number of concurrent Fetch requests.
 const FETCHES_MAX: usize = 8;
 /// Size limits of a response. With many partitions, smaller responses keep the cost of the first page low.
@@ -88,7 +93,8 @@ pub enum SearchEvent {
     Done(Coverage),
 }
 
-/// A running search. Besides 32 MiB of matches, it holds at most eight responses and one decompressed batch.
+/// A running search. Besides 32 MiB of matches, it holds at most eight responses and one decompressed batch. It uses
+/// less if [`ScanOptions::memory`] is scarce.
 pub struct Search {
     client: Arc<Client>,
     options: ScanOptions,
@@ -96,6 +102,15 @@ pub struct Search {
     /// Number of matches that still fit in the page.
     remaining: usize,
     progress_at: Instant,
+    /// Size of the largest response so far. A response has at least one batch, so it can exceed the requested size.
+    response_bytes_max: Option<usize>,
+}
+
+/// Limits for one round of fetches.
+struct Limits {
+    buffered_bytes: usize,
+    fetch_bytes: usize,
+    fetches: usize,
 }
 
 impl Search {
@@ -115,6 +130,7 @@ impl Search {
             partitions,
             remaining: request.limit,
             progress_at: Instant::now(),
+            response_bytes_max: None,
         })
     }
 
@@ -164,18 +180,38 @@ impl Search {
         self.partitions.iter().map(PartitionSearch::memory_bytes).sum()
     }
 
+    /// Divides the memory that is available now.
+    fn limits(&self) -> Limits {
+        let (available_bytes, held_bytes) = (self.options.memory.available_bytes(), self.memory_bytes());
+        let buffered_bytes =
+            BUFFERED_BYTES_MAX.min(available_bytes.saturating_add(held_bytes) / MEMORY_DIVISOR);
+        let fetch_bytes = (buffered_bytes / self.partitions.len()).clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX);
+        let response_bytes = self.response_bytes_max.unwrap_or(self.options.batch_bytes_max);
+        // If the buffer is nearly full, matches that are read ahead would be discarded again.
+        let fetches_max = if held_bytes < buffered_bytes / 2 {
+            FETCHES_MAX
+        } else {
+            1
+        };
+        Limits {
+            buffered_bytes,
+            fetch_bytes,
+            fetches: (available_bytes / MEMORY_DIVISOR / response_bytes.max(fetch_bytes))
+                .clamp(1, fetches_max),
+        }
+    }
+
     /// Fetches and scans one response for each of the partitions that are needed first.
     async fn read<M: RecordMatcher>(&mut self, matcher: &mut M) -> Result<(), M::Error> {
         let mut indexes = self.ranked_indexes();
         indexes.retain(|index| self.partitions[*index].needs_fetch());
-        // If memory is scarce, matches that are read ahead would be discarded again.
-        let has_memory = self.memory_bytes() < BUFFERED_BYTES_MAX / 2;
-        indexes.truncate(if has_memory { FETCHES_MAX } else { 1 });
         let Some(&first) = indexes.first() else {
             return Ok(());
         };
+        let limits = self.limits();
+        self.limit_memory(first, limits.buffered_bytes);
+        indexes.truncate(limits.fetches);
         indexes.sort_unstable();
-        let share_bytes = BUFFERED_BYTES_MAX / self.partitions.len();
         let mut fetches = Vec::new();
         for (index, partition) in self.partitions.iter_mut().enumerate() {
             if indexes.contains(&index) {
@@ -183,7 +219,7 @@ impl Search {
                     client: &self.client,
                     options: &self.options,
                     partition,
-                    fetch_bytes: share_bytes.clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX) as i32,
+                    fetch_bytes: limits.fetch_bytes as i32,
                 };
                 fetches.push(fetcher.fetch());
             }
@@ -192,11 +228,18 @@ impl Search {
         for (index, result) in indexes.into_iter().zip(results) {
             match result {
                 Ok(Some(fetched)) => {
+                    let bytes = fetched
+                        .batches
+                        .iter()
+                        .map(|batch| batch.header.size_bytes())
+                        .sum();
+                    self.response_bytes_max = self.response_bytes_max.max(Some(bytes));
                     let partition = &mut self.partitions[index];
+                    let window_bytes = (limits.buffered_bytes / WINDOWS_PER_BUFFER).max(FETCH_BYTES_MIN);
                     partition
-                        .scan(fetched, &self.options, self.remaining, matcher)
+                        .scan(fetched, &self.options, self.remaining, window_bytes, matcher)
                         .await?;
-                    self.limit_memory(first);
+                    self.limit_memory(first, limits.buffered_bytes);
                     yield_now().await;
                 }
                 Ok(None) => {}
@@ -207,13 +250,13 @@ impl Search {
     }
 
     /// Discards windows until the memory is within its limit. The partition `kept` is exempt, so that the search advances.
-    fn limit_memory(&mut self, kept: usize) {
+    fn limit_memory(&mut self, kept: usize, bytes_max: usize) {
         let mut bytes = self.memory_bytes();
-        if bytes <= BUFFERED_BYTES_MAX {
+        if bytes <= bytes_max {
             return;
         }
         for index in self.ranked_indexes().into_iter().rev() {
-            if index != kept && bytes > BUFFERED_BYTES_MAX {
+            if index != kept && bytes > bytes_max {
                 bytes -= self.partitions[index].memory_bytes();
                 self.partitions[index].discard_window();
             }

@@ -18,8 +18,6 @@ use crate::OperationError;
 use crate::records::scan::{Scan, ScanError};
 use crate::records::{FoundRecord, Missing, RecordMatcher, ScanOptions};
 
-/// Limit for the matches of a window, which always keeps one. Also the target for the fetched size of a window.
-const WINDOW_BYTES: usize = 4 << 20;
 /// Number of offsets in the first window if the newest records come first, and its maximum growth for each further one.
 const SPAN_INITIAL: i64 = 64;
 const SPAN_GROWTH_MAX: f64 = 8.0;
@@ -63,8 +61,8 @@ impl Window {
     }
 
     /// Returns the number of offsets with which a window of similar records reaches its target size.
-    fn next_span(&self) -> i64 {
-        let growth = WINDOW_BYTES as f64 / self.fetched_bytes.max(self.matches_bytes) as f64;
+    fn next_span(&self, target_bytes: usize) -> i64 {
+        let growth = target_bytes as f64 / self.fetched_bytes.max(self.matches_bytes) as f64;
         let span = (self.offsets.end - self.offsets.start) as f64 * growth.min(SPAN_GROWTH_MAX);
         (span as i64).max(1)
     }
@@ -82,18 +80,18 @@ impl Window {
     }
 
     /// Adds a match. If the window is full, it shrinks at the end that the search reaches last.
-    fn add_match(&mut self, found: FoundRecord, order: Order, matches_max: usize) {
+    fn add_match(&mut self, found: FoundRecord, order: Order, matches_max: usize, bytes_max: usize) {
         let offset = found.consumed.record.offset;
         self.matches_bytes += found.memory_bytes();
         self.matches.push_back(found);
         match order {
-            Order::OldestFirst if self.matches.len() >= matches_max || self.matches_bytes > WINDOW_BYTES => {
+            Order::OldestFirst if self.matches.len() >= matches_max || self.matches_bytes > bytes_max => {
                 self.offsets.end = offset + 1;
             }
             Order::OldestFirst => {}
             Order::NewestFirst => {
                 while self.matches.len() > 1
-                    && (self.matches.len() > matches_max || self.matches_bytes > WINDOW_BYTES)
+                    && (self.matches.len() > matches_max || self.matches_bytes > bytes_max)
                     && let Some(oldest) = self.matches.pop_front()
                 {
                     self.matches_bytes -= oldest.memory_bytes();
@@ -250,11 +248,14 @@ impl PartitionSearch {
 
     /// Searches the response for [`Self::fetch_offset`], and keeps at most `matches_max` matches. If the matcher fails or
     /// the future is dropped, the window is discarded.
+    ///
+    /// `window_bytes` limits the matches of a window, which always keeps one. It is also the target for its fetched size.
     pub async fn scan<M: RecordMatcher>(
         &mut self,
         fetched: FetchedBatches,
         options: &ScanOptions,
         matches_max: usize,
+        window_bytes: usize,
         matcher: &mut M,
     ) -> Result<(), M::Error> {
         let mut window = self.window.take().unwrap_or_else(|| self.new_window(&fetched));
@@ -287,7 +288,7 @@ impl PartitionSearch {
             }
             if verdict.is_match {
                 let found = found.detached(&options.memory).map_err(OperationError::from)?;
-                window.add_match(found, self.order, matches_max);
+                window.add_match(found, self.order, matches_max, window_bytes);
             }
             if offset + 1 >= window.offsets.end {
                 break;
@@ -299,7 +300,7 @@ impl PartitionSearch {
         };
         window.fetch_offset = fetched.next_offset;
         if window.is_read() {
-            self.span = window.next_span();
+            self.span = window.next_span(window_bytes);
         }
         self.window = Some(window);
         self.close_finished_window();

@@ -69,7 +69,7 @@ where
 {
     let check = || call.blocking(move |call| require_all_topics(call, operations));
     check().await??;
-    let permit = call.state.plans.clone().acquire_owned().await;
+    let permit = call.state.plans.acquire(call.account.owner()).await;
     let client = call.client().await?;
     let task = tokio::spawn(async move {
         let _permit = permit;

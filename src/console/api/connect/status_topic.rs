@@ -8,6 +8,7 @@ use ottla_api::authorizer::{Operation, Resource};
 use ottla_base::TopicPartition;
 use ottla_client_connect::{Connector, ConnectorType, Settings, StatusRecordError, StatusTopic};
 use ottla_client_operations::records::{FoundRecord, Order, SearchRequest};
+use ottla_peers::Reservation;
 use ottla_quota::Measured;
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -41,9 +42,8 @@ struct TopicQuery {
 }
 
 async fn list(call: Call, TopicQuery { topic }: TopicQuery) -> Result<Items<Summary>, Error> {
-    let _states = call.account.reserve(StatusTopic::BYTES_MAX)?;
     let scan = call.scan(read(call.clone(), topic.clone()));
-    let states = timeout(READ_TIME_MAX, scan).await.map_err(|_| {
+    let (states, _reservation) = timeout(READ_TIME_MAX, scan).await.map_err(|_| {
         let why = format!(
             "Failed to read topic {topic} within {} s.",
             READ_TIME_MAX.as_secs()
@@ -68,7 +68,7 @@ async fn list(call: Call, TopicQuery { topic }: TopicQuery) -> Result<Items<Summ
     .await
 }
 
-async fn read(call: Call, name: String) -> Result<StatusTopic, Error> {
+async fn read(call: Call, name: String) -> Result<(StatusTopic, Reservation), Error> {
     call.wait_for_quota(Measured::FetchedBytes).await?;
     let topic = find(&call.ctx.image(), &name)?;
     let indexes = topic.partitions.keys();
@@ -84,6 +84,7 @@ async fn read(call: Call, name: String) -> Result<StatusTopic, Error> {
         ))
     };
     let (mut states, mut valid, mut invalid) = (StatusTopic::default(), 0_usize, 0_usize);
+    let mut reservation = call.account.reserve(0)?;
     let apply = |found: FoundRecord| {
         let record = found.consumed.record;
         match states.apply(record.key.as_deref().unwrap_or_default(), record.value.as_deref()) {
@@ -94,7 +95,7 @@ async fn read(call: Call, name: String) -> Result<StatusTopic, Error> {
             Err(_) if invalid == INVALID_RECORDS_MAX => return Err(other_topic()),
             Err(_) => invalid += 1,
         }
-        Ok(())
+        Ok(reservation.grow(states.size_bytes().saturating_sub(reservation.bytes()))?)
     };
     let encodings = Encodings::new(&call.state, &name, None, None);
     let mut all = Matcher::new(&call, "", encodings)?;
@@ -102,5 +103,5 @@ async fn read(call: Call, name: String) -> Result<StatusTopic, Error> {
     if invalid > valid {
         return Err(other_topic());
     }
-    Ok(states)
+    Ok((states, reservation))
 }

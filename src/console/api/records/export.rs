@@ -13,13 +13,14 @@ use ottla_config::keys;
 use serde::Deserialize;
 
 use super::matcher::{Encodings, decode};
-use super::search::{Format, Query};
+use super::search::{Format, Page, Query};
 use super::start_reading;
 use super::view::decode_header;
-use crate::audit::Attempt;
+use crate::audit::{Attempt, Outcome};
 use crate::error::{Code, Error};
 use crate::router::{Call, Items};
 
+const RECORDS_MAX: usize = 100_000;
 /// Limit for a line, and for the estimate of its size before the conversion.
 const LINE_BYTES_MAX: usize = 16 << 20;
 /// Memory that the conversion needs for a header, even for an empty one.
@@ -44,19 +45,30 @@ enum FileFormat {
 }
 
 pub async fn export(call: Call, export: Export) -> Result<Items, Error> {
-    let items = start(call.clone(), &export).await;
-    let attempt = Attempt {
+    let attempt = |outcome| Attempt {
+        refusals: &call.state.refusals,
+        owner: call.account.owner(),
         principal: &call.ctx.connection.principal,
         address: call.ctx.connection.peer_addr.ip(),
-        resource: &format!("topic/{}", export.search.topic),
-        error: items.as_ref().err(),
+        outcome,
     };
-    attempt.log_export(&export.search.describe());
-    items
+    let (query, page) = (&export.search, start(&call, &export).await);
+    match &page {
+        Ok(page) => {
+            attempt(Outcome::Succeeded).log_export(&query.topic, &query.filter, &page.describe_range())
+        }
+        Err(error) if error.is_denial() => log_failure(&attempt(Outcome::Refused(error)), &export),
+        Err(error) => log_failure(&attempt(Outcome::Failed(error)), &export),
+    }
+    Ok(page?.stream(call, export.format))
 }
 
-async fn start(call: Call, export: &Export) -> Result<Items, Error> {
-    start_reading(&call).await?;
+pub fn log_failure(attempt: &Attempt<'_>, export: &Export) {
+    attempt.log_export(&export.search.topic, &export.search.filter, "");
+}
+
+async fn start(call: &Call, export: &Export) -> Result<Page, Error> {
+    start_reading(call).await?;
     if !call.state.settings.allows_export {
         let key = keys::OTTLA_CONSOLE_EXPORT_ENABLE;
         return Err(Error::new(
@@ -64,7 +76,7 @@ async fn start(call: Call, export: &Export) -> Result<Items, Error> {
             format!("Export is switched off by {key}."),
         ));
     }
-    export.search.stream(call, export.format).await
+    export.search.start(call, RECORDS_MAX).await
 }
 
 /// Estimates the size of data in a line. A control character in a text becomes an escape sequence of six bytes.
@@ -84,7 +96,6 @@ fn decoded_bytes(decoded: Option<&Decoded<'_>>) -> usize {
 
 impl Format for FileFormat {
     type Record = String;
-    const RECORDS_MAX: usize = 100_000;
 
     async fn convert(
         &self,

@@ -51,12 +51,13 @@ pub fn routes() -> Vec<Route> {
             access::<search::Query>(Operation::Read, |query| &query.topic),
             tail::tail,
         ),
-        Route::stream(
+        Route::audited_stream(
             Method::POST,
             "records/export",
             "Export the results of a search",
             access::<export::Export>(Operation::Read, |export| &export.search.topic),
             export::export,
+            export::log_failure,
         ),
     ];
     let changes = [

@@ -37,7 +37,7 @@ pub struct Query {
     pub topic: String,
     /// Text or an expression.
     #[serde(default)]
-    filter: String,
+    pub filter: String,
     /// Empty for all.
     #[serde(default)]
     partitions: Vec<i32>,
@@ -83,21 +83,6 @@ impl Query {
             .await
     }
 
-    /// Describes the selected records for the audit log. The filter is last, because a long line is cut off.
-    pub fn describe(&self) -> String {
-        let mut parts = vec![format!("limit {}", self.limit.unwrap_or(LIMIT_DEFAULT))];
-        for (name, point) in [("from", self.from), ("until", self.until)] {
-            parts.extend(point.map(|point| match point {
-                Point::Offset(Long(offset)) => format!("{name} offset {offset}"),
-                Point::TimeMs(Long(time_ms)) => format!("{name} timestamp {time_ms}"),
-                Point::AgeMs(Long(age_ms)) => format!("{name} age {age_ms} ms"),
-            }));
-        }
-        parts.extend((!self.partitions.is_empty()).then(|| format!("partitions {:?}", self.partitions)));
-        parts.extend((!self.filter.is_empty()).then(|| format!("filter {}", self.filter)));
-        parts.join(", ")
-    }
-
     pub fn is_whole_topic(&self) -> bool {
         self.partitions.is_empty() && self.partitions_of_key.is_none()
     }
@@ -122,16 +107,13 @@ impl Query {
         Ok(Some(cursor.parse()?))
     }
 
-    /// Starts the search, and converts its matches with `format`.
-    pub async fn stream<F: Format>(&self, call: Call, format: F) -> Result<Items, Error> {
+    /// Resolves the partitions and the range. Reads no records.
+    pub async fn start(&self, call: &Call, limit_max: usize) -> Result<Page, Error> {
         let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
-        if limit > F::RECORDS_MAX {
-            return Err(Error::invalid(format!(
-                "The limit can be at most {}.",
-                F::RECORDS_MAX
-            )));
+        if limit > limit_max {
+            return Err(Error::invalid(format!("The limit can be at most {limit_max}.")));
         }
-        let mut matcher = self.matcher(&call).await?;
+        let matcher = self.matcher(call).await?;
         let client = Arc::new(call.client().await?);
         let topic_id = find_topic(&client, &self.topic).await?.id;
         let request = SearchRequest {
@@ -141,11 +123,55 @@ impl Query {
             order: self.order,
             limit,
             cursor: self.cursor(topic_id)?,
-            options: scan_options(&call, self.includes_uncommitted),
+            options: scan_options(call, self.includes_uncommitted),
         };
-        let mut search = Search::start(client, request).await?;
+        Ok(Page {
+            search: Search::start(client, request).await?,
+            matcher,
+            topic_id,
+            order: self.order,
+            limit,
+        })
+    }
+}
+
+/// A search whose range is fixed.
+pub struct Page {
+    search: Search,
+    matcher: Matcher,
+    topic_id: Uuid,
+    order: Order,
+    limit: usize,
+}
+
+impl Page {
+    /// Describes the offsets that the search can read, as in `last 50 matches in [0:10..20, 3:0..7]`. Omits empty partitions.
+    pub fn describe_range(&self) -> String {
+        let partitions = self.search.coverage().partitions.into_iter();
+        let ranges = partitions.filter_map(|partition| {
+            let offsets = partition.offsets?;
+            let range = match self.order {
+                Order::NewestFirst => offsets.start..offsets.position,
+                Order::OldestFirst => offsets.position..offsets.end,
+            };
+            (!range.is_empty()).then(|| format!("{}:{range:?}", partition.partition))
+        });
+        let end = match self.order {
+            Order::NewestFirst => "last",
+            Order::OldestFirst => "first",
+        };
+        format!(
+            "{end} {} matches in [{}]",
+            self.limit,
+            ottla_client::join(ranges, ", ")
+        )
+    }
+
+    /// Runs the search, and converts its matches with `format`.
+    pub fn stream(self, call: Call, format: impl Format) -> Items {
+        let (mut search, mut matcher, topic_id) = (self.search, self.matcher, self.topic_id);
         let (threads, owner) = (call.state.scans.clone(), call.account.owner().clone());
-        Ok(threads.stream(owner, 1, |sender| async move {
+        threads.stream(owner, 1, |sender| async move {
             let (mut records, mut bytes) = (Vec::new(), 0);
             loop {
                 let (coverage, is_last) = match search.next(&mut matcher).await? {
@@ -174,14 +200,13 @@ impl Query {
                 }
                 yield_now().await;
             }
-        }))
+        })
     }
 }
 
 /// The form in which a stream sends its matches.
 pub trait Format: Send + Sync + 'static {
     type Record: Serialize + Send + 'static;
-    const RECORDS_MAX: usize;
 
     /// Also returns the approximate size of the result.
     fn convert(
@@ -196,7 +221,6 @@ struct Rows;
 
 impl Format for Rows {
     type Record = RecordView;
-    const RECORDS_MAX: usize = LIMIT_MAX;
 
     async fn convert(
         &self,
@@ -268,7 +292,8 @@ impl Progress {
 
 pub async fn search(call: Call, query: Query) -> Result<Items, Error> {
     start_reading(&call).await?;
-    query.stream(call, Rows).await
+    let page = query.start(&call, LIMIT_MAX).await?;
+    Ok(page.stream(call, Rows))
 }
 
 /// Returns the matches of a search. Fails if a partition or a batch cannot be read.

@@ -13,7 +13,6 @@ import { Field } from "../ui/form.js";
 const OIDC_ERRORS = new Map([
   ["expired", "The login took too long. Try again."],
   ["denied", "The identity provider denied the login."],
-  ["delayed", "Too many logins from your address have failed. Try again in a minute."],
   ["provider", "The identity provider does not respond, or returned an error."],
   ["token", "The cluster rejected the identity provider's token. The node's log has the reason."],
 ]);
