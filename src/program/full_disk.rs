@@ -59,7 +59,9 @@ fn describe(dir: &Path, mount: &str, free: &str) -> String {
             usage.first.display()
         );
     }
-    text.push_str("\nNever delete anything in __cluster_metadata-0, nor the newest segment of a partition.");
+    text.push_str("\nNever delete anything in __cluster_metadata-0, nor the newest segment of a partition. \
+         If other replicas have the deleted records, the broker stays out of the ISR until it has the space to fetch them. \
+         To delete them on all replicas, run `ottla topic trim` or reduce the retention.");
     text
 }
 

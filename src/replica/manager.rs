@@ -494,7 +494,7 @@ impl ReplicaManager {
             let state = image.topics.by_id(id.topic_id)?.partitions.get(&id.partition)?;
             let (actual, is_unwritable) = match self.hosted.read().entry(&id)? {
                 Entry::Online(partition)
-                    if partition.is_incomplete() && unwritable::has_successor(self.node_id(), state) =>
+                    if partition.is_incomplete(state) && unwritable::has_successor(self.node_id(), state) =>
                 {
                     return unwritable::as_lost(self.node_id(), state).map(|lost| (id, lost));
                 }

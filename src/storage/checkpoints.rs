@@ -30,6 +30,8 @@ pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
 pub const LOG_START: &str = "log-start-offset-checkpoint";
 /// For each log, the first offset that is not compacted yet.
 pub const CLEANER: &str = "cleaner-offset-checkpoint";
+/// Hashes of the segment lists at the last clean shutdown. Apache Kafka ignores this file.
+pub const SEGMENT_HASHES: &str = "segment-hash-checkpoint";
 
 const VERSION: &str = "0";
 

@@ -307,7 +307,7 @@ impl Disk {
     }
 
     /// Checks that `bytes` can be written and several files can be opened, before a change that must not fail halfway.
-    /// Uses a temporary file at `path`. If the disk is full, it empties the quarantine for the next attempt.
+    /// Uses a temporary file at `path`. If the disk is full, it deletes files of the quarantine until the check succeeds.
     pub(crate) fn check_resources(&self, path: &Path, bytes: usize) -> Result<()> {
         let check = || {
             let file = self.create(path)?;
@@ -317,11 +317,13 @@ impl Disk {
             let written = others.and_then(|_| self.write_at(&file, &|| path.to_owned(), 0, parts));
             self.remove(path).and(written)
         };
-        let checked = check();
-        if checked.as_ref().is_err_and(StorageError::is_disk_full) {
-            self.evict(|_, _| true)?;
+        match check() {
+            Err(error) if error.is_disk_full() && !self.quarantined_files().is_empty() => {
+                self.evict(|_| check().is_err_and(|error| error.is_disk_full()))?;
+                check()
+            }
+            checked => checked,
         }
-        checked
     }
 
     /// Fails if a write of `bytes` would leave too little space for appends. Deletes files of the quarantine if that is sufficient.
@@ -331,7 +333,7 @@ impl Disk {
             space.map_or(0, |(free, _)| (bytes + bytes / 4).saturating_sub(free))
         };
         if missing_bytes() > 0 {
-            self.evict(|_, quarantined_bytes| (1..=quarantined_bytes).contains(&missing_bytes()))?;
+            self.evict(|quarantined_bytes| (1..=quarantined_bytes).contains(&missing_bytes()))?;
         }
         match missing_bytes() {
             0 => Ok(()),

@@ -7,6 +7,7 @@
 //! the name of a stray partition, which Apache Kafka neither serves nor deletes. Each operation adds one numbered directory, whose
 //! modification time is the time of the operation.
 
+use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -77,24 +78,26 @@ pub(crate) struct Quarantine<'a> {
 }
 
 impl Quarantine<'_> {
-    /// Keeps files that the caller is about to remove or replace. Hard links need no space and no time. Blocks.
-    pub fn link(self, reason: Reason, files: impl IntoIterator<Item = PathBuf>) -> Result<()> {
+    /// Keeps files that the caller is about to remove or replace, and returns their paths in the quarantine. Hard links need no space
+    /// and no time. Blocks.
+    pub fn link(self, reason: Reason, files: impl IntoIterator<Item = PathBuf>) -> Result<Vec<PathBuf>> {
         // Some network file systems have no hard links.
         self.add(reason, files, |from, to| {
-            fs::hard_link(from, to).or_else(|_| self.copy_file(from, to))
+            fs::hard_link(from, to).or_else(|_| self.copy_file(from, 0, to))
         })
     }
 
-    /// Keeps a file that the caller is about to truncate. Blocks.
-    pub fn copy(self, reason: Reason, file: PathBuf) -> Result<()> {
-        self.add(reason, [file], |from, to| self.copy_file(from, to))
+    /// Keeps the bytes from `position` on of a file that the caller is about to truncate. Blocks.
+    pub fn copy(self, reason: Reason, file: PathBuf, position: u64) -> Result<()> {
+        self.add(reason, [file], |from, to| self.copy_file(from, position, to))
+            .map(drop)
     }
 
-    fn copy_file(self, from: &Path, to: &Path) -> Result<()> {
+    fn copy_file(self, from: &Path, position: u64, to: &Path) -> Result<()> {
         let source = self.disk.open(from)?;
         let size = source.metadata().map_err(StorageError::io("read", from))?.len();
-        self.disk.check_free_space(size)?;
-        self.disk.write_copy(&source, 0, to)
+        self.disk.check_free_space(size.saturating_sub(position))?;
+        self.disk.write_copy(&source, position, to)
     }
 
     fn add(
@@ -102,12 +105,12 @@ impl Quarantine<'_> {
         reason: Reason,
         files: impl IntoIterator<Item = PathBuf>,
         keep: impl Fn(&Path, &Path) -> Result<()>,
-    ) -> Result<()> {
+    ) -> Result<Vec<PathBuf>> {
         let has_data = |path: &PathBuf| path.metadata().is_ok_and(|file| file.len() > 0);
         let files: Vec<PathBuf> = files.into_iter().filter(has_data).collect();
         // The repair of the metadata log keeps its own copies.
         if files.is_empty() || &*self.partition.topic == ids::METADATA_TOPIC {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let (disk, partition) = (self.disk, self.partition);
         let parent = disk.root().join(DIR_NAME).join(partition.to_string());
@@ -122,7 +125,12 @@ impl Quarantine<'_> {
             dir.ancestors().take(4).try_for_each(|dir| disk.sync_dir(dir))
         };
         let written = write();
-        disk.list_quarantine();
+        let mut added: Vec<_> = children(&dir).filter_map(describe).collect();
+        added.sort_by(|a, b| a.path.cmp(&b.path));
+        disk.quarantined.rcu(|listed| {
+            let others = listed.iter().filter(|file| file.path.parent() != Some(&dir));
+            others.chain(&added).cloned().collect::<Vec<_>>()
+        });
         match written {
             Ok(()) => {
                 tracing::warn!(%partition, dir = %dir.display(), files = files.len(), "kept segment files in the quarantine");
@@ -132,7 +140,7 @@ impl Quarantine<'_> {
             }
             Err(error) => return Err(error),
         }
-        Ok(())
+        Ok(added.into_iter().map(|file| file.path).collect())
     }
 }
 
@@ -143,30 +151,51 @@ impl Disk {
         self.quarantined.load_full()
     }
 
-    /// Deletes the oldest files of the quarantine until it is within its limits, and the disk is not almost full. Blocks.
+    /// Deletes files of the quarantine until it is within its limits, and the disk is not almost full. Blocks.
     pub fn limit_quarantine(&self, limits: QuarantineLimits, now_ms: i64) -> Result<()> {
-        self.evict(|oldest, total_bytes| {
+        let files = self.list_quarantine();
+        let expired = files
+            .iter()
+            .filter(|file| now_ms.saturating_sub(file.added_ms) > limits.retention_ms);
+        self.delete_quarantined(expired.map(|file| file.path.as_path()))?;
+        self.evict(|total_bytes| {
             let is_almost_full = |(free, size): (u64, u64)| free < FREE_BYTES_MIN.min(size / 20);
-            now_ms.saturating_sub(oldest.added_ms) > limits.retention_ms
-                || total_bytes > limits.retention_bytes
-                || self.free_and_total_bytes().is_some_and(is_almost_full)
+            total_bytes > limits.retention_bytes || self.free_and_total_bytes().is_some_and(is_almost_full)
         })
     }
 
-    /// Deletes the oldest file while `is_due` returns true for it and the size of all files. Blocks.
-    pub(crate) fn evict(&self, is_due: impl Fn(&QuarantinedFile, u64) -> bool) -> Result<()> {
-        let files = self.list_quarantine();
-        let mut total_bytes = files.iter().map(|file| file.size_bytes).sum();
-        let mut deleted = 0;
-        for file in files.iter() {
-            if !is_due(file, total_bytes) {
-                break;
-            }
-            self.remove_quarantined(&file.path)?;
-            tracing::info!(path = %file.path.display(), "deleted a file of the quarantine");
-            (total_bytes, deleted) = (total_bytes - file.size_bytes, deleted + 1);
+    /// Deletes files while `is_due` returns true for the size of all files. It takes the oldest file of the partition that uses the
+    /// most space, so that one large operation does not displace the files of the others. Blocks.
+    pub(crate) fn evict(&self, is_due: impl Fn(u64) -> bool) -> Result<()> {
+        let files = self.quarantined_files();
+        let mut partitions: BTreeMap<_, (u64, Vec<_>)> = BTreeMap::new();
+        for file in files.iter().rev() {
+            let (bytes, newest_first) = partitions.entry(&file.partition).or_default();
+            *bytes += file.size_bytes;
+            newest_first.push((file.size_bytes, file.path.as_path()));
         }
-        if deleted > 0 {
+        let mut largest: BinaryHeap<_> = partitions.into_values().collect();
+        let mut total_bytes = files.iter().map(|file| file.size_bytes).sum();
+        self.delete_quarantined(std::iter::from_fn(|| {
+            let (bytes, mut newest_first) = largest.pop().filter(|_| is_due(total_bytes))?;
+            let (size_bytes, path) = newest_first.pop()?;
+            total_bytes -= size_bytes;
+            if !newest_first.is_empty() {
+                largest.push((bytes - size_bytes, newest_first));
+            }
+            Some(path)
+        }))
+    }
+
+    /// Deletes files of the quarantine. Takes each path after the previous file is deleted. Blocks.
+    pub(crate) fn delete_quarantined<'a>(&self, paths: impl Iterator<Item = &'a Path>) -> Result<()> {
+        let mut is_changed = false;
+        for path in paths {
+            self.remove_quarantined(path)?;
+            tracing::info!(path = %path.display(), "deleted a file of the quarantine");
+            is_changed = true;
+        }
+        if is_changed {
             self.list_quarantine();
         }
         Ok(())

@@ -71,6 +71,7 @@ impl Bench {
             log_start: self.log.log_start_offset(),
             high_watermark: self.log.high_watermark(),
             cleaned_to: self.log.cleaned_to(),
+            segments_hash: None,
         }
     }
 

@@ -7,30 +7,17 @@ use ottla_storage::cleaner::CleanError;
 use super::round::{Plan, Round, Stop};
 use super::sources::{Found, Local};
 
-/// Returns the size up to which missing first segments are fetched. Operators delete them when a disk is full, so they must leave a
-/// tenth of the file system free, or be negligible.
-fn room_bytes((free_bytes, total_bytes): (u64, u64)) -> u64 {
-    free_bytes.saturating_sub(total_bytes / 10).max(free_bytes / 100)
-}
-
 impl Round<'_> {
-    /// Advances the log start offset past the [missing first records](ottla_storage::Log::missing_start) that no replica has, or that
-    /// the disk has no room for. The remaining ones are ordinary damage.
+    /// Advances the log start offset past the [missing first records](ottla_storage::Log::missing_start) that no replica has. The
+    /// remaining ones are ordinary damage.
     pub(super) fn confirm_start(&mut self) -> Result<(), Stop> {
         let Some(missing) = self.log.missing_start() else {
             return Ok(());
         };
-        let room_bytes = self
-            .log
-            .disk()
-            .free_and_total_bytes()
-            .map_or(u64::MAX, room_bytes);
-        let first = self.first_available(missing.clone())?;
-        let fits = self.fetch(first..missing.end, None)?.bytes <= room_bytes;
-        let start = if fits { first } else { missing.end };
+        let start = self.first_available(missing.clone())?;
         if start > missing.start || missing.is_empty() {
             tracing::warn!(partition = %self.log.topic_partition(), offsets = ?missing.start..start,
-                "first records are on no other replica, or the disk has no room for them; the log starts after them");
+                "first records are on no other replica; the log starts after them");
             self.log
                 .skip_missing_start(start, self.now_ms)
                 .map_err(CleanError::from)?;
@@ -60,7 +47,8 @@ impl Round<'_> {
             let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else {
                 break;
             };
-            if !self.has_all_records(&gaps)? {
+            // The previous rewrite has left a gap if its source was compacted in the meantime.
+            if last.end > end || !self.has_all_records(&gaps)? {
                 break;
             }
             let preferred = first.start..last.end;
@@ -68,11 +56,17 @@ impl Round<'_> {
                 gaps: Vec::new(),
                 preferred: preferred.clone(),
             };
-            end = self.log.extent_at(preferred.start).offsets.start;
+            end = preferred.start;
             self.rewrite(preferred, &plan)?;
         }
         self.log.clear_suspected_gaps(&suspected);
         Ok(())
+    }
+
+    /// Returns whether another replica has the first batch of the [missing segment](ottla_storage::Log::missing_segment).
+    pub(super) fn finds_missing_segment(&mut self) -> bool {
+        let missing = self.log.missing_segment();
+        missing.is_some_and(|offsets| matches!(self.has_records(offsets, true), Ok(true)))
     }
 
     fn has_all_records(&mut self, gaps: &[Range<i64>]) -> Result<bool, Stop> {

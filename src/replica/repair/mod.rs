@@ -29,6 +29,7 @@ use ottla_base::{ErrorCode, Uuid};
 use ottla_metadata::image;
 use ottla_peers::PeerError;
 use ottla_peers::fetch::{Fetch, From};
+use ottla_peers::list_offsets::OffsetSpec;
 use ottla_storage::ReadError;
 use ottla_supervisor::critical;
 use parking_lot::Mutex;
@@ -36,16 +37,19 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
-use crate::replication::{Connect, Leader};
+use crate::replication::{Connect, Leader, OffsetQuery};
 use crate::scrub::VerifiedAborts;
 use crate::{NO_EPOCH, Partition, ReplicaError, ReplicaManager};
 use latest_values::LatestValues;
-use round::{Outcome, Round, offsets_of, overlaps};
+use round::{Outcome, Progress, Round, offsets_of, overlaps};
 pub(crate) use sources::Response;
 use sources::{Source, Sources};
 
 /// Replica id of a repair in Fetch requests. Apache Kafka uses it to copy a replica to another log directory.
 pub const REPAIR_REPLICA_ID: i32 = -3;
+
+/// Replica id with which followers, too, respond to ListOffsets.
+const DEBUGGING_REPLICA_ID: i32 = -2;
 
 /// Maximum number of partitions that a node repairs at the same time.
 const CONCURRENT_ROUNDS_MAX: usize = 4;
@@ -111,6 +115,9 @@ pub(crate) struct RepairState {
     /// Whether a task repairs the partition.
     is_running: AtomicBool,
     was_incomplete: AtomicBool,
+    /// Whether another replica has returned the first batch of a missing segment to the current round, or to the previous one.
+    has_source: AtomicBool,
+    progress: Mutex<Progress>,
     /// Ends the delay before the next round.
     retry: Notify,
     last_round: Mutex<Outcome>,
@@ -194,19 +201,21 @@ impl Partition {
         has_work && !log.is_closed() && !log.is_offline()
     }
 
-    /// Returns whether this replica must stay out of the ISR, because it lacks a whole segment. It stays in if no available replica
-    /// has these records: another leader would be no better, and a smaller ISR could stop the producers.
-    pub(crate) fn is_incomplete(&self) -> bool {
-        let log = self.log();
-        (log.lacks_segment() || (log.may_lack_segment() && log.gaps().is_empty())) && {
-            let last_round = self.repair.last_round.lock();
-            last_round.lost.is_empty() && !last_round.is_waiting
-        }
+    /// Returns whether this replica must stay out of the ISR, because it lacks a whole segment. A member leaves only after another
+    /// replica has returned the first missing batch, and returns if no available replica has the records. Another leader would be no
+    /// better, and a smaller ISR could stop the producers.
+    pub(crate) fn is_incomplete(&self, state: &image::Partition) -> bool {
+        self.log().missing_segment().is_some()
+            && (self.repair.has_source.load(Ordering::Acquire) || !state.isr.contains(&self.cluster.node_id))
+            && {
+                let last_round = self.repair.last_round.lock();
+                last_round.lost.is_empty() && !last_round.is_waiting
+            }
     }
 
     /// Requests new directory assignments if [`Self::is_incomplete`] has changed.
     fn report_completeness(&self) {
-        let is_incomplete = self.is_incomplete();
+        let is_incomplete = self.state().is_some_and(|state| self.is_incomplete(&state));
         if self.repair.was_incomplete.swap(is_incomplete, Ordering::AcqRel) != is_incomplete {
             self.cluster.writability_changed.notify_one();
         }
@@ -240,6 +249,9 @@ impl Partition {
             i64::MIN
         };
         let accepted = self.repair.accepted.lock().clone();
+        let version = (state.partition_epoch, accepted.len());
+        let progress = Some(std::mem::take(&mut *self.repair.progress.lock()))
+            .filter(|progress| progress.version == version);
         let mut round = Round {
             log: &log,
             sources: Sources {
@@ -252,9 +264,23 @@ impl Partition {
             accepted: &accepted,
             counts: &self.cluster.repair_counts,
             now_ms: self.cluster.wall_ms(),
+            progress: progress.unwrap_or_default(),
             unconfirmed: LatestValues::default(),
         };
+        self.repair
+            .has_source
+            .store(round.finds_missing_segment(), Ordering::Release);
+        self.report_completeness();
         let (mut outcome, gaps) = (round.run(), log.gaps());
+        if !gaps.is_empty() {
+            *self.repair.progress.lock() = Progress {
+                version,
+                ..round.progress
+            };
+        }
+        self.repair
+            .has_source
+            .fetch_and(log.missing_segment().is_some(), Ordering::AcqRel);
         let is_damaged = |offsets: &Range<i64>| gaps.iter().any(|gap| overlaps(&offsets_of(gap), offsets));
         self.repair.accepted.lock().retain(is_damaged);
         outcome.lost.retain(is_damaged);
@@ -446,6 +472,19 @@ async fn fetch(
             records: fetched.records,
             high_watermark: fetched.high_watermark,
         },
+        // Apache Kafka does not report on which side of its log the offset is.
+        ErrorCode::OffsetOutOfRange if fetched.log_start_offset <= offset => {
+            let query = OffsetQuery {
+                replica_id: DEBUGGING_REPLICA_ID,
+                partition: partition.log().topic_partition().clone(),
+                leader_epoch,
+                spec: OffsetSpec::Earliest,
+            };
+            let start = client.offset(query).await?.ok().filter(|start| *start >= 0);
+            Response::Missing {
+                next_offset: start.map(|start| if start > offset { start } else { i64::MAX }),
+            }
+        }
         // Apache Kafka returns UNKNOWN_SERVER_ERROR for some damaged headers.
         ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange | ErrorCode::UnknownServerError => {
             Response::Missing {

@@ -123,24 +123,38 @@ impl Pair {
 
     /// Runs a round on broker 0, and returns the number of its requests.
     fn repair(&self) -> usize {
+        self.repair_with(|response| response)
+    }
+
+    /// Like [`Self::repair`], and passes each response through `relay`.
+    fn repair_with(&self, mut relay: impl FnMut(Response) -> Response) -> usize {
         let (mut state, mut requests) = (image::Partition::from(&partition(&[0, 1], &[0, 1])), 0);
         state.leader = 0;
         self.0[0].partition(0).repair_round(&state, &mut |_, offset| {
             requests += 1;
-            match read(
-                &self.log(1),
-                &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd),
-            ) {
-                Ok((records, _)) => Response::Records {
-                    records,
-                    high_watermark: self.log(1).high_watermark(),
+            relay(
+                match read(
+                    &self.log(1),
+                    &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd),
+                ) {
+                    Ok((records, _)) => Response::Records {
+                        records,
+                        high_watermark: self.log(1).high_watermark(),
+                    },
+                    Err(error) => Response::Missing {
+                        next_offset: error.next_readable_offset(),
+                    },
                 },
-                Err(error) => Response::Missing {
-                    next_offset: error.next_readable_offset(),
-                },
-            }
+            )
         });
         requests
+    }
+
+    /// Returns whether broker 0 stays out of this ISR.
+    fn is_incomplete(&self, isr: &[i32]) -> bool {
+        self.0[0]
+            .partition(0)
+            .is_incomplete(&image::Partition::from(&partition(&[0, 1], isr)))
     }
 
     /// Returns the offsets of the records that broker 0 serves before any damage.
@@ -239,8 +253,13 @@ fn a_replica_without_a_segment_leaves_the_isr_until_it_is_repaired() {
                 .any(|(_, dir)| *dir == DIRECTORY_LOST)
         };
         pair.remove_segment(0, base);
-        assert_eq!((pair.offsets(), is_out()), ((0..base).collect(), true));
-        pair.repair();
+        assert_eq!((pair.offsets(), is_out()), ((0..base).collect(), false));
+        let mut was_out = Vec::new();
+        pair.repair_with(|response| {
+            was_out.push(is_out());
+            response
+        });
+        assert_eq!(was_out[..2], [false, true]);
         assert_eq!((pair.offsets(), is_out()), ((0..15).collect(), false));
         assert_eq!(**pair.log(0).disk().quarantined_files(), []);
     }
@@ -251,9 +270,12 @@ fn a_segment_that_all_replicas_lack_is_lost_and_does_not_shrink_the_isr() {
     let pair = Pair::filled();
     (0..2).for_each(|node| pair.remove_segment(node, 5));
     pair.log(0).apply_retention(0).unwrap();
-    pair.repair();
+    pair.repair_with(|response| {
+        assert!(!pair.is_incomplete(&[0, 1]));
+        response
+    });
     assert_eq!(pair.lost(), [(5, 10)]);
-    assert!(!pair.0[0].partition(0).is_incomplete());
+    assert!(!pair.is_incomplete(&[0, 1]) && !pair.is_incomplete(&[1]));
 }
 
 #[test]
@@ -264,9 +286,9 @@ fn segments_that_were_removed_from_a_stopped_broker_are_fetched() {
         (0..2).for_each(|node| pair.append(node, 0..15));
         bases.iter().for_each(|base| pair.remove_segment(0, *base));
         (0..2).for_each(|_| pair.restart(0, 50 << 30));
-        assert!(pair.0[0].partition(0).is_incomplete());
+        assert!(pair.is_incomplete(&[1]));
         pair.repair();
-        assert!(!pair.0[0].partition(0).is_incomplete());
+        assert!(!pair.is_incomplete(&[1]));
         assert_eq!(pair.offsets(), Vec::from_iter(0..15), "{policy} {bases:?}");
         assert!(!pair.0[0].partition(0).needs_repair());
     }
@@ -286,12 +308,26 @@ fn the_log_starts_at_the_first_record_that_any_replica_has() {
 }
 
 #[test]
-fn first_segments_that_were_removed_from_a_full_disk_are_not_fetched() {
+fn first_segments_that_were_removed_from_a_full_disk_wait_for_space_or_a_trim() {
     let mut pair = Pair::filled();
     pair.remove_segment(0, 0);
-    pair.restart(0, 10_000);
+    pair.restart(0, 100);
+    let requests = pair.repair();
+    assert!(pair.repair() < requests, "the size of the records is known");
+    let waiting = Damage {
+        offsets: 0..5,
+        state: DamageState::Waiting,
+    };
+    assert_eq!(
+        (pair.log(0).log_start_offset(), pair.0[0].partition(0).damage()),
+        (0, vec![waiting])
+    );
+    assert!(pair.is_incomplete(&[1]));
+
+    pair.log(0).delete_records_before(5).unwrap();
     pair.repair();
     assert_eq!(pair.offsets(), Vec::from_iter(5..15));
+    assert!(!pair.is_incomplete(&[1]) && !pair.0[0].partition(0).needs_repair());
 }
 
 #[test]
@@ -323,5 +359,42 @@ fn an_offset_gap_is_filled_only_if_all_later_ones_are() {
             (rewritten, pair.log(0).suspected_gaps()),
             (2 - remaining.len() as u64, None)
         );
+    }
+}
+
+#[test]
+fn an_offset_gap_before_a_compacted_batch_is_not_filled() {
+    // The batch has lost its second record, which may have been the tombstone for offset 2.
+    for (base, end) in [(3, 5), (12, 14)] {
+        let pair = Pair::new("compact");
+        let options = BatchOptions {
+            base_offset: base,
+            leader_epoch: 0,
+            ..BatchOptions::default()
+        };
+        pair.append(0, (0..base).filter(|offset| *offset != 2));
+        pair.append_batch(0, &BatchBuilder::empty(options, 1));
+        pair.append(0, (end..20).filter(|offset| *offset != 15));
+        pair.append(1, 0..20);
+        [2, 15]
+            .into_iter()
+            .for_each(|offset| pair.log(0).suspect_offset_gap(offset));
+        pair.repair();
+        let expected = (0..20).filter(|offset| *offset != 2 && !(base..end).contains(offset));
+        assert_eq!(pair.offsets(), Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn a_long_search_continues_in_the_next_round_and_reports_no_loss_before_its_end() {
+    let (pair, end) = (Pair::new("delete"), round::SEARCH_STEPS_MAX as i64 * 3 / 2);
+    [keyed(0, 0..end), keyed(end, [0])]
+        .iter()
+        .for_each(|batch| pair.append_batch(0, batch));
+    pair.damage(0, 70..75);
+    for lost in [vec![], vec![(0, end)]] {
+        let requests = pair.repair_with(|_| Response::Missing { next_offset: None });
+        assert!(requests < round::SEARCH_STEPS_MAX + 10);
+        assert_eq!(pair.lost(), lost);
     }
 }

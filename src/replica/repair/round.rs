@@ -20,12 +20,27 @@ use super::RepairCounts;
 use super::latest_values::{LatestValues, first_timestamp_ms};
 use super::sources::{Batches, Found, Local, Sources};
 
+/// Maximum number of steps of one search for the end of missing offsets. A replica that does not report the end of its damage needs
+/// one for each offset. The next round continues the search.
+pub(super) const SEARCH_STEPS_MAX: usize = 10_000;
+
+/// Results of earlier rounds that would be expensive to get again.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// Partition epoch and number of accepted losses. A change of either discards the results.
+    pub version: (i32, usize),
+    /// Offsets that all replicas have reported as missing to searches that have reached [`SEARCH_STEPS_MAX`].
+    pub excluded: Vec<Range<i64>>,
+    /// Damaged offsets whose batches did not fit on the disk, with the size of these batches.
+    pub oversized: Vec<(Range<i64>, u64)>,
+}
+
 /// Offsets that a round has left damaged, by reason.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     /// Offsets of which no replica has an intact copy.
     pub lost: Vec<Range<i64>>,
-    /// Whether a replica that may have the records did not respond.
+    /// Whether a replica that may have the records did not respond, or the search for them is unfinished.
     pub is_waiting: bool,
     /// Whether a local file could not be read or written.
     pub has_failed: bool,
@@ -38,14 +53,15 @@ pub(super) struct Round<'a> {
     pub accepted: &'a [Range<i64>],
     pub counts: &'a RepairCounts,
     pub now_ms: i64,
+    pub progress: Progress,
     /// Empty except during a rewrite with [`Plan::OneReplica`].
     pub unconfirmed: LatestValues,
 }
 
 /// Availability of a range of offsets on the other replicas.
 #[derive(Default)]
-pub(super) struct Survey {
-    pub bytes: u64,
+struct Survey {
+    bytes: u64,
     /// Whether compaction has removed records from the range.
     is_compacted: bool,
     lost: Vec<Range<i64>>,
@@ -179,6 +195,21 @@ impl Round<'_> {
         preferred: &Range<i64>,
         lost: &mut Vec<Range<i64>>,
     ) -> Result<bool, Stop> {
+        let offsets = segment.start.max(self.log.local_start_offset())..segment.end;
+        if let Some((_, bytes)) = self
+            .progress
+            .oversized
+            .iter()
+            .find(|(known, _)| *known == offsets)
+        {
+            self.log
+                .disk()
+                .check_free_space(*bytes)
+                .map_err(CleanError::from)?;
+        }
+        self.progress
+            .oversized
+            .retain(|(known, _)| known.end != offsets.end);
         let (mut is_exact, mut is_accepted, mut fetched_bytes) = (true, true, 0);
         for gap in gaps {
             let survey = self.fetch(offsets_of(gap), None)?;
@@ -199,10 +230,10 @@ impl Round<'_> {
             return Err(Stop::Lost);
         }
         // The size of a segment whose file is lost says nothing about the space that it needs.
-        self.log
-            .disk()
-            .check_free_space(fetched_bytes)
-            .map_err(CleanError::from)?;
+        if let Err(error) = self.log.disk().check_free_space(fetched_bytes) {
+            self.progress.oversized.push((offsets, fetched_bytes));
+            return Err(Stop::Local(error.into()));
+        }
         Ok(is_exact)
     }
 
@@ -372,11 +403,7 @@ impl Round<'_> {
     }
 
     /// Fetches damaged offsets, and appends them if there is a `rewrite`.
-    pub(super) fn fetch(
-        &mut self,
-        offsets: Range<i64>,
-        mut rewrite: Option<&mut Rewrite<'_>>,
-    ) -> Result<Survey, Stop> {
+    fn fetch(&mut self, offsets: Range<i64>, mut rewrite: Option<&mut Rewrite<'_>>) -> Result<Survey, Stop> {
         let mut survey = Survey::default();
         // The batch that contains the log start offset may start before it.
         let (mut floor, mut offset) = (offsets.start, offsets.start.max(self.log.local_start_offset()));
@@ -418,15 +445,27 @@ impl Round<'_> {
     }
 
     /// Returns the first of `offsets` that a replica has, or their end. Skips only offsets that all replicas have reported as missing.
-    pub(super) fn first_available(&mut self, mut offsets: Range<i64>) -> Result<i64, Stop> {
-        while !offsets.is_empty() {
-            match self.sources.find(offsets.clone(), i64::MIN, Local::Damaged) {
+    pub(super) fn first_available(&mut self, offsets: Range<i64>) -> Result<i64, Stop> {
+        let excluded = &self.progress.excluded;
+        let known = excluded.iter().position(|known| known.contains(&offsets.start));
+        let mut offset = known.map_or(offsets.start, |known| excluded[known].end);
+        for _ in 0..SEARCH_STEPS_MAX {
+            // Retention continues during the search.
+            offset = offset.max(self.log.local_start_offset());
+            if offset >= offsets.end {
+                return Ok(offsets.end);
+            }
+            match self.sources.find(offset..offsets.end, i64::MIN, Local::Damaged) {
                 Found::Unavailable => return Err(Stop::Waiting),
-                Found::Batches(_) => return Ok(offsets.start),
-                Found::Missing { next_offset } => offsets.start = next_offset,
+                Found::Batches(_) => return Ok(offset),
+                Found::Missing { next_offset } => offset = next_offset,
             }
         }
-        Ok(offsets.end)
+        match known {
+            Some(known) => self.progress.excluded[known].end = offset,
+            None => self.progress.excluded.push(offsets.start..offset),
+        }
+        Err(Stop::Waiting)
     }
 
     /// Appends fetched batches, and returns the offset from which to continue.

@@ -19,6 +19,9 @@ use super::*;
 use crate::sim_tests::for_all_seeds;
 use crate::test_node::{TOPIC_ID, TestNode, partition};
 
+#[path = "copy_tests.rs"]
+mod copy_tests;
+
 const DELETE_RETENTION_MS: i64 = 1000;
 
 /// A batch of the original log.

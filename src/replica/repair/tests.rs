@@ -1,4 +1,4 @@
-//! Test of the requests that the repairs of a node send to an unresponsive broker.
+//! Tests of the requests that the repairs of a node send.
 
 use futures::future::BoxFuture;
 use ottla_base::TopicIdPartition;
@@ -6,7 +6,7 @@ use ottla_config::Address;
 use ottla_metadata::Record;
 use ottla_metadata::image::Endpoint;
 use ottla_metadata::records::RegisterBrokerRecord;
-use ottla_peers::fetch::Fetched;
+use ottla_peers::fetch::{Fetched, FetchedPartition};
 use ottla_storage::AppendOrigin;
 
 use super::*;
@@ -72,5 +72,52 @@ async fn later_rounds_skip_a_broker_that_has_just_timed_out() {
         assert_eq!(broker.0.load(Ordering::Relaxed), requests);
         assert_eq!(damaged.damage()[0].state, DamageState::Waiting);
         tokio::time::advance(FETCH_TIMEOUT / 2).await;
+    }
+}
+
+/// A broker of Apache Kafka whose log is empty and starts at offset 100.
+struct OutOfRange;
+
+impl Leader for OutOfRange {
+    fn fetch(
+        &self,
+        fetch: Fetch,
+        _: Vec<TopicIdPartition>,
+        _: Duration,
+    ) -> BoxFuture<'_, Result<Fetched, PeerError>> {
+        let partition = FetchedPartition {
+            partition: fetch.partitions[0].partition,
+            error: ErrorCode::OffsetOutOfRange,
+            high_watermark: -1,
+            log_start_offset: -1,
+            diverging_epoch: None,
+            leader: None,
+            snapshot: None,
+            records: bytes::Bytes::new(),
+        };
+        Box::pin(std::future::ready(Ok(Fetched {
+            error: ErrorCode::None,
+            partitions: vec![partition],
+            endpoints: Vec::new(),
+        })))
+    }
+
+    fn offset(&self, query: OffsetQuery) -> BoxFuture<'_, Result<Result<i64, ErrorCode>, PeerError>> {
+        assert!(query.replica_id == -2 && matches!(query.spec, OffsetSpec::Earliest));
+        Box::pin(async { Ok(Ok(100)) })
+    }
+
+    fn disconnect(&self) -> bool {
+        false
+    }
+}
+
+#[tokio::test]
+async fn the_log_start_offset_of_a_source_ends_the_search_outside_its_log() {
+    let mut node = TestNode::new(1);
+    node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
+    for (offset, expected) in [(0, 100), (101, i64::MAX)] {
+        let response = fetch(&OutOfRange, &node.partition(0), 0, offset).await;
+        assert!(matches!(response, Ok(Response::Missing { next_offset }) if next_offset == Some(expected)));
     }
 }

@@ -349,7 +349,7 @@ fn a_missing_segment_is_damage() {
         fs::remove_file(fixture.path(kind, 0)).unwrap();
     }
     assert_eq!(fixture.scrub(), [(FindingKind::ReadError, 0..10)]);
-    assert!(fixture.log.lacks_segment());
+    assert!(fixture.log.missing_segment().is_some());
 }
 
 #[test]

@@ -110,7 +110,7 @@ pub fn next_log(dirs: &LogDirs, now_ms: i64) -> Found {
         if !config.cleanup_compact || log.is_closed() || log.is_offline() || !log.cleaning().is_idle() {
             continue;
         }
-        let awaits_repair = !log.gaps().is_empty() || log.may_lack_segment();
+        let awaits_repair = !log.gaps().is_empty() || log.missing_segment().is_some();
         if dirs.future_log(log.topic_partition()).is_some() || awaits_repair {
             continue;
         }

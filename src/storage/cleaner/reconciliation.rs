@@ -91,11 +91,13 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
             output.push_aborted(&txn)?;
         }
         output.finish(segment)?;
-        self.log
+        let kept = self
+            .log
             .quarantine()
             .link(Reason::Reconciliation, [segment.log().path()])?;
-        self.log.exchange_segments(
+        self.log.exchange_kept_segments(
             std::slice::from_ref(segment),
+            &kept,
             &[segment.base_offset()],
             self.truncations,
             self.now_ms,

@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 
 use super::{LogDir, LogDirs, clean_shutdown, in_parallel};
+use crate::checkpoints::{self, Offsets};
 use crate::disk::SYNC_ALL_FROM;
 use crate::error::Result;
 
@@ -34,9 +35,24 @@ impl LogDirs {
         self.close_logs(dir)?;
         self.checkpoint(dir)?;
         if dir.is_loaded() {
+            self.write_segment_hashes(dir);
             clean_shutdown::write(dir.disk(), broker_epoch)?;
         }
         Ok(())
+    }
+
+    /// Without this file, or with an outdated one, the next start only takes longer.
+    fn write_segment_hashes(&self, dir: &LogDir) {
+        let logs = self.logs().into_iter().filter(|log| log.dir_id() == dir.id());
+        let hashes: Offsets = logs
+            .filter_map(|log| Some((log.topic_partition().clone(), log.segments_hash()?)))
+            .collect();
+        let path = dir.path().join(checkpoints::SEGMENT_HASHES);
+        if (!hashes.is_empty() || path.exists())
+            && let Err(error) = checkpoints::write_offsets(dir.disk(), &path, &hashes)
+        {
+            tracing::warn!(%error, "failed to write the hashes of the segment lists");
+        }
     }
 
     fn close_logs(&self, dir: &LogDir) -> Result<()> {

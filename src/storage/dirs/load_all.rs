@@ -46,6 +46,7 @@ struct Known {
     log_starts: Offsets,
     high_watermarks: Offsets,
     cleaned_to: Offsets,
+    segment_hashes: Offsets,
 }
 
 impl LogDirs {
@@ -78,6 +79,7 @@ impl LogDirs {
             tracing::info!(%dir, partitions, "recovering logs after an unclean shutdown");
         }
         clean_shutdown::remove(dir.disk())?;
+        dir.disk().list_quarantine();
         in_parallel(&work, options.threads_per_dir, |(partition, path)| {
             self.load_one(dir, partition, path, known.of(partition), options)
         })?;
@@ -85,7 +87,6 @@ impl LogDirs {
         dir.set_checkpoint_entries(checkpoints::LOG_START, known.log_starts);
         dir.set_checkpoint_entries(checkpoints::HIGH_WATERMARK, known.high_watermarks);
         dir.set_checkpoint_entries(checkpoints::CLEANER, known.cleaned_to);
-        dir.disk().list_quarantine();
         dir.set_loaded();
         Ok(())
     }
@@ -175,6 +176,8 @@ impl Known {
             log_starts: read_checkpoint(dir.path(), checkpoints::LOG_START)?,
             high_watermarks: read_checkpoint(dir.path(), checkpoints::HIGH_WATERMARK)?,
             cleaned_to: read_checkpoint(dir.path(), checkpoints::CLEANER)?,
+            segment_hashes: checkpoints::read_offsets(&dir.path().join(checkpoints::SEGMENT_HASHES))
+                .unwrap_or_default(),
         })
     }
 
@@ -186,6 +189,7 @@ impl Known {
             log_start: offset(&self.log_starts),
             high_watermark: offset(&self.high_watermarks),
             cleaned_to: self.cleaned_to.get(partition).copied(),
+            segments_hash: self.segment_hashes.get(partition).copied(),
         }
     }
 }

@@ -110,6 +110,26 @@ fn the_quarantine_is_listed_after_a_restart() {
 }
 
 #[test]
+fn a_start_after_a_clean_shutdown_does_not_search_unchanged_segments_for_gaps() {
+    let node = Node::new(1);
+    let dirs = node.start();
+    let log = create(&dirs, 0);
+    append(&log, 1);
+    // The offset does not fit into the index of the first segment.
+    let mut batch = batch_of(0, &["x"]);
+    batch.assign_offsets(1 << 32, 0);
+    let bytes = [batch.header_bytes().as_slice(), &batch.body].concat();
+    log.append_as_follower(&bytes, 0, 0).unwrap();
+    dirs.close_cleanly(0).unwrap();
+    for has_hashes in [true, false] {
+        let dirs = node.start();
+        assert_eq!(dirs.logs()[0].suspected_gaps().is_none(), has_hashes);
+        dirs.close_cleanly(0).unwrap();
+        std::fs::write(node.paths[0].join(crate::checkpoints::SEGMENT_HASHES), "damaged").unwrap();
+    }
+}
+
+#[test]
 fn logs_survive_a_clean_stop_and_a_kill() {
     let node = Node::new(2);
     let dirs = node.start();

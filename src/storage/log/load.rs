@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use super::end::{End, LogEnd};
 use super::integrity;
 use super::leftovers::finish_interrupted_changes;
-use super::overlap::Overlaps;
+use super::overlap::{Overlaps, hash_of};
 use super::recovery::{Recovery, trusted_count};
 use super::{Log, STABLE, Segments, Writer, limits_of};
 use crate::batch_iter::DamagedRange;
@@ -53,6 +53,8 @@ pub struct Checkpointed {
     pub high_watermark: i64,
     /// Offset up to which the log was compacted, if it ever was. The topic may no longer be compacted.
     pub cleaned_to: Option<i64>,
+    /// Result of `Log::segments_hash` at the last clean shutdown.
+    pub segments_hash: Option<i64>,
 }
 
 impl Checkpointed {
@@ -63,6 +65,7 @@ impl Checkpointed {
         log_start: 0,
         high_watermark: 0,
         cleaned_to: None,
+        segments_hash: None,
     };
 
     /// See [`Log::is_gapless`].
@@ -230,7 +233,8 @@ impl UnrecoveredLog {
 
     /// See [`Overlaps::resolve`].
     fn resolve_overlaps(&mut self, known: &Checkpointed, now_ms: i64) -> Result<Vec<Range<i64>>> {
-        if self.is_metadata_log() {
+        let is_unchanged = |hash| hash == hash_of(self.identity.topic_id, &self.segments);
+        if self.is_metadata_log() || known.segments_hash.is_some_and(is_unchanged) {
             return Ok(Vec::new());
         }
         let overlaps = Overlaps {
@@ -402,6 +406,8 @@ impl UnrecoveredLog {
         Arc::new_cyclic(|me| Log {
             suspected_gaps: Mutex::default(),
             has_gap_between_segments: AtomicBool::new(false),
+            checked_dir_time: Mutex::default(),
+            loaded_end: AtomicI64::new(end_offset),
             unchecked_end: AtomicI64::new(parts.unchecked_end()),
             topic_partition: self.identity.topic_partition,
             topic_id: self.identity.topic_id,

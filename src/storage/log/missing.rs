@@ -3,7 +3,9 @@
 #![deny(clippy::indexing_slicing)]
 
 use std::ops::{Range, RangeInclusive};
+use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::integrity::merge;
 use super::read::index_of;
@@ -18,6 +20,9 @@ use crate::partition_metadata;
 use crate::reads::Blocking;
 use crate::segment::Segment;
 
+/// Changes of a directory within this time may have the same modification time.
+const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(2);
+
 impl Log {
     /// Replaces the missing files of all segments, and returns whether there were any. A file that is still open is written again.
     /// Otherwise, the records of a `.log` file become a damaged range, and an index is marked for a rebuild. Blocks.
@@ -27,7 +32,24 @@ impl Log {
 
     /// Like [`Log::replace_missing_files`], only for open segments, whose content is lost when they are closed.
     pub fn replace_missing_open_files(&self) -> Result<bool> {
-        self.replace_missing_files_of(|segment| segment.log().is_open())
+        let is_unlinked = |file: &LazyFile| {
+            let open = file.open(Blocking::Forbidden);
+            open.is_ok_and(|open| open.metadata().is_ok_and(|open| open.nlink() == 0))
+        };
+        self.replace_missing_files_of(|segment| segment.log().is_open() && is_unlinked(segment.log()))
+    }
+
+    /// Like [`Log::replace_missing_files`], unless the directory is unchanged since the last call.
+    pub(super) fn replace_missing_files_if_changed(&self) -> Result<()> {
+        let modified = self.dir.path().metadata().and_then(|dir| dir.modified()).ok();
+        if modified.is_none() || modified != *self.checked_dir_time.lock() {
+            let is_final =
+                |time: &std::time::SystemTime| time.elapsed().is_ok_and(|age| age > TIMESTAMP_RESOLUTION);
+            let modified = modified.filter(is_final);
+            self.replace_missing_files()?;
+            *self.checked_dir_time.lock() = modified;
+        }
+        Ok(())
     }
 
     fn replace_missing_files_of(&self, is_selected: impl Fn(&Segment) -> bool) -> Result<bool> {
@@ -92,20 +114,21 @@ impl Log {
         Ok(true)
     }
 
-    /// Returns whether startup has found an offset gap between two segments that the repair has not examined yet.
-    pub fn may_lack_segment(&self) -> bool {
-        self.has_gap_between_segments.load(Ordering::Acquire)
-    }
-
-    /// Returns whether all records of a segment are damaged or missing.
-    pub fn lacks_segment(&self) -> bool {
-        let (gaps, segments) = (self.gaps.load(), self.segments.load());
-        gaps.iter().any(|gap| {
+    /// Returns the offsets of the first segment whose records are all damaged or missing. Without damage, returns the first offset of
+    /// a gap that startup has found between two segments, until the repair has examined it.
+    pub fn missing_segment(&self) -> Option<Range<i64>> {
+        let (gaps, segments, start) = (self.gaps.load(), self.segments.load(), self.local_start_offset());
+        if gaps.is_empty() && self.has_gap_between_segments.load(Ordering::Acquire) {
+            let first = start.max(*self.suspected_gaps()?.start());
+            return Some(first..first + 1);
+        }
+        let whole = gaps.iter().find(|gap| {
             let segment = segments.get(index_of(&segments, gap.segment_base));
             gap.position == 0
-                && gap.next_offset > self.local_start_offset()
+                && gap.next_offset > start
                 && segment.is_some_and(|segment| segment.size_bytes() == gap.end)
-        })
+        });
+        whole.map(|gap| gap.first_offset.max(start)..gap.next_offset)
     }
 
     /// Returns the damaged offsets at the start of the log, if only the leader epochs show that it had them. Their segments were
@@ -174,6 +197,8 @@ impl Log {
     }
 
     /// Returns the offset gaps of the last segment with any, among the segments that overlap `offsets`. Blocks.
+    ///
+    /// Omits the gaps before a batch from which compaction has removed records, because these may have been their tombstones.
     pub fn last_offset_gaps(&self, offsets: Range<i64>) -> Result<Vec<Range<i64>>, StorageError> {
         let segments = self.segments();
         let from_first = segments.iter().skip(index_of(&segments, offsets.start));
@@ -184,21 +209,24 @@ impl Log {
             let Some((size, end_offset)) = self.extent_of(segment) else {
                 continue;
             };
-            let (file, mut gaps) = (segment.open_log()?, Vec::new());
+            let (file, mut gaps, mut is_compacted) = (segment.open_log()?, Vec::new(), false);
             let mut walk = segment.walk_headers(&file, 0, size, &[]);
             let mut expected = segment.base_offset().max(self.local_start_offset());
             while let Some(next) = walk.next_header() {
                 let batch = next.map_err(|error| segment.walk_failed(error))?.batch;
                 // The header of a compressed message set of magic 0 or 1 has no first offset.
-                if let AnyBatch::Current(header) = batch
-                    && header.base_offset > expected
-                {
-                    gaps.push(expected..header.base_offset);
+                if let AnyBatch::Current(header) = batch {
+                    if header.record_count <= header.last_offset_delta {
+                        gaps.clear();
+                        is_compacted = true;
+                    } else if header.base_offset > expected {
+                        gaps.push(expected..header.base_offset);
+                    }
                 }
                 expected = expected.max(batch.next_offset());
             }
             gaps.extend((expected < end_offset).then_some(expected..end_offset));
-            if !gaps.is_empty() {
+            if is_compacted || !gaps.is_empty() {
                 return Ok(gaps);
             }
         }

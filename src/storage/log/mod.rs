@@ -42,7 +42,7 @@ use std::ops::{DerefMut, RangeInclusive};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use ottla_base::{TopicPartition, Uuid, poison};
@@ -93,6 +93,10 @@ pub struct Log {
     suspected_gaps: Mutex<Option<RangeInclusive<i64>>>,
     /// Whether startup has found one of `suspected_gaps`.
     has_gap_between_segments: AtomicBool,
+    /// Modification time of the directory at the last search for missing files.
+    checked_dir_time: Mutex<Option<SystemTime>>,
+    /// End of the records that are from before startup. The checkpointed high watermark may not cover all committed ones.
+    loaded_end: AtomicI64,
     /// Reads from this offset on need no check.
     unchecked_end: AtomicI64,
     end: LogEnd,

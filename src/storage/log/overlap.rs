@@ -9,11 +9,16 @@
 
 #![deny(clippy::indexing_slicing)]
 
+use std::hash::Hasher;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::Segments;
+use ottla_base::Uuid;
+use siphasher::sip::SipHasher13;
+
 use super::read::index_of;
+use super::scan::Scan;
+use super::{Log, Segments};
 use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, PositionedBatch};
 use crate::disk::with_suffix;
@@ -23,6 +28,26 @@ use crate::partition_dir::PartitionDir;
 use crate::quarantine::{Quarantine, Reason};
 use crate::reads::Blocking;
 use crate::segment::{OFFSET_SPAN_MAX, Segment, SegmentLimits};
+
+impl Log {
+    /// Returns a hash of the segment list, unless the log has only one segment or needs a repair. If the next start finds the same
+    /// list, it need not read the segments to search for overlaps and gaps.
+    pub(crate) fn segments_hash(&self) -> Option<i64> {
+        let segments = self.segments();
+        let is_intact = self.gaps().is_empty() && self.suspected_gaps().is_none();
+        (is_intact && segments.len() > 1).then(|| hash_of(self.topic_id, &segments))
+    }
+}
+
+pub(super) fn hash_of(topic_id: Uuid, segments: &Segments) -> i64 {
+    let mut hasher = SipHasher13::new();
+    hasher.write(topic_id.as_bytes());
+    for segment in segments {
+        hasher.write(&segment.base_offset().to_be_bytes());
+        hasher.write(&segment.size_bytes().to_be_bytes());
+    }
+    hasher.finish().cast_signed()
+}
 
 pub(super) struct Overlaps<'a> {
     pub dir: &'a Arc<PartitionDir>,
@@ -41,19 +66,18 @@ impl Overlaps<'_> {
         while let Some([segment, later @ ..]) = segments.get(index..)
             && let Some(next_base) = later.first().map(|next| next.base_offset())
         {
-            let end = self.confirmed_end(segment, later, next_base)?;
-            let covered = later.partition_point(|later| later.base_offset() < end.unwrap_or(0));
-            let remainder = match end {
-                Some(end) if end > next_base => self.remove_covered(segment, end, later, covered)?,
-                Some(end) if end < next_base => {
-                    missing.push(end..next_base);
-                    None
+            match self.confirmed_end(segment, later, next_base)? {
+                Some(end) if end > next_base => {
+                    let remaining = self.remove_covered(segment, end, later, &mut missing)?;
+                    segments.splice(index + 1.., remaining);
+                    // A gap may follow the segment now.
+                    continue;
                 }
-                _ => None,
-            };
+                Some(end) if end < next_base => missing.push(end..next_base),
+                _ => {}
+            }
             segment.release();
             index += 1;
-            segments.splice(index..index + covered, remainder);
         }
         Ok(missing)
     }
@@ -100,28 +124,64 @@ impl Overlaps<'_> {
         Ok(is_confirmed.then_some(end))
     }
 
-    /// Moves the first `covered` of the `later` segments to the quarantine. Returns a new segment with their batches from `end` on.
+    /// Moves the `later` segments that start before `end` to the quarantine, and those that the same truncation has removed. Returns
+    /// the remaining ones, after a new segment with the covered batches from `end` on.
     fn remove_covered(
         &self,
         segment: &Segment,
         end: i64,
         later: &[Arc<Segment>],
-        covered: usize,
-    ) -> Result<Option<Arc<Segment>>> {
-        let (covered, rest) = later.split_at_checked(covered).unwrap_or((later, &[]));
-        let bases: Vec<i64> = covered.iter().map(|covered| covered.base_offset()).collect();
+        missing: &mut Vec<Range<i64>>,
+    ) -> Result<Segments> {
+        let (covered, rest) = later.split_at(later.partition_point(|later| later.base_offset() < end));
+        let epoch = last_epoch(segment, end)?;
+        // The epochs of a log also decrease after a restore of older metadata, so a lower one alone proves nothing.
+        let truncated_epochs = diverged_epoch(segment, covered)?.unwrap_or(epoch)..epoch;
+        let (mut truncated, mut remaining) = (Vec::new(), Vec::new());
+        for later in rest.iter().cloned() {
+            let is_truncated = !truncated_epochs.is_empty()
+                && find(&later, later.base_offset())?
+                    .is_some_and(|first| truncated_epochs.contains(&first.batch.leader_epoch()));
+            later.release();
+            if is_truncated {
+                &mut truncated
+            } else {
+                &mut remaining
+            }
+            .push(later);
+        }
+        let removed = || covered.iter().chain(&truncated);
+        let bases: Vec<i64> = removed().map(|removed| removed.base_offset()).collect();
         tracing::warn!(segment = %segment.log().path().display(), end_offset = end, covered = ?bases,
             "segment overlaps later ones, probably after a copy of the log directory; moving them to the quarantine");
-        let paths = covered.iter().map(|covered| covered.log().path());
-        self.quarantine.link(Reason::Overlap, paths)?;
-        let remainder = match covered.last() {
-            Some(last) if rest.first().is_none_or(|next| next.base_offset() > end) => {
-                let epoch = last_epoch(segment, end)?;
-                self.copy_remainder(last, end, epoch)?
+        self.quarantine
+            .link(Reason::Overlap, removed().map(|removed| removed.log().path()))?;
+        // After a crash, only the covered segments identify these.
+        self.remove(&truncated)?;
+        if let Some(last) = covered.last()
+            && remaining.first().is_none_or(|next| next.base_offset() > end)
+            && let Some(first) = first_intact(last, end)?
+            // A truncation has removed the batches of an earlier epoch.
+            && first.batch.leader_epoch() >= epoch
+        {
+            match self.copy_remainder(last, first.position, end) {
+                Ok(remainder) => {
+                    missing.extend((end < first.first_offset()).then(|| end..first.first_offset()));
+                    remaining.insert(0, remainder);
+                }
+                Err(error) if error.is_disk_full() => {
+                    tracing::warn!(segment = %last.log().path().display(), offset = end,
+                        "disk is full; the later batches of an overlapping segment are missing from the log");
+                }
+                Err(error) => return Err(error),
             }
-            _ => None,
-        };
-        for covered in covered {
+        }
+        self.remove(covered)?;
+        Ok(remaining)
+    }
+
+    fn remove(&self, segments: &[Arc<Segment>]) -> Result<()> {
+        for segment in segments {
             // Indexes without their `.log` file would count as damage after a crash.
             for kind in [
                 FileKind::TxnIndex,
@@ -131,32 +191,59 @@ impl Overlaps<'_> {
             ] {
                 self.dir
                     .disk
-                    .remove(&self.dir.file(kind, covered.base_offset()))?;
+                    .remove(&self.dir.file(kind, segment.base_offset()))?;
             }
         }
-        self.dir.disk.sync_dir(&self.dir.path())?;
-        Ok(remainder)
+        self.dir.disk.sync_dir(&self.dir.path())
     }
 
-    /// Copies the batches from `base` on to a new segment, unless they are from before `epoch`: a truncation has then removed them.
-    fn copy_remainder(&self, covered: &Segment, base: i64, epoch: i32) -> Result<Option<Arc<Segment>>> {
-        let file = covered.open_log()?;
-        let mut walk = BatchIter::headers(&file, 0, covered.size_bytes());
-        let mut batches = std::iter::from_fn(|| walk.next_header()?.ok());
-        let first = batches.find(|batch| batch.first_offset() >= base);
-        let Some(first) = first.filter(|first| first.batch.leader_epoch() >= epoch) else {
-            return Ok(None);
-        };
+    /// Copies the bytes from `position` on to a new segment at `base`.
+    fn copy_remainder(&self, covered: &Segment, position: u64, base: i64) -> Result<Arc<Segment>> {
         let (disk, path) = (&self.dir.disk, self.dir.file(FileKind::Log, base));
         // After a crash, both Ottla and Apache Kafka remove files with this suffix.
         let temporary = with_suffix(&path, DELETED_SUFFIX);
-        disk.write_copy(&file, first.position, &temporary)?;
+        disk.write_copy(&*covered.open_log()?, position, &temporary)?;
         disk.rename(&temporary, &path)?;
         disk.sync_dir(&self.dir.path())?;
         let exists = |kind| self.dir.file(kind, base).exists();
         let remainder = Segment::open(self.dir, base, self.limits, self.now_ms, exists);
-        Ok(Some(Arc::new(remainder)))
+        Ok(Arc::new(remainder))
     }
+}
+
+/// Returns the first intact batch from `offset` on. Reads the complete segment.
+fn first_intact(segment: &Segment, offset: i64) -> Result<Option<PositionedBatch>> {
+    let scan = Scan {
+        segment,
+        size: segment.size_bytes(),
+        end_offset: None,
+        is_gapless: false,
+    };
+    let (scanned, file) = (scan.run()?, segment.open_log()?);
+    let mut walk = BatchIter::headers(&file, 0, scanned.end.0).skipping_gaps(scanned.gaps);
+    while let Some(next) = walk.next_header() {
+        let next = next.map_err(|error| segment.walk_failed(error))?;
+        if next.first_offset() >= offset {
+            return Ok(Some(next));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the first leader epoch of a covered segment, if `segment` has a batch of another epoch at the same offset. A truncation
+/// has then removed the covered one.
+fn diverged_epoch(segment: &Segment, covered: &[Arc<Segment>]) -> Result<Option<i32>> {
+    for covered in covered {
+        if let Some(old) = find(covered, covered.base_offset())?
+            && let Some(new) = find(segment, old.first_offset())?
+            && let Some(same_offset) = find(covered, new.first_offset())?
+            && same_offset.first_offset() <= new.batch.last_offset()
+            && same_offset.batch.leader_epoch() != new.batch.leader_epoch()
+        {
+            return Ok(Some(old.batch.leader_epoch()));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the leader epoch of the batch that ends at `end`, or −1 if it cannot be found.

@@ -197,7 +197,7 @@ impl<'a> Recovery<'a> {
             tracing::warn!(segment = %segment.log().path().display(), position = end.0, cut_bytes = size - end.0,
                 "segment ends with an incomplete batch; truncating");
             if has_valid_tail {
-                self.quarantine.copy(Reason::Recovery, segment.log().path())?;
+                self.quarantine.copy(Reason::Recovery, segment.log().path(), 0)?;
             }
             segment.cut_at(end.0)?;
         }

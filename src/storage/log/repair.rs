@@ -374,16 +374,17 @@ impl Rewrite<'_> {
             log.cleaning.truncated(self.offsets.start);
             log.lower_checkpoints(&*self.lock_unchanged()?)?;
         }
+        let mut kept = Vec::new();
         if self.copied_bytes < old_bytes {
             // The replacement for a missing file has no blocks.
             let paths = self.old.iter().map(|segment| segment.log().path());
             let paths = paths.filter(|path| {
                 path.metadata()
-                    .is_ok_and(|file| file.blocks() > 0 || !log.lacks_segment())
+                    .is_ok_and(|file| file.blocks() > 0 || log.missing_segment().is_none())
             });
-            log.quarantine().link(Reason::Repair, paths)?;
+            kept = log.quarantine().link(Reason::Repair, paths)?;
         }
-        log.exchange_segments(&self.old, &self.bases, self.truncations, self.now_ms)?;
+        log.exchange_kept_segments(&self.old, &kept, &self.bases, self.truncations, self.now_ms)?;
         if is_compacted_differently {
             // A move to another log directory must not combine the old batches with the new ones.
             log.truncations.fetch_add(1, Ordering::AcqRel);

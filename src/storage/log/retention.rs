@@ -56,10 +56,10 @@ impl Log {
     /// Removes the segments that exceed the retention of the topic, and returns their number.
     pub fn apply_retention(&self, now_ms: i64) -> Result<u32> {
         let config = self.config();
-        match self.replace_missing_files() {
+        match self.replace_missing_files_if_changed() {
             // Retention must work on a full disk.
             Err(error) if error.is_disk_full() => {}
-            replaced => drop(replaced?),
+            replaced => replaced?,
         }
         match self.check_expired_timestamps(&config, now_ms) {
             // Compaction, a truncation or the deletion of the topic has removed a segment in the meantime.

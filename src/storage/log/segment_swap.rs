@@ -10,6 +10,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::load::offsets_of;
@@ -70,6 +71,33 @@ impl Log {
         Ok(synced?)
     }
 
+    /// Like [`Log::exchange_segments`]. Deletes the files that the quarantine has `kept` of the old segments if these stay in the log.
+    pub(crate) fn exchange_kept_segments(
+        &self,
+        old: &[Arc<Segment>],
+        kept: &[PathBuf],
+        bases: &[i64],
+        truncations: u64,
+        now_ms: i64,
+    ) -> Result<(), CleanError> {
+        let exchanged = self.exchange_segments(old, bases, truncations, now_ms);
+        let is_unchanged = match exchanged {
+            Ok(()) => false,
+            Err(CleanError::Aborted) => true,
+            // The error may have occurred during or after the renames.
+            Err(_) => {
+                let is_uncommitted =
+                    |base: &i64| with_suffix(&self.dir.file(FileKind::Log, *base), CLEANED_SUFFIX).exists();
+                bases.first().is_some_and(is_uncommitted)
+            }
+        };
+        if is_unchanged {
+            self.disk()
+                .delete_quarantined(kept.iter().map(PathBuf::as_path))?;
+        }
+        exchanged
+    }
+
     /// Removes the producer snapshots before `offset`, because the log will be compacted there. The snapshots may
     /// contain open transactions whose markers compaction removes; recovery would then treat these transactions as open
     /// forever. Later snapshots include all earlier state.
@@ -88,7 +116,7 @@ impl Log {
         old: &[Arc<Segment>],
         bases: &[i64],
         now_ms: i64,
-    ) -> Result<Vec<std::path::PathBuf>> {
+    ) -> Result<Vec<PathBuf>> {
         let mut set_aside = Vec::new();
         for segment in old {
             set_aside.extend(segment.mark_files_deleted(&FILES)?);

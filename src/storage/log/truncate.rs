@@ -48,20 +48,29 @@ impl Log {
         self.complete_or_offline(self.cut_to(&mut writer, offset))
     }
 
-    /// Adds the segments with committed records from `offset` on to the quarantine. A follower removes such records only after an
-    /// unclean election, or if the leader has lost them.
+    /// Adds the batches from `offset` on to the quarantine, if some of them may be committed. A follower removes committed records only
+    /// after an unclean election, or if the leader has lost them.
     fn keep_committed_records(&self, offset: i64) -> Result<()> {
-        let (segments, high_watermark) = (self.segments(), self.high_watermark());
-        if offset.max(self.local_start_offset()) >= high_watermark {
+        let committed_end = self.high_watermark().max(self.loaded_end.load(Ordering::Acquire));
+        if offset.max(self.local_start_offset()) >= committed_end {
             return Ok(());
         }
+        let segments = self.segments();
         let (kept, cut) =
             segments.split_at(segments.partition_point(|segment| segment.base_offset() <= offset));
         if let Some(last) = kept.last() {
-            self.quarantine().copy(Reason::Truncation, last.log().path())?;
+            // The truncation of a damaged segment may start before the batch.
+            let position = match last.find(offset, last.size_bytes(), &[], Blocking::Allowed) {
+                Ok(first) if self.gaps_in(last).is_empty() => first.map(|first| first.position),
+                _ => Some(0),
+            };
+            if let Some(position) = position {
+                self.quarantine()
+                    .copy(Reason::Truncation, last.log().path(), position)?;
+            }
         }
         let cut = cut.iter().map(|segment| segment.log().path());
-        self.quarantine().link(Reason::Truncation, cut)
+        self.quarantine().link(Reason::Truncation, cut).map(drop)
     }
 
     /// Fails if there is too little disk space or there are too few file descriptors to truncate at `offset`. The log is
@@ -229,6 +238,7 @@ impl Log {
         self.log_start.fetch_min(offset, Ordering::AcqRel);
         self.local_start.fetch_min(offset, Ordering::AcqRel);
         self.tiered_end.fetch_min(offset, Ordering::AcqRel);
+        self.loaded_end.fetch_min(offset, Ordering::AcqRel);
         self.cleaning.truncated(offset);
     }
 

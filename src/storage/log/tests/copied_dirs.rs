@@ -7,7 +7,7 @@ use super::integrity::{batch_bytes, damaged_offsets};
 use super::*;
 use crate::disk::DiskOp;
 use crate::names::FileKind;
-use crate::quarantine::{DIR_NAME, QuarantineLimits, Reason};
+use crate::quarantine::{DIR_NAME, Quarantine, QuarantineLimits, Reason};
 
 /// Returns a segment with a record at each offset.
 fn segment(offsets: &[i64], leader_epoch: i32) -> Vec<u8> {
@@ -206,7 +206,7 @@ fn only_the_truncation_of_committed_records_keeps_a_copy() {
     let kept = quarantined(&bench.log)
         .into_iter()
         .map(|(_, bytes)| bytes.len() as u64);
-    assert_eq!(kept.sum::<u64>(), size_bytes);
+    assert_eq!(kept.sum::<u64>(), size_bytes - bench.log.size_bytes());
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn the_quarantine_is_limited_by_size_and_age_and_yields_on_a_full_disk() {
         for base in 0..count {
             let path = bench.file(&format!("{base}.file"));
             fs::write(&path, segment(&[0], 0)).unwrap();
-            bench.log.quarantine().copy(Reason::Repair, path).unwrap();
+            bench.log.quarantine().copy(Reason::Repair, path, 0).unwrap();
         }
     };
     let limits = QuarantineLimits {
@@ -283,7 +283,7 @@ fn an_append_does_not_hide_that_the_active_segment_is_missing() {
     bench.log.release();
     remove_segment(&bench, 0);
     assert!(produce(&bench.log, batch_of(0, &["second"]), 0).is_err());
-    assert!(bench.log.replace_missing_files().unwrap() && bench.log.lacks_segment());
+    assert!(bench.log.replace_missing_files().unwrap() && bench.log.missing_segment() == Some(0..1));
 }
 
 #[test]
@@ -313,4 +313,185 @@ fn a_torn_tail_without_a_valid_batch_is_not_kept() {
     mutate(&bench, *bases.last().unwrap(), |bytes| bytes.extend([0; 100]));
     bench.restart(Checkpointed::NOTHING);
     assert_eq!(quarantined(&bench.log), []);
+}
+
+/// Returns a directory with `.log` files, which have these records and leader epochs.
+fn directory_with_epochs(segments: &[(&[i64], i32)]) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    for (offsets, epoch) in segments {
+        let path = dir.path().join(FileKind::Log.file_name(offsets[0]));
+        fs::write(path, segment(offsets, *epoch)).unwrap();
+    }
+    dir
+}
+
+#[test]
+fn all_segments_of_a_truncation_that_have_returned_are_removed() {
+    for crash_after in 0.. {
+        let dir = directory_with_epochs(&[(&[0, 1, 2, 3], 5), (&[2, 3, 4, 5], 3), (&[4], 5), (&[6, 7], 3)]);
+        let faults = FailFrom::crash_after(crash_after);
+        let disk = Disk::with_faults(dir.path(), faults.clone());
+        drop(try_open(disk, &config(false), Checkpointed::NOTHING));
+        let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
+        assert_eq!(offsets(&log), [0, 1, 2, 3, 4], "{crash_after}");
+        assert!(quarantined(&log).contains(&("overlap".to_owned(), segment(&[6, 7], 3))));
+        if !faults.has_failed() {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_lower_epoch_after_merged_segments_stays_and_the_gap_before_it_is_suspected() {
+    let dir = directory_with_epochs(&[(&[0, 1, 2, 3], 5), (&[2, 3], 5), (&[6, 7], 3)]);
+    let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
+    assert_eq!(
+        (offsets(&log), log.suspected_gaps()),
+        (vec![0, 1, 2, 3, 6, 7], Some(4..=4))
+    );
+}
+
+#[test]
+fn a_damaged_header_in_a_covered_segment_hides_no_later_batch() {
+    let dir = directory(&[(0, &[0, 1, 2, 3]), (2, &[2, 3, 4, 5, 6]), (7, &[7])]);
+    change_file(&dir.path().join(FileKind::Log.file_name(2)), |bytes| {
+        let at = 2 * batch_bytes(bytes);
+        bytes[at..at + 20].fill(0);
+    });
+    let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
+    assert_eq!(
+        (offsets(&log), log.suspected_gaps()),
+        (vec![0, 1, 2, 3, 5, 6, 7], Some(4..=4))
+    );
+}
+
+#[test]
+fn overlapping_segments_are_loaded_on_a_full_disk() {
+    let dir = directory(&[(0, &[0, 1, 2, 3]), (2, &[2, 3, 4, 5]), (6, &[6])]);
+    let faults = faults(|op, path| match op {
+        DiskOp::Write if path.to_string_lossy().contains(".log") => Err(nix::errno::Errno::ENOSPC.into()),
+        _ => Ok(()),
+    });
+    let log = try_open(
+        Disk::with_faults(dir.path(), faults),
+        &config(false),
+        Checkpointed::NOTHING,
+    )
+    .unwrap();
+    assert_eq!(
+        (offsets(&log), log.suspected_gaps()),
+        (vec![0, 1, 2, 3, 6], Some(4..=4))
+    );
+}
+
+#[test]
+fn startup_examines_only_a_changed_list_of_segments() {
+    let dir = directory(&[(0, &[0, 1]), (5, &[5])]);
+    let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
+    assert_eq!(log.segments_hash(), None);
+    log.clear_suspected_gaps(&(2..=2));
+    log.close().unwrap();
+    let known = Checkpointed {
+        clean_shutdown: true,
+        segments_hash: log.segments_hash(),
+        ..synced_to(6)
+    };
+    assert_eq!(open(dir.path(), &config(false), known).suspected_gaps(), None);
+    fs::write(dir.path().join(FileKind::Log.file_name(1)), segment(&[1], 0)).unwrap();
+    assert_eq!(quarantined(&open(dir.path(), &config(false), known)).len(), 1);
+}
+
+#[test]
+fn the_truncation_of_records_from_before_startup_keeps_a_copy() {
+    let dir = directory(&[(0, &[0, 1, 2, 3])]);
+    let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
+    log.truncate_to(2).unwrap();
+    produce(&log, batch_of(0, &["uncommitted"]), 0).unwrap();
+    log.truncate_to(2).unwrap();
+    assert_eq!(
+        quarantined(&log),
+        [("truncation".to_owned(), segment(&[2, 3], 0))]
+    );
+}
+
+/// Adds a file of 10 bytes to the quarantine for each of these partitions.
+fn fill_quarantine(bench: &Bench, partitions: &[i32]) {
+    fs::write(bench.file("file"), [1; 10]).unwrap();
+    for partition in partitions {
+        let quarantine = Quarantine {
+            disk: bench.log.disk(),
+            partition: &TopicPartition::new("t", *partition),
+        };
+        quarantine.link(Reason::Repair, [bench.file("file")]).unwrap();
+    }
+}
+
+#[test]
+fn the_partition_that_uses_the_most_space_is_evicted_first() {
+    let bench = Bench::with_faults(small(), Arc::new(Exhausted::default()));
+    fill_quarantine(&bench, &[0, 1, 1, 1]);
+    let (disk, limits) = (
+        bench.log.disk(),
+        QuarantineLimits {
+            retention_ms: 1,
+            retention_bytes: 20,
+        },
+    );
+    let all = disk.quarantined_files();
+    disk.limit_quarantine(limits, 0).unwrap();
+    assert_eq!(**disk.quarantined_files(), [all[0].clone(), all[3].clone()]);
+}
+
+#[test]
+fn a_failed_write_check_evicts_only_as_many_files_as_it_needs() {
+    let is_full = |path: &Path| path.with_file_name(DIR_NAME).join("t-0/1-repair").exists();
+    let faults = faults(move |op, path| match op {
+        DiskOp::Write if is_full(path) => Err(nix::errno::Errno::ENOSPC.into()),
+        _ => Ok(()),
+    });
+    let bench = Bench::with_faults(small(), faults);
+    fill_quarantine(&bench, &[0, 0, 0]);
+    bench.log.check_writable(1).unwrap();
+    assert_eq!(bench.log.disk().quarantined_files().len(), 2);
+}
+
+#[test]
+fn a_failed_exchange_leaves_no_link_to_the_segment() {
+    let dir = directory(&[(0, &[0, 1, 2])]);
+    let faults = faults(|op, path| match op {
+        DiskOp::Rename if path.to_string_lossy().ends_with(".log.cleaned") => {
+            Err(nix::errno::Errno::ENOSPC.into())
+        }
+        _ => Ok(()),
+    });
+    let log = try_open(
+        Disk::with_faults(dir.path(), faults),
+        &config(true),
+        Checkpointed::NOTHING,
+    )
+    .unwrap();
+    log.reconcile([2, i64::MAX].into_iter(), 0).unwrap_err();
+    assert_eq!((offsets(&log), quarantined(&log)), (vec![0, 1, 2], vec![]));
+}
+
+#[test]
+fn retention_searches_for_missing_files_only_if_the_directory_has_changed() {
+    let (bench, bases) = written();
+    let date = |seconds| {
+        let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+        fs::File::open(bench.dir.path())
+            .unwrap()
+            .set_modified(time)
+            .unwrap();
+    };
+    bench.log.release();
+    date(1);
+    bench.log.apply_retention(0).unwrap();
+    bench.log.release();
+    remove_segment(&bench, bases[2]);
+    for (seconds, expected) in [(1, None), (2, Some(bases[2]..bases[3]))] {
+        date(seconds);
+        bench.log.apply_retention(0).unwrap();
+        assert_eq!(bench.log.missing_segment(), expected);
+    }
 }
