@@ -92,8 +92,8 @@ impl Log {
             }
         };
         if is_unchanged {
-            self.disk()
-                .delete_quarantined(kept.iter().map(PathBuf::as_path))?;
+            // After a failure, the links expire like other files of the quarantine.
+            drop(self.disk().delete_quarantined(kept.iter().map(PathBuf::as_path)));
         }
         exchanged
     }

@@ -458,11 +458,14 @@ fn a_failed_write_check_evicts_only_as_many_files_as_it_needs() {
 #[test]
 fn a_failed_exchange_leaves_no_link_to_the_segment() {
     let dir = directory(&[(0, &[0, 1, 2])]);
-    let faults = faults(|op, path| match op {
-        DiskOp::Rename if path.to_string_lossy().ends_with(".log.cleaned") => {
-            Err(nix::errno::Errno::ENOSPC.into())
+    // The first sync after the link belongs to the quarantine, and the second one to the exchange.
+    let syncs = AtomicU64::new(0);
+    let faults = faults(move |op, path| {
+        let is_after_link = op == DiskOp::SyncDir && path.join(DIR_NAME).exists();
+        if is_after_link && syncs.fetch_add(1, Ordering::Relaxed) == 1 {
+            return Err(nix::errno::Errno::EMFILE.into());
         }
-        _ => Ok(()),
+        Ok(())
     });
     let log = try_open(
         Disk::with_faults(dir.path(), faults),
