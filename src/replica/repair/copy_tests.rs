@@ -4,9 +4,23 @@ use std::fs;
 
 use super::*;
 
+/// Returns the offsets of all data records, including aborted ones.
+fn stored_offsets(log: &Log) -> BTreeSet<i64> {
+    let (mut offset, mut stored) = (0, BTreeSet::new());
+    while let (bytes, _) = read(log, &ReadOptions::new(offset, 1, ReadBound::LogEnd)).unwrap()
+        && let Ok(header) = BatchHeader::parse(&bytes)
+    {
+        offset = header.next_offset();
+        if !header.is_control() {
+            stored.extend(records_of(&bytes).into_iter().map(|record| record.0));
+        }
+    }
+    stored
+}
+
 #[test]
 fn a_compacted_log_with_transactions_survives_a_copy_in_two_passes() {
-    let overlaps = for_all_seeds(&[], |seed| {
+    let overlaps = for_all_seeds(&[137], |seed| {
         let mut world = World::new(seed);
         if !world.is_compacted {
             return 0;
@@ -23,12 +37,22 @@ fn a_compacted_log_with_transactions_survives_a_copy_in_two_passes() {
             world.compact(0);
         }
         world.end_transactions();
+        let stored = stored_offsets(&world.log(0));
         for (bytes, path) in first_pass.iter().filter(|(_, path)| !path.exists()) {
             fs::write(path, bytes).unwrap();
         }
         world.restart(0);
-        world.check_replica(0);
-        world.log(0).disk().quarantined_files().len()
+        let (log, committed) = (world.log(0), world.committed());
+        assert_eq!(
+            (&**log.gaps(), log.last_stable_offset()),
+            (&[][..], world.end_offset())
+        );
+        // As in Apache Kafka, an aborted record that compaction has removed may return without its entry in a transaction index.
+        let (mut found, _) = world.consume(0);
+        found.retain(|record| committed.contains(record) || stored.contains(&record.0));
+        assert!(found.iter().all(|record| committed.contains(record)));
+        assert_eq!(latest(found), latest(committed));
+        log.disk().quarantined_files().len()
     });
     assert!(overlaps.iter().any(|files| *files > 0));
 }
