@@ -76,7 +76,9 @@ fn describe(wait: &RemoteWait, broker: i32) -> String {
         .error
         .as_ref()
         .map_or(String::new(), |error| format!(": {error}"));
-    format!("{partition}: {work} on broker {broker} has waited {seconds} s for the object store{cause}")
+    format!(
+        "{partition}: {work} on broker {broker} has waited {seconds} s for the object store, a quota, memory or the metadata topic{cause}"
+    )
 }
 
 #[cfg(test)]
@@ -102,8 +104,7 @@ mod tests {
             wait(3, WaitKind::Transaction { first_offset: 5 }, 8, None),
         ];
         let [topic] = <[_; 1]>::try_from(RemoteTopic::totals(waiting(&waits, 2))).unwrap();
-        let failure =
-            "t-1: the start of the follower on broker 2 has waited 6 s for the object store: denied";
+        let failure = "t-1: the start of the follower on broker 2 has waited 6 s for the object store, a quota, memory or the metadata topic: denied";
         assert_eq!((topic.partitions, topic.error.as_deref()), (0, Some(failure)));
         let kinds: Vec<_> = topic
             .waits

@@ -12,6 +12,15 @@ use ottla_storage::{Blocking, FoundTimestamp, LogPrefix, ReadOptions, ReadResult
 
 use crate::{FetchPosition, Partition, ReplicaError, ReplicaManager};
 
+/// How a request uses the result of a remote read.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RemoteReader {
+    /// Size of the remote records that the response already has from other partitions.
+    pub response_bytes: usize,
+    /// Set if the request uses only this many of the returned records, and the next one reads the others again.
+    pub records_max: Option<i64>,
+}
+
 /// The remote segments of the partitions of this node.
 pub trait RemoteTier: Send + Sync {
     /// Reads from memory. If the records are not there yet, starts their download, and fails with [`ReplicaError::RemotePending`].
@@ -20,6 +29,7 @@ pub trait RemoteTier: Send + Sync {
         self: Arc<Self>,
         partition: &Arc<Partition>,
         options: &ReadOptions<'_>,
+        reader: RemoteReader,
     ) -> Result<ReadResult, ReplicaError>;
 
     /// Returns the first record at `offsets` whose timestamp is at least `timestamp`.
@@ -145,8 +155,12 @@ impl Partition {
     }
 
     /// Continues a read that [`Partition::read`] has found to be below the local start offset. See [`RemoteTier::read`].
-    pub fn read_remote(self: &Arc<Self>, options: &ReadOptions<'_>) -> Result<ReadResult, ReplicaError> {
-        self.remote_tier()?.read(self, options)
+    pub fn read_remote(
+        self: &Arc<Self>,
+        options: &ReadOptions<'_>,
+        reader: RemoteReader,
+    ) -> Result<ReadResult, ReplicaError> {
+        self.remote_tier()?.read(self, options, reader)
     }
 
     /// Returns the first record in remote storage or on the disk whose timestamp is at least `timestamp`.

@@ -54,6 +54,8 @@ pub struct Downloads {
     pub index_memory: Budget,
     /// The records in responses that are not sent yet.
     pub response_memory: Budget,
+    /// The part of that memory for one response, so that a client that does not read it leaves the rest to others.
+    pub response_bytes_max: usize,
     reporter: Arc<Reporter>,
     /// Leaves half of the cores to the local traffic.
     threads: Semaphore,
@@ -77,6 +79,7 @@ impl Downloads {
             schedule: Mutex::new(Schedule::new(memory_bytes / 64 * 37)),
             index_memory: Budget::new(memory_bytes / 8),
             response_memory: Budget::new(memory_bytes / 8),
+            response_bytes_max: (memory_bytes / 32) as usize,
             layouts: Cache::new(memory_bytes / 8, &reporter),
             transaction_indexes: Cache::new(memory_bytes / 64, &reporter),
             aborted: Cache::new(memory_bytes / 64, &reporter),
@@ -294,7 +297,14 @@ impl Tier {
     /// Also returns the duration of the transfer.
     async fn load_extent(&self, layout: &Arc<Layout>, number: usize) -> Result<(Arc<Extent>, Duration)> {
         let (positions, offsets) = (layout.positions(number), layout.segment.offsets.clone());
-        let (batches, duration) = self.download(layout, positions.clone()).await?;
+        let on_silence = || {
+            self.downloads
+                .schedule
+                .lock()
+                .record_silence((layout.segment.id, number));
+            self.downloads.schedule_changed.notify_one();
+        };
+        let (batches, duration) = self.download(layout, positions.clone(), on_silence).await?;
         let extent = self
             .decode(move || Ok(Extent::verified(batches, offsets)))
             .await?;
@@ -306,17 +316,19 @@ impl Tier {
         Ok((Arc::new(extent), duration))
     }
 
-    /// Returns a range of the segment file, and the duration of its transfer. The caller must have reserved the memory.
+    /// Returns a range of the segment file, and the duration of its transfer. The caller must have reserved the memory. Calls `on_silence`
+    /// once if the store sends nothing for a few seconds.
     pub(crate) async fn download(
         &self,
         layout: &Arc<Layout>,
         plain: Range<u64>,
+        on_silence: impl FnOnce(),
     ) -> Result<(Bytes, Duration)> {
         let (key, stored) = (layout.name.key(LOG), layout.decoder.stored_range(&plain));
         let rate = (self.replicas.config()).get(keys::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND);
         self.downloads.pacer.wait(stored.end - stored.start, rate).await;
         let start = Instant::now();
-        let stored = self.store.get_range(&key, stored).await?;
+        let stored = self.store.get_watched(&key, stored, on_silence).await?;
         let (duration, layout) = (start.elapsed(), layout.clone());
         if layout.decoder.transform.is_identity() {
             return Ok((stored, duration));

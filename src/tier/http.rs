@@ -30,8 +30,6 @@ const PIECE_BYTES: usize = 64 << 10;
 const SEND_BUFFER_BYTES: u64 = 4 << 20;
 /// Maximum factor by which uploads that have timed out extend the time for these bytes.
 const SLOWNESS_MAX: u64 = 16;
-/// A stalled request of this size is repeated at once, because its failure would waste the other parts of the upload.
-const REPEATED_BYTES_MIN: usize = 1 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A store may be silent while it copies an object.
 const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -121,10 +119,6 @@ impl HttpService for Service {
             Instant::now() + if is_copy { COPY_TIMEOUT } else { STALL_TIMEOUT },
         ));
         let (size_bytes, factor, start) = (body.content_length(), self.slowness.factor(), Instant::now());
-        let kind = match size_bytes {
-            REPEATED_BYTES_MIN.. => HttpErrorKind::Timeout,
-            _ => HttpErrorKind::Unknown,
-        };
         let mut request = reqwest::Request::new(head.method, url);
         *request.headers_mut() = head.headers;
         *request.body_mut() = Some(match body.as_bytes().cloned() {
@@ -143,7 +137,10 @@ impl HttpService for Service {
                 response.as_ref().map(|_| start.elapsed()),
             );
         }
-        let response = response.ok_or_else(|| stalled(kind))?.map_err(failed)?;
+        // The library does not repeat a request after this kind of error, so the caller reports the first timeout.
+        let response = response
+            .ok_or_else(|| stalled(HttpErrorKind::Unknown))?
+            .map_err(failed)?;
         let response = hyper::Response::<reqwest::Body>::from(response);
         Ok(response.map(|body| with_stall_timeout(body.map_err(failed))))
     }
@@ -298,6 +295,26 @@ mod tests {
         }
         slowness.record(slowness.factor(), BYTES, Some(Duration::from_secs(1)));
         assert_eq!(slowness.factor(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_to_a_store_that_hangs_is_not_repeated() {
+        let _ = ottla_security::tls::cryptography().install_default();
+        let store = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let service = Service {
+            client: reqwest::Client::builder()
+                .no_proxy()
+                .tls_certs_only([])
+                .build()
+                .unwrap(),
+            slowness: Slowness::default(),
+        };
+        let request = hyper::Request::put(format!("http://{}/key", store.local_addr().unwrap()));
+        let response = service.call(request.body(vec![0; 2 << 20].into()).unwrap()).await;
+        assert_eq!(
+            response.err().map(|error| error.kind()),
+            Some(HttpErrorKind::Unknown)
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -231,7 +231,7 @@ impl Tier {
                 .index_memory
                 .acquire(layout.cost(&piece).peak_bytes)
                 .await;
-            let (bytes, _) = self.download(layout, piece.clone()).await?;
+            let (bytes, _) = self.download(layout, piece.clone(), || ()).await?;
             // A header at the end of the piece is incomplete, and becomes the first one of the next piece.
             while let Some(rest) = bytes
                 .get((position - piece.start) as usize..)

@@ -1,14 +1,17 @@
 //! Limits for the memory, the rate and the concurrency of transfers.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Time after which a request without progress fails.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time after which a download without progress is assumed not to use the link.
+const SILENCE: Duration = Duration::from_secs(3);
 /// Rate that is assumed for bytes whose progress cannot be observed.
 const UNOBSERVED_BYTES_PER_SECOND: u64 = 128 << 10;
 /// A transfer that takes longer shows that too many share the link.
@@ -17,6 +20,22 @@ const SLOW_TRANSFER: Duration = Duration::from_secs(10);
 /// Returns the time after which a request fails if it shows no progress while it transfers these bytes.
 pub fn stall_timeout(unobserved_bytes: u64) -> Duration {
     STALL_TIMEOUT + Duration::from_secs(unobserved_bytes / UNOBSERVED_BYTES_PER_SECOND)
+}
+
+/// Calls `on_silence` once if `progress` is not notified for a few seconds, plus the time for the bytes that show no progress.
+pub async fn watch<T>(
+    request: impl Future<Output = T>,
+    progress: &Notify,
+    unobserved_bytes: u64,
+    on_silence: impl FnOnce(),
+) -> T {
+    let silence = SILENCE + Duration::from_secs(unobserved_bytes / UNOBSERVED_BYTES_PER_SECOND);
+    let mut request = pin!(request);
+    tokio::select! {
+        response = &mut request => return response,
+        () = async { while timeout(silence, progress.notified()).await.is_ok() {} } => on_silence(),
+    }
+    request.await
 }
 
 /// The bytes in flight in one direction. Their limit grows while the transfers are fast, and is halved by each slow one.
@@ -38,6 +57,11 @@ impl InFlight {
     /// Returns whether another transfer of any size may start.
     pub fn has_room(&self) -> bool {
         self.bytes < self.limit_bytes
+    }
+
+    /// Returns whether less than half of the limit is used.
+    pub fn has_spare_room(&self) -> bool {
+        2 * self.bytes < self.limit_bytes
     }
 
     pub fn start(&mut self, bytes: u64) {
@@ -195,6 +219,21 @@ mod tests {
         };
         join_all((0..40).map(|_| link.transfer(1, request()))).await;
         last.get()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_transfer_without_progress_is_silent() {
+        for (pause, expected) in [(SILENCE / 2, false), (2 * SILENCE, true)] {
+            let (progress, mut is_silent) = (Notify::new(), false);
+            let request = async {
+                for _ in 0..10 {
+                    sleep(pause).await;
+                    progress.notify_one();
+                }
+            };
+            watch(request, &progress, 0, || is_silent = true).await;
+            assert_eq!(is_silent, expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use futures::{TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_replica::Partition;
 use ottla_replica::remote::WaitKind;
@@ -16,13 +16,12 @@ use crate::copy::{Attempt, DueSegment, due_segments, segment_id};
 use crate::error::{Result, TierError};
 use crate::format::records::{MetadataRecord, ObjectName, State, UpdateRecord};
 use crate::segments::{Lineage, PartitionSegments, RemoteSegment, Retention};
-use crate::store::{MANIFEST, SUFFIXES};
+use crate::store::{DELETES_IN_FLIGHT, MANIFEST, SUFFIXES};
 use crate::waits::Wait;
 use crate::{Tier, blocking};
 
 /// Number of segments whose deletion shares the writes to the metadata topic.
 const DELETE_BATCH: usize = 100;
-const DELETES_IN_FLIGHT: usize = 8;
 /// Number of segments of which one must exist before a leader changes anything in the store.
 const PROBED_SEGMENTS: usize = 3;
 
@@ -355,15 +354,23 @@ impl Tier {
         self.store.prepare_deletions().await?;
         let names = started.iter().map(|segment| self.store.name(id, name, segment));
         let delete = |name: ObjectName| async move {
-            for suffix in SUFFIXES {
-                self.store.delete(&name.key(suffix)).await?;
+            let mut missing = Vec::new();
+            for key in SUFFIXES.map(|suffix| name.key(suffix)) {
+                if !self.store.remove(&key).await? {
+                    missing.push(key);
+                }
             }
-            self.waits.record_progress(id, WaitKind::Deletion);
-            Ok::<_, TierError>(())
+            if missing.is_empty() {
+                self.waits.record_progress(id, WaitKind::Deletion);
+            }
+            Ok::<_, TierError>(missing)
         };
-        stream::iter(names.map(Ok).collect::<Vec<_>>())
-            .try_for_each_concurrent(DELETES_IN_FLIGHT, delete)
+        let missing = stream::iter(names.collect::<Vec<_>>())
+            .map(delete)
+            .buffer_unordered(DELETES_IN_FLIGHT)
+            .try_concat()
             .await?;
+        self.store.confirm_deletions(&missing).await?;
         self.set_state(id, started, State::DeleteFinished).await
     }
 

@@ -97,8 +97,12 @@ pub fn check_metadata_topic(config: &BrokerConfig, image: &Image) -> Result<(), 
 
 fn conflict(settings: MetadataTopicSettings, image: &Image) -> Option<String> {
     let (found, expected) = (image.topics.by_name(TOPIC)?.partitions.len(), settings.partitions);
-    (found != expected as usize)
-        .then(|| format!("{TOPIC} has {found} partitions, but the configured number is {expected}"))
+    (found != expected as usize).then(|| {
+        format!(
+            "{TOPIC} has {found} partitions, but the configured number is {expected}. Set \
+             rlmm.config.remote.log.metadata.topic.num.partitions={found} on all brokers"
+        )
+    })
 }
 
 impl RemoteMetadata {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use ottla_replica::remote::{RemoteTier, RemoteWait, WaitKind};
+use ottla_replica::remote::{RemoteReader, RemoteTier, RemoteWait, WaitKind};
 use ottla_replica::{FetchPosition, Partition, ReplicaError};
 use ottla_storage::batch_iter::PositionedBatch;
 use ottla_storage::{AbortedRange, FoundTimestamp, LogPrefix, ReadBound, ReadError, ReadOptions, ReadResult};
@@ -57,6 +57,7 @@ impl RemoteTier for Tier {
         self: Arc<Self>,
         partition: &Arc<Partition>,
         options: &ReadOptions<'_>,
+        reader: RemoteReader,
     ) -> Result<ReadResult, ReplicaError> {
         let log = partition.log();
         let (empty, lineage) = (log.empty_result(options), Lineage::of(&log));
@@ -78,7 +79,7 @@ impl RemoteTier for Tier {
             };
             match self.first_batch(partition, &segment, offset)? {
                 Some(found) if found.first.batch.last_offset() < end => {
-                    return self.result(partition, &found, end.min(bound), options, empty);
+                    return self.result(partition, &found, end.min(bound), options, reader, empty);
                 }
                 // The topic was compacted before it was tiered.
                 _ => offset = end,
@@ -115,6 +116,25 @@ impl RemoteTier for Tier {
     fn waits(&self) -> Vec<RemoteWait> {
         self.waits.reported()
     }
+}
+
+/// Returns the size limit of a read, or `None` if its first batch does not fit.
+fn read_bytes_max(
+    options: &ReadOptions<'_>,
+    reader: RemoteReader,
+    first_bytes: usize,
+    response_bytes_max: usize,
+) -> Option<usize> {
+    let bytes = options
+        .max_bytes
+        .min(response_bytes_max.saturating_sub(reader.response_bytes));
+    (options.min_one_batch || first_bytes <= bytes).then_some(bytes.max(first_bytes))
+}
+
+fn uses_all(reader: RemoteReader, offsets: Range<i64>) -> bool {
+    reader
+        .records_max
+        .is_none_or(|records| offsets.end - offsets.start <= records)
 }
 
 fn ready<V: Weighted>(entry: Entry<V>) -> Result<Arc<V>, ReplicaError> {
@@ -195,6 +215,7 @@ impl Tier {
         found: &Found,
         end: i64,
         options: &ReadOptions<'_>,
+        reader: RemoteReader,
         mut result: ReadResult,
     ) -> Result<ReadResult, ReplicaError> {
         let Found { extent, first, .. } = found;
@@ -205,9 +226,10 @@ impl Tier {
             .map_or(size_bytes, |batch| batch.position as usize);
         let first_bytes = first.batch.size_bytes();
         result.first_batch_too_large = first_bytes > options.max_bytes && !options.min_one_batch;
-        if end_position <= position || result.first_batch_too_large {
+        let bytes_max = read_bytes_max(options, reader, first_bytes, self.downloads.response_bytes_max);
+        let Some(bytes_max) = bytes_max.filter(|_| position < end_position) else {
             return Ok(result);
-        }
+        };
         if options.bound == ReadBound::LastStable && extent.has_transactions {
             // The outcome of all transactions in the extent must be known. That is only delayed on a follower or a new leader.
             if result.last_stable_offset < extent.offsets.end.min(result.log_end_offset) {
@@ -220,7 +242,7 @@ impl Tier {
             result.aborted = Some(overlapping.map(|(range, _)| *range).collect());
         }
         result.has_more = true;
-        let len = options.max_bytes.max(first_bytes).min(end_position - position);
+        let len = bytes_max.min(end_position - position);
         // Clients that do not read their responses must not stop the others, so each response has some records.
         let records = match self.downloads.response_memory.try_acquire(len as u64) {
             Some(_memory) => Bytes::from_owner(Counted {
@@ -236,7 +258,7 @@ impl Tier {
         let window = (self.downloads.schedule.lock()).record_read(
             key,
             2 * read_end >= size_bytes,
-            read_end == size_bytes,
+            read_end == size_bytes && uses_all(reader, options.offset..extent.offsets.end),
         );
         if let Some(window) = window {
             self.read_ahead(partition, found, window.clamp(WINDOW_MIN, WINDOW_MAX));
@@ -429,5 +451,42 @@ impl Tier {
             }
         }
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_gets_only_its_share_of_the_memory() {
+        for (response_bytes, first_bytes, expected) in [
+            (0, 10, Some(60)),
+            (0, 200, Some(200)),
+            (60, 10, Some(40)),
+            (95, 10, None),
+            (200, 10, None),
+        ] {
+            let options = ReadOptions {
+                min_one_batch: response_bytes == 0,
+                ..ReadOptions::new(0, 60, ReadBound::HighWatermark)
+            };
+            let reader = RemoteReader {
+                response_bytes,
+                records_max: None,
+            };
+            assert_eq!(read_bytes_max(&options, reader, first_bytes, 100), expected);
+        }
+    }
+
+    #[test]
+    fn a_share_fetch_finishes_an_extent_only_with_its_last_records() {
+        let reader = RemoteReader {
+            records_max: Some(500),
+            ..RemoteReader::default()
+        };
+        assert!(!uses_all(reader, 9_499..10_000));
+        assert!(uses_all(reader, 9_500..10_000));
+        assert!(uses_all(RemoteReader::default(), 0..10_000));
     }
 }

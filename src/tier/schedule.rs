@@ -21,7 +21,7 @@ pub const LEASE: Duration = Duration::from_secs(2);
 /// Lease after the last batch is read. A fetch reads again if another of its partitions needs the disk.
 const FINAL_LEASE: Duration = Duration::from_millis(250);
 /// Lease for a reader that has missed the previous download of the extent. It is also the maximum for all leases of an extent together,
-/// and the time after which an unused extent is dropped.
+/// and the time after which an unused extent is dropped, unless a reader has waited for it and has not read it yet.
 const LONG_LEASE: Duration = Duration::from_secs(30);
 /// Time after which an unused extent is evicted even for a read-ahead.
 const ABANDONED: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ pub struct Schedule<K, J, V> {
 /// The sizes of a download.
 #[derive(Clone, Copy)]
 pub struct Cost {
-    /// Bytes on the link.
+    /// Bytes on the link. Zero once the download has been silent.
     pub stored_bytes: u64,
     /// Memory during the download.
     pub peak_bytes: u64,
@@ -111,6 +111,11 @@ impl<J, V> Slot<J, V> {
             Stage::Ready(_, loaded_at) => Some((self.used_at + self.lease()).min(loaded_at + LONG_LEASE)),
             _ => None,
         }
+    }
+
+    /// Returns whether a reader has waited for the extent, and has not read it yet.
+    fn is_expected(&self) -> bool {
+        self.is_awaited && self.usage == Usage::Unread
     }
 
     fn is_done(&self, now: Instant) -> bool {
@@ -175,13 +180,13 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         self.slots.contains_key(&key)
     }
 
-    /// Returns whether the caller must start the download of an extent that no reader needs yet. It never delays other downloads, and leaves a
-    /// quarter of the memory to them.
+    /// Returns whether the caller must start the download of an extent that no reader needs yet. It leaves half of the limit for the bytes
+    /// in flight, and a quarter of the memory, to other downloads.
     pub fn read_ahead(&mut self, key: K, cost: Cost, window: usize, now: Instant) -> bool {
         if self.has(key)
             || self.failures.contains(&key)
             || !self.queue.is_empty()
-            || !self.in_flight.has_room()
+            || !self.in_flight.has_spare_room()
         {
             return false;
         }
@@ -237,6 +242,14 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         })
     }
 
+    /// Stops counting a download that receives nothing as bytes in flight, so that objects that hang do not block the others.
+    pub fn record_silence(&mut self, key: K) {
+        if let Some(slot) = self.slots.get_mut(&key) {
+            self.in_flight
+                .finish(std::mem::take(&mut slot.cost.stored_bytes), None);
+        }
+    }
+
     /// Stores the result of a download, with the duration of its transfer. Returns whether the previous attempt had failed.
     pub fn finish(&mut self, key: K, result: Result<(V, Duration)>, now: Instant) -> bool {
         let is_retry = self.failures.pop(&key).is_some();
@@ -244,7 +257,7 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
             return is_retry;
         };
         self.used_bytes -= slot.cost.peak_bytes;
-        // An object that hangs must not reduce the concurrency for the others.
+        // A failure may concern only this object, so it does not lower the limit.
         let duration = result.as_ref().ok().map(|(_, duration)| *duration);
         self.in_flight.finish(slot.cost.stored_bytes, duration);
         match result {
@@ -312,6 +325,7 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     }
 
     /// Evicts extents, in the order in which their leases end, until at most `bytes_max` are used. Evicts none if that is impossible.
+    /// The extents that a reader still expects are the last ones.
     fn shrink_to(&mut self, bytes_max: u64, is_evictable: impl Fn(&Slot<J, V>) -> bool) -> bool {
         if self.used_bytes <= bytes_max {
             return true;
@@ -322,12 +336,12 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
             .filter_map(|(key, slot)| Some((slot.lease_end()?, *key, slot)));
         let mut candidates: Vec<_> = ready
             .filter(|(.., slot)| is_evictable(slot))
-            .map(|(end, key, slot)| (end, key, slot.cost.kept_bytes))
+            .map(|(end, key, slot)| ((slot.is_expected(), end), key, slot.cost.kept_bytes))
             .collect();
         if self.used_bytes - candidates.iter().map(|(.., bytes)| bytes).sum::<u64>() > bytes_max {
             return false;
         }
-        candidates.sort_unstable_by_key(|(end, ..)| *end);
+        candidates.sort_unstable_by_key(|(order, ..)| *order);
         for (_, key, _) in candidates {
             if self.used_bytes > bytes_max {
                 self.remove(key);
@@ -340,7 +354,7 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         let unused = self.slots.iter().filter(|(_, slot)| match slot.stage {
             Stage::Queued(_) => slot.used_at + slot.lease() <= now,
             Stage::Loading => false,
-            Stage::Ready(..) => slot.used_at + LONG_LEASE <= now,
+            Stage::Ready(..) => !slot.is_expected() && slot.used_at + LONG_LEASE <= now,
         });
         for key in unused.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.remove(key);
@@ -355,7 +369,7 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         if matches!(slot.stage, Stage::Ready(..)) {
             self.used_bytes -= slot.cost.kept_bytes;
         }
-        if slot.is_awaited && slot.usage == Usage::Unread {
+        if slot.is_expected() {
             self.missed.put(key, ());
         }
     }

@@ -6,18 +6,20 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
 use object_store::{
-    Attribute, Attributes, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMultipartOptions, PutOptions,
+    Attribute, Attributes, GetOptions, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt as _,
+    PutMultipartOptions, PutOptions,
 };
 use ottla_base::ids::{random_id, uuid_to_string};
 use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_config::tiered::{Backend, PluginSettings, TieredSettings};
 use ottla_config::{BrokerConfig, SettingError, keys};
+use parking_lot::Mutex;
 use rsa::pkcs8::{DecodePrivateKey as _, DecodePublicKey as _};
 use rsa::{PrivateKey, PublicKey};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
 use crate::backend;
@@ -26,7 +28,7 @@ use crate::format::encryption::{Cipher, KeyRing};
 use crate::format::indexes::{self, CHECKSUMS_BYTES};
 use crate::format::manifest::{IndexKind, IndexRanges};
 use crate::format::records::ObjectName;
-use crate::limits::{InFlight, Link, stall_timeout};
+use crate::limits::{InFlight, Link, stall_timeout, watch};
 use crate::segments::RemoteSegment;
 use crate::upload::Upload;
 
@@ -39,6 +41,7 @@ pub const SUFFIXES: [&str; 3] = [MANIFEST, INDEXES, LOG];
 /// Size of the parts of an upload. Smaller objects take one request.
 pub const PART_BYTES: usize = 8 << 20;
 pub const PARTS_IN_FLIGHT: usize = 2;
+pub const DELETES_IN_FLIGHT: usize = 8;
 /// The chunk sizes take up to 10 MiB before they are compressed.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 const INDEX_BYTES_MAX: u32 = 256 << 20;
@@ -56,6 +59,8 @@ pub struct RemoteStore {
     attributes: Attributes,
     file_requests: Arc<Semaphore>,
     uploads: Arc<Link>,
+    /// Keys of probes that may still exist. The next deletions use them again, so that they do not accumulate.
+    failed_probes: Mutex<Vec<String>>,
     pub(crate) settings: TieredSettings,
     pub(crate) keys: KeyRing,
 }
@@ -112,6 +117,7 @@ impl RemoteStore {
                 (PARTS_IN_FLIGHT * PART_BYTES) as u64,
                 PART_BYTES as u64,
             ))),
+            failed_probes: Mutex::default(),
             keys: key_ring(&settings, &plugin)?,
             settings,
         }))
@@ -119,11 +125,7 @@ impl RemoteStore {
 
     /// Writes, reads and deletes a small object.
     pub async fn check_access(&self) -> Result<()> {
-        let key = format!(
-            "{}ottla-check-{}",
-            self.settings.key_prefix,
-            uuid_to_string(random_id())
-        );
+        let key = self.probe_key();
         self.put(&key, key.clone().into()).await?;
         let read = self.get_range(&key, 0..key.len() as u64).await;
         self.delete(&key).await.and(read.map(drop))
@@ -254,10 +256,27 @@ impl RemoteStore {
 
     /// Returns exactly these bytes.
     pub(crate) async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes> {
+        self.get_watched(key, range, || ()).await
+    }
+
+    /// Like [`Self::get_range`]. Calls `on_silence` once if the store sends nothing for a few seconds.
+    pub(crate) async fn get_watched(
+        &self,
+        key: &str,
+        range: Range<u64>,
+        on_silence: impl FnOnce(),
+    ) -> Result<Bytes> {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
-        let bytes = self.get_at_most(key, range.clone()).await?;
+        let progress = Arc::new(Notify::new());
+        let unobserved_bytes = if self.is_file_system() {
+            range.end - range.start
+        } else {
+            0
+        };
+        let request = self.get_at_most(key, range.clone(), progress.clone());
+        let bytes = watch(request, &progress, unobserved_bytes, on_silence).await?;
         if bytes.len() as u64 != range.end - range.start {
             return Err(TierError::damaged(key)(format!(
                 "it ends before byte {}",
@@ -271,16 +290,28 @@ impl RemoteStore {
     async fn get_after(&self, key: &str, position: u64, len: u64) -> Result<Bytes> {
         // A range must start inside the object.
         let bytes = self
-            .get_at_most(key, position.saturating_sub(1)..position + len)
+            .get_at_most(key, position.saturating_sub(1)..position + len, Arc::default())
             .await?;
         Ok(bytes.slice(bytes.len().min(1)..))
     }
 
-    async fn get_at_most(&self, key: &str, range: Range<u64>) -> Result<Bytes> {
+    /// Notifies `progress` whenever bytes arrive over the network.
+    async fn get_at_most(&self, key: &str, range: Range<u64>, progress: Arc<Notify>) -> Result<Bytes> {
         self.transfer(
             key,
             range.end.saturating_sub(range.start),
-            |objects, path| async move { objects.get_range(&path, range).await },
+            |objects, path| async move {
+                let mut found = objects
+                    .get_opts(&path, GetOptions::new().with_range(Some(range)))
+                    .await?;
+                found.payload = match found.payload {
+                    GetResultPayload::Stream(parts) => {
+                        GetResultPayload::Stream(parts.inspect(move |_| progress.notify_one()).boxed())
+                    }
+                    file => file,
+                };
+                found.bytes().await
+            },
         )
         .await
     }
@@ -387,23 +418,50 @@ impl RemoteStore {
 
     /// Succeeds also if the object does not exist.
     pub(crate) async fn delete(&self, key: &str) -> Result<()> {
-        if self.remove(key).await? || self.is_file_system() {
+        let missing = (!self.remove(key).await?).then(|| key.to_owned());
+        self.confirm_deletions(missing.as_slice()).await
+    }
+
+    /// Completes the deletion of the objects for which [`Self::remove`] has returned false.
+    ///
+    /// The status 404 is also the response for a missing bucket, and that of a gateway without a route. Only the deletion of an existing
+    /// object proves that requests reach the bucket. That probe has a random key, because several brokers may delete the same objects.
+    pub(crate) async fn confirm_deletions(&self, keys: &[String]) -> Result<()> {
+        let left_over = self.failed_probes.lock().pop();
+        if self.is_file_system() || (keys.is_empty() && left_over.is_none()) {
             return Ok(());
         }
-        // The status 404 is also the response for a missing bucket, and that of a gateway without a route. Only the deletion of an
-        // existing object proves that the request has reached the bucket.
+        let probe = left_over.unwrap_or_else(|| self.probe_key());
+        if let Err(error) = self.write_and_remove(&probe).await {
+            self.failed_probes.lock().push(probe);
+            return Err(error);
+        }
+        // The bucket may have returned only after the first attempt.
+        stream::iter(0..keys.len())
+            .map(Ok)
+            .try_for_each_concurrent(DELETES_IN_FLIGHT, |at| self.remove(&keys[at]).map_ok(drop))
+            .await
+    }
+
+    fn probe_key(&self) -> String {
+        format!(
+            "{}ottla-check-{}",
+            self.settings.key_prefix,
+            uuid_to_string(random_id())
+        )
+    }
+
+    async fn write_and_remove(&self, key: &str) -> Result<()> {
         self.put(key, Bytes::new()).await?;
-        let why =
-            || "the store reports that the object does not exist, although it was just written".to_owned();
         let is_removed = self.remove(key).await?;
         is_removed.then_some(()).ok_or_else(|| TierError::Store {
             key: key.to_owned(),
-            why: why(),
+            why: "the store reports that the object does not exist, although it was just written".to_owned(),
         })
     }
 
     /// Returns false if the store reports that the object does not exist.
-    async fn remove(&self, key: &str) -> Result<bool> {
+    pub(crate) async fn remove(&self, key: &str) -> Result<bool> {
         if let Backend::FileSystem { root, .. } = &self.settings.backend {
             // A crash during an upload leaves a temporary file. The client numbers them, and can neither list nor delete them.
             let file = root.join(key).display().to_string();
@@ -505,6 +563,51 @@ fn key_ring(settings: &TieredSettings, plugin: &PluginSettings<'_>) -> Result<Ke
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns a store with the rules of S3, whose objects are in memory.
+    fn in_memory() -> RemoteStore {
+        RemoteStore {
+            objects: Arc::new(object_store::memory::InMemory::new()),
+            attributes: Attributes::new(),
+            file_requests: Arc::new(Semaphore::new(1)),
+            uploads: Arc::new(Link::new(InFlight::new(1, 1))),
+            failed_probes: Mutex::default(),
+            keys: KeyRing::default(),
+            settings: TieredSettings {
+                backend: Backend::S3 {
+                    bucket: "b".to_owned(),
+                },
+                key_prefix: String::new(),
+                chunk_bytes: 1,
+                compresses: false,
+                uses_compression_heuristic: false,
+                encryption_key_id: None,
+                key_pairs: Vec::new(),
+                custom_fields: Vec::new(),
+                upload_bytes_per_second: 1,
+                metadata_topic: ottla_config::tiered::MetadataTopicSettings {
+                    partitions: 1,
+                    replication_factor: 1,
+                    min_insync_replicas: 1,
+                    retention_ms: -1,
+                },
+            },
+        }
+    }
+
+    #[tokio::test]
+    async fn an_outage_during_a_deletion_leaves_neither_objects_nor_probes() {
+        let (store, key) = (in_memory(), "segment".to_owned());
+        store.put(&key, Bytes::new()).await.unwrap();
+        store.confirm_deletions(&[key]).await.unwrap();
+        assert_eq!(store.objects.list(None).count().await, 0);
+
+        let probe = store.probe_key();
+        store.put(&probe, Bytes::new()).await.unwrap();
+        store.failed_probes.lock().push(probe);
+        store.confirm_deletions(&[]).await.unwrap();
+        assert_eq!(store.objects.list(None).count().await, 0);
+    }
 
     #[test]
     fn errors_have_no_signatures() {

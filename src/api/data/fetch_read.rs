@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use ottla_base::ErrorCode;
+use ottla_replica::remote::RemoteReader;
 use ottla_replica::{
     FollowerFetch, NewBatch, Partition, REPAIR_REPLICA_ID, ReadBy, ReadRequest, ReplicaError,
 };
@@ -96,6 +97,8 @@ impl PartitionResult {
 pub(super) struct FetchRead {
     pub partitions: Vec<PartitionResult>,
     pub bytes: usize,
+    /// The part of `bytes` that is from remote storage.
+    remote_bytes: usize,
     /// True if the response must not wait: because of an error, a diverging log, or data in an older segment, which no
     /// longer grows.
     pub must_respond: bool,
@@ -124,6 +127,7 @@ impl ReadPlan {
         let mut read = FetchRead {
             partitions: Vec::with_capacity(self.partitions.len()),
             bytes: 0,
+            remote_bytes: 0,
             must_respond: false,
             would_block: false,
             awaits_remote: false,
@@ -145,6 +149,7 @@ impl ReadPlan {
                 || result.read.has_more
                 || result.preferred_replica.is_some();
             read.bytes += result.read.records_bytes();
+            read.remote_bytes += result.read.downloaded.as_ref().map_or(0, |records| records.len());
             read.partitions.push(result);
         }
         read
@@ -208,6 +213,7 @@ impl ReadPlan {
         FetchRead {
             partitions: vec![PartitionResult::failed(error); self.partitions.len()],
             bytes: 0,
+            remote_bytes: 0,
             must_respond: true,
             would_block: false,
             awaits_remote: false,
@@ -286,7 +292,11 @@ impl ReadPlan {
         if matches!(self.reader, Reader::Follower { .. }) {
             return Ok(without_records(ErrorCode::OffsetMovedToTieredStorage));
         }
-        let found = replica.read_remote(options);
+        let reader = RemoteReader {
+            response_bytes: read.remote_bytes,
+            records_max: None,
+        };
+        let found = replica.read_remote(options, reader);
         read.awaits_remote |= matches!(found, Err(ReplicaError::RemotePending | ReplicaError::Remote(_)));
         match found {
             // For a repair, a response without records or with another error would mean that this replica does not have them.

@@ -147,6 +147,7 @@ impl Plan {
                 max_bytes: self.limits.max_bytes / open.max(1),
                 min_one_batch: bytes == 0,
                 records_max: self.limits.max_records,
+                response_bytes: bytes,
                 blocking,
             };
             let stretch = match share.read(from, read, settings) {

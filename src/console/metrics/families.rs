@@ -291,7 +291,7 @@ families! {
     REMOTE_FOLLOWER_START_ERRORS Counter "kafka_server_brokertopicmetrics_buildremotelogauxstateerrors_total" ["topic"]
         "Failed attempts to start a follower after the remote segments.";
     REMOTE_WAITS Gauge "ottla_tiered_waiting_partitions" ["topic" "kind"]
-        "Partitions whose work has waited for more than 5 seconds: a copy, deletion, read or follower for the object store, or a copy for a transaction.";
+        "Partitions whose work has waited for more than 5 seconds: a copy, deletion, read or follower for the object store, a quota, memory or the metadata topic, or a copy for a transaction.";
 
     REQUEST_ERRORS Counter "kafka_network_requestmetrics_errors_total" ["request" "error"]
         "Error codes in responses, other than NONE. Each partition or group of a response counts. ShareFetch responses with records do not count.";

@@ -213,7 +213,7 @@ impl QuorumMember {
                 }
             }
             FetchOutcome::Progress(_) => {
-                let actions = self.quorum.fetched(self.now(), None);
+                let actions = self.quorum.fetch_progressed(self.now());
                 self.perform(actions)?;
             }
             FetchOutcome::Snapshot(_, id, result) => {

@@ -37,7 +37,8 @@ pub(super) fn check_deletion(image: &Image, topic: &str) -> Result<(), Problem> 
     // The message names no topic, because the client may not be allowed to describe it.
     tiered.map_or(Ok(()), |_| {
         let message = format!(
-            "{TOPIC} cannot be deleted while topics have {ENABLE}=true, because their remote records would be lost."
+            "{TOPIC} cannot be deleted while topics have {ENABLE}=true, because their remote records would be lost. After deleting \
+             these topics, wait until 'ottla tier check' lists no objects that are not yet deleted, or they stay in the store."
         );
         Err(Problem::new(ErrorCode::PolicyViolation, message))
     })

@@ -97,6 +97,8 @@ struct Term {
     refusals: u32,
     /// Whether the leader has sent EndQuorumEpoch without preferred successors since the last fetch.
     is_offered: bool,
+    /// Whether the leader has sent EndQuorumEpoch since the last successful fetch.
+    has_ended: bool,
 }
 
 #[derive(Clone, Debug)]

@@ -46,7 +46,7 @@ impl Quorum {
         let response = self.partition_response_to(claim.leader_id, result.err().unwrap_or(ErrorCode::None));
         let follows = self.follows(Some(claim.leader_id));
         if result.is_ok() && follows {
-            self.term.is_offered = preferred.is_empty();
+            (self.term.is_offered, self.term.has_ended) = (preferred.is_empty(), true);
             let position = preferred.iter().position(|key| key.matches(&self.me));
             let wait_ms = match position {
                 _ if preferred.is_empty() => 0,

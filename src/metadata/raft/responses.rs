@@ -39,7 +39,7 @@ impl Quorum {
     }
 
     /// Handles a successful fetch from the leader: records were appended and synced, or the log was truncated, or a
-    /// part of a snapshot was received. In the last two cases there is no `high_watermark`.
+    /// snapshot was installed. In the last two cases there is no `high_watermark`.
     pub fn fetched(&mut self, now: Now, high_watermark: Option<i64>) -> Vec<Action> {
         self.set_now(now);
         let next_ms = self.after_ms(self.settings.fetch_timeout_ms);
@@ -51,13 +51,26 @@ impl Quorum {
         {
             *fetch_by_ms = next_ms;
             *has_fetched = true;
-            (self.term.refusals, self.term.is_offered) = (0, false);
+            (self.term.refusals, self.term.is_offered, self.term.has_ended) = (0, false, false);
             if let Some(high_watermark) = high_watermark {
                 self.commit(high_watermark.min(now.end_offset));
                 if high_watermark <= now.end_offset {
                     self.record_membership();
                 }
             }
+        }
+        self.finish()
+    }
+
+    /// Extends the fetch timeout, because a part of a response or of a snapshot has arrived. The leader may have sent it before an
+    /// EndQuorumEpoch, so it does not delay the election that follows one.
+    pub fn fetch_progressed(&mut self, now: Now) -> Vec<Action> {
+        self.set_now(now);
+        let next_ms = self.after_ms(self.settings.fetch_timeout_ms);
+        if let State::Follower { fetch_by_ms, .. } = &mut self.state
+            && !self.term.has_ended
+        {
+            *fetch_by_ms = next_ms;
         }
         self.finish()
     }

@@ -17,6 +17,7 @@ use super::partition::SharePartition;
 use super::settings::ShareSettings;
 use crate::error::ReplicaError;
 use crate::partition::ReadRequest;
+use crate::remote::RemoteReader;
 
 /// Limits of a read.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +27,8 @@ pub struct ShareRead {
     pub min_one_batch: bool,
     /// Number of records that the member requested.
     pub records_max: i64,
+    /// Size of the records that the response already has from other partitions.
+    pub response_bytes: usize,
     pub blocking: Blocking,
 }
 
@@ -120,11 +123,17 @@ impl SharePartition {
             ..ReadOptions::new(from, read.max_bytes, bound)
         });
         let partition = self.led().map_err(|_| ReplicaError::NotLeader)?;
+        let reader = RemoteReader {
+            records_max: Some(read.records_max),
+            response_bytes: read.response_bytes,
+        };
         let found = match partition.read(&request) {
-            Err(ReplicaError::Read(ReadError::Tiered)) => match partition.read_remote(&request.options) {
-                Err(ReplicaError::RemotePending) => return Ok(None),
-                found => found?,
-            },
+            Err(ReplicaError::Read(ReadError::Tiered)) => {
+                match partition.read_remote(&request.options, reader) {
+                    Err(ReplicaError::RemotePending) => return Ok(None),
+                    found => found?,
+                }
+            }
             // Either the log start offset has advanced, which is taken into account before the next read, or the log
             // was truncated and will reach this offset again.
             Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Ok(None),

@@ -104,10 +104,48 @@ fn readers_that_leave_block_others_only_for_a_lease() {
     assert_eq!(simulation.downloads, 5);
     simulation.now += LONG_LEASE;
     simulation.step();
+    // Only the unread extents remain.
     assert_eq!(
         (simulation.schedule.used_bytes, simulation.schedule.slots.len()),
-        (0, 0)
+        (3 * MIB, 3)
     );
+}
+
+#[test]
+fn an_awaited_extent_stays_while_other_memory_can_be_used() {
+    let (mut simulation, mut position) = (Simulation::new(8), 0);
+    assert!(!simulation.read(0, 0));
+    for step in 0..1000_usize {
+        if step.is_multiple_of(2) {
+            position += usize::from(simulation.read(1, position));
+        }
+        simulation.step();
+    }
+    assert!(position > 8 * READS_PER_EXTENT);
+    assert!(simulation.read(0, 0));
+}
+
+#[test]
+fn downloads_that_hang_do_not_block_others() {
+    let mut simulation = Simulation::new(100);
+    for reader in 0..9 {
+        simulation.is_ready((reader, 0));
+    }
+    let (mut schedule, now) = (simulation.schedule, simulation.now);
+    assert_eq!(schedule.admit(now).len(), 8);
+    schedule.record_silence((0, 0));
+    assert_eq!(schedule.admit(now), [(8, 0)]);
+    schedule.finish((0, 0), Err(TierError::Busy), now);
+    assert!(!schedule.in_flight.has_room());
+}
+
+#[test]
+fn read_ahead_leaves_half_of_the_link() {
+    let Simulation {
+        mut schedule, now, ..
+    } = Simulation::new(100);
+    let started = (0..20).filter(|number| schedule.read_ahead((0, *number), COST, 20, now));
+    assert_eq!(started.count(), 4);
 }
 
 #[test]

@@ -446,6 +446,21 @@ fn voters_vote_after_their_leader_has_resigned() {
 }
 
 #[test]
+fn a_part_of_a_response_delays_an_election_unless_the_leader_has_resigned() {
+    let mut node = settled();
+    node.pass(FETCH_MS - 1);
+    node.quorum.fetch_progressed(node.now);
+    node.pass(FETCH_MS - 1);
+    assert_eq!(node.votes(pre_vote(EPOCH)), (ErrorCode::None, false));
+    node.quorum
+        .end_quorum_epoch(node.now, &claim(EPOCH, 2), &[key(3), key(1)]);
+    let due_ms = node.quorum.next_due_ms();
+    node.quorum.fetch_progressed(node.now);
+    assert_eq!(node.quorum.next_due_ms(), due_ms);
+    assert_eq!(node.votes(pre_vote(EPOCH)), (ErrorCode::None, true));
+}
+
+#[test]
 fn a_leader_that_refuses_connections_is_replaced_without_a_timeout() {
     let mut node = settled();
     node.actions = node.quorum.leader_refused(node.now);

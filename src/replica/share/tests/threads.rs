@@ -76,6 +76,7 @@ impl Bench {
     fn read(&self, share: &SharePartition, records_max: i64) -> Option<UnacquiredBatches> {
         let from = share.next_read_offset(&self.settings).unwrap()?;
         let read = ShareRead {
+            response_bytes: 0,
             max_bytes: 1 << 20,
             min_one_batch: true,
             records_max,
@@ -284,6 +285,7 @@ async fn a_read_that_must_not_block_fails_if_a_file_is_not_open() {
     let share = bench.share().await;
     let read = |blocking| {
         let read = ShareRead {
+            response_bytes: 0,
             max_bytes: 1 << 20,
             min_one_batch: true,
             records_max: 20,
