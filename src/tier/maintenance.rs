@@ -370,7 +370,7 @@ impl Tier {
             .buffer_unordered(DELETES_IN_FLIGHT)
             .try_concat()
             .await?;
-        self.store.confirm_deletions(&missing).await?;
+        self.store.confirm_deletions(missing).await?;
         self.set_state(id, started, State::DeleteFinished).await
     }
 

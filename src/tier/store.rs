@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
 use object_store::{
     Attribute, Attributes, GetOptions, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt as _,
@@ -419,14 +419,14 @@ impl RemoteStore {
     /// Succeeds also if the object does not exist.
     pub(crate) async fn delete(&self, key: &str) -> Result<()> {
         let missing = (!self.remove(key).await?).then(|| key.to_owned());
-        self.confirm_deletions(missing.as_slice()).await
+        self.confirm_deletions(missing.into_iter().collect()).await
     }
 
     /// Completes the deletion of the objects for which [`Self::remove`] has returned false.
     ///
     /// The status 404 is also the response for a missing bucket, and that of a gateway without a route. Only the deletion of an existing
     /// object proves that requests reach the bucket. That probe has a random key, because several brokers may delete the same objects.
-    pub(crate) async fn confirm_deletions(&self, keys: &[String]) -> Result<()> {
+    pub(crate) async fn confirm_deletions(&self, keys: Vec<String>) -> Result<()> {
         let left_over = self.failed_probes.lock().pop();
         if self.is_file_system() || (keys.is_empty() && left_over.is_none()) {
             return Ok(());
@@ -437,9 +437,11 @@ impl RemoteStore {
             return Err(error);
         }
         // The bucket may have returned only after the first attempt.
-        stream::iter(0..keys.len())
+        stream::iter(keys)
             .map(Ok)
-            .try_for_each_concurrent(DELETES_IN_FLIGHT, |at| self.remove(&keys[at]).map_ok(drop))
+            .try_for_each_concurrent(DELETES_IN_FLIGHT, |key| async move {
+                self.remove(&key).await.map(drop)
+            })
             .await
     }
 

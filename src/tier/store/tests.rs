@@ -37,13 +37,13 @@ fn in_memory() -> RemoteStore {
 async fn an_outage_during_a_deletion_leaves_neither_objects_nor_probes() {
     let (store, key) = (in_memory(), "segment".to_owned());
     store.put(&key, Bytes::new()).await.unwrap();
-    store.confirm_deletions(&[key]).await.unwrap();
+    store.confirm_deletions(vec![key]).await.unwrap();
     assert_eq!(store.objects.list(None).count().await, 0);
 
     let probe = store.probe_key();
     store.put(&probe, Bytes::new()).await.unwrap();
     store.failed_probes.lock().push(probe);
-    store.confirm_deletions(&[]).await.unwrap();
+    store.confirm_deletions(vec![]).await.unwrap();
     assert_eq!(store.objects.list(None).count().await, 0);
 }
 
