@@ -3,7 +3,7 @@
 import shutil
 
 import pytest
-from _cluster import Cluster, TransactionalProducer, ottla, stays
+from _cluster import Cluster, TransactionalProducer, ottla, stays, succeeded
 
 from harness import eventually
 
@@ -93,10 +93,12 @@ def test_controllers_first(ctx):
     back_up(*cluster.voters)
     cluster.create("new", [1])
     cluster.write("new", "v")
-    for _ in range(4):
-        cluster.move("t", [2, 3, 1])
-        cluster.move("t", [1, 2, 3])
-    cluster.write("t", "c")
+    values = ["a", "b"]
+    for epoch in range(9):
+        cluster.move("t", [[2, 3, 1], [1, 2, 3]][epoch % 2])
+        values.append(f"epoch {epoch}")
+        cluster.write("t", values[-1])
+    producer_id = TransactionalProducer(cluster).producer[0]
     cluster.wait_for_metadata()
     back_up(*cluster.brokers)
     restore(cluster)
@@ -109,7 +111,9 @@ def test_controllers_first(ctx):
     prepare(*cluster.brokers)
     for node in cluster.brokers:
         node.launch()
-    expect_working(cluster, ["a", "b", "c"])
+    expect_working(cluster, values)
+    response = eventually(lambda: succeeded(cluster.any.call("InitProducerId", TransactionalId=None)), "a new producer gets an id")
+    assert response["ProducerId"] > producer_id + 1000, "new producer id"
     for name in (METADATA_LOG, "new-0"):
         assert any(path.stat().st_size for path in cluster[1].data_dir.glob(f"{name}.*-stray/*.log")), f"copy of {name}"
 

@@ -334,6 +334,8 @@ def _compare(cluster, client, sets, asked):
             client.ask(api, message, versions if name == "none" else versions[-1:], f"with {name}")
     # Ottla may send a message with an error for which Apache Kafka sends none.
     client.differences = [found for found in client.differences if ".ErrorMessage is " not in found or not found.endswith(", with Apache Kafka None")]
+    # AlterShareGroupOffsets starts a new group epoch in Apache Kafka only after 4.4.0 (KAFKA-20910).
+    client.differences = [found for found in client.differences if not (found.startswith("ShareGroupDescribe") and ".GroupEpoch is " in found)]
     client.expect_no_differences()
 
 

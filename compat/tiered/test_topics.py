@@ -485,6 +485,8 @@ def test_deletion_on_an_unmounted_store(ctx):
     """The objects of a topic that is deleted while the mount point is empty are deleted when the file system is back."""
     cluster, _ = three_segments(ctx, 1, (1,))
     mounted = cluster.root.rename(cluster.root.with_name("mounted"))
+    output = ottla("check", cluster[1].properties_path)[1]
+    expect("mount their file system" in output and not cluster.root.exists(), output)
     cluster.root.mkdir()
     cluster.delete("t")
     eventually(lambda: "is empty, but the metadata lists segments" in tier(cluster, "status")[1], "the deletion fails", 30)

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_base::{Clock, SystemClock};
+use ottla_config::tiered::{Backend, TieredSettings};
 use ottla_config::{BrokerConfig, EffectiveConfig};
 use ottla_kraft::controller_loop::{OpenError, check_stored_voters};
 use ottla_kraft::format::meta_copy;
@@ -102,8 +103,20 @@ impl Preflight {
 
     async fn check_remote_storage(&mut self, config: &Arc<BrokerConfig>, image: &Image) {
         self.passed(check_metadata_topic(config, image));
+        if let Ok(Some(settings)) = TieredSettings::of(config)
+            && let Backend::FileSystem {
+                root,
+                creates_root: true,
+            } = settings.backend
+            && !root.exists()
+        {
+            return self.warnings.push(format!(
+                "{} does not exist, and the broker creates it empty. If the cluster has remote segments, mount their file system first",
+                root.display()
+            ));
+        }
         let config = config.clone();
-        let store = blocking(move || Ok(RemoteStore::open(&config)?)).await;
+        let store = blocking(move || Ok(RemoteStore::open_for_tool(&config)?)).await;
         if let Some(Some(store)) = self.passed(store) {
             match store.check_access().await {
                 Ok(()) => self

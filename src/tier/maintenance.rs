@@ -214,7 +214,7 @@ impl Tier {
         }
         missing.map_or(Ok(()), |(error, end)| {
             Err(TierError::Local(format!(
-                "{error}. Check the bucket and the key prefix. If the objects are lost, delete the records before offset {end}"
+                "{error}. Check the bucket and the key prefix, or the mount of the file system. If the objects are lost, delete the records before offset {end}"
             )))
         })
     }

@@ -154,6 +154,12 @@ impl Active {
         Ok(())
     }
 
+    /// Appends the records that the first leader after a restore needs.
+    pub(super) fn skip_used_ids(&mut self, now_ms: i64) -> Result<(), MetadataLogError> {
+        let records = Controller::skip_used_ids(self.replay.image());
+        self.append_in_batches(&records, now_ms)
+    }
+
     pub(super) fn hold_unchecked_requests(
         &mut self,
         predecessors: &[i32],
@@ -354,7 +360,7 @@ impl Active {
     }
 
     /// Appends the records of a periodic task.
-    fn append_periodic(&mut self, records: &[Record], now_ms: i64) -> Result<(), MetadataLogError> {
+    fn append_in_batches(&mut self, records: &[Record], now_ms: i64) -> Result<(), MetadataLogError> {
         let batches = cut(records, self.replay.image().features.metadata_version())?;
         self.append_all(&batches, now_ms)
     }
@@ -394,7 +400,7 @@ impl Active {
                 if !has_more || records.is_empty() {
                     task.due_ms = now_ms + task.interval_ms;
                 }
-                self.append_periodic(&records, now_ms)
+                self.append_in_batches(&records, now_ms)
             });
         self.periodic_tasks = tasks;
         result

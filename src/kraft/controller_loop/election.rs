@@ -64,6 +64,9 @@ pub(super) fn become_active(
         })
     };
     active.bootstrap(missing, now_ms)?;
+    if metadata.log.is_restored() {
+        active.skip_used_ids(now_ms)?;
+    }
     // The previous leader may have removed itself from the voters.
     let predecessors: Vec<i32> = start
         .voters

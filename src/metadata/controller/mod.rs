@@ -29,6 +29,7 @@ mod remote_log_metadata;
 mod replica_limits;
 mod replica_reports;
 mod replica_states;
+mod restore;
 mod scram;
 mod stop_check;
 mod suspected_brokers;

@@ -88,7 +88,11 @@ impl Source<'_> {
                 replayed => return replayed,
             }
         }
-        merge(self.gaps, segment, find_damage(segment, size, end_offset, false)?);
+        merge(
+            self.gaps,
+            segment,
+            find_damage(segment, size, end_offset, false, false)?,
+        );
         segment.integrity().add_checked(0..u64::MAX);
         replay_rest(self.gaps)
     }

@@ -277,6 +277,26 @@ fn a_segment_that_is_removed_from_a_running_log_is_damage() {
 }
 
 #[test]
+fn a_gap_between_the_segments_of_a_tiered_log_is_damage() {
+    let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
+    let log = try_open(
+        Disk::new(dir.path()),
+        &super::tiering::tiered(),
+        Checkpointed::NOTHING,
+    )
+    .unwrap();
+    let read = log.read(&ReadOptions::new(2, 1, ReadBound::LogEnd));
+    assert!(matches!(
+        read,
+        Err(ReadError::Corrupt {
+            first_offset: 2,
+            next_offset: 6
+        })
+    ));
+    assert_eq!(damaged_offsets(&log), [(2, 6)]);
+}
+
+#[test]
 fn an_append_does_not_hide_that_the_active_segment_is_missing() {
     let bench = Bench::new(LogConfig::default());
     bench.append(0, &["first"]);

@@ -9,7 +9,7 @@ use crate::config::RemoteConfig;
 const PRODUCER: i64 = 7;
 const END: i64 = 30;
 
-fn tiered() -> Arc<LogConfig> {
+pub(super) fn tiered() -> Arc<LogConfig> {
     let remote = RemoteConfig {
         local_retention_ms: 0,
         local_retention_bytes: -1,
