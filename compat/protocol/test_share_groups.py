@@ -213,7 +213,10 @@ def test_tools(ctx):
         broker.stop()
     kafka, tested = (records(ctx, broker, "__consumer_offsets", "--offsets-decoder") for broker in brokers)
     assert len(kafka) > 20, "the groups have written something"
-    assert tested == kafka, "records of the groups"
+    # A reset of offsets writes a new group epoch in Apache Kafka only after 4.4.0 (KAFKA-20910).
+    new_epochs = [record for record in tested if record.startswith(' {"type":"11"') and record not in kafka]
+    assert len(new_epochs) == (0 if ctx.peer else 2), f"epochs of the resets: {new_epochs}"
+    assert [record for record in tested if record not in new_epochs] == kafka, "records of the groups"
     pair.expect_no_differences()
 
 
