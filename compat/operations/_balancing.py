@@ -172,8 +172,7 @@ class Proxies:
         server = socket.create_server(("127.0.0.1", 0))
         self.servers.append(server)
         threading.Thread(target=self._accept, args=(server, node.port), daemon=True).start()
-        advertised = node.properties()["advertised.listeners"]
-        node.overrides["advertised.listeners"] = advertised.replace(node.bootstrap, f"127.0.0.1:{server.getsockname()[1]}")
+        node.overrides["advertised.listeners"] = node.properties()["listeners"].replace(node.bootstrap, f"127.0.0.1:{server.getsockname()[1]}")
 
     def stop(self):
         for server in self.servers:
