@@ -194,7 +194,7 @@ def test_added_listener(ctx):
 @pytest.mark.slow
 def test_late_names(ctx):
     """A new cluster forms if the names of its nodes are published only after their start."""
-    cluster = Cluster(ctx, 2, 0, start=False)
+    cluster = Cluster(ctx, 2, 0, is_advertised=True, start=False)
     publish, cluster.update_dns = cluster.update_dns, lambda: None
     for node in cluster.brokers:
         node.hosts_path.write_text(f"127.0.0.1 localhost\n{node.address} pod-{node.id}\n")
