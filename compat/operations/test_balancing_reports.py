@@ -110,7 +110,7 @@ def test_lower_factor_in_maintenance(ctx):
     create(cluster, "t", [1, 2, 3], [2, 3, 1], [3, 1, 2], kilobytes=1, min_insync_replicas=2)
     run(cluster, "broker", "maintenance", "begin", 3, "--wait")
     command = Command(cluster, "topic", "alter", "t", "-r", 2, "--yes")
-    eventually(lambda: "are on brokers in maintenance" in command.path.read_text(), "the command names its obstacle", 30)
+    eventually(lambda: "are on brokers that are in maintenance" in command.path.read_text(), "the command names its obstacle", 30)
     stays(lambda: replicas(cluster) == {1: 3, 2: 3, 3: 3}, "no replica is removed", 5)
     run(cluster, "broker", "maintenance", "end", 3)
     command.output()
