@@ -81,7 +81,8 @@ def test_removed_disk(ctx):
 
 def test_hole_in_metadata_log(ctx):
     """A broker fetches the metadata that a power failure has lost in the middle of its log."""
-    cluster = Cluster(ctx, 2)
+    # `ottla check` runs outside the node, where its host name is unknown.
+    cluster = Cluster(ctx, 2, is_advertised=True)
     cluster.create("t", [1, 2])
     cluster.write("t", "v")
     cluster[2].kill9()
