@@ -115,6 +115,7 @@ fn read_code(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         ReadError::Tiered => ErrorCode::OffsetMovedToTieredStorage,
+        ReadError::RemoteUnknown => ErrorCode::ReplicaNotAvailable,
         ReadError::Corrupt { .. } => ErrorCode::CorruptMessage,
         ReadError::Storage(_) => ErrorCode::KafkaStorageError,
     }

@@ -48,7 +48,7 @@ pub use isr::FollowerFetch;
 pub use manager::ReplicaManager;
 pub use partition::{Acks, FetchPosition, LeaderData, NO_EPOCH, Partition, ReadRequest};
 pub use purgatory::{NewBatch, PartitionWatcher, WaitingReader};
-pub use repair::{Damage, DamageState, REPAIR_REPLICA_ID, RepairCounts};
+pub use repair::{DEBUGGING_REPLICA_ID, Damage, DamageState, REPAIR_REPLICA_ID, RepairCounts};
 pub use topic_metrics::{ReadBy, TrafficCounters, TrafficCounts};
 pub use traffic_average::TrafficRates;
 pub use verification::{TransactionVerifier, VerifyTransaction};

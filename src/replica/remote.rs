@@ -195,16 +195,20 @@ impl Partition {
         log.verify_epochs(i32::MIN, Blocking::Allowed)?;
         self.repair.verified_aborts.verify_range(&log, offsets.clone())?;
         log.aborted_transactions(offsets.start, offsets.end)?;
-        match log
-            .first_damaged_offset()
-            .filter(|damaged| *damaged < offsets.end)
-        {
-            Some(offset) => {
-                let why = format!("the records at offset {offset} are damaged; see 'ottla repair'");
-                Err(StorageError::Directory(why).into())
+        // After the copy of an offset gap, the other replicas would delete their records at these offsets.
+        let why = match (log.first_damaged_offset(), log.suspected_gaps()) {
+            (Some(offset), _) if offset < offsets.end => {
+                format!("the records at offset {offset} are damaged; see 'ottla repair'")
             }
-            None => Ok(()),
-        }
+            (_, Some(gaps)) if *gaps.start() < offsets.end => {
+                format!(
+                    "the log has a gap at offset {}, and a replica that may have its records has not responded",
+                    gaps.start()
+                )
+            }
+            _ => return Ok(()),
+        };
+        Err(StorageError::Directory(why).into())
     }
 
     /// Returns `None` if the partition has not used remote storage.

@@ -1,5 +1,7 @@
 //! Errors of tiered storage. They can be cloned, because all readers of a download receive its error.
 
+use std::ops::Range;
+
 use ottla_replica::ReplicaError;
 use ottla_storage::StorageError;
 
@@ -17,6 +19,13 @@ pub enum TierError {
     Metadata(String),
     #[error("__remote_log_metadata has no segment with offset {0}")]
     NoSegment(i64),
+    #[error(
+        "remote storage has offsets {} to {} of an earlier log of this partition, which was lost with a log directory or in an unclean \
+         election. 'ottla tier restore --as' recovers them until the next segment is copied",
+        .0.start,
+        .0.end - 1
+    )]
+    Detached(Range<i64>),
     #[error("too many downloads are in progress")]
     Busy,
     #[error("{0}")]

@@ -5,12 +5,13 @@
 //!
 //! Reading order: `format` (objects and records), `segments` (the remote segments of a partition, and which of them belong to a log),
 //! `metadata` (the topic), `store`, `backend` and `http` (the object store), `tasks` (which partitions need work), `maintenance` (retention and
-//! deletion), `copy` and `upload`, `read`, `layout` and `extent`, `download`, `schedule` and `cache`, `follower`, `waits`, `inventory` and `restore`.
+//! deletion), `completeness`, `copy` and `upload`, `read`, `layout` and `extent`, `download`, `schedule` and `cache`, `follower`, `waits`, `inventory` and `restore`.
 
 #![deny(clippy::indexing_slicing)]
 
 mod backend;
 mod cache;
+mod completeness;
 mod copy;
 mod download;
 mod error;

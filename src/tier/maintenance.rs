@@ -52,6 +52,14 @@ impl Tier {
         if is_current.is_ok() && partition.is_leader() {
             self.continue_after_restore(partition).await?;
         }
+        // An incomplete leader continues to copy, because the controller may not be able to elect another leader.
+        let compared = match is_current {
+            Ok(()) => {
+                let missing = self.compare_with_remote(partition).await?;
+                self.compare_with_replicas(partition, missing).await
+            }
+            Err(_) => Ok(()),
+        };
         let mut deletion = Ok(true);
         loop {
             // The lag is also reported while the metadata is not available.
@@ -75,6 +83,7 @@ impl Tier {
                 break;
             }
         }
+        compared?;
         if !partition.is_leader() {
             return Ok(());
         }
@@ -129,17 +138,6 @@ impl Tier {
         }
     }
 
-    /// Fails if the log has offsets that are in neither tier. Blocks.
-    fn check_complete(&self, partition: &Partition) -> Result<()> {
-        let log = partition.log();
-        // The local start offset is read first, because DeleteRecords raises both.
-        let (local_start, lineage) = (log.local_start_offset(), Lineage::of(&log));
-        let missing = self.metadata.with(partition.id(), |segments| {
-            segments.first_missing(log.log_start_offset()..local_start, &lineage)
-        });
-        missing.map_or(Ok(()), |offset| Err(TierError::NoSegment(offset)))
-    }
-
     /// Fails if a finished copy does not count for the log, which would otherwise copy the segment again and again.
     fn check_progress(&self, partition: &Partition, base_offset: i64) -> Result<()> {
         let log = partition.log();
@@ -153,7 +151,7 @@ impl Tier {
     }
 
     /// Updates the log and the metrics from the metadata. Returns the next segment to copy. Blocks.
-    fn update_tiered_end(&self, partition: &Partition) -> Result<Option<DueSegment>> {
+    pub(crate) fn update_tiered_end(&self, partition: &Partition) -> Result<Option<DueSegment>> {
         let (log, is_leader) = (partition.log(), partition.is_leader());
         let (truncations, lineage) = (log.truncations(), Lineage::of(&log));
         let end = self.metadata.with(partition.id(), |segments| {

@@ -86,7 +86,7 @@ impl RemoteTier for Tier {
             }
         }
         match log.read(&ReadOptions { offset, ..*options }) {
-            Err(ReadError::Tiered) => Err(ReplicaError::RemotePending),
+            Err(ReadError::Tiered | ReadError::RemoteUnknown) => Err(ReplicaError::RemotePending),
             read => Ok(read?),
         }
     }

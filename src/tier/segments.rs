@@ -263,6 +263,31 @@ impl PartitionSegments {
         None
     }
 
+    /// Returns the last range of the `offsets` of the log that no segment has.
+    pub fn last_missing(&self, offsets: Range<i64>, lineage: &Lineage) -> Option<Range<i64>> {
+        let mut missing = offsets.clone();
+        for (segment, end) in self.of_log(offsets, lineage).iter().rev() {
+            if *end < missing.end {
+                return Some(*end..missing.end);
+            }
+            missing.end = missing.end.min(segment.offsets.start);
+        }
+        (!missing.is_empty()).then_some(missing)
+    }
+
+    /// Returns the offsets of the segments from `log_start` on, if none of them belongs to the log of the leader in `leader_epoch`.
+    /// Restored segments do not count, because the log is empty until the restore ends.
+    pub fn detached(&self, log_start: i64, leader_epoch: i32, lineage: &Lineage) -> Option<Range<i64>> {
+        let retained = || self.finished().filter(|segment| segment.offsets.end > log_start);
+        if retained().any(|segment| lineage.common_end(segment) > segment.offsets.start) {
+            return None;
+        }
+        retained()
+            .filter(|segment| !segment.is_restored && !segment.is_after_epoch(leader_epoch))
+            .map(|segment| segment.offsets.clone())
+            .reduce(|all, next| all.start..all.end.max(next.end))
+    }
+
     /// Returns the unfinished copies whose records are deleted, or are in finished segments. Any other one may be the only copy: it may be
     /// finished in a record that this broker has not read yet.
     pub fn redundant_copies(
@@ -381,6 +406,36 @@ mod tests {
             .into_iter()
             .map(|(segment, end)| (segment.id.as_u128(), end))
             .collect()
+    }
+
+    #[test]
+    fn the_last_missing_offsets_are_found_before_between_and_after_the_segments() {
+        let segments = finished(&[(&[(0, 5)], 10), (&[(0, 8)], 20), (&[(0, 30)], 40)]);
+        let missing = |offsets| segments.last_missing(offsets, &lineage(&[(0, 0)], 100));
+        assert_eq!(
+            [0..50, 0..35, 0..25, 0..20, 5..20, 22..40, 30..40, 50..50].map(missing),
+            [
+                Some(40..50),
+                Some(20..30),
+                Some(20..25),
+                Some(0..5),
+                None,
+                Some(22..30),
+                None,
+                None
+            ]
+        );
+    }
+
+    #[test]
+    fn segments_are_detached_only_if_the_log_has_none_of_them() {
+        let segments = finished(&[(&[(1, 0)], 10), (&[(1, 10)], 20)]);
+        assert_eq!(segments.detached(0, 2, &lineage(&[(2, 0)], 30)), Some(0..20));
+        assert_eq!(segments.detached(0, 2, &lineage(&[], 0)), Some(0..20));
+        assert_eq!(segments.detached(0, 2, &lineage(&[(1, 0), (2, 5)], 30)), None);
+        assert_eq!(segments.detached(20, 2, &lineage(&[(2, 20)], 30)), None);
+        // An outdated leader sees the segments of its successor.
+        assert_eq!(segments.detached(0, 0, &lineage(&[(0, 0)], 0)), None);
     }
 
     #[test]

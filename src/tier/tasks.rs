@@ -289,6 +289,7 @@ impl Tier {
     /// controller, so segments that are newer than this task are kept.
     async fn run_disabled(self: Arc<Self>, partition: Arc<Partition>) {
         partition.clear_remote_stats();
+        partition.set_lacks_uncopied_records(false);
         let (leader_epoch, started_ms, mut backoff) =
             (partition.leader_epoch(), self.clock.now_ms(), Backoff::default());
         if !partition.is_leader() {

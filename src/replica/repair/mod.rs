@@ -49,7 +49,7 @@ use sources::{Source, Sources};
 pub const REPAIR_REPLICA_ID: i32 = -3;
 
 /// Replica id with which followers, too, respond to ListOffsets.
-const DEBUGGING_REPLICA_ID: i32 = -2;
+pub const DEBUGGING_REPLICA_ID: i32 = -2;
 
 /// Maximum number of partitions that a node repairs at the same time.
 const CONCURRENT_ROUNDS_MAX: usize = 4;
@@ -117,6 +117,8 @@ pub(crate) struct RepairState {
     was_incomplete: AtomicBool,
     /// Whether another replica has returned the first batch of a missing segment to the current round, or to the previous one.
     has_source: AtomicBool,
+    /// See [`Partition::set_lacks_uncopied_records`].
+    lacks_uncopied_records: AtomicBool,
     progress: Mutex<Progress>,
     /// Ends the delay before the next round.
     retry: Notify,
@@ -181,9 +183,13 @@ impl Partition {
         }
     }
 
-    /// Returns whether a read has failed because of damage that is expected to be repaired without an operator.
+    /// Returns whether a read has failed at damaged or missing offsets that are expected to be resolved without an operator.
     pub(crate) fn awaits_repair(&self, error: &ReplicaError) -> bool {
-        matches!(error, ReplicaError::Read(ReadError::Corrupt { .. })) && self.expects_repair()
+        match error {
+            ReplicaError::Read(ReadError::Corrupt { .. }) => self.expects_repair(),
+            ReplicaError::Read(ReadError::RemoteUnknown) => true,
+            _ => false,
+        }
     }
 
     fn expects_repair(&self) -> bool {
@@ -205,12 +211,29 @@ impl Partition {
     /// replica has returned the first missing batch, and returns if no available replica has the records. Another leader would be no
     /// better, and a smaller ISR could stop the producers.
     pub(crate) fn is_incomplete(&self, state: &image::Partition) -> bool {
-        self.log().missing_segment().is_some()
+        let log = self.log();
+        if self.repair.lacks_uncopied_records.load(Ordering::Acquire) && log.config().remote.is_some() {
+            return true;
+        }
+        log.missing_segment().is_some()
             && (self.repair.has_source.load(Ordering::Acquire) || !state.isr.contains(&self.cluster.node_id))
             && {
                 let last_round = self.repair.last_round.lock();
                 last_round.lost.is_empty() && !last_round.is_waiting
             }
+    }
+
+    /// Records whether an in-sync replica has records that are neither on the disk of this one nor in remote storage. This replica
+    /// stays out of the ISR meanwhile, so that the other one leads and copies them.
+    pub fn set_lacks_uncopied_records(&self, lacks_records: bool) {
+        if self
+            .repair
+            .lacks_uncopied_records
+            .swap(lacks_records, Ordering::AcqRel)
+            != lacks_records
+        {
+            self.report_completeness();
+        }
     }
 
     /// Requests new directory assignments if [`Self::is_incomplete`] has changed.
@@ -221,7 +244,8 @@ impl Partition {
         }
     }
 
-    pub(crate) fn state(&self) -> Option<Arc<image::Partition>> {
+    /// Returns the replicas, the ISR and the leader according to the current metadata.
+    pub fn state(&self) -> Option<Arc<image::Partition>> {
         let image = self.cluster.now().image;
         image
             .topics

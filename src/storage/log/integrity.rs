@@ -192,7 +192,7 @@ impl Log {
                 read_end = Some(position.saturating_add(max_bytes));
             }
         }
-        if next_offset < end_offset && !is_end_damaged && self.expects(segment, next_offset, end_offset)? {
+        if next_offset < end_offset && !is_end_damaged && segment.indexes_refer_to(next_offset, end_offset)? {
             return Err(damaged("its last batches are missing"));
         }
         segment.integrity().raise_checked_end_offset(next_offset);
@@ -211,17 +211,6 @@ impl Log {
     /// Returns whether this replica was never compacted.
     pub fn is_gapless(&self) -> bool {
         !self.config.load().cleanup_compact && self.cleaned_to().is_none()
-    }
-
-    /// Returns whether the segment must have batches between these offsets, which follow its last one.
-    fn expects(&self, segment: &Segment, from: i64, end_offset: i64) -> Result<bool> {
-        Ok(self.has_adjacent_segments() || segment.indexes_refer_to(from, end_offset)?)
-    }
-
-    /// Returns whether missing offsets between two segments are damage (decision 41). In a tiered log, readers would skip records that are
-    /// in the store, and the copy of the first segment would replace the missing ones on all replicas.
-    fn has_adjacent_segments(&self) -> bool {
-        self.config.load().remote.is_some() && self.is_gapless()
     }
 
     /// Returns the size of a segment and the offset at which it ends, or `None` if it was removed from the log.
@@ -292,13 +281,7 @@ impl Log {
         let Some((size, end_offset)) = extent else {
             return Ok(());
         };
-        let found = find_damage(
-            segment,
-            size,
-            end_offset,
-            self.is_gapless(),
-            self.has_adjacent_segments(),
-        );
+        let found = find_damage(segment, size, end_offset, self.is_gapless());
         let _writer = self.lock_writer();
         if self.extent_of(segment).is_none() || self.truncations() != truncations {
             return Ok(());

@@ -193,7 +193,7 @@ impl UnrecoveredLog {
         if has_invalid_epochs || !log.has_cached_epoch(end_offset - 1)? {
             log.rebuild_epochs()?;
         }
-        log.suspect_missing_segments(&missing);
+        log.record_gaps_between_segments(missing);
         if !log.gaps().is_empty() || !marked.is_empty() {
             log.try_mark_damaged_segments();
         }
@@ -406,6 +406,7 @@ impl UnrecoveredLog {
         Arc::new_cyclic(|me| Log {
             suspected_gaps: Mutex::default(),
             has_gap_between_segments: AtomicBool::new(false),
+            uncompared_gaps: Mutex::default(),
             checked_dir_time: Mutex::default(),
             loaded_end: AtomicI64::new(end_offset),
             unchecked_end: AtomicI64::new(parts.unchecked_end()),

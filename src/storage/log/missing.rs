@@ -168,6 +168,15 @@ impl Log {
         self.disk().report_damage();
     }
 
+    /// Records the offset gaps that startup has found. Those of a tiered log are compared with remote storage first.
+    pub(super) fn record_gaps_between_segments(&self, missing: Vec<Range<i64>>) {
+        if self.config.load().remote.is_some() {
+            *self.uncompared_gaps.lock() = missing;
+        } else {
+            self.suspect_missing_segments(&missing);
+        }
+    }
+
     /// Suspects the offsets that startup has found `missing` between segments, unless compaction or known damage explains them.
     pub(super) fn suspect_missing_segments(&self, missing: &[Range<i64>]) {
         let (gaps, offsets) = (self.gaps(), self.local_start_offset()..self.log_end_offset());

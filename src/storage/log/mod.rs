@@ -38,7 +38,7 @@ mod tiering;
 mod timestamps;
 mod truncate;
 
-use std::ops::{DerefMut, RangeInclusive};
+use std::ops::{DerefMut, Range, RangeInclusive};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -93,6 +93,8 @@ pub struct Log {
     suspected_gaps: Mutex<Option<RangeInclusive<i64>>>,
     /// Whether startup has found one of `suspected_gaps`.
     has_gap_between_segments: AtomicBool,
+    /// Offset gaps between the segments of a tiered log, until [`Log::compare_gaps_with_remote`] has run.
+    uncompared_gaps: Mutex<Vec<Range<i64>>>,
     /// Modification time of the directory at the last search for missing files.
     checked_dir_time: Mutex<Option<SystemTime>>,
     /// End of the records that are from before startup. The checkpointed high watermark may not cover all committed ones.

@@ -34,7 +34,9 @@ impl Log {
     /// list, it need not read the segments to search for overlaps and gaps.
     pub(crate) fn segments_hash(&self) -> Option<i64> {
         let segments = self.segments();
-        let is_intact = self.gaps().is_empty() && self.suspected_gaps().is_none();
+        let is_intact = self.gaps().is_empty()
+            && self.suspected_gaps().is_none()
+            && self.uncompared_gaps.lock().is_empty();
         (is_intact && segments.len() > 1).then(|| hash_of(self.topic_id, &segments))
     }
 }

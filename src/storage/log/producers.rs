@@ -88,11 +88,7 @@ impl Source<'_> {
                 replayed => return replayed,
             }
         }
-        merge(
-            self.gaps,
-            segment,
-            find_damage(segment, size, end_offset, false, false)?,
-        );
+        merge(self.gaps, segment, find_damage(segment, size, end_offset, false)?);
         segment.integrity().add_checked(0..u64::MAX);
         replay_rest(self.gaps)
     }

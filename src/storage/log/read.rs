@@ -43,6 +43,9 @@ pub enum ReadError {
     },
     #[error("the records are in remote storage")]
     Tiered,
+    /// The read would skip an offset gap before [`Log::compare_gaps_with_remote`] has run.
+    #[error("the records may be in remote storage, whose metadata is not loaded yet")]
+    RemoteUnknown,
     /// The read would have to skip the records from `first_offset` up to `next_offset`, which are unreadable because of damage.
     #[error("records from offset {first_offset} to {next_offset} are damaged")]
     Corrupt { first_offset: i64, next_offset: i64 },
@@ -59,7 +62,7 @@ impl ReadError {
                 offset, log_start, ..
             } if offset < log_start => Some(log_start),
             Self::OffsetOutOfRange { .. } => Some(i64::MAX),
-            Self::Tiered | Self::Storage(_) => None,
+            Self::Tiered | Self::RemoteUnknown | Self::Storage(_) => None,
         }
     }
 }
@@ -174,6 +177,12 @@ impl Log {
         loop {
             match retry_if_deleted(|| self.try_read(&options), is_gone) {
                 Err(ReadError::Storage(error)) if self.record_new_damage(&error, options.blocking)? => {}
+                Ok(read)
+                    if read.first_offset > options.offset
+                        && self.may_be_remote(options.offset..read.first_offset) =>
+                {
+                    return Err(ReadError::RemoteUnknown);
+                }
                 Ok(read)
                     if read.first_offset > options.offset
                         && !options.verify

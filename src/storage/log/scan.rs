@@ -308,14 +308,12 @@ pub(super) fn damaged(segment: &Segment, positions: Range<u64>, offsets: Range<i
     }
 }
 
-/// Returns the damaged ranges in the first `size` bytes of a segment that ends at `end_offset`. Changes no file. With
-/// `must_reach_end`, missing offsets at the end are damage.
+/// Returns the damaged ranges in the first `size` bytes of a segment that ends at `end_offset`. Changes no file.
 pub(super) fn find_damage(
     segment: &Segment,
     size: u64,
     end_offset: i64,
     is_gapless: bool,
-    must_reach_end: bool,
 ) -> crate::error::Result<Vec<DamagedRange>> {
     let scan = Scan {
         segment,
@@ -324,10 +322,7 @@ pub(super) fn find_damage(
         is_gapless,
     };
     let Scanned { mut gaps, end, .. } = scan.run()?;
-    if end.0 < size
-        || (must_reach_end && end.1 < end_offset)
-        || segment.indexes_refer_to(end.1, end_offset)?
-    {
+    if end.0 < size || segment.indexes_refer_to(end.1, end_offset)? {
         gaps.push(damaged(segment, end.0..size, end.1..end_offset));
     }
     Ok(gaps)

@@ -65,6 +65,45 @@ impl Log {
         }
     }
 
+    /// Resolves the offset gaps that startup has found between segments (decision 41). [`Log::tiered_end`] must be current. Blocks.
+    ///
+    /// If remote storage continues into a gap, the segments before it are removed as by local retention, so that readers get the remote
+    /// records. Such segments are left by a copy of the directory that deletes no files. The other gaps are passed to the repair.
+    pub fn compare_gaps_with_remote(&self, now_ms: i64) -> Result<()> {
+        let gaps = self.uncompared_gaps.lock().clone();
+        if gaps.is_empty() {
+            return Ok(());
+        }
+        let writer = self.lock_writer();
+        let (segments, tiered_end) = (self.segments(), self.tiered_end());
+        let is_remote = |gap: &&Range<i64>| gap.start < tiered_end && Some(gap.end) > self.cleaned_to();
+        // A repair or a truncation may have put records without a remote copy into the gap.
+        if let Some(gap) = gaps.iter().rfind(is_remote)
+            && let Some(before @ [.., last]) = segments.get(..index_of(&segments, gap.end))
+            && !self.is_closed()
+            && last.next_offset()? <= tiered_end
+        {
+            tracing::warn!(partition = %self.topic_partition, offsets = ?gap,
+                "log has an offset gap between two segments; serving the offsets up to its end from remote storage");
+            self.remove_oldest(&writer, true, before.len(), now_ms)?;
+            self.high_watermark
+                .fetch_max(self.local_start_offset(), Ordering::AcqRel);
+        }
+        self.suspect_missing_segments(&gaps);
+        self.uncompared_gaps.lock().clear();
+        Ok(())
+    }
+
+    /// Returns whether remote storage may have records at `offsets`, at which a read has found no local batch.
+    #[cold]
+    pub(super) fn may_be_remote(&self, offsets: Range<i64>) -> bool {
+        let is_skipped = |gap: &Range<i64>| gap.start < offsets.end && offsets.start < gap.end;
+        // The comparison raises the local start offset before it clears the gaps.
+        self.config.load().remote.is_some()
+            && (self.uncompared_gaps.lock().iter().any(is_skipped)
+                || offsets.start < self.local_start_offset())
+    }
+
     /// Returns the segment that contains `offset`, or `None` if that is the active one. Blocks.
     pub fn sealed_segment(&self, offset: i64) -> Result<Option<SealedSegment>> {
         let segments = self.segments.load_full();

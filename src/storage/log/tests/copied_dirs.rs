@@ -277,23 +277,35 @@ fn a_segment_that_is_removed_from_a_running_log_is_damage() {
 }
 
 #[test]
-fn a_gap_between_the_segments_of_a_tiered_log_is_damage() {
-    let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
-    let log = try_open(
-        Disk::new(dir.path()),
-        &super::tiering::tiered(),
-        Checkpointed::NOTHING,
-    )
-    .unwrap();
-    let read = log.read(&ReadOptions::new(2, 1, ReadBound::LogEnd));
-    assert!(matches!(
-        read,
-        Err(ReadError::Corrupt {
-            first_offset: 2,
-            next_offset: 6
-        })
-    ));
-    assert_eq!(damaged_offsets(&log), [(2, 6)]);
+fn a_gap_between_the_segments_of_a_tiered_log_is_skipped_only_if_remote_storage_lacks_it() {
+    for tiered_end in [0, 2, 4, 6] {
+        let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
+        let log = try_open(
+            Disk::new(dir.path()),
+            &super::tiering::tiered(),
+            Checkpointed::NOTHING,
+        )
+        .unwrap();
+        let read = |offset| {
+            log.read(&ReadOptions::new(offset, 1, ReadBound::LogEnd))
+                .map(|read| read.first_offset)
+        };
+        assert!(matches!(
+            (read(1), read(2), read(6)),
+            (Ok(1), Err(ReadError::RemoteUnknown), Ok(6))
+        ));
+        assert_eq!(log.segments_hash(), None);
+
+        log.set_tiered_end(tiered_end, log.truncations());
+        log.compare_gaps_with_remote(0).unwrap();
+        if tiered_end > 2 {
+            assert!(matches!(read(2), Err(ReadError::Tiered)));
+            assert_eq!((log.local_start_offset(), log.suspected_gaps()), (6, None));
+        } else {
+            assert_eq!((read(2).unwrap(), log.suspected_gaps()), (6, Some(2..=2)));
+        }
+        assert_eq!((log.log_start_offset(), damaged_offsets(&log)), (0, Vec::new()));
+    }
 }
 
 #[test]
