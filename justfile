@@ -28,7 +28,7 @@ lint:
 
 # Check that the generated protocol code is current.
 generated:
-    src/wire/generate.py --check "$(compat/lib/kafka-home.sh)"/libs/kafka-clients-*.jar
+    src/protocol/wire/generate.py --check "$(compat/lib/kafka-home.sh)"/libs/kafka-clients-*.jar
 
 # Run clippy, with warnings as errors.
 clippy:

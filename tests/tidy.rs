@@ -1,11 +1,12 @@
 //! Tests for the rules of the source tree: maximum length of functions and files, documentation at the start of every
-//! file, crates without clock and I/O, and the texts that `compat/protocol/test_deliberate_bugs.py` replaces.
+//! file, the order of the crates, and the texts that `compat/protocol/test_deliberate_bugs.py` replaces.
 //!
 //! A violation prints the rule, the file and the line. The `Cargo.toml` of each crate lists the crates that it may use.
 
 // This whole file is test code, so helper functions may panic too.
 #![allow(clippy::expect_used)]
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,19 +16,21 @@ const FUNCTION_LINES_MAX: usize = 70;
 /// Maximum length of a source file.
 const FILE_LINES_MAX: usize = 600;
 
-/// Crates that must not use the clock. Their Cargo.toml excludes tokio and kafka-protocol.
-const PURE_CRATES: &[&str] = &[
-    "base",
-    "config",
-    "storage",
-    "metadata",
-    "coordinator",
-    "security",
-    "quota",
-    "client_filter",
-    "activity",
-    "balancer",
+/// The folders of `src`, each with the other groups that its crates may use.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("core", &[]),
+    ("protocol", &["core"]),
+    ("node", &["core", "protocol"]),
+    ("client", &["core", "protocol"]),
+    ("apps", &["core", "protocol", "node", "client"]),
 ];
+
+/// Crates that use neither a clock, nor tokio, nor kafka-protocol.
+const PURE_FOLDERS: &[&str] = &["src/core/", "src/client/filter/"];
+
+fn is_pure(path: &str) -> bool {
+    PURE_FOLDERS.iter().any(|folder| path.starts_with(folder))
+}
 
 struct Source {
     path: PathBuf,
@@ -38,11 +41,6 @@ struct Source {
 }
 
 impl Source {
-    fn module(&self) -> &str {
-        let rest = self.name.strip_prefix("src/").unwrap_or("");
-        rest.split_once('/').map_or("", |(module, _)| module)
-    }
-
     fn production(&self) -> impl Iterator<Item = (usize, &str)> {
         self.lines
             .iter()
@@ -208,7 +206,7 @@ fn pure_crates_use_no_clock() {
     let mut offences = Vec::new();
     for source in sources()
         .iter()
-        .filter(|s| PURE_CRATES.contains(&s.module()) && s.name != "src/base/clock.rs")
+        .filter(|s| is_pure(&s.name) && s.name != "src/core/base/clock.rs")
     {
         for (number, line) in source.production() {
             let code = line.split("//").next().unwrap_or("");
@@ -270,12 +268,12 @@ fn unsafe_blocks_have_a_safety_comment() {
 
 /// Files with unsafe code: system calls and memory maps that no dependency offers as a safe function.
 const UNSAFE_FILES: &[&str] = &[
-    "src/base/page_cache.rs",
-    "src/broker/machine.rs",
-    "src/net/page_residency.rs",
-    "src/program/write_errors.rs",
-    "src/storage/index_file.rs",
-    "src/storage/reads.rs",
+    "src/apps/broker/machine.rs",
+    "src/apps/program/write_errors.rs",
+    "src/core/base/page_cache.rs",
+    "src/core/storage/index_file.rs",
+    "src/core/storage/reads.rs",
+    "src/node/net/page_residency.rs",
 ];
 
 #[test]
@@ -336,14 +334,84 @@ fn deliberate_bugs_match_the_source() {
     );
 }
 
+/// Returns the output of a Cargo command.
+fn cargo(arguments: &str) -> String {
+    let mut command = Command::new(env!("CARGO"));
+    let output = command
+        .arg("--offline")
+        .args(arguments.split(' '))
+        .output()
+        .expect("cargo starts");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn packages() -> Vec<serde_json::Value> {
+    let metadata: serde_json::Value =
+        serde_json::from_str(&cargo("metadata --no-deps --format-version=1")).expect("JSON");
+    metadata["packages"]
+        .as_array()
+        .expect("a list of packages")
+        .clone()
+}
+
+#[test]
+fn crates_use_only_the_groups_below_them() {
+    fn relative(path: &serde_json::Value) -> Option<&str> {
+        path.as_str()?
+            .strip_prefix(concat!(env!("CARGO_MANIFEST_DIR"), "/"))
+    }
+    fn group_of(path: &str) -> Option<&str> {
+        path.strip_prefix("src/")?.split('/').next()
+    }
+    let mut offences = Vec::new();
+    for package in packages() {
+        let manifest = relative(&package["manifest_path"]).unwrap();
+        let Some(group) = group_of(manifest) else { continue };
+        let (_, below) = GROUPS
+            .iter()
+            .find(|(name, _)| *name == group)
+            .expect("the group is in GROUPS");
+        for dependency in package["dependencies"].as_array().unwrap() {
+            let name = dependency["name"].as_str().unwrap();
+            let is_allowed = match relative(&dependency["path"]).and_then(group_of) {
+                Some(used) => used == group || below.contains(&used),
+                None => !is_pure(manifest) || !["tokio", "kafka-protocol"].contains(&name),
+            };
+            if !is_allowed {
+                offences.push(format!("{manifest}: {name}"));
+            }
+        }
+    }
+    report(
+        "See GROUPS and PURE_FOLDERS. Move the code, or let the higher crate pass in a trait.",
+        &offences,
+    );
+}
+
+#[test]
+fn cargo_run_and_cargo_test_share_one_build() {
+    let [run, test] = ["normal,build", "normal,build,dev"].map(|edges| {
+        let tree = cargo(&format!(
+            "tree --prefix=none --format={{p}}:{{f}} --edges={edges}"
+        ));
+        tree.lines()
+            .map(|line| line.trim_end_matches(" (*)").to_owned())
+            .collect::<BTreeSet<_>>()
+    });
+    report(
+        "The tests enable more features of these crates. Enable them in tests/features/Cargo.toml too.",
+        &run.difference(&test).cloned().collect::<Vec<_>>(),
+    );
+}
+
 #[test]
 fn cargo_run_selects_the_broker() {
-    let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--no-deps", "--offline", "--format-version=1"])
-        .output()
-        .unwrap();
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    let packages = metadata["packages"].as_array().unwrap();
+    let packages = packages();
     let defaults: Vec<_> = packages
         .iter()
         .filter_map(|package| package["default_run"].as_str())

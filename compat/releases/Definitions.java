@@ -48,7 +48,7 @@ public class Definitions {
         }
     }
 
-    /** Prints the rows of src/config/testdata/kafka-configs.txt. */
+    /** Prints the rows of src/core/config/testdata/kafka-configs.txt. */
     static void configs() throws Exception {
         keys("topic", configDef(LogConfig.class), name -> "-");
         Map<String, String> modes = DynamicBrokerConfig.dynamicConfigUpdateModes();

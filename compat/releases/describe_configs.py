@@ -1,4 +1,4 @@
-"""Records the DescribeConfigs responses of Apache Kafka that src/config/describe_kafka.rs expects from Ottla."""
+"""Records the DescribeConfigs responses of Apache Kafka that src/core/config/describe_kafka.rs expects from Ottla."""
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023
 

@@ -335,7 +335,7 @@ fn pushed_metrics_are_kept_only_if_telemetry_is_enabled() {
             .with_client_instance_id(subscription.client_instance_id)
             .with_subscription_id(subscription.subscription_id)
             .with_metrics(Bytes::from_static(include_bytes!(
-                "../../src/activity/testdata/push.otlp"
+                "../../src/core/activity/testdata/push.otlp"
             )));
         assert_eq!(client.call(0, &push).error_code, 0);
         let report = report(&node);

@@ -1,0 +1,208 @@
+//! Shell completion, including the names of topics, groups and profiles.
+//!
+//! The script for a shell passes the words before the cursor to `ottla complete`, which prints the candidates.
+
+use std::ffi::{OsStr, OsString};
+use std::io::{Write as _, stdout};
+use std::process::ExitCode;
+
+use clap::{Arg, CommandFactory as _, ValueEnum};
+use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete as find_candidates};
+use ottla_commands::{NameKind, names};
+
+use super::Cli;
+
+#[derive(clap::Args)]
+pub(super) struct Completion {
+    shell: Shell,
+}
+
+#[derive(clap::Args)]
+pub(super) struct Complete {
+    shell: Shell,
+    /// Words up to the cursor, with the name of the program.
+    #[arg(last = true)]
+    words: Vec<OsString>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Shell {
+    Bash,
+    Zsh,
+    Fish,
+}
+
+/// `$2` is the part of the current word before the cursor.
+const BASH: &str = r#"# Add this line to ~/.bashrc: source <(ottla completion bash)
+_ottla() {
+    local IFS=$'\n'
+    COMPREPLY=($(ottla complete bash -- "${COMP_WORDS[@]:0:COMP_CWORD}" "$2" 2>/dev/null))
+    if [[ ${COMPREPLY-} == */ ]]; then
+        compopt -o nospace 2>/dev/null
+    fi
+}
+complete -o nosort -F _ottla ottla 2>/dev/null || complete -F _ottla ottla
+"#;
+
+const ZSH: &str = r#"#compdef ottla
+# Add this line to ~/.zshrc, after compinit: source <(ottla completion zsh)
+_ottla() {
+    local -a candidates
+    candidates=("${(@f)$(ottla complete zsh -- "${(@)words[1,CURRENT-1]}" "$PREFIX" 2>/dev/null)}")
+    local -a directories=("${(@M)candidates:#*/}") others=("${(@)candidates:#(|*/)}")
+    (( $#others )) && _describe -V ottla others
+    (( $#directories )) && _describe -V directory directories -S ''
+}
+if [[ $funcstack[1] == _ottla ]]; then
+    _ottla "$@"
+else
+    compdef _ottla ottla
+fi
+"#;
+
+const FISH: &str = r#"# Run this command once: ottla completion fish > ~/.config/fish/completions/ottla.fish
+complete --command ottla --no-files --keep-order --arguments '(ottla complete fish -- (commandline --current-process --tokenize --cut-at-cursor) (commandline --current-token --cut-at-cursor) 2>/dev/null)'
+"#;
+
+pub(super) fn print_script(arguments: &Completion) -> ExitCode {
+    let script = match arguments.shell {
+        Shell::Bash => BASH,
+        Shell::Zsh => ZSH,
+        Shell::Fish => FISH,
+    };
+    print(script)
+}
+
+/// Prints the candidates for the last word, one per line.
+pub(super) fn complete(arguments: Complete) -> ExitCode {
+    let shell = arguments.shell;
+    let (words, replaced_from) = if shell == Shell::Bash {
+        join_words(arguments.words)
+    } else {
+        (arguments.words, 0)
+    };
+    let Some(last) = words.last().cloned() else {
+        return ExitCode::FAILURE;
+    };
+    let mut command = with_names(Cli::command(), &words);
+    let directory = std::env::current_dir().ok();
+    let index = words.len() - 1;
+    let candidates = find_candidates(&mut command, words, index, directory.as_deref()).unwrap_or_default();
+    let is_option = |text: &OsStr| text.as_encoded_bytes().starts_with(b"-");
+    let candidates = candidates
+        .iter()
+        .filter(|candidate| is_option(&last) || !is_option(candidate.get_value()));
+    let lines = candidates.map(|candidate| line(shell, candidate, replaced_from) + "\n");
+    print(&lines.collect::<String>())
+}
+
+fn print(text: &str) -> ExitCode {
+    match stdout().write_all(text.as_bytes()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(_) => ExitCode::FAILURE,
+    }
+}
+
+fn line(shell: Shell, candidate: &CompletionCandidate, replaced_from: usize) -> String {
+    let value = candidate.get_value().to_string_lossy();
+    let help = candidate.get_help().map(ToString::to_string);
+    let help = help.as_deref().and_then(|help| help.lines().next());
+    match (shell, help) {
+        (Shell::Bash, _) => value.get(replaced_from..).unwrap_or_default().to_owned(),
+        (Shell::Fish, Some(help)) => format!("{value}\t{help}"),
+        (Shell::Fish, None) => value.into_owned(),
+        (Shell::Zsh, Some(help)) => format!("{}:{help}", value.replace(':', "\\:")),
+        (Shell::Zsh, None) => value.replace(':', "\\:"),
+    }
+}
+
+/// Joins the words that bash has split at `:` and `=`, as in `localhost:9092`. Also returns the length of the part of
+/// the last word that bash does not replace.
+fn join_words(split: Vec<OsString>) -> (Vec<OsString>, usize) {
+    let is_separator = |word: &OsStr| word == ":" || word == "=";
+    let mut words: Vec<OsString> = Vec::new();
+    let mut follows_separator = false;
+    let mut replaced_from = 0;
+    for word in split {
+        let is_separator = is_separator(&word);
+        match words.last_mut() {
+            Some(last) if is_separator || follows_separator => {
+                replaced_from = last.len();
+                last.push(word);
+            }
+            _ => {
+                replaced_from = 0;
+                words.push(word);
+            }
+        }
+        follows_separator = is_separator;
+    }
+    (words, replaced_from)
+}
+
+/// Attaches completers to the arguments that take the name of a topic, group or profile.
+fn with_names(command: clap::Command, words: &[OsString]) -> clap::Command {
+    // `create` takes a new name, so existing names are not useful candidates.
+    if command.get_name() == "create" {
+        return command;
+    }
+    let command = command.mut_args(|argument| match name_kind(&argument) {
+        Some(kind) => {
+            let words = words.to_vec();
+            argument.add(ArgValueCandidates::new(move || name_candidates(kind, &words)))
+        }
+        None => argument,
+    });
+    command.mut_subcommands(|command| with_names(command, words))
+}
+
+fn name_kind(argument: &Arg) -> Option<NameKind> {
+    if argument.get_id() == "profile" {
+        return Some(NameKind::Profile);
+    }
+    match argument.get_value_names()?.first()?.as_str() {
+        "TOPIC" | "TOPIC[:PARTITION,...]" => Some(NameKind::Topic),
+        "GROUP" => Some(NameKind::Group),
+        _ => None,
+    }
+}
+
+/// Returns the existing names of this kind, from the cluster that the options in `words` select.
+fn name_candidates(kind: NameKind, words: &[OsString]) -> Vec<CompletionCandidate> {
+    let matches = Cli::command().ignore_errors(true).try_get_matches_from(words);
+    let matches = matches.ok();
+    let Some((_, command)) = matches.as_ref().and_then(|matches| matches.subcommand()) else {
+        return Vec::new();
+    };
+    let candidate = |name: String| {
+        // Hide internal topics until the user has typed the start of their name.
+        let is_internal = name.starts_with("__");
+        CompletionCandidate::new(name).hide(is_internal)
+    };
+    names(kind, command).into_iter().map(candidate).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_that_bash_splits_are_joined() {
+        let join = |line: &str| {
+            let (words, replaced_from) = join_words(line.split(' ').map(OsString::from).collect());
+            let words: Vec<String> = words
+                .into_iter()
+                .filter_map(|word| word.into_string().ok())
+                .collect();
+            (words.join(" "), replaced_from)
+        };
+        assert_eq!(
+            join("ottla -b localhost : 9092 topic "),
+            ("ottla -b localhost:9092 topic ".to_owned(), 0)
+        );
+        assert_eq!(
+            join("ottla topic list --output = js"),
+            ("ottla topic list --output=js".to_owned(), 9)
+        );
+    }
+}

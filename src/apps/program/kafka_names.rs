@@ -1,0 +1,221 @@
+//! Apache Kafka's names for the tools: `kafka-topics.sh ...` as a link to this program, or `ottla kafka-topics ...`.
+//!
+//! Most tools are clients and are implemented in `ottla_tools`. The ones here start, stop and prepare a node, or read its
+//! files, and correspond to Ottla's own commands.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use super::{server_stop, write_errors};
+
+/// Kafka tools that are aliases of Ottla commands.
+const COMMANDS: &[(&str, &[&str])] = &[
+    ("kafka-dump-log", &["dump-log"]),
+    ("kafka-server-start", &["serve"]),
+    (STORAGE, &[]),
+];
+const STORAGE: &str = "kafka-storage";
+/// Commands of `kafka-storage`, which are also commands of Ottla.
+const STORAGE_COMMANDS: &[&str] = &["format", "info", "random-uuid", "--help", "-h"];
+const SERVER_STOP: &str = "kafka-server-stop";
+/// Tools that leave their group when the reader of their output closes the pipe.
+const CONSUMERS: &[&str] = &[
+    "kafka-console-consumer",
+    "kafka-console-share-consumer",
+    "kafka-verifiable-consumer",
+];
+
+/// How the program was called.
+pub(super) enum Called {
+    /// As one of Apache Kafka's tools. The tool has already run and returned this exit code.
+    Tool(ExitCode),
+    /// As an Ottla command, which the caller must run with these arguments.
+    Command(Vec<String>),
+}
+
+/// Runs the tool that the program's name or its first argument names.
+pub(super) fn run(arguments: Vec<String>) -> Called {
+    let Some((tool, rest)) = tool_and_arguments(&arguments) else {
+        return Called::Command(arguments);
+    };
+    let is_storage_command = |command: &String| STORAGE_COMMANDS.contains(&command.as_str());
+    if tool == STORAGE && !rest.first().is_some_and(is_storage_command) {
+        // Reject the call, because `ottla` without a subcommand would start a node.
+        eprintln!(
+            "{STORAGE}: the first argument must be one of {}",
+            STORAGE_COMMANDS.join(", ")
+        );
+        return Called::Tool(ExitCode::FAILURE);
+    }
+    if let Some(command) = to_command(&arguments) {
+        return Called::Command(command);
+    }
+    if tool == SERVER_STOP {
+        return Called::Tool(server_stop::run(rest));
+    }
+    write_errors::report_without_stack_trace();
+    if !CONSUMERS.contains(&tool) {
+        write_errors::end_at_closed_pipe();
+    }
+    let code = ottla_tools::run(tool, rest);
+    Called::Tool(code.unwrap_or_else(|| {
+        eprintln!(
+            "{tool}: Ottla does not have this tool; `ottla install-tools --list` prints those that it has"
+        );
+        ExitCode::FAILURE
+    }))
+}
+
+/// Translates a tool that is an alias into the arguments of its Ottla command. Returns `None` for other tools, and the
+/// unchanged arguments if they name no tool.
+pub(super) fn to_command(arguments: &[String]) -> Option<Vec<String>> {
+    let Some((tool, rest)) = tool_and_arguments(arguments) else {
+        return Some(arguments.to_vec());
+    };
+    let (_, command) = COMMANDS.iter().find(|(name, _)| *name == tool)?;
+    let words = ["ottla"].iter().chain(*command).copied();
+    let mut words: Vec<String> = words.map(str::to_owned).chain(rest.iter().cloned()).collect();
+    if tool == STORAGE && rest.first().is_some_and(|command| command == "format") {
+        words.insert(2, "--print-bootstrap-metadata".to_owned());
+    }
+    Some(words)
+}
+
+fn tool_and_arguments(arguments: &[String]) -> Option<(&str, &[String])> {
+    // A name with a dot is not a tool but a configuration file, such as kafka-1.properties.
+    let is_tool = |text: &String| tool_name(text).starts_with("kafka-") && !tool_name(text).contains('.');
+    let index = arguments.iter().take(2).position(is_tool)?;
+    Some((tool_name(arguments.get(index)?), arguments.get(index + 1..)?))
+}
+
+/// Removes the directory and `.sh`.
+fn tool_name(text: &str) -> &str {
+    let name = text.rsplit('/').next().unwrap_or(text);
+    name.strip_suffix(".sh").unwrap_or(name)
+}
+
+fn names() -> Vec<&'static str> {
+    let commands = COMMANDS.iter().map(|(name, _)| *name);
+    let mut names: Vec<_> = ottla_tools::names()
+        .chain(commands)
+        .chain([SERVER_STOP])
+        .collect();
+    names.sort_unstable();
+    names
+}
+
+#[derive(clap::Args)]
+pub(super) struct InstallTools {
+    /// Directory for the links, for example /usr/local/bin.
+    #[arg(required_unless_present = "list")]
+    directory: Option<PathBuf>,
+    /// Only print the names of the tools.
+    #[arg(long)]
+    list: bool,
+}
+
+/// Creates two links for each tool, with and without `.sh`. Existing files are kept, unless they are links to another
+/// version of this program.
+pub(super) fn install(arguments: &InstallTools) -> ExitCode {
+    let Some(directory) = arguments.directory.as_ref().filter(|_| !arguments.list) else {
+        names().iter().for_each(|name| println!("{name}"));
+        return ExitCode::SUCCESS;
+    };
+    let names = names();
+    let paths = names
+        .iter()
+        .flat_map(|name| [directory.join(name), directory.join(format!("{name}.sh"))]);
+    let paths: Vec<PathBuf> = paths.collect();
+    let installed = std::env::current_exe().and_then(|program| link_all(&paths, &program));
+    match installed {
+        Ok(()) => {
+            println!("installed {} tools in {}", names.len(), directory.display());
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Creates a symlink to the program at each path. Creates none if any path is taken by an unrelated file.
+fn link_all(paths: &[PathBuf], program: &Path) -> io::Result<()> {
+    let is_own = |path: &Path| {
+        let target = fs::read_link(path).ok();
+        target.is_some_and(|target| target.file_name() == program.file_name())
+    };
+    let mut others = paths
+        .iter()
+        .filter(|path| path.symlink_metadata().is_ok() && !is_own(path));
+    if let Some(path) = others.next() {
+        let path = path.display();
+        return Err(io::Error::other(format!(
+            "{path} exists. Remove the file, or select another directory. Nothing was installed"
+        )));
+    }
+    for path in paths {
+        if let Some(directory) = path.parent() {
+            fs::create_dir_all(directory)?;
+        }
+        if is_own(path) {
+            fs::remove_file(path)?;
+        }
+        let failed = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        symlink(program, path).map_err(failed)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn command(line: &str) -> Vec<String> {
+        match run(line.split(' ').map(str::to_owned).collect()) {
+            Called::Command(arguments) => arguments,
+            Called::Tool(_) => panic!("{line}: ran a tool"),
+        }
+    }
+
+    #[test]
+    fn tools_for_nodes_are_commands() {
+        assert_eq!(
+            command("/opt/kafka/bin/kafka-server-start.sh a.properties"),
+            ["ottla", "serve", "a.properties"]
+        );
+        assert_eq!(
+            command("ottla kafka-storage random-uuid"),
+            ["ottla", "random-uuid"]
+        );
+        let file = "/etc/kafka-1.properties";
+        assert_eq!(command(&format!("ottla {file}")), ["ottla", file]);
+    }
+
+    #[test]
+    fn other_files_prevent_the_installation() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let paths = [
+            directory.path().join("kafka-acls"),
+            directory.path().join("kafka-topics"),
+        ];
+        let program = Path::new("/usr/bin/ottla");
+        fs::write(&paths[1], "").expect("written");
+        assert!(link_all(&paths, program).is_err() && !paths[0].is_symlink());
+        fs::remove_file(&paths[1]).expect("removed");
+        for _ in 0..2 {
+            assert!(link_all(&paths, program).is_ok() && paths[0].is_symlink());
+        }
+    }
+
+    #[test]
+    fn kafka_storage_does_not_start_a_node() {
+        for line in ["kafka-storage.sh", "ottla kafka-storage --config a.properties"] {
+            let called = run(line.split(' ').map(str::to_owned).collect());
+            assert!(matches!(called, Called::Tool(_)), "{line}");
+        }
+    }
+}

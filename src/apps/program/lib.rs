@@ -1,0 +1,288 @@
+//! Command line: `ottla` runs a node; each subcommand has its own file.
+//!
+//! `format`, `info` and `random-uuid` have the options and the output of `kafka-storage.sh`, so scripts only need to change the
+//! name of the program.
+
+mod banner;
+mod check;
+mod completion;
+mod config;
+mod container;
+mod demo;
+mod directories;
+mod dump_log;
+mod format;
+mod full_disk;
+mod guesses;
+mod info;
+mod kafka_names;
+mod kubernetes;
+mod log4j;
+mod log_rate_limit;
+mod logging;
+mod man;
+mod open_file_limit;
+mod ready;
+mod repair_metadata;
+mod serve;
+mod server_stop;
+mod strimzi;
+mod system_error;
+mod systemd;
+mod test_cluster;
+mod tier;
+mod write_errors;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Parser, Subcommand};
+use kafka_names::Called;
+use ottla_base::ids::{random_id, uuid_to_string};
+
+/// Error message for `-daemon`, an option of `kafka-server-start.sh`.
+const NO_DAEMON: &str = "-daemon is not supported: Ottla runs in the foreground. Use the systemd unit in docs/migration.md, or: \
+                         nohup ottla server.properties > ottla.log 2>&1 &";
+
+const EXIT_INVALID_ARGUMENTS: u8 = 2;
+
+/// Parses the arguments, runs the command, and returns the exit code.
+pub fn main() -> ExitCode {
+    let arguments: Result<Vec<String>, _> = std::env::args_os().map(OsString::into_string).collect();
+    let arguments = match arguments {
+        Ok(arguments) => arguments,
+        Err(argument) => {
+            eprintln!("error: the argument {argument:?} is not valid UTF-8");
+            return ExitCode::from(EXIT_INVALID_ARGUMENTS);
+        }
+    };
+    ottla_config::providers::set_kubernetes_reader(kubernetes::read);
+    let arguments = match kafka_names::run(arguments) {
+        Called::Tool(code) => return code,
+        Called::Command(arguments) => arguments,
+    };
+    if arguments.iter().any(|argument| argument == "-daemon") {
+        eprintln!("{NO_DAEMON}");
+        return ExitCode::FAILURE;
+    }
+    let cli = parse(arguments);
+    match cli.command.unwrap_or(Command::Serve(cli.serve)) {
+        Command::Serve(arguments) => serve::run(&arguments),
+        Command::Format(arguments) => format::run(&arguments),
+        Command::RepairMetadata(arguments) => repair_metadata::run(&arguments),
+        Command::Info(arguments) => info::run(&arguments),
+        Command::RandomUuid => {
+            println!("{}", uuid_to_string(random_id()));
+            ExitCode::SUCCESS
+        }
+        Command::DumpLog(arguments) => dump_log::run(&arguments),
+        Command::Check(arguments) => check::run(&arguments),
+        Command::Ready(arguments) => ready::run(&arguments),
+        Command::Demo(arguments) => demo::run(&arguments),
+        Command::TestCluster(arguments) => test_cluster::run(&arguments),
+        Command::InstallTools(arguments) => kafka_names::install(&arguments),
+        Command::Completion(arguments) => completion::print_script(&arguments),
+        Command::Complete(arguments) => completion::complete(arguments),
+        Command::Strimzi(command) => strimzi::run(&command),
+        Command::Man(arguments) => man::run(&arguments),
+        Command::Version => {
+            let build = if cfg!(debug_assertions) {
+                " (debug build)"
+            } else {
+                ""
+            };
+            println!("ottla {}{build}", env!("CARGO_PKG_VERSION"));
+            ExitCode::SUCCESS
+        }
+        Command::Tier(arguments) => {
+            write_errors::report_without_stack_trace();
+            write_errors::end_at_closed_pipe();
+            tier::run(arguments)
+        }
+        Command::Cluster(command) => {
+            write_errors::report_without_stack_trace();
+            // `consume` handles a closed pipe itself, because it must leave its group before it exits.
+            if !matches!(command, ottla_commands::Command::Consume(_)) {
+                write_errors::end_at_closed_pipe();
+            }
+            command.run()
+        }
+    }
+}
+
+/// Parses the arguments. A plain word that is not a file is a misspelled command, and the error suggests a similar one.
+fn parse(mut arguments: Vec<String>) -> Cli {
+    move_command_first(&mut arguments);
+    let is_word = |text: &String| text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+    let first = arguments.get(1).filter(|first| !first.starts_with('-'));
+    if first.is_some_and(|first| is_word(first) && !Path::new(first).exists()) {
+        if let Err(hint) = guesses::resolve(&mut arguments) {
+            clap::Error::raw(ErrorKind::InvalidSubcommand, hint + "\n").exit();
+        }
+        let parsed = OnlyCommands::try_parse_from(arguments);
+        let OnlyCommands { command } = parsed.unwrap_or_else(|error| without_deletion(error).exit());
+        return Cli {
+            command: Some(command),
+            serve: serve::Serve::default(),
+        };
+    }
+    Cli::parse_from(arguments)
+}
+
+/// Moves the command before the options that select a cluster, as in `ottla -b HOST:PORT topic list`.
+fn move_command_first(arguments: &mut [String]) {
+    const OPTIONS: [&str; 6] = [
+        "-b",
+        "--brokers",
+        "--bootstrap-server",
+        "--profile",
+        "-X",
+        "--set",
+    ];
+    let mut command = 1;
+    while let Some(argument) = arguments.get(command) {
+        command += match argument.split_once('=') {
+            Some((option, _)) if OPTIONS.contains(&option) => 1,
+            None if OPTIONS.contains(&argument.as_str()) => 2,
+            _ => break,
+        };
+    }
+    if let Some(words) = arguments.get_mut(1..=command) {
+        words.rotate_right(1);
+    }
+}
+
+/// Removes the suggestions from clap's error for an unknown command if they include `delete`.
+fn without_deletion(mut error: clap::Error) -> clap::Error {
+    let suggested = match error.get(ContextKind::SuggestedSubcommand) {
+        Some(ContextValue::Strings(names)) => names.as_slice(),
+        Some(ContextValue::String(name)) => std::slice::from_ref(name),
+        _ => &[],
+    };
+    if suggested.iter().any(|name| name == "delete") {
+        error.remove(ContextKind::SuggestedSubcommand);
+    }
+    error
+}
+
+#[derive(Parser)]
+#[command(name = "ottla", version)]
+struct OnlyCommands {
+    #[command(subcommand)]
+    command: Command,
+}
+
+const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 no broker can be reached, 4 declined by the user";
+
+/// A Kafka-compatible broker in a single binary. Runs a node if no command is given.
+#[derive(Parser)]
+#[command(name = "ottla", version, args_conflicts_with_subcommands = true, after_help = EXIT_CODES)]
+struct Cli {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    serve: serve::Serve,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Run a node (the default).
+    Serve(serve::Serve),
+    /// Run a temporary cluster with the traffic of a small shop, to try the web console.
+    Demo(demo::Demo),
+    /// Format the log directories of a node, like kafka-storage.sh format.
+    Format(format::Format),
+    /// Repair damaged KRaft files of a stopped node, if its start asks for that.
+    RepairMetadata(repair_metadata::RepairMetadata),
+    /// Show the metadata of the log directories. For a running cluster, use 'ottla cluster info'.
+    Info(info::Info),
+    /// Generate a random id for a cluster or a directory.
+    RandomUuid,
+    /// Print the contents of log segments, indexes and snapshots, like kafka-dump-log.sh.
+    DumpLog(dump_log::DumpLog),
+    /// Check whether a node would start, and whether a running one can be reached.
+    Check(serve::Serve),
+    /// Check whether the broker on this machine, or another one, responds to clients.
+    Ready(ready::Ready),
+    /// Run a temporary cluster with fault injection for a test suite, until standard input closes.
+    TestCluster(test_cluster::TestCluster),
+    /// Install Apache Kafka's command line tools as links to this program.
+    InstallTools(kafka_names::InstallTools),
+    /// Print the script that completes commands in a shell.
+    Completion(completion::Completion),
+    /// Complete a command. The scripts of `completion` call this.
+    #[command(hide = true)]
+    Complete(completion::Complete),
+    /// Run a node in a pod of Strimzi. The scripts of the image ottla:strimzi call this.
+    #[command(hide = true, subcommand)]
+    Strimzi(strimzi::Strimzi),
+    /// Write the man pages into a directory.
+    Man(man::Man),
+    /// Print the version.
+    Version,
+    #[command(flatten)]
+    Cluster(ottla_commands::Command),
+    /// Show the state of tiered storage, check its objects, and restore topics from them.
+    #[command(after_help = tier::EXAMPLES)]
+    Tier(tier::Tier),
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn misspelled_commands_are_not_taken_for_files() {
+        let error = OnlyCommands::try_parse_from(["ottla", "tpic", "list"])
+            .err()
+            .expect("an error");
+        assert!(error.to_string().contains("'topic'"), "{error}");
+    }
+
+    #[test]
+    fn deletion_is_not_suggested() {
+        let error = OnlyCommands::try_parse_from(["ottla", "topic", "delet-leaders"]).err();
+        let error = error.map(|error| without_deletion(error).to_string());
+        assert!(error.is_some_and(|error| !error.contains("'delete'")));
+    }
+
+    #[test]
+    fn serving_needs_no_subcommand() {
+        let cli = Cli::try_parse_from(["ottla", "server.properties", "--override", "a=b"]).expect("parsed");
+        assert!(cli.command.is_none());
+        assert_eq!(cli.serve.overrides(), [("a".to_owned(), "b".to_owned())]);
+        let cli = Cli::try_parse_from(["ottla"]).expect("parsed");
+        assert!(cli.serve.file().is_none());
+    }
+
+    #[test]
+    fn format_has_the_options_of_kafka_storage() {
+        let words = "ottla format -t abc -c s.properties -s -g -r 4.3 -f group.version=1 --feature a=2 -S x";
+        assert!(Cli::try_parse_from(words.split(' ')).is_ok());
+        let both = "ottla format -t abc -c s.properties -s -N";
+        assert!(
+            Cli::try_parse_from(both.split(' ')).is_err(),
+            "one kind of quorum at a time"
+        );
+    }
+
+    #[test]
+    fn connection_options_can_precede_the_command() {
+        let parsed = |words: &str| parse(words.split(' ').map(str::to_owned).collect()).command;
+        assert!(matches!(
+            parsed("ottla -b host:1 -X a=b --profile=c topic list"),
+            Some(Command::Cluster(_))
+        ));
+        assert!(matches!(parsed("ottla -b host:1 ready"), Some(Command::Ready(_))));
+        assert!(matches!(parsed("ottla version"), Some(Command::Version)));
+    }
+}

@@ -1,0 +1,171 @@
+//! `ottla tier`: tiered storage. `check` and `restore` access the store directly, with the settings of a broker.
+
+mod check;
+mod metadata_topic;
+mod restore;
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use clap::{Args, Subcommand};
+use ottla_client::{Client, println};
+use ottla_client_operations::tiering::{self, TierStatus};
+use ottla_commands::{CommandError, Connection, Output, Table, block_on, fail_if_any};
+use ottla_tier::{RemoteStore, TierError};
+
+use super::config;
+use super::container::Container;
+
+pub(super) const EXAMPLES: &str = "\
+Tiered storage needs ottla.tiered.url on all brokers, and remote.storage.enable=true on a topic.
+
+Examples:
+  ottla tier status
+  ottla tier check --server-config server.properties
+  ottla tier restore --override ottla.tiered.url=s3://bucket/prefix
+  ottla tier restore orders --server-config server.properties";
+
+#[derive(Args)]
+pub(super) struct Tier {
+    #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
+    connection: Connection,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Show the local and the remote size of the tiered topics, and the work that waits for the store or a transaction.
+    Status {
+        /// Default: all tiered topics.
+        topics: Vec<String>,
+    },
+    /// Find missing and orphaned objects in the store. Changes nothing.
+    Check(check::Check),
+    /// Create a topic from the segments in the store, or list the topics that are there.
+    Restore(restore::Restore),
+}
+
+/// The options that select the store.
+#[derive(Args)]
+#[command(next_help_heading = "Store")]
+struct StoreOptions {
+    /// Configuration file of a broker. In a container, the default is its environment.
+    #[arg(short = 's', long, value_name = "server.properties")]
+    server_config: Option<std::path::PathBuf>,
+    /// Set or override a setting of the broker, such as ottla.tiered.url. Can be repeated.
+    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = config::parse_override)]
+    overrides: Vec<(String, String)>,
+}
+
+impl StoreOptions {
+    fn open(&self) -> Result<RemoteStore, CommandError> {
+        let container = (self.server_config.is_none() && Container::is_image()).then(Container::of_process);
+        let container = container.unwrap_or_default();
+        let file = self.server_config.as_deref().or(container.file.as_deref());
+        let config = config::load_with(file, &self.overrides, &container.settings);
+        let config = config.map_err(|error| CommandError::Usage(error.to_string()))?;
+        let store =
+            RemoteStore::open_for_tool(&config).map_err(|error| CommandError::Usage(error.to_string()))?;
+        store.ok_or_else(|| {
+            CommandError::Usage("select the store with --server-config FILE of a broker, or with --override ottla.tiered.url=URL".to_owned())
+        })
+    }
+}
+
+pub(super) fn run(
+    Tier {
+        output,
+        connection,
+        verb,
+    }: Tier,
+) -> ExitCode {
+    let permissions = match verb {
+        Verb::Status { .. } => "describe on cluster",
+        Verb::Check(_) => "read on topic:__remote_log_metadata; describe on the topics",
+        Verb::Restore(_) => {
+            "read and write on topic:__remote_log_metadata; create, read, describe-configs and alter-configs on the topic; describe and alter on cluster"
+        }
+    };
+    let result = block_on(async {
+        match verb {
+            Verb::Status { topics } => status(&connection.connect().await?, &topics, output).await,
+            Verb::Check(check) => check.run(Arc::new(connection.connect().await?), output).await,
+            Verb::Restore(restore) => restore.run(&connection, output).await,
+        }
+    });
+    CommandError::report(result, permissions)
+}
+
+async fn status(client: &Client, topics: &[String], output: Output) -> Result<(), CommandError> {
+    let mut status = tiering::status(client).await?;
+    status
+        .topics
+        .retain(|found| topics.is_empty() || topics.contains(&found.topic));
+    let unknown = topics
+        .iter()
+        .filter(|name| status.topics.iter().all(|found| found.topic != **name));
+    let mut errors: Vec<_> = unknown
+        .map(|name| format!("no broker reports a tiered topic {name}"))
+        .collect();
+    if errors.is_empty() || !status.topics.is_empty() {
+        output.print(&status, || print_status(&status))?;
+    }
+    errors.extend(status.topics.iter().filter_map(|topic| topic.error.clone()));
+    let closed = status.topics.iter().filter(|topic| topic.is_closed);
+    errors.extend(closed.map(|found| {
+        format!(
+            "{} rejects all records. If its restore was interrupted, run 'ottla tier restore' again",
+            found.topic
+        )
+    }));
+    let unchecked = status.unchecked.iter();
+    errors.extend(
+        unchecked.map(|(broker, why)| format!("the partitions of broker {broker} are missing: {why}")),
+    );
+    fail_if_any(&errors)
+}
+
+fn print_status(status: &TierStatus) {
+    if status.topics.is_empty() && status.unchecked.is_empty() {
+        return println!(
+            "No topic uses tiered storage. With ottla.tiered.url on all brokers, enable it with: ottla config set topic/NAME remote.storage.enable=true"
+        );
+    }
+    Table::new(&status.topics)
+        .column("TOPIC", |row| &row.topic)
+        .column("PARTITIONS", |row| row.partitions)
+        .column("LOCAL", |row| size(row.local_bytes))
+        .column("REMOTE", |row| size(row.remote_bytes))
+        .column("REMOTE SEGMENTS", |row| row.remote_segments)
+        .column("COPY LAG", |row| size(row.copy_lag_bytes))
+        .column("STATE", |row| match row.error {
+            Some(_) => "failing",
+            None if row.is_closed => "closed",
+            None if !row.waits.is_empty() => "waiting",
+            None => "ok",
+        })
+        .print();
+    for topic in &status.topics {
+        for wait in topic
+            .waits
+            .iter()
+            .filter(|wait| topic.error.as_ref() != Some(&wait.message))
+        {
+            match wait.partitions {
+                0 | 1 => println!("{}", wait.message),
+                all => println!("{} ({all} partitions wait)", wait.message),
+            }
+        }
+    }
+}
+
+fn size(bytes: u64) -> String {
+    ottla_commands::size(i64::try_from(bytes).unwrap_or(i64::MAX))
+}
+
+fn failed(error: TierError) -> CommandError {
+    CommandError::Failed(error.to_string())
+}

@@ -1,0 +1,21 @@
+//! Runs one of the tools without the broker, which builds much faster than the whole program:
+//!
+//! ```text
+//! cargo run -p ottla-tools --example tool -- kafka-topics --bootstrap-server localhost:9092 --list
+//! ```
+
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    let mut arguments = std::env::args().skip(1);
+    let name = arguments.next().unwrap_or_default();
+    let arguments: Vec<String> = arguments.collect();
+    if name == "install-tools" {
+        ottla_tools::names().for_each(|name| println!("{name}"));
+        return ExitCode::SUCCESS;
+    }
+    ottla_tools::run(&name, &arguments).unwrap_or_else(|| {
+        eprintln!("unknown tool {name}");
+        ExitCode::FAILURE
+    })
+}

@@ -1,0 +1,377 @@
+//! `.txnindex`: aborted transactions whose marker is in the segment.
+//!
+//! ```text
+//! entry: i16 version 0 | i64 producer id | i64 first offset | i64 last offset (the marker) | i64 last stable offset
+//! ```
+//! The file is created with the first abort. Fetches with `read_committed` return all aborted transactions that overlap
+//! their records; the last stable offset of an entry shows when later segments cannot contain another one.
+
+#![deny(clippy::indexing_slicing)]
+
+use std::io::IoSlice;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::RwLock;
+use thiserror::Error;
+
+use crate::disk::Durability;
+use crate::error::{Result, StorageError};
+use crate::names::FileKind;
+use crate::partition_dir::{LazyFile, PartitionDir};
+use crate::reads::{self, Blocking};
+
+pub const ENTRY_BYTES: usize = 34;
+const VERSION: i16 = 0;
+/// Number of entries per read.
+const ENTRIES_PER_READ: u64 = 64;
+
+/// An aborted transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AbortedTxn {
+    pub producer_id: i64,
+    pub first_offset: i64,
+    pub last_offset: i64,
+    pub last_stable_offset: i64,
+}
+
+#[derive(Debug, Error)]
+#[error("an entry has an unknown version")]
+pub struct UnknownVersionError;
+
+impl AbortedTxn {
+    /// Returns the entries of both lists in the order of their markers. If both have one for a marker, `preferred` is used.
+    pub(crate) fn merged(mut preferred: Vec<Self>, other: Vec<Self>) -> Vec<Self> {
+        preferred.extend(other);
+        preferred.sort_by_key(|txn| txn.last_offset);
+        preferred.dedup_by_key(|txn| txn.last_offset);
+        preferred
+    }
+
+    pub fn encode(&self) -> [u8; ENTRY_BYTES] {
+        let mut out = [0; ENTRY_BYTES];
+        let (version, fields) = out.split_at_mut(2);
+        version.copy_from_slice(&VERSION.to_be_bytes());
+        let values = [
+            self.producer_id,
+            self.first_offset,
+            self.last_offset,
+            self.last_stable_offset,
+        ];
+        for (to, value) in fields.chunks_exact_mut(8).zip(values) {
+            to.copy_from_slice(&value.to_be_bytes());
+        }
+        out
+    }
+
+    pub fn decode(entry: &[u8; ENTRY_BYTES]) -> Result<Self, UnknownVersionError> {
+        let (version, fields) = entry.split_at(2);
+        if version != VERSION.to_be_bytes() {
+            return Err(UnknownVersionError);
+        }
+        let mut values = fields.chunks_exact(8).map(|field| {
+            let mut bytes = [0; 8];
+            bytes.copy_from_slice(field);
+            i64::from_be_bytes(bytes)
+        });
+        let mut next = || values.next().unwrap_or(-1);
+        Ok(Self {
+            producer_id: next(),
+            first_offset: next(),
+            last_offset: next(),
+            last_stable_offset: next(),
+        })
+    }
+}
+
+pub struct TxnIndex {
+    file: LazyFile,
+    size_bytes: AtomicU64,
+    /// Checksum of each entry that this process has written or loaded. The file has none, and a wrong entry exposes aborted records.
+    checksums: RwLock<Vec<u16>>,
+    /// Whether the entries are known to differ from the markers.
+    pub(crate) is_wrong: AtomicBool,
+}
+
+impl TxnIndex {
+    pub(crate) fn new(partition_dir: Arc<PartitionDir>, base_offset: i64, exists: bool) -> Self {
+        let file = LazyFile::new(partition_dir, FileKind::TxnIndex, base_offset);
+        let size_bytes = if exists { file.size_on_disk() } else { 0 };
+        Self {
+            file,
+            size_bytes: AtomicU64::new(size_bytes),
+            checksums: RwLock::default(),
+            is_wrong: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn file(&self) -> &LazyFile {
+        &self.file
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.size_bytes.load(Ordering::Acquire) == 0
+    }
+
+    pub(crate) fn append(&self, txn: &AbortedTxn) -> Result<()> {
+        let size = self.size_bytes.load(Ordering::Acquire);
+        let file = self.file.open_or_create()?;
+        let entry = txn.encode();
+        let path = || self.file.path();
+        let parts = &mut [IoSlice::new(&entry)];
+        self.file.dir.disk.write_at(&file, &path, size, parts)?;
+        self.remember(size / ENTRY_BYTES as u64, [txn]);
+        self.size_bytes
+            .store(size + ENTRY_BYTES as u64, Ordering::Release);
+        Ok(())
+    }
+
+    /// Returns all entries in the order of their markers. Fails if the file is incomplete.
+    pub fn entries(&self) -> Result<Vec<AbortedTxn>> {
+        let size = self.size_bytes.load(Ordering::Acquire);
+        if !size.is_multiple_of(ENTRY_BYTES as u64) {
+            let what = "its size is not a multiple of an entry's";
+            return Err(StorageError::corrupt(&self.file.path(), what));
+        }
+        self.read(0, size / ENTRY_BYTES as u64, Blocking::Allowed)
+    }
+
+    /// Reads `count` entries starting at index `first`.
+    fn read(&self, first: u64, count: u64, blocking: Blocking) -> Result<Vec<AbortedTxn>> {
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        let path = self.file.path();
+        let damaged = |what: &str| StorageError::corrupt(&path, what);
+        let size = usize::try_from(count * ENTRY_BYTES as u64).map_err(|_| damaged("it is too large"))?;
+        let mut bytes = vec![0; size];
+        let file = self.file.open(blocking)?;
+        reads::read_exact_at(&file, &mut bytes, first * ENTRY_BYTES as u64, blocking)
+            .map_err(StorageError::read(&path))?;
+        let (entries, _) = bytes.as_chunks::<ENTRY_BYTES>();
+        let checksums = self.checksums.read();
+        let known = checksums.iter().skip(first as usize);
+        if known.zip(entries).any(|(known, entry)| *known != checksum(entry)) {
+            return Err(damaged("an entry has changed"));
+        }
+        entries
+            .iter()
+            .map(|entry| AbortedTxn::decode(entry).map_err(|error| damaged(&error.to_string())))
+            .collect()
+    }
+
+    /// Replaces the checksums from index `first` on, if those before it are known.
+    fn remember<'a>(&self, first: u64, entries: impl IntoIterator<Item = &'a AbortedTxn>) {
+        let mut checksums = self.checksums.write();
+        if checksums.len() as u64 >= first {
+            checksums.truncate(first as usize);
+            checksums.extend(entries.into_iter().map(|txn| checksum(&txn.encode())));
+        }
+    }
+
+    /// Index of the first entry whose marker is at or after `offset`. Entries are sorted by marker offset.
+    fn first_ending_at_or_after(&self, offset: i64, count: u64, blocking: Blocking) -> Result<u64> {
+        let (mut low, mut high) = (0, count);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let is_before = self
+                .read(middle, 1, blocking)?
+                .first()
+                .is_some_and(|txn| txn.last_offset < offset);
+            if is_before {
+                low = middle + 1
+            } else {
+                high = middle
+            }
+        }
+        Ok(low)
+    }
+
+    /// Adds the transactions that overlap `[from, upper)` to `found`. Returns true if later segments cannot contain
+    /// more.
+    pub fn collect(
+        &self,
+        from: i64,
+        upper: i64,
+        found: &mut Vec<AbortedTxn>,
+        blocking: Blocking,
+    ) -> Result<bool> {
+        if self.is_wrong.load(Ordering::Acquire) {
+            return Err(StorageError::WrongTxnIndex);
+        }
+        let count = self.size_bytes.load(Ordering::Acquire) / ENTRY_BYTES as u64;
+        // Skip the transactions that ended before `from`.
+        let mut next = self.first_ending_at_or_after(from, count, blocking)?;
+        while next < count {
+            let entries = self.read(next, ENTRIES_PER_READ.min(count - next), blocking)?;
+            next += ENTRIES_PER_READ;
+            for txn in entries {
+                if txn.last_offset >= from && txn.first_offset < upper {
+                    found.push(txn);
+                }
+                // A last stable offset above the marker may be damaged, so it does not end the search.
+                if (upper..=txn.last_offset + 1).contains(&txn.last_stable_offset) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Validates an index that recovery does not rebuild: the last entry must be complete, and marker offsets must
+    /// increase and be within the segment.
+    pub fn sanity_check(&self) -> Result<()> {
+        let (mut last, entries) = (i64::MIN, self.entries()?);
+        self.remember(0, &entries);
+        for txn in entries {
+            if txn.last_offset < self.file.base_offset || txn.last_offset <= last {
+                let what = format!("the abort at offset {} is out of order", txn.last_offset);
+                return Err(StorageError::corrupt(&self.file.path(), what));
+            }
+            // In the log of an Apache Kafka follower, the last stable offset may be far above the marker.
+            let is_possible = txn.producer_id >= 0
+                && (0..=txn.last_offset).contains(&txn.first_offset)
+                && txn.last_stable_offset >= 0;
+            if !is_possible {
+                let what = format!("the abort at offset {} has invalid values", txn.last_offset);
+                return Err(StorageError::corrupt(&self.file.path(), what));
+            }
+            last = txn.last_offset;
+        }
+        Ok(())
+    }
+
+    /// Removes the entries whose marker is at or after `offset`.
+    pub(crate) fn truncate_to(&self, offset: i64) -> Result<()> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        let kept = self
+            .entries()?
+            .iter()
+            .filter(|txn| txn.last_offset < offset)
+            .count();
+        let size = (kept * ENTRY_BYTES) as u64;
+        let file = self.file.open(Blocking::Allowed)?;
+        self.size_bytes.store(size, Ordering::Release);
+        self.file.dir.disk.truncate(&file, &self.file.path(), size)
+    }
+
+    /// Replaces the file atomically if it differs from the rebuilt entries. Recovery never empties it, because an empty index
+    /// is valid: after a crash, the aborted records would be served as committed.
+    pub(crate) fn replace(&self, rebuilt: &[AbortedTxn], durability: Durability) -> Result<()> {
+        if self.entries().is_ok_and(|entries| entries == rebuilt) {
+            return Ok(());
+        }
+        self.remember(0, []);
+        let bytes: Vec<u8> = rebuilt.iter().flat_map(AbortedTxn::encode).collect();
+        self.file
+            .dir
+            .disk
+            .replace_with(&self.file.path(), &bytes, durability)?;
+        self.file.close();
+        self.size_bytes.store(bytes.len() as u64, Ordering::Release);
+        self.remember(0, rebuilt);
+        Ok(())
+    }
+}
+
+fn checksum(entry: &[u8; ENTRY_BYTES]) -> u16 {
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, entry) as u16
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::Disk;
+
+    fn txn(producer_id: i64, first_offset: i64, last_offset: i64, last_stable_offset: i64) -> AbortedTxn {
+        AbortedTxn {
+            producer_id,
+            first_offset,
+            last_offset,
+            last_stable_offset,
+        }
+    }
+
+    fn index(dir: &std::path::Path) -> TxnIndex {
+        TxnIndex::new(PartitionDir::new(Arc::new(Disk::new(dir)), dir), 0, true)
+    }
+
+    #[test]
+    fn the_bytes_are_kafkas() {
+        let golden = include_bytes!("../../../tests/golden/storage/txnindex.bin");
+        let dir = tempfile::tempdir().unwrap();
+        let (one, two) = (txn(8, 1, 6, 0), txn(7, 8, 9, 10));
+        let written = index(dir.path());
+        written.append(&one).unwrap();
+        written.append(&two).unwrap();
+        assert_eq!(std::fs::read(written.file().path()).unwrap(), golden);
+        assert_eq!(index(dir.path()).entries().unwrap(), [one, two]);
+    }
+
+    #[test]
+    fn collects_overlapping_transactions() {
+        let dir = tempfile::tempdir().unwrap();
+        let index = index(dir.path());
+        for entry in [txn(1, 0, 9, 10), txn(2, 12, 20, 15), txn(3, 15, 30, 31)] {
+            index.append(&entry).unwrap();
+        }
+        let ids = |from, upper| {
+            let mut found = vec![];
+            let done = index.collect(from, upper, &mut found, Blocking::Allowed).unwrap();
+            (found.iter().map(|t| t.producer_id).collect::<Vec<_>>(), done)
+        };
+        assert_eq!(ids(0, 10), (vec![1], true));
+        assert_eq!(ids(10, 14), (vec![2], true));
+        assert_eq!(ids(5, 40), (vec![1, 2, 3], false));
+        index.truncate_to(30).unwrap();
+        assert_eq!(ids(5, 40), (vec![1, 2], false));
+    }
+
+    #[test]
+    fn searches_equal_a_full_scan() {
+        let dir = tempfile::tempdir().unwrap();
+        let index = index(dir.path());
+        let all: Vec<AbortedTxn> = (0..300i64)
+            .map(|n| txn(n, n * 10 - n % 7 * 5, n * 10 + 9, n * 10 - n % 5 * 8))
+            .collect();
+        all.iter().for_each(|entry| index.append(entry).unwrap());
+        for from in (0..3020).step_by(7) {
+            for upper in [from + 1, from + 33, from + 900, 4000] {
+                let mut found = vec![];
+                let is_done = index.collect(from, upper, &mut found, Blocking::Allowed).unwrap();
+                let stop = all.iter().position(|txn| txn.last_stable_offset >= upper);
+                let seen = &all[..stop.map_or(all.len(), |at| at + 1)];
+                let overlaps = |txn: &&AbortedTxn| txn.last_offset >= from && txn.first_offset < upper;
+                let expected: Vec<AbortedTxn> = seen.iter().filter(overlaps).copied().collect();
+                assert_eq!((found, is_done), (expected, stop.is_some()), "{from} {upper}");
+            }
+        }
+    }
+
+    #[test]
+    fn impossible_entries_are_an_error() {
+        for entry in [txn(-5, 0, 9, 10), txn(1, 256, 9, 10), txn(1, 0, 9, -1)] {
+            let dir = tempfile::tempdir().unwrap();
+            let index = index(dir.path());
+            index.append(&entry).unwrap();
+            assert!(index.sanity_check().is_err(), "{entry:?}");
+        }
+    }
+
+    #[test]
+    fn the_last_stable_offset_may_be_above_the_marker() {
+        let dir = tempfile::tempdir().unwrap();
+        let index = index(dir.path());
+        index.append(&txn(1, 0, 9, 266)).unwrap();
+        index.sanity_check().unwrap();
+    }
+
+    #[test]
+    fn a_torn_file_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("00000000000000000000.txnindex"), [0; 40]).unwrap();
+        assert!(index(dir.path()).sanity_check().is_err());
+    }
+}

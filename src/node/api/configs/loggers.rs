@@ -1,0 +1,362 @@
+//! The log levels of this process, as Kafka's broker loggers (KIP-412): `root`, the modules of Ottla, and Kafka's best-known loggers.
+//!
+//! Logger names are module paths with dots, because Kafka's tools do not allow colons in a key: `ottla.net` is the crate `ottla_net`.
+//! The names of Kafka's loggers are mapped to the modules that log the same events (`KAFKA_LOGGERS`).
+//!
+//! Log levels apply to the whole process, until it ends. `cli` installs the function that changes them. Without it, levels are stored
+//! but have no effect.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+use parking_lot::Mutex;
+use tracing::level_filters::LevelFilter;
+
+use crate::request_log;
+
+/// The root logger, from which all other loggers inherit their level.
+pub const ROOT: &str = "root";
+
+/// Target of the console's audit lines. No log level turns them off.
+pub const AUDIT_TARGET: &str = "ottla_console::audit";
+
+/// Log levels of Kafka.
+pub const LEVELS: &[&str] = &["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
+
+/// Crates that write log lines. `ottla.coordinator` includes `coordinator_runtime`, because filters match the beginning of a
+/// target.
+const MODULES: &[&str] = &[
+    "kafka_protocol",
+    "ottla",
+    "ottla.api",
+    "ottla.broker",
+    "ottla.cli",
+    "ottla.console",
+    "ottla.coordinator",
+    "ottla.credentials",
+    "ottla.kraft",
+    "ottla.net",
+    "ottla.peers",
+    "ottla.replica",
+    "ottla.storage",
+    "tokio",
+];
+
+/// Logs every request at DEBUG. As in Kafka's `log4j2.yaml` it has a level of its own, so that `root=DEBUG` does not turn it on.
+const REQUEST_LOGGER: &str = "kafka.request.logger";
+const REQUEST_LOGGER_LEVEL: &str = "WARN";
+
+/// Kafka's loggers and the modules that log their events: the loggers in Kafka's `log4j2.yaml`, and packages that operators debug.
+const KAFKA_LOGGERS: &[(&str, &[&str])] = &[
+    ("kafka", &["ottla"]),
+    ("kafka.authorizer.logger", &["ottla.api.authorizer"]),
+    ("kafka.controller", CONTROLLER),
+    ("kafka.log.LogCleaner", CLEANER),
+    ("kafka.network", &["ottla.net"]),
+    ("kafka.network.RequestChannel$", &[REQUEST_LOGGER]),
+    ("kafka.server.KafkaApis", &["ottla.api"]),
+    ("kafka.server.ReplicaManager", &["ottla.replica"]),
+    ("org.apache.kafka", &["ottla"]),
+    ("org.apache.kafka.controller", CONTROLLER),
+    ("org.apache.kafka.coordinator", &["ottla.coordinator"]),
+    ("org.apache.kafka.raft", &["ottla.kraft.metadata_log"]),
+    ("org.apache.kafka.storage", &["ottla.storage"]),
+    ("org.apache.kafka.storage.internals.log.LogCleaner", CLEANER),
+    (
+        "state.change.logger",
+        &["ottla.replica", "ottla.kraft.metadata_publisher"],
+    ),
+];
+const CONTROLLER: &[&str] = &["ottla.kraft.controller_loop"];
+const CLEANER: &[&str] = &["ottla.storage.cleaner", "ottla.replica.log_cleaner"];
+
+/// Returns the modules of one of Kafka's loggers, or the module with this name.
+fn modules_of(name: &str) -> Vec<&str> {
+    match KAFKA_LOGGERS.iter().find(|(logger, _)| *logger == name) {
+        Some((_, modules)) => modules.to_vec(),
+        None => vec![name],
+    }
+}
+
+/// Prepends the default level of the request logger to the user's directives, which can override it.
+pub fn with_request_logger(directives: &str) -> String {
+    format!(
+        "error,{}={REQUEST_LOGGER_LEVEL},{directives}",
+        request_log::TARGET
+    )
+}
+
+type Reload = Box<dyn Fn(&str) -> bool + Send + Sync>;
+
+struct Loggers {
+    levels: Mutex<Levels>,
+    reload: Reload,
+}
+
+static LOGGERS: OnceLock<Loggers> = OnceLock::new();
+
+/// Installs the callback that changes the log levels: `reload` takes filter directives. Only the first call has an
+/// effect.
+pub fn install(directives: &str, reload: impl Fn(&str) -> bool + Send + Sync + 'static) {
+    let levels = Mutex::new(Levels::from_directives(directives));
+    let _ = LOGGERS.set(Loggers {
+        levels,
+        reload: Box::new(reload),
+    });
+}
+
+fn loggers() -> &'static Loggers {
+    LOGGERS.get_or_init(|| Loggers {
+        levels: Mutex::default(),
+        reload: Box::new(|_| true),
+    })
+}
+
+/// Returns all loggers with their effective levels.
+pub fn all() -> BTreeMap<String, &'static str> {
+    loggers().levels.lock().all()
+}
+
+pub fn exists(name: &str) -> bool {
+    name == ROOT || loggers().levels.lock().all().contains_key(name)
+}
+
+/// Sets the level of a logger, or removes it with `None`. Returns false on failure.
+pub fn set(name: &str, level: Option<&'static str>) -> bool {
+    let loggers = loggers();
+    let mut levels = loggers.levels.lock();
+    levels.set(name, level);
+    (loggers.reload)(&levels.directives())
+}
+
+/// Replaces all levels with those of these loggers. Returns the loggers whose name or level is unknown.
+pub fn replace(named: &[(&str, &str)]) -> Vec<String> {
+    let (new, ignored) = Levels::of_loggers(named);
+    let loggers = loggers();
+    let mut levels = loggers.levels.lock();
+    *levels = new;
+    (loggers.reload)(&levels.directives());
+    ignored
+}
+
+/// Explicitly set levels by logger.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Levels {
+    root: &'static str,
+    own: BTreeMap<String, &'static str>,
+}
+
+impl Default for Levels {
+    fn default() -> Self {
+        Self {
+            root: "INFO",
+            own: BTreeMap::from([(REQUEST_LOGGER.to_owned(), REQUEST_LOGGER_LEVEL)]),
+        }
+    }
+}
+
+impl Levels {
+    /// Parses directives such as `info,ottla_net=debug`. Directives for spans or fields are ignored here; only the
+    /// filter handles them.
+    fn from_directives(text: &str) -> Self {
+        let mut levels = Self {
+            root: "ERROR",
+            ..Self::default()
+        };
+        for directive in text.split(',').map(str::trim) {
+            match directive.split_once('=') {
+                Some((target, level)) => {
+                    if let Some(level) = level_named(level) {
+                        levels.own.insert(logger_of(target), level);
+                    }
+                }
+                None => levels.root = level_named(directive).unwrap_or(levels.root),
+            }
+        }
+        levels
+    }
+
+    /// Several of Kafka's loggers can stand for one module, which gets the most verbose of their levels.
+    fn of_loggers(named: &[(&str, &str)]) -> (Self, Vec<String>) {
+        let (mut levels, mut valid, mut ignored) = (Self::default(), Vec::new(), Vec::new());
+        let known = levels.all();
+        for &(name, level) in named {
+            match level_named(level).filter(|_| known.contains_key(name) || name.starts_with("ottla.")) {
+                Some(level) => valid.push((name, level)),
+                None => ignored.push(name.to_owned()),
+            }
+        }
+        valid.sort_by_key(|(_, level)| filter_level(level).parse::<LevelFilter>().ok());
+        for (name, level) in valid {
+            levels.set(name, Some(level));
+        }
+        (levels, ignored)
+    }
+
+    fn set(&mut self, name: &str, level: Option<&'static str>) {
+        match (name, level) {
+            (ROOT, Some(level)) => self.root = level,
+            (ROOT, None) => {}
+            (name, level) => {
+                for module in modules_of(name) {
+                    let initial = (module == REQUEST_LOGGER).then_some(REQUEST_LOGGER_LEVEL);
+                    match level.or(initial) {
+                        Some(level) => self.own.insert(module.to_owned(), level),
+                        None => self.own.remove(module),
+                    };
+                }
+            }
+        }
+    }
+
+    fn all(&self) -> BTreeMap<String, &'static str> {
+        let names = MODULES.iter().copied().chain(self.own.keys().map(String::as_str));
+        let mut all: BTreeMap<_, _> = names
+            .map(|name| (name.to_owned(), self.effective_level(name)))
+            .collect();
+        let of_kafka = KAFKA_LOGGERS.iter().filter_map(|(name, modules)| {
+            let level = self.effective_level(modules.first()?);
+            Some(((*name).to_owned(), level))
+        });
+        all.extend(of_kafka);
+        all.insert(ROOT.to_owned(), self.root);
+        all
+    }
+
+    /// Returns the level of the logger or of its nearest parent that has one.
+    fn effective_level(&self, name: &str) -> &'static str {
+        let mut at = Some(name);
+        while let Some(name) = at {
+            if let Some(level) = self.own.get(name) {
+                return level;
+            }
+            at = name.rsplit_once('.').map(|(parent, _)| parent);
+        }
+        self.root
+    }
+
+    fn directives(&self) -> String {
+        let own = self
+            .own
+            .iter()
+            .map(|(name, level)| format!("{}={}", target_of(name), filter_level(level)));
+        let all: Vec<String> = std::iter::once(filter_level(self.root).to_owned())
+            .chain(own)
+            .collect();
+        all.join(",")
+    }
+}
+
+/// Returns the logger name of a tracing target: `ottla.net.connection` for `ottla_net::connection`.
+fn logger_of(target: &str) -> String {
+    let name = target.replace("::", ".");
+    match name.strip_prefix("ottla_") {
+        Some(rest) => format!("ottla.{rest}"),
+        None => name,
+    }
+}
+
+/// Returns the tracing target of a logger name. Filters match the beginning of a target, so `ottla` covers all crates.
+fn target_of(logger: &str) -> String {
+    match logger.strip_prefix("ottla.") {
+        Some(rest) => format!("ottla_{}", rest.replace('.', "::")),
+        None => logger.replace('.', "::"),
+    }
+}
+
+fn level_named(text: &str) -> Option<&'static str> {
+    let text = text.trim();
+    if text.eq_ignore_ascii_case("off") {
+        return Some("FATAL");
+    }
+    LEVELS
+        .iter()
+        .copied()
+        .find(|level| level.eq_ignore_ascii_case(text))
+}
+
+/// Ottla logs nothing above ERROR, so FATAL disables the logger.
+fn filter_level(level: &str) -> &str {
+    if level == "FATAL" { "off" } else { level }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_module_has_the_most_verbose_level_of_its_loggers() {
+        let named = [
+            ("kafka", "debug"),
+            ("org.apache.kafka", "INFO"),
+            ("com.example", "INFO"),
+            (ROOT, "LOUD"),
+        ];
+        let (levels, ignored) = Levels::of_loggers(&named);
+        assert_eq!(levels.effective_level("ottla.net"), "DEBUG");
+        assert_eq!(ignored, ["com.example", ROOT]);
+    }
+
+    #[test]
+    fn a_logger_without_a_level_has_that_of_the_module_above() {
+        let mut levels = Levels::from_directives("warn,ottla=info,ottla_net=debug");
+        let all = levels.all();
+        assert_eq!(
+            (
+                all["root"],
+                all["ottla"],
+                all["ottla.net"],
+                all["ottla.api"],
+                all["tokio"]
+            ),
+            ("WARN", "INFO", "DEBUG", "INFO", "WARN")
+        );
+        assert!(levels.directives().contains("ottla_net=DEBUG"));
+        levels.set("ottla.net", None);
+        levels.set(ROOT, Some("FATAL"));
+        assert_eq!(
+            (levels.all()["ottla.net"], levels.all()["tokio"]),
+            ("INFO", "FATAL")
+        );
+        assert_eq!(levels.directives(), "off,kafka::request::logger=WARN,ottla=INFO");
+    }
+
+    #[test]
+    fn a_logger_of_kafka_sets_the_modules_that_log_its_events() {
+        let mut levels = Levels::from_directives("info");
+        assert_eq!(levels.all()["kafka.authorizer.logger"], "INFO");
+        levels.set("kafka.authorizer.logger", Some("DEBUG"));
+        assert_eq!(levels.all()["kafka.authorizer.logger"], "DEBUG");
+        assert!(levels.directives().contains("ottla_api::authorizer=DEBUG"));
+        levels.set("kafka.authorizer.logger", None);
+        assert_eq!(levels, Levels::from_directives("info"));
+    }
+
+    #[test]
+    fn requests_are_logged_only_by_their_own_logger() {
+        let mut levels = Levels::from_directives("debug");
+        levels.set(ROOT, Some("TRACE"));
+        levels.set("kafka", Some("TRACE"));
+        assert_eq!(levels.all()["kafka.request.logger"], "WARN");
+        levels.set("kafka.request.logger", Some("DEBUG"));
+        assert!(levels.directives().contains("kafka::request::logger=DEBUG"));
+        levels.set("kafka.request.logger", None);
+        assert_eq!(levels.all()["kafka.request.logger"], "WARN");
+    }
+
+    #[test]
+    fn kafka_loggers_map_to_existing_modules() {
+        let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let modules = KAFKA_LOGGERS.iter().flat_map(|(_, modules)| *modules);
+        for module in modules.filter(|module| **module != REQUEST_LOGGER) {
+            let path = module.strip_prefix("ottla").unwrap().trim_start_matches('.');
+            let paths = ["core", "node"].map(|group| sources.join(group).join(path.replace('.', "/")));
+            assert!(
+                paths
+                    .iter()
+                    .any(|path| path.is_dir() || path.with_extension("rs").is_file()),
+                "{module}"
+            );
+        }
+    }
+}

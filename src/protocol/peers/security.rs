@@ -1,0 +1,207 @@
+//! Security settings for connections to other nodes through one listener: TLS client settings and credentials.
+//!
+//! Key stores and trust stores are read at startup. They are read again when a connection is opened after their files
+//! or settings have changed, so expiring certificates can be replaced without a restart. If a store cannot be read, the
+//! previous one remains in use. Replaced files may belong to an authority that the other nodes only trust after their restart, so
+//! the previous stores are kept as a fallback for each node until a connection has succeeded with the new ones (decision 15).
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use arc_swap::ArcSwapOption;
+use ottla_config::{Address, PeerConnectionSettings, SettingError, TlsClientSettings};
+use ottla_security::tls::client;
+use parking_lot::Mutex;
+use rustls::ClientConfig;
+
+use super::login::PeerCredentials;
+
+pub struct Security {
+    /// Name of the listener on the other nodes, for error messages.
+    pub listener: String,
+    pub(super) tls: Option<Arc<Stores>>,
+    pub(super) login: Option<PeerCredentials>,
+}
+
+impl Security {
+    /// Opens the key store and the trust store, and loads the credentials. Blocks on file I/O.
+    pub fn open(settings: PeerConnectionSettings) -> Result<Self, SettingError> {
+        Ok(Self {
+            tls: match settings.tls {
+                Some(tls) => Some(Arc::new(Stores::open(Some(tls))?)),
+                None => None,
+            },
+            login: settings.login.map(PeerCredentials::open).transpose()?,
+            listener: settings.listener.name,
+        })
+    }
+
+    /// Returns whether connections use TLS.
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Replaces the TLS settings for new connections. Does not block: the next connection reads the stores.
+    pub fn update_tls(&self, settings: TlsClientSettings) {
+        if let Some(stores) = &self.tls {
+            stores.settings.store(Some(Arc::new(settings)));
+        }
+    }
+
+    /// Settings for a listener without TLS and authentication.
+    pub fn none(listener: &str) -> Self {
+        Self {
+            listener: listener.to_owned(),
+            tls: None,
+            login: None,
+        }
+    }
+}
+
+pub(super) struct Stores {
+    /// If `None`, the certificate authorities of the operating system are trusted.
+    settings: ArcSwapOption<TlsClientSettings>,
+    opened: Mutex<Opened>,
+    fallback: Mutex<Option<Fallback>>,
+}
+
+/// The configuration from before the store files were replaced.
+struct Fallback {
+    config: Arc<ClientConfig>,
+    /// Nodes that have accepted the new files, and no longer need the fallback.
+    confirmed: Vec<Address>,
+}
+
+struct Opened {
+    settings: Option<Arc<TlsClientSettings>>,
+    files: Files,
+    config: Arc<ClientConfig>,
+}
+
+/// Modification time and size of the key store and the trust store.
+type Files = [Option<(SystemTime, u64)>; 2];
+
+impl Stores {
+    pub fn open(settings: Option<TlsClientSettings>) -> Result<Self, SettingError> {
+        let settings = settings.map(Arc::new);
+        let opened = Opened {
+            settings: settings.clone(),
+            // Read the modification times before the contents, so that a concurrent change is detected the next time.
+            files: files(settings.as_deref()),
+            config: Arc::new(read(settings.as_deref())?),
+        };
+        Ok(Self {
+            settings: ArcSwapOption::new(settings),
+            opened: Mutex::new(opened),
+            fallback: Mutex::new(None),
+        })
+    }
+
+    /// Returns the TLS configuration for new connections. Reloads the stores if their files or settings have changed.
+    /// Blocks on file I/O.
+    pub fn current(&self) -> Arc<ClientConfig> {
+        let settings = self.settings.load_full();
+        let files = files(settings.as_deref());
+        let mut opened = self.opened.lock();
+        if opened.files != files || opened.settings != settings {
+            match read(settings.as_deref()) {
+                Ok(config) => {
+                    let config = Arc::new(config);
+                    let mut fallback = self.fallback.lock();
+                    // Keep the old fallback until a node accepts new files, because the two stores may be
+                    // replaced in two steps.
+                    let unconfirmed = fallback.take().filter(|last| last.confirmed.is_empty());
+                    let previous = unconfirmed.unwrap_or_else(|| Fallback {
+                        config: opened.config.clone(),
+                        confirmed: Vec::new(),
+                    });
+                    *fallback = (opened.settings == settings).then_some(previous);
+                    *opened = Opened {
+                        settings,
+                        files,
+                        config,
+                    };
+                }
+                // The next connection retries the reload, because the failure may be temporary, such as a lack of file
+                // descriptors.
+                Err(error) => {
+                    tracing::error!(
+                        key = error.key,
+                        "keeping the previous key and trust stores for connections to other nodes: {}",
+                        error.problem
+                    );
+                }
+            }
+        }
+        opened.config.clone()
+    }
+
+    /// Returns the previous TLS configuration, for use if `node` rejects [`Self::current`].
+    pub fn fallback(&self, node: &Address) -> Option<Arc<ClientConfig>> {
+        let fallback = self.fallback.lock();
+        let needed = fallback
+            .as_ref()
+            .filter(|fallback| !fallback.confirmed.contains(node));
+        needed.map(|fallback| fallback.config.clone())
+    }
+
+    /// Records that `node` has accepted the configuration of [`Self::current`].
+    pub fn confirm(&self, node: &Address) {
+        if let Some(fallback) = &mut *self.fallback.lock() {
+            fallback.confirmed.push(node.clone());
+        }
+    }
+}
+
+fn files(settings: Option<&TlsClientSettings>) -> Files {
+    let Some(settings) = settings else {
+        return Files::default();
+    };
+    [&settings.keystore, &settings.truststore].map(|store| store.as_ref()?.stamp())
+}
+
+fn read(settings: Option<&TlsClientSettings>) -> Result<ClientConfig, SettingError> {
+    match settings {
+        Some(settings) => client::load(settings, &|path: &Path| fs::read(path)),
+        None => client::for_web().map_err(|error| SettingError::new("ssl.enabled.protocols", error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_config::tls::{StoreLocation, TlsVersion};
+
+    use super::*;
+
+    #[test]
+    fn a_failed_reload_is_repeated_although_the_file_has_not_changed_again() {
+        let valid = include_bytes!("../../../tests/golden/tls/ca.pem");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, valid).unwrap();
+        let settings = TlsClientSettings {
+            keystore: None,
+            key_password: None,
+            truststore: Some(StoreLocation::Pem(file.path().to_owned())),
+            versions: vec![TlsVersion::Tls13],
+            cipher_suites: Vec::new(),
+            checks_names: true,
+        };
+        let stores = Stores::open(Some(settings)).unwrap();
+        let first = stores.current();
+        // Both versions have the same size and modification time, like one file that is unreadable for a while.
+        for (content, is_reloaded) in [(&vec![b' '; valid.len()][..], false), (valid, true)] {
+            fs::write(&file, content).unwrap();
+            file.as_file().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+            assert_eq!(!Arc::ptr_eq(&first, &stores.current()), is_reloaded);
+        }
+        let [restarted, other] = [1, 2].map(|port| Address {
+            host: "node".to_owned(),
+            port,
+        });
+        stores.confirm(&restarted);
+        assert!(stores.fallback(&restarted).is_none());
+        assert!(Arc::ptr_eq(&first, &stores.fallback(&other).unwrap()));
+    }
+}
