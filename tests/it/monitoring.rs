@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::Uuid;
-use ottla_console::metrics::families::ALL;
+use ottla_monitoring::metrics::families::ALL;
 
 use crate::acls::AUTHORIZER;
 use crate::client::Client;

@@ -178,7 +178,7 @@ impl BrokerRole {
 
     /// Starts the built-in driver of the balancer. It connects to the inter-broker listener of this node, which must be open.
     pub fn start_balancer(&mut self, node: &Arc<Node>, brokers: &PeerSettingsResult) {
-        let start = || tokio::spawn(ottla_balancer_runtime::run(node.clone(), brokers.clone()));
+        let start = || tokio::spawn(crate::balancing::run(node.clone(), brokers.clone()));
         self.balancer.get_or_insert_with(start);
     }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_base::{Clock, SystemClock};
-use ottla_console::NodeStatus;
+use ottla_monitoring::NodeStatus;
 use ottla_storage::disk::{Disk, Faults};
 use ottla_wire::service::Service;
 

@@ -13,13 +13,14 @@
 mod alter_partition_manager;
 mod assembly;
 mod assignments_manager;
+mod balancing;
 mod broker_role;
 mod client_redirection;
-mod console;
 mod dir_identity;
 mod dynamic_tls;
 mod endpoints;
 mod environment;
+mod http_sites;
 mod inter_node_access;
 mod ip_quotas;
 mod listening;
@@ -46,8 +47,6 @@ use ottla_api::sasl::Logins;
 use ottla_base::ids::is_internal_topic;
 use ottla_base::{Clock, Uuid};
 use ottla_config::{BrokerConfig, EffectiveConfig, Key, Listener, SettingError, Settings, keys};
-use ottla_console::Console;
-pub use ottla_console::{NodeState, NodeStatus};
 use ottla_credentials::TlsListeners;
 use ottla_kraft::controller_loop;
 use ottla_kraft::lifecycle::Identity;
@@ -56,6 +55,7 @@ use ottla_kraft::metadata_publisher::{Publisher, Subscriber};
 use ottla_kraft::observer::ObserverError;
 use ottla_metadata::image::{ConfigKind, ConfigResource, Endpoint};
 use ottla_metadata::{Delta, Image, Problem};
+pub use ottla_monitoring::{NodeState, NodeStatus};
 use ottla_net::{ConnectionCounts, Server};
 use ottla_replica::ReplicaManager;
 use ottla_replica::log_config::effective;
@@ -120,8 +120,8 @@ pub struct Broker {
     broker_role: Option<BrokerRole>,
     /// `None` without tiered storage.
     tier: Option<Arc<TierTasks>>,
-    /// The web console. It starts last, because no other component depends on it.
-    console: Option<Console>,
+    /// The metrics endpoint and the web console. They start last, because no other component depends on them.
+    http_sites: Option<http_sites::HttpSites>,
 }
 
 /// Creates the runtime for a node. It has one thread more than there are cores, because a log directory whose disk
@@ -228,7 +228,7 @@ impl Broker {
             joining,
             broker_role: None,
             tier,
-            console: None,
+            http_sites: None,
         })
     }
 
@@ -251,7 +251,7 @@ impl Broker {
         if let Some(role) = &mut self.broker_role {
             role.start_balancer(&self.node, &self.brokers);
         }
-        self.console = Some(console::open(self).await);
+        self.http_sites = http_sites::open(self).await;
         Ok(())
     }
 
@@ -262,7 +262,9 @@ impl Broker {
 
     /// Returns the addresses of the console; empty if it is disabled.
     pub fn console(&self) -> &[SocketAddr] {
-        self.console.as_ref().map_or(&[], Console::addresses)
+        self.http_sites
+            .as_ref()
+            .map_or(&[], |sites| sites.console.addresses())
     }
 
     pub fn cluster_id(&self) -> &str {
@@ -305,8 +307,9 @@ impl Broker {
             controller.resign().await;
         }
         self.server.shutdown().await;
-        if let Some(console) = self.console {
-            console.close().await;
+        if let Some(sites) = self.http_sites {
+            sites.console.close().await;
+            sites.metrics.close().await;
         }
         let epoch = match self.broker_role {
             Some(role) => Some(role.end().await),

@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_api::configs::loggers::AUDIT_TARGET;
+use ottla_http::Owner;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::budget::Owner;
 use crate::error::Error;
 use crate::router::Difference;
 

@@ -4,11 +4,11 @@
 //! reserves more for each buffer whose size a client can choose. A reservation never waits: it succeeds, or the request fails.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_config::keys;
+use ottla_http::Owner;
 use ottla_peers::{Memory, MemoryExhausted, MemoryLimit, Reservation};
 use parking_lot::Mutex;
 
@@ -20,15 +20,6 @@ const REQUEST_BYTES: usize = 1 << 20;
 const REQUEST_BYTES_PER_REPLICA: usize = 64;
 /// Number of requests that fit in the budget, however large the cluster is.
 const REQUESTS_MIN: usize = 32;
-
-/// The holder of a share.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Owner {
-    /// A principal that has logged in, with all its sessions.
-    Principal(Arc<str>),
-    /// A client without a login. See [`Caller::network`](crate::caller::Caller::network).
-    Network(IpAddr),
-}
 
 pub struct Budget {
     total_bytes: usize,

@@ -11,11 +11,10 @@ use std::thread::available_parallelism;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::unfold;
+use ottla_http::{BlockingPermits, Owner};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
-use crate::blocking_permits::BlockingPermits;
-use crate::budget::Owner;
 use crate::error::Error;
 use crate::router::{Item, Items};
 

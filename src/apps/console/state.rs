@@ -6,13 +6,12 @@ use std::sync::Arc;
 use ottla_api::Node;
 use ottla_client_serdes::{Decoder, Registry};
 use ottla_config::{ConsoleSettings, keys};
+use ottla_http::{BlockingPermits, FairSemaphore};
 
 use crate::audit::Refusals;
-use crate::blocking_permits::BlockingPermits;
 use crate::budget::Budget;
 use crate::connect_clusters::{self, Cluster};
 use crate::error::{Code, Error};
-use crate::fair_semaphore::FairSemaphore;
 use crate::login::{Backoff, Oidc, Sessions};
 use crate::protobuf_types::ProtobufTypes;
 use crate::scan_threads::ScanThreads;

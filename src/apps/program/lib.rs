@@ -1,34 +1,12 @@
-//! Command line: `ottla` runs a node; each subcommand has its own file.
+//! Parses the command line, and calls the crate that has the command: `startup`, `offline`, `demo`, `commands` or `tools`.
 //!
-//! `format`, `info` and `random-uuid` have the options and the output of `kafka-storage.sh`, so scripts only need to change the
-//! name of the program.
+//! This crate has only the commands that need the whole command line, or parts of both a node and a client.
 
-mod banner;
-mod check;
 mod completion;
-mod config;
-mod container;
-mod demo;
-mod directories;
-mod dump_log;
-mod format;
-mod full_disk;
 mod guesses;
-mod info;
 mod kafka_names;
-mod kubernetes;
-mod log4j;
-mod log_rate_limit;
-mod logging;
 mod man;
-mod open_file_limit;
-mod ready;
-mod repair_metadata;
-mod serve;
 mod server_stop;
-mod strimzi;
-mod system_error;
-mod systemd;
 mod test_cluster;
 mod tier;
 mod write_errors;
@@ -41,12 +19,12 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Parser, Subcommand};
 use kafka_names::Called;
 use ottla_base::ids::{random_id, uuid_to_string};
+use ottla_offline::{dump_log, format, info, repair_metadata};
+use ottla_startup::{EXIT_INVALID_ARGUMENTS, check, kubernetes, ready, serve, strimzi};
 
 /// Error message for `-daemon`, an option of `kafka-server-start.sh`.
 const NO_DAEMON: &str = "-daemon is not supported: Ottla runs in the foreground. Use the systemd unit in docs/migration.md, or: \
                          nohup ottla server.properties > ottla.log 2>&1 &";
-
-const EXIT_INVALID_ARGUMENTS: u8 = 2;
 
 /// Parses the arguments, runs the command, and returns the exit code.
 pub fn main() -> ExitCode {
@@ -80,7 +58,7 @@ pub fn main() -> ExitCode {
         Command::DumpLog(arguments) => dump_log::run(&arguments),
         Command::Check(arguments) => check::run(&arguments),
         Command::Ready(arguments) => ready::run(&arguments),
-        Command::Demo(arguments) => demo::run(&arguments),
+        Command::Demo(arguments) => ottla_demo::run(&arguments),
         Command::TestCluster(arguments) => test_cluster::run(&arguments),
         Command::InstallTools(arguments) => kafka_names::install(&arguments),
         Command::Completion(arguments) => completion::print_script(&arguments),
@@ -191,7 +169,7 @@ enum Command {
     /// Run a node (the default).
     Serve(serve::Serve),
     /// Run a temporary cluster with the traffic of a small shop, to try the web console.
-    Demo(demo::Demo),
+    Demo(ottla_demo::Demo),
     /// Format the log directories of a node, like kafka-storage.sh format.
     Format(format::Format),
     /// Repair damaged KRaft files of a stopped node, if its start asks for that.

@@ -7,8 +7,9 @@ use clap::Parser;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ottla_config::BrokerConfig;
+use ottla_offline::config;
 
-use super::{Cli, Command, config, kafka_names};
+use super::{Cli, Command, kafka_names};
 
 /// Stops the nodes on this machine.
 #[derive(clap::Parser)]

@@ -8,13 +8,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use ottla_offline::config;
+use ottla_startup::logging::{self, LogFormat};
+use ottla_startup::open_file_limit;
 use ottla_testing::{Cluster, ControlEndpoint};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
-
-use super::logging::{self, LogFormat};
-use super::{config, open_file_limit};
 
 #[derive(clap::Args)]
 pub(super) struct TestCluster {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::DeleteTopicsRequest;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use ottla_broker::Environment;
-use ottla_console::metrics::families::{ALL, Kind};
+use ottla_monitoring::metrics::families::{ALL, Kind};
 use ottla_storage::disk::{DiskOp, Faults};
 
 use super::{HERE, commit, get, metrics, produce};

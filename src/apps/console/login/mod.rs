@@ -6,14 +6,13 @@ mod sessions;
 
 use axum::http::{HeaderValue, Method, header};
 use axum::response::Response;
+use ottla_http::{Caller, Owner};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
 pub use self::backoff::Backoff;
 pub use self::oidc::Oidc;
 pub use self::sessions::Sessions;
-use crate::budget::Owner;
-use crate::caller::Caller;
 use crate::error::{Code, Error};
 use crate::json;
 use crate::router::{Request, Route};

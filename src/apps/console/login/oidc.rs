@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use ottla_config::sasl::oauth::WebLocation;
 use ottla_config::{ConsoleSettings, OidcSettings, keys};
+use ottla_http::{FairSemaphore, Owner};
 use ottla_peers::http_client::HttpClient;
 use ottla_security::oauth::keys::KeySet;
 use ottla_security::oauth::signed;
@@ -24,9 +25,7 @@ use tracing::{info, warn};
 
 use super::sessions::random_id;
 use super::{LoginView, User, set_cookie, set_session_cookie};
-use crate::budget::Owner;
 use crate::error::{Code, Error};
-use crate::fair_semaphore::FairSemaphore;
 use crate::json;
 use crate::router::Request;
 

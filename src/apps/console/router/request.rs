@@ -7,14 +7,14 @@ use axum::body::Bytes;
 use axum::extract::Query;
 use axum::http::Method;
 use axum::http::request::Parts;
+use ottla_http::{Caller, Owner};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use subtle::ConstantTimeEq;
 
 use super::Guarded;
 use crate::audit::{Attempt, Outcome};
-use crate::budget::{Account, Owner};
-use crate::caller::Caller;
+use crate::budget::Account;
 use crate::error::{Code, Error};
 use crate::login::User;
 use crate::state::State;

@@ -7,6 +7,7 @@ use axum::http::Method;
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ottla_http::Connection;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -15,7 +16,6 @@ use super::call::Timeouts;
 use super::{Access, Call, Items, Request, body, stream};
 use crate::audit::{Attempt, Outcome};
 use crate::budget::Account;
-use crate::connections::Connection;
 use crate::error::Error;
 
 type Responding = BoxFuture<'static, Result<Response, Error>>;

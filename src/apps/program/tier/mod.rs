@@ -11,10 +11,9 @@ use clap::{Args, Subcommand};
 use ottla_client::{Client, println};
 use ottla_client_operations::tiering::{self, TierStatus};
 use ottla_commands::{CommandError, Connection, Output, Table, block_on, fail_if_any};
+use ottla_offline::config;
+use ottla_startup::container::Container;
 use ottla_tier::{RemoteStore, TierError};
-
-use super::config;
-use super::container::Container;
 
 pub(super) const EXAMPLES: &str = "\
 Tiered storage needs ottla.tiered.url on all brokers, and remote.storage.enable=true on a topic.

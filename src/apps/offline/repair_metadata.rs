@@ -1,0 +1,97 @@
+//! `ottla repair-metadata`: repairs of a stopped node's KRaft files that need information or consent from the operator (decision 27).
+
+use std::io::{IsTerminal as _, stdin};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Result, ensure};
+use ottla_commands::{CommandError, prompt};
+use ottla_config::BrokerConfig;
+use ottla_kraft::format::meta_copy;
+use ottla_kraft::metadata_log::repair::manual;
+use ottla_kraft::metadata_log::restore;
+
+use super::config;
+use super::system_error::explain;
+
+#[derive(clap::Args)]
+#[command(group = clap::ArgGroup::new("repair").required(true))]
+pub struct RepairMetadata {
+    /// Configuration file of the node. Default: Ottla's built-in configuration.
+    #[arg(long, short)]
+    config: Option<PathBuf>,
+    /// Write a damaged meta.properties again, with the id of this cluster.
+    #[arg(long, group = "repair", value_name = "ID", allow_hyphen_values = true)]
+    cluster_id: Option<String>,
+    /// Write a damaged quorum-state again. All other controllers must follow the leader of this epoch.
+    #[arg(long, group = "repair", value_name = "EPOCH")]
+    leader_epoch: Option<i32>,
+    /// Fetch damaged records of the metadata log from other controllers, which the intact records do not list.
+    #[arg(long, group = "repair")]
+    fetch_from_quorum: bool,
+    /// Give up damaged records of the metadata log. This can lose topics, configurations and ACLs.
+    #[arg(long, group = "repair")]
+    accept_loss: bool,
+    /// Prepare a node that was restored from a backup. Run it on every node before the first one starts.
+    #[arg(long, group = "repair")]
+    after_restore: bool,
+    /// Do not ask for confirmation of --accept-loss.
+    #[arg(short = 'y', long)]
+    yes: bool,
+}
+
+pub fn run(arguments: &RepairMetadata) -> ExitCode {
+    match try_run(arguments) {
+        Ok(report) => {
+            println!("{report}");
+            ExitCode::SUCCESS
+        }
+        Err(why) => {
+            eprintln!("{why}");
+            why.downcast_ref()
+                .map_or(ExitCode::FAILURE, CommandError::exit_code)
+        }
+    }
+}
+
+fn try_run(arguments: &RepairMetadata) -> Result<String> {
+    let (config, _) = config::load_for_tool(arguments.config.as_deref())?;
+    if let Some(cluster_id) = &arguments.cluster_id {
+        return rewrite_meta_properties(&config, cluster_id);
+    }
+    if arguments.after_restore {
+        return restore::prepare(&config).map_err(explain);
+    }
+    ensure!(
+        config.is_controller,
+        "this node is not a controller; it repairs its metadata log and quorum-state when it starts"
+    );
+    let report = match arguments.leader_epoch {
+        Some(epoch) => manual::set_leader_epoch(&config, epoch),
+        None if arguments.fetch_from_quorum => manual::fetch_from_quorum(&config),
+        None => {
+            eprintln!("{}", manual::describe_loss(&config).map_err(explain)?);
+            if !arguments.yes {
+                confirm().map_err(anyhow::Error::msg)?;
+            }
+            manual::accept_loss(&config)
+        }
+    };
+    report.map_err(explain)
+}
+
+fn confirm() -> Result<(), CommandError> {
+    if !stdin().is_terminal() {
+        return Err(CommandError::Usage("confirm the loss with --yes".to_owned()));
+    }
+    prompt("Continue?")
+}
+
+fn rewrite_meta_properties(config: &BrokerConfig, cluster_id: &str) -> Result<String> {
+    let dirs = meta_copy::rewrite(config, cluster_id).map_err(explain)?;
+    ensure!(!dirs.is_empty(), "no meta.properties of this node is damaged");
+    let lines = dirs
+        .iter()
+        .map(|dir| format!("Wrote meta.properties in {}.", dir.display()));
+    Ok(lines.collect::<Vec<_>>().join("\n"))
+}

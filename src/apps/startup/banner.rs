@@ -1,0 +1,222 @@
+//! The banner that a node prints to standard output when it is ready: addresses, data directories and example commands.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use ottla_config::tiered::TieredSettings;
+use ottla_config::{BrokerConfig, ConsoleSettings, Key, Listener, SecurityProtocol, Settings as _, keys};
+
+const CONSOLE: Key<Vec<String>> = keys::OTTLA_CONSOLE_LISTENERS;
+/// Broker to which the commands connect by default.
+const DEFAULT_SERVER: &str = "localhost:9092";
+
+pub(super) struct Banner<'a> {
+    pub config: &'a BrokerConfig,
+    pub cluster_id: &'a str,
+    /// The bound addresses, by listener name.
+    pub bound: &'a [(String, SocketAddr)],
+    pub console: &'a [SocketAddr],
+    /// Whether clients have created topics.
+    pub has_topics: bool,
+    /// Whether the text has hints for a user on this machine.
+    pub has_hints: bool,
+}
+
+impl Banner<'_> {
+    pub fn text(&self) -> String {
+        let mut lines = vec![format!(
+            "Ottla {} is ready: node {} of cluster {}, for clients of Apache Kafka 4.4",
+            env!("CARGO_PKG_VERSION"),
+            self.config.node_id,
+            self.cluster_id
+        )];
+        lines.extend(
+            self.config
+                .listeners
+                .all
+                .iter()
+                .filter_map(|at| self.listener(at)),
+        );
+        lines.extend(self.console());
+        let dirs: Vec<String> = self.config.log_dirs.iter().map(|dir| absolute(dir)).collect();
+        lines.push(line("data in", &dirs.join(", ")));
+        if let Ok(Some(tiered)) = TieredSettings::of(self.config) {
+            lines.push(line("tiered in", &tiered.to_string()));
+        }
+        if cfg!(debug_assertions) {
+            lines.push(line(
+                "note",
+                "this debug build is several times slower than `cargo run --release`",
+            ));
+        }
+        if self.has_hints {
+            lines.extend(self.first_commands());
+            lines.push(line("stop", "Ctrl-C, or SIGTERM: everything is flushed first"));
+        }
+        lines.join("\n")
+    }
+
+    fn listener(&self, listener: &Listener) -> Option<String> {
+        let role = if listener.is_controller {
+            "controller"
+        } else {
+            "clients"
+        };
+        let own = self.bound.iter().filter(|(name, _)| *name == listener.name);
+        let addresses: Vec<String> = own.map(|(_, at)| at.to_string()).collect();
+        let advertised = listener.advertised.as_ref();
+        let advertised = advertised.map_or(String::new(), |at| format!(", known as {at}"));
+        let text = format!(
+            "{} on {} ({}{advertised})",
+            listener.name,
+            addresses.join(" and "),
+            listener.protocol.name()
+        );
+        (!addresses.is_empty()).then(|| line(role, &text))
+    }
+
+    fn console(&self) -> Option<String> {
+        let Some(at) = self.console.first() else {
+            let is_left_off = !self.config.is_set(CONSOLE.name()) && self.config.get(CONSOLE).is_empty();
+            return is_left_off
+                .then(|| line("console", &format!("off; {CONSOLE}=localhost:9644 turns it on")));
+        };
+        let settings = ConsoleSettings::of(self.config);
+        let scheme = if settings.tls_listener.is_some() {
+            "https"
+        } else {
+            "http"
+        };
+        if !self.has_hints {
+            return Some(line("console", &format!("{scheme} on {at}")));
+        }
+        let url = format!("{scheme}://{}", local_name(at));
+        let text = if settings.principal.is_some() && !settings.is_principal_configured {
+            format!("{url} for people, {url}/metrics for Prometheus")
+        } else {
+            url
+        };
+        Some(line("console", &text))
+    }
+
+    /// Example commands for a cluster without topics. Empty if clients need additional settings, because the commands would fail.
+    fn first_commands(&self) -> Vec<String> {
+        let has_authorizer = self
+            .config
+            .raw_value("authorizer.class.name")
+            .is_some_and(|class| !class.is_empty());
+        let Some(server) = self
+            .plain_server()
+            .filter(|_| !self.has_topics && !has_authorizer)
+        else {
+            return Vec::new();
+        };
+        let option = if server == DEFAULT_SERVER {
+            String::new()
+        } else {
+            format!(" -b {server}")
+        };
+        let commands = ["topic create hello", "produce hello world", "consume hello"];
+        let command = |(index, command)| {
+            let label = if index == 0 { "try" } else { "" };
+            line(label, &format!("ottla {command}{option}"))
+        };
+        commands.into_iter().enumerate().map(command).collect()
+    }
+
+    /// The address at which a client on this machine reaches a listener without TLS and login.
+    fn plain_server(&self) -> Option<String> {
+        let mut listeners = self.config.listeners.broker();
+        let listener = listeners.find(|listener| listener.protocol == SecurityProtocol::Plaintext)?;
+        if let Some(advertised) = &listener.advertised {
+            return Some(advertised.to_string());
+        }
+        let (_, at) = self.bound.iter().find(|(name, _)| *name == listener.name)?;
+        Some(local_name(at))
+    }
+}
+
+fn line(label: &str, text: &str) -> String {
+    format!("  {label:<11}{text}")
+}
+
+fn local_name(at: &SocketAddr) -> String {
+    if at.ip().is_loopback() || at.ip().is_unspecified() {
+        format!("localhost:{}", at.port())
+    } else {
+        at.to_string()
+    }
+}
+
+fn absolute(path: &Path) -> String {
+    std::path::absolute(path)
+        .unwrap_or_else(|_| path.to_owned())
+        .display()
+        .to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ottla_offline::config;
+
+    fn text(settings: &[(&str, &str)], console: &[SocketAddr], has_topics: bool) -> String {
+        let own = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+        let overrides: Vec<_> = settings.iter().map(own).collect();
+        let config = config::load(None, &overrides).expect("a configuration");
+        let at = |text: &str| text.parse().expect("an address");
+        let banner = Banner {
+            config: &config,
+            cluster_id: "MkU3OEVBNTcwNTJENDM2Qg",
+            bound: &[
+                ("PLAINTEXT".to_owned(), at("127.0.0.1:9092")),
+                ("PLAINTEXT".to_owned(), at("[::1]:9092")),
+                ("CONTROLLER".to_owned(), at("127.0.0.1:9093")),
+            ],
+            console,
+            has_topics,
+            has_hints: true,
+        };
+        banner.text()
+    }
+
+    #[test]
+    fn a_new_node_names_addresses_and_first_commands() {
+        let console = "127.0.0.1:9644".parse().expect("an address");
+        let text = text(&[("log.dirs", "/var/lib/ottla")], &[console], false);
+        for line in [
+            "console    http://localhost:9644 for people",
+            "clients    PLAINTEXT on 127.0.0.1:9092 and [::1]:9092 (PLAINTEXT)",
+            "data in    /var/lib/ottla",
+            "try        ottla topic create hello\n",
+        ] {
+            assert!(text.contains(line), "{line}: {text}");
+        }
+    }
+
+    #[test]
+    fn the_banner_omits_commands_that_cannot_work() {
+        assert!(!text(&[], &[], true).contains("topic create"), "there are topics");
+        let secured = [
+            (
+                "listeners",
+                "SASL_PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093",
+            ),
+            (
+                "listener.security.protocol.map",
+                "SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+            ),
+            ("sasl.enabled.mechanisms", "SCRAM-SHA-256"),
+            ("security.inter.broker.protocol", "SASL_PLAINTEXT"),
+            ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-256"),
+            (
+                "listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config",
+                "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"b\";",
+            ),
+        ];
+        assert!(
+            !text(&secured, &[], false).contains("topic create"),
+            "clients need a login"
+        );
+    }
+}

@@ -1,0 +1,263 @@
+//! `ottla check`: checks whether a node would start with its configuration and directories, and whether a running node
+//! can be reached and stopped. It changes nothing in the log directories.
+//!
+//! It takes the same arguments as startup and runs the same steps: loading the configuration, binding the ports, the
+//! decision to format, and [`Preflight`].
+
+use std::net::{TcpStream, ToSocketAddrs};
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::unistd::{AccessFlags, access};
+use ottla_broker::{Listening, Preflight};
+use ottla_config::{Address, BrokerConfig, Listener};
+use ottla_kraft::format::meta_copy;
+use ottla_offline::config;
+use ottla_offline::system_error::explain;
+use ottla_storage::dirs::{MetaProperties, lock_holder, was_closed_cleanly};
+use tokio::runtime::Runtime;
+
+use super::directories::{ConfigSource, plan_format};
+use super::serve::Serve;
+
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Collected findings. Only problems make the command fail.
+#[derive(Default)]
+struct Findings {
+    lines: Vec<String>,
+    problems: usize,
+    warnings: usize,
+}
+
+pub fn run(arguments: &Serve) -> ExitCode {
+    let findings = Findings::of(arguments);
+    println!("{}", findings.lines.join("\n"));
+    match (findings.problems, findings.warnings) {
+        (0, 0) => println!("no problems found"),
+        (0, _) => println!("the node can start, but check the warnings about its security"),
+        (problems, _) => {
+            println!("{problems} of these prevent a start or make the node unreachable");
+            return ExitCode::FAILURE;
+        }
+    }
+    ExitCode::SUCCESS
+}
+
+/// Returns a runtime for the startup checks, which run before the node has its own.
+pub fn runtime() -> std::io::Result<Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
+impl Findings {
+    fn of(arguments: &Serve) -> Self {
+        let mut findings = Self::default();
+        let container = arguments.container();
+        match (arguments.load(&container), runtime()) {
+            (Ok(config), Ok(runtime)) => {
+                let source = arguments.source(&config, &container);
+                findings.add_node(&Arc::new(config), source, &runtime);
+            }
+            (Err(error), _) => error
+                .problems
+                .iter()
+                .for_each(|problem| findings.problem(problem)),
+            (_, Err(error)) => findings.problem(format!("failed to start threads: {error}")),
+        }
+        findings
+    }
+
+    fn good(&mut self, text: impl AsRef<str>) {
+        self.lines.push(format!("ok       {}", text.as_ref()));
+    }
+
+    fn note(&mut self, text: impl AsRef<str>) {
+        self.lines.push(format!("note     {}", text.as_ref()));
+    }
+
+    fn warning(&mut self, text: impl AsRef<str>) {
+        self.warnings += 1;
+        self.lines.push(format!("warning  {}", text.as_ref()));
+    }
+
+    fn problem(&mut self, text: impl AsRef<str>) {
+        // Skip duplicates, because several startup checks can fail for the same setting.
+        let line = format!("problem  {}", text.as_ref());
+        if !self.lines.contains(&line) {
+            self.problems += 1;
+            self.lines.push(line);
+        }
+    }
+
+    fn add_node(&mut self, config: &Arc<BrokerConfig>, source: ConfigSource<'_>, runtime: &Runtime) {
+        let roles = match (config.is_broker, config.is_controller) {
+            (true, true) => "broker and controller",
+            (true, false) => "broker",
+            _ => "controller",
+        };
+        self.good(format!(
+            "the configuration is valid: node {}, {roles}",
+            config.node_id
+        ));
+        for notice in config.notices() {
+            if config.security_warnings().contains(notice) {
+                self.warning(notice);
+            } else {
+                self.note(notice);
+            }
+        }
+        config
+            .ignored_settings_note()
+            .into_iter()
+            .for_each(|note| self.note(note));
+        let preflight = runtime.block_on(Preflight::run(config));
+        let directories = config::directories(config);
+        match plan_format(config, source) {
+            Ok(Some(_)) => self.note("the log directories are not formatted; the first start formats them"),
+            Ok(None) if preflight.refusals.is_empty() && meta_copy::restorable(config).is_empty() => {
+                directories.iter().for_each(|dir| self.add_directory(dir))
+            }
+            Ok(None) => {}
+            Err(error) => self.problem(error.to_string()),
+        }
+        directories.iter().for_each(|dir| self.add_access(dir));
+        for refusal in preflight.refusals {
+            self.problem(explain(refusal).to_string());
+        }
+        preflight
+            .problems
+            .iter()
+            .for_each(|problem| self.problem(problem));
+        preflight
+            .warnings
+            .iter()
+            .for_each(|warning| self.warning(warning));
+        preflight.notes.iter().for_each(|note| self.note(note));
+        preflight.confirmations.iter().for_each(|text| self.good(text));
+        if let Some(process) = directories.iter().find_map(|directory| lock_holder(directory)) {
+            self.good(format!("the node is running: {process}"));
+            return config
+                .listeners
+                .all
+                .iter()
+                .for_each(|listener| self.add_listener(listener));
+        }
+        self.good("the node is not running");
+        match runtime.block_on(Listening::bind(config)) {
+            Ok(_) => self.good("the ports of all listeners are free"),
+            Err(error) => self.problem(explain(error).to_string()),
+        }
+    }
+
+    /// Checks write access to the directory, or to its nearest existing ancestor, in which startup would create it.
+    fn add_access(&mut self, directory: &Path) {
+        let existing = directory
+            .ancestors()
+            .find(|path| path.exists())
+            .unwrap_or(Path::new("."));
+        if existing.is_dir()
+            && let Err(errno) = access(
+                existing,
+                AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK,
+            )
+        {
+            let why = explain(std::io::Error::from(errno));
+            self.problem(format!("cannot write to {}: {why}", existing.display()));
+        }
+    }
+
+    fn add_directory(&mut self, directory: &Path) {
+        let shown = directory.display();
+        let identity = match MetaProperties::read(directory) {
+            Ok(Some(meta)) => meta.identity,
+            Ok(None) => return self.problem(format!("{shown} is not formatted")),
+            Err(error) => return self.problem(error.to_string()),
+        };
+        let state = if lock_holder(directory).is_some() {
+            "in use"
+        } else if was_closed_cleanly(directory) {
+            "closed cleanly, Ottla and Apache Kafka can both start on it"
+        } else if has_no_segments(directory) {
+            "formatted, not used yet"
+        } else {
+            "not closed cleanly, the next start checks the newest segments"
+        };
+        self.good(format!(
+            "{shown}: node {} of cluster {}, {state}",
+            identity.node_id, identity.cluster_id
+        ));
+    }
+
+    /// Checks that a listener of a running node is reachable at its advertised address.
+    fn add_listener(&mut self, listener: &Listener) {
+        let own = Address {
+            host: config::local_host(&listener.host).to_owned(),
+            port: listener.port,
+        };
+        let name = &listener.name;
+        match accepts(&own) {
+            Err(error) => return self.problem(format!("{name}: {own} does not respond: {error}")),
+            Ok(()) => self.good(format!("{name}: {own} accepts connections")),
+        }
+        if let Some(advertised) = listener
+            .advertised
+            .as_ref()
+            .filter(|advertised| **advertised != own)
+        {
+            match accepts(advertised) {
+                Ok(()) => self.good(format!("{name}: the advertised address {advertised} accepts connections")),
+                Err(error) => self.problem(format!(
+                    "{name}: clients are sent to {advertised} (advertised.listeners), which does not respond from here: {error}"
+                )),
+            }
+        }
+    }
+}
+
+/// Returns whether no partition in the directory has a log segment, as is the case directly after formatting.
+fn has_no_segments(directory: &Path) -> bool {
+    let entries = |directory: &Path| {
+        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+        entries.map(|entry| entry.path()).collect::<Vec<_>>()
+    };
+    let mut files = entries(directory)
+        .into_iter()
+        .flat_map(|partition| entries(&partition));
+    !files.any(|file| file.extension().is_some_and(|extension| extension == "log"))
+}
+
+fn accepts(address: &Address) -> std::io::Result<()> {
+    let mut last = std::io::Error::from(std::io::ErrorKind::AddrNotAvailable);
+    for address in (address.host.as_str(), address.port).to_socket_addrs()? {
+        match TcpStream::connect_timeout(&address, CONNECT_WAIT_MAX) {
+            Ok(_) => return Ok(()),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_directories_with_segments_need_recovery() {
+        let root = tempfile::tempdir().expect("a directory");
+        let partition = root.path().join("__cluster_metadata-0");
+        std::fs::create_dir(&partition).expect("created");
+        let text = "version=1\nnode.id=7\ncluster.id=abc\n";
+        std::fs::write(root.path().join("meta.properties"), text).expect("written");
+        for (file, state) in [
+            ("00000000000000000000-0000000000.checkpoint", "not used yet"),
+            ("00000000000000000000.log", "not closed cleanly"),
+        ] {
+            std::fs::write(partition.join(file), "").expect("written");
+            let mut findings = Findings::default();
+            findings.add_directory(root.path());
+            assert!(findings.lines.concat().contains(state), "{:?}", findings.lines);
+        }
+    }
+}

@@ -1,0 +1,482 @@
+//! Log directories at startup: checks whether they are formatted, and formats the directories of a new node if that is safe.
+
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, anyhow, bail, ensure};
+use ottla_base::ids::uuid_to_string;
+use ottla_config::{BrokerConfig, SettingError, Settings as _, keys};
+use ottla_kraft::format::meta_copy;
+use ottla_offline::system_error::explain;
+use ottla_offline::{config, format};
+use ottla_storage::dirs::MetaProperties;
+use ottla_storage::names::{FileKind, file_name};
+use tracing::{info, warn};
+
+/// Source of the node's configuration.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ConfigSource<'a> {
+    Nothing,
+    File(&'a Path),
+    /// Environment variables of a container, with the cluster id if it is set.
+    Variables(Option<&'a str>),
+}
+
+/// Returns the cluster id with which startup formats the log directories; `None` if they are already formatted. Writes nothing.
+///
+/// Formatting requires that all directories are empty and that [`cluster_of`] succeeds (decision 1). If the node has no
+/// configuration, the directories may contain other files, but no logs.
+pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<Option<String>> {
+    let directories = config::directories(config);
+    let is_formatted = |dir: &&PathBuf| dir.join("meta.properties").exists();
+    // As in Apache Kafka, a formatted node treats a log directory that is a regular file as a failed disk.
+    if !is_formatted(&&config.metadata_log_dir)
+        && let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir())
+    {
+        return Err(not_a_directory(config, file).into());
+    }
+    let has_lost_file =
+        |dir: &&PathBuf| !is_formatted(dir) && dir.join(meta_copy::COPY_NAME).exists() && has_logs(dir);
+    if let Some(dir) = directories.iter().find(has_lost_file).map(|dir| dir.display()) {
+        bail!(
+            "No `meta.properties` found in {dir}, but the directory contains logs. If the file was deleted by mistake, restore it: \
+             cp {dir}/{} {dir}/meta.properties. Otherwise run `ottla format`",
+            meta_copy::COPY_NAME
+        );
+    }
+    if let Some(formatted) = directories.iter().find(is_formatted) {
+        if meta_copy::restorable(config).is_empty() {
+            check_cluster_id(formatted, source)?;
+        }
+        let missing = directories
+            .iter()
+            .find(|dir| !is_formatted(dir) && can_be_used(dir));
+        return missing.map_or(Ok(None), |dir| {
+            Err(half_formatted(config, formatted, dir, source))
+        });
+    }
+    let cluster_id = match cluster_of(config, source)? {
+        Some(id) => id.to_owned(),
+        None => uuid_to_string(ottla_base::ids::random_id()),
+    };
+    let is_configured = !matches!(source, ConfigSource::Nothing);
+    if !are_new(&directories, is_configured) {
+        return Err(not_empty(&directories, source));
+    }
+    Ok(Some(cluster_id))
+}
+
+/// Restores a damaged `meta.properties`, and formats the log directories of a new node, as [`plan_format`] decides.
+pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<()> {
+    meta_copy::restore(config).map_err(explain)?;
+    let Some(cluster_id) = plan_format(config, source)? else {
+        return Ok(());
+    };
+    let (directories, is_configured) = (
+        config::directories(config),
+        !matches!(source, ConfigSource::Nothing),
+    );
+    let existing: Vec<PathBuf> = directories.iter().filter(|dir| dir.exists()).cloned().collect();
+    let formatted = format::format_new(config, cluster_id).map_err(explain)?;
+    for (directory, _) in &formatted.directories {
+        // An existing empty directory may be the mount point of a disk that is not mounted.
+        let may_lack_its_disk = is_configured && existing.contains(directory);
+        let directory = directory.display();
+        if may_lack_its_disk {
+            warn!(
+                %directory,
+                "formatted an empty log directory. If it should contain data, stop the node and mount its disk"
+            )
+        } else {
+            info!(%directory, "created the log directory")
+        }
+    }
+    Ok(())
+}
+
+fn not_a_directory(config: &BrokerConfig, path: &Path) -> SettingError {
+    let is_path = |dir: &String| Path::new(dir) == path;
+    let key = if config.get(keys::LOG_DIRS).iter().any(is_path) {
+        keys::LOG_DIRS.name()
+    } else if config.get(keys::LOG_DIR).iter().any(is_path) {
+        keys::LOG_DIR.name()
+    } else if config.get(keys::METADATA_LOG_DIR).iter().any(is_path) {
+        keys::METADATA_LOG_DIR.name()
+    } else {
+        keys::LOG_DIRS.name()
+    };
+    let why = format!("{} is a file, not a directory", path.display());
+    config.locate(SettingError::new(key, why))
+}
+
+/// Fails if a formatted directory has a different cluster id than the one that the container's environment specifies.
+fn check_cluster_id(formatted: &Path, source: ConfigSource<'_>) -> Result<()> {
+    let (Some(expected), Ok(Some(meta))) = (cluster_id(source), MetaProperties::read(formatted)) else {
+        return Ok(());
+    };
+    let found = meta.identity.cluster_id;
+    ensure!(
+        found == expected,
+        "CLUSTER_ID is {expected}, but {} belongs to cluster {found} (meta.properties). Set CLUSTER_ID to {found}, or mount the volume of \
+         cluster {expected}",
+        formatted.display()
+    );
+    Ok(())
+}
+
+/// Returns the cluster id for a new node; `None` if it starts a new cluster. Fails if the node may belong to an existing
+/// cluster.
+///
+/// Quorum settings that list only this node do not prove that it is the only node: other brokers and controllers may
+/// have joined later.
+fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Option<&'a str>> {
+    let has_quorum_settings =
+        !config.voters.is_empty() || config.is_set("controller.quorum.bootstrap.servers");
+    let is_local = config
+        .listeners
+        .controller()
+        .all(|listener| is_loopback(&listener.host));
+    if config.is_controller && !has_quorum_settings && is_local {
+        return Ok(cluster_id(source));
+    }
+    let what_to_do = match source {
+        // The images of Apache Kafka, Confluent and Bitnami format such a node automatically, and Compose files rely on that.
+        ConfigSource::Variables(Some(id)) if !config.is_controller || !config.voters.is_empty() => {
+            return Ok(Some(id));
+        }
+        ConfigSource::Variables(None) if config.is_controller && config.voters.len() == 1 => return Ok(None),
+        ConfigSource::Variables(_) if config.is_controller && config.voters.is_empty() => format!(
+            "Name all controllers in KAFKA_CONTROLLER_QUORUM_VOTERS, which the images of Apache Kafka require as well. {}",
+            format_advice(config, source)
+        ),
+        ConfigSource::Variables(_) => "Set the variable CLUSTER_ID, the same on each node".to_owned(),
+        ConfigSource::Nothing | ConfigSource::File(_) => format_advice(config, source),
+    };
+    bail!(
+        "No `meta.properties` found in the log dirs, and this node may belong to an existing cluster: is a disk not mounted? {what_to_do}"
+    )
+}
+
+fn format_advice(config: &BrokerConfig, source: ConfigSource<'_>) -> String {
+    let command = format_command(source, "--cluster-id ID");
+    let voters = if config.is_controller && config.voters.is_empty() {
+        ". Add --no-initial-controllers to join a cluster, or --standalone to create one"
+    } else {
+        ""
+    };
+    format!(
+        "To format a new disk: {command}, with the id that kafka-cluster.sh cluster-id prints or, for a new cluster, the same id \
+         from ottla random-uuid on each node{voters}"
+    )
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+fn cluster_id(source: ConfigSource<'_>) -> Option<&str> {
+    match source {
+        ConfigSource::Variables(id) => id,
+        ConfigSource::Nothing | ConfigSource::File(_) => None,
+    }
+}
+
+/// Returns whether the directories, none of which is known to be formatted, have never been used by a node.
+fn are_new(directories: &[PathBuf], must_be_empty: bool) -> bool {
+    // With several directories, an unreadable one may be a failed disk that holds data. With a single one, formatting
+    // reports the error.
+    let are_readable = directories.len() == 1 || directories.iter().all(|dir| can_be_used(dir));
+    let is_new = |dir: &PathBuf| {
+        if must_be_empty {
+            is_empty(dir)
+        } else {
+            !has_logs(dir)
+        }
+    };
+    are_readable && directories.iter().all(is_new)
+}
+
+/// Returns whether a subdirectory contains a log segment.
+fn has_logs(dir: &Path) -> bool {
+    let entries = |dir: &Path| {
+        dir.read_dir()
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+    };
+    let mut files = entries(dir).flat_map(|partition| entries(&partition));
+    files.any(|file| matches!(FileKind::parse(file_name(&file)), Some((FileKind::Log, _))))
+}
+
+/// Returns whether the directory is empty, apart from the files of a new file system.
+fn is_empty(dir: &Path) -> bool {
+    match std::fs::read_dir(dir) {
+        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")),
+        // A missing directory counts as empty. So does an unreadable one: formatting it fails and reports the reason.
+        Err(error) => matches!(
+            error.kind(),
+            io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied
+        ),
+    }
+}
+
+/// Returns whether the directory is readable or does not exist yet. An unreadable directory is a failed disk, which
+/// does not prevent startup, because the other directories are still served.
+fn can_be_used(dir: &Path) -> bool {
+    match std::fs::read_dir(dir) {
+        Ok(_) => true,
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
+}
+
+fn not_empty(directories: &[PathBuf], source: ConfigSource<'_>) -> anyhow::Error {
+    let dirs: Vec<String> = directories.iter().map(|dir| dir.display().to_string()).collect();
+    anyhow!(
+        "No `meta.properties` found in {}, and the directories are not empty. If these are the directories of a new node, \
+         format them first: {}",
+        dirs.join(", "),
+        format_command(source, "--cluster-id $(ottla random-uuid) --standalone")
+    )
+}
+
+/// Returns the error for a node with both formatted and unformatted directories. If a disk is not mounted, formatting
+/// its mount point would replicate the data again from other nodes, or lose it.
+fn half_formatted(
+    config: &BrokerConfig,
+    formatted: &Path,
+    missing: &Path,
+    source: ConfigSource<'_>,
+) -> anyhow::Error {
+    let meta = MetaProperties::read(formatted).ok().flatten();
+    let cluster_id = meta.map_or("ID".to_owned(), |meta| meta.identity.cluster_id);
+    let names_no_voters = if config.is_controller && config.voters.is_empty() {
+        " --no-initial-controllers"
+    } else {
+        ""
+    };
+    anyhow!(
+        "No `meta.properties` found in {}, but in {}: is a disk not mounted? If it is a new disk, format it: {}",
+        missing.display(),
+        formatted.display(),
+        format_command(
+            source,
+            &format!("--cluster-id {cluster_id} --ignore-formatted{names_no_voters}")
+        )
+    )
+}
+
+/// Returns the `ottla format` command line for this node. The command needs a configuration file, so a placeholder name
+/// is used if the node has none.
+fn format_command(source: ConfigSource<'_>, arguments: &str) -> String {
+    let file = match source {
+        ConfigSource::File(file) => file,
+        ConfigSource::Nothing | ConfigSource::Variables(_) => Path::new("server.properties"),
+    };
+    let command = format!("ottla format --config {} {arguments}", file.display());
+    match source {
+        ConfigSource::File(_) => command,
+        ConfigSource::Nothing => format!("{command} (with the settings of this node in server.properties)"),
+        ConfigSource::Variables(_) => format!(
+            "{command} (in a container with the same volumes and a mounted server.properties that has the settings of this node)"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn load(settings: &[(&str, &str)]) -> BrokerConfig {
+        let own = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+        config::load(None, &settings.iter().map(own).collect::<Vec<_>>()).expect("a configuration")
+    }
+
+    /// Returns the error message for directories that must not be formatted.
+    fn error(config: &BrokerConfig, source: ConfigSource<'_>) -> String {
+        let error = prepare_directories(config, source).expect_err("a refusal");
+        error.to_string()
+    }
+
+    #[test]
+    fn only_empty_directories_are_formatted_automatically() {
+        let root = tempfile::tempdir().expect("a directory");
+        let config = load(&[("log.dirs", &root.path().display().to_string())]);
+        let file = ConfigSource::File(Path::new("server.properties"));
+        std::fs::write(root.path().join("a file"), "").expect("a file");
+        let refusal = error(&config, file);
+        assert!(
+            refusal.contains("ottla format --config server.properties"),
+            "{refusal}"
+        );
+        assert!(!root.path().join("meta.properties").exists());
+        std::fs::remove_file(root.path().join("a file")).expect("it was there");
+        std::fs::create_dir(root.path().join("lost+found")).expect("a directory");
+        prepare_directories(&config, file).expect("formatted");
+        assert!(root.path().join("meta.properties").exists());
+        prepare_directories(&config, file).expect("formatted before");
+        prepare_directories(&config, ConfigSource::Nothing).expect("formatted before");
+    }
+
+    #[test]
+    fn single_nodes_can_have_other_ports() {
+        let root = tempfile::tempdir().expect("a directory");
+        let config = load(&[
+            ("log.dirs", &root.path().display().to_string()),
+            (
+                "listeners",
+                "PLAINTEXT://localhost:19092,CONTROLLER://localhost:19093",
+            ),
+        ]);
+        let file = ConfigSource::File(Path::new("server.properties"));
+        prepare_directories(&config, file).expect("formatted");
+    }
+
+    #[test]
+    fn nodes_that_others_may_have_joined_are_not_formatted() {
+        let root = tempfile::tempdir().expect("a directory");
+        let dirs = root.path().display().to_string();
+        let file = ConfigSource::File(Path::new("server.properties"));
+        let all = [
+            ConfigSource::Nothing,
+            file,
+            ConfigSource::Variables(None),
+            ConfigSource::Variables(Some("id")),
+        ];
+        for (setting, sources) in [
+            (
+                ("controller.quorum.bootstrap.servers", "localhost:9093"),
+                &all[..],
+            ),
+            (("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"), &all[..]),
+            (
+                ("controller.quorum.voters", "1@localhost:9093,2@b:9093"),
+                &all[..3],
+            ),
+            (("controller.quorum.voters", "1@localhost:9093"), &all[..2]),
+        ] {
+            let config = load(&[("log.dirs", &dirs), setting]);
+            for source in sources {
+                let refusal = error(&config, *source);
+                assert!(refusal.contains("may belong to an existing cluster"), "{refusal}");
+            }
+        }
+        assert!(is_empty(root.path()));
+        // A compose file for Bitnami's image has no cluster id.
+        let only_voter = load(&[
+            ("log.dirs", &dirs),
+            ("controller.quorum.voters", "1@localhost:9093"),
+        ]);
+        prepare_directories(&only_voter, ConfigSource::Variables(None)).expect("formatted");
+    }
+
+    #[test]
+    fn a_directory_with_logs_is_never_formatted() {
+        let root = tempfile::tempdir().expect("a directory");
+        let config = load(&[("log.dirs", &root.path().display().to_string())]);
+        std::fs::create_dir(root.path().join("t-0")).expect("a directory");
+        std::fs::write(root.path().join("t-0/00000000000000000000.log"), "").expect("a file");
+        let refusal = error(&config, ConfigSource::Nothing);
+        assert!(refusal.contains("the directories are not empty"), "{refusal}");
+    }
+
+    #[test]
+    fn unmounted_disks_are_not_formatted() {
+        let root = tempfile::tempdir().expect("a directory");
+        let (old, new) = (root.path().join("old"), root.path().join("new"));
+        let file = ConfigSource::File(Path::new("server.properties"));
+        prepare_directories(&load(&[("log.dirs", &old.display().to_string())]), file).expect("formatted");
+        let id = MetaProperties::read(&old)
+            .expect("read")
+            .expect("there")
+            .identity
+            .cluster_id;
+        std::fs::create_dir(&new).expect("created");
+        let both = load(&[("log.dirs", &format!("{},{}", old.display(), new.display()))]);
+        let refusal = error(&both, file);
+        assert!(refusal.contains("is a disk not mounted?"), "{refusal}");
+        assert!(refusal.contains(&format!("--cluster-id {id} ")), "{refusal}");
+        assert!(!new.join("meta.properties").exists());
+    }
+
+    #[test]
+    fn errors_contain_the_cluster_id() {
+        let root = tempfile::tempdir().expect("a directory");
+        let dirs = root.path().join("data").display().to_string();
+        let voters = "1@a:9093,2@b:9093";
+        let static_voters = load(&[("log.dirs", &dirs), ("controller.quorum.voters", voters)]);
+        let refusal = error(&static_voters, ConfigSource::Variables(None));
+        assert!(refusal.contains("CLUSTER_ID"), "{refusal}");
+        let others = load(&[
+            ("log.dirs", &dirs),
+            ("controller.quorum.bootstrap.servers", "a:9093,b:9093"),
+        ]);
+        // A single bootstrap controller on another host is also rejected, because three nodes with this setting would
+        // otherwise form three clusters.
+        let other = load(&[
+            ("log.dirs", &dirs),
+            ("controller.quorum.bootstrap.servers", "a:9093"),
+        ]);
+        let source = ConfigSource::Variables(Some("id-from-a-variable"));
+        for others in [others, other] {
+            let refusal = error(&others, source);
+            assert!(refusal.contains("KAFKA_CONTROLLER_QUORUM_VOTERS"), "{refusal}");
+        }
+        prepare_directories(&static_voters, source).expect("formatted");
+        let meta = MetaProperties::read(Path::new(&dirs))
+            .expect("read")
+            .expect("there");
+        assert_eq!(meta.identity.cluster_id, "id-from-a-variable");
+    }
+
+    #[test]
+    fn a_file_is_no_log_directory() {
+        let root = tempfile::tempdir().expect("a directory");
+        let path = root.path().join("data");
+        std::fs::write(&path, "").expect("a file");
+        let config = load(&[("log.dirs", &path.display().to_string())]);
+        let refusal = error(&config, ConfigSource::Nothing);
+        assert!(refusal.contains("log.dirs: "), "{refusal}");
+        assert!(refusal.contains("data is a file, not a directory"), "{refusal}");
+    }
+
+    #[test]
+    fn a_volume_of_another_cluster_is_refused() {
+        let root = tempfile::tempdir().expect("a directory");
+        let config = load(&[("log.dirs", &root.path().display().to_string())]);
+        prepare_directories(&config, ConfigSource::Variables(Some("first"))).expect("formatted");
+        prepare_directories(&config, ConfigSource::Variables(Some("first"))).expect("the same cluster");
+        let refusal = error(&config, ConfigSource::Variables(Some("second")));
+        assert!(
+            refusal.contains("CLUSTER_ID is second") && refusal.contains("belongs to cluster first"),
+            "{refusal}"
+        );
+    }
+
+    #[test]
+    fn a_damaged_cluster_id_is_not_taken_for_another_cluster() {
+        let root = tempfile::tempdir().expect("a directory");
+        let config = load(&[("log.dirs", &root.path().display().to_string())]);
+        let (source, path) = (
+            ConfigSource::Variables(Some("first")),
+            root.path().join("meta.properties"),
+        );
+        prepare_directories(&config, source).expect("formatted");
+        ottla_kraft::format::meta_copy::save(root.path());
+        let text = std::fs::read_to_string(&path).expect("a file");
+        std::fs::write(&path, text.replace("=first", "=girst")).expect("a file");
+        plan_format(&config, source).expect("no problem for `ottla check`");
+        assert!(error(&config, ConfigSource::Variables(Some("girst"))).contains("belongs to cluster first"));
+        prepare_directories(&config, source).expect("the same cluster");
+    }
+
+    #[test]
+    fn a_container_has_to_mount_the_file_that_formats_it() {
+        let root = tempfile::tempdir().expect("a directory");
+        std::fs::write(root.path().join("a file"), "").expect("a file");
+        let config = load(&[("log.dirs", &root.path().display().to_string())]);
+        let refusal = error(&config, ConfigSource::Variables(None));
+        assert!(refusal.contains("a mounted server.properties"), "{refusal}");
+    }
+}

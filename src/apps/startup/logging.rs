@@ -1,0 +1,124 @@
+//! Logging to standard error: filter and format.
+//!
+//! `OTTLA_LOG` or else `RUST_LOG` contains the filter, in the usual syntax (`info,ottla_net=debug`). The levels can be
+//! changed at runtime with IncrementalAlterConfigs on a broker logger. Repeated lines are suppressed
+//! (`log_rate_limit`). Control characters are escaped, because clients choose many of the logged names.
+
+use std::{fmt, io};
+
+use clap::ValueEnum;
+use ottla_api::configs::loggers;
+use ottla_client::terminal::{Escaping, escape_line};
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::time::SystemTime;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::reload;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Layer, Registry};
+
+use super::log_rate_limit::RateLimited;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum LogFormat {
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+/// Initializes logging for the process. Call once.
+pub fn init(format: LogFormat) {
+    init_at_level(format, "info");
+}
+
+/// Like [`init`], but `level` is the default if no environment variable sets a filter.
+pub fn init_at_level(format: LogFormat, level: &str) {
+    let directives = std::env::var("OTTLA_LOG").or_else(|_| std::env::var("RUST_LOG"));
+    let directives = directives.unwrap_or_else(|_| level.to_owned());
+    let filter = parse_filter(&loggers::with_request_logger(&directives));
+    let (filter, handle) = reload::Layer::new(filter);
+    let lines = lines(format, is_terminal(), io::stderr);
+    // A second call, for example in tests, keeps the first configuration.
+    if tracing_subscriber::registry()
+        .with(lines.with_filter(filter))
+        .try_init()
+        .is_ok()
+    {
+        loggers::install(&directives, move |directives| {
+            handle.reload(parse_filter(directives)).is_ok()
+        });
+    }
+}
+
+/// Returns the layer that formats events and writes them to the writers that `open` returns.
+fn lines<W: io::Write + 'static>(
+    format: LogFormat,
+    has_colors: bool,
+    open: impl Fn() -> W + Send + Sync + 'static,
+) -> Box<dyn Layer<Registry> + Send + Sync> {
+    let lines = tracing_subscriber::fmt::layer().with_timer(SystemTime);
+    match format {
+        LogFormat::Text => lines
+            .with_writer(open)
+            .with_ansi(has_colors)
+            .fmt_fields(EscapedFields)
+            .map_event_format(RateLimited::new)
+            .boxed(),
+        LogFormat::Json => lines
+            // Escape the output, because JSON encoding leaves some control characters unescaped.
+            .with_writer(move || Escaping::new(open()))
+            .json()
+            .flatten_event(true)
+            .map_event_format(RateLimited::new)
+            .boxed(),
+    }
+}
+
+/// Formats the message and the fields of an event as a single line, so that a client cannot forge other lines.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape_line(&text))
+    }
+}
+
+/// Parses directives such as `info,ottla_net=debug`. Invalid ones have no effect, and none turns the audit log off.
+fn parse_filter(directives: &str) -> Targets {
+    let directives = directives.split(',').map(str::trim);
+    let valid = directives.filter(|one| !one.is_empty() && one.parse::<Targets>().is_ok());
+    let filter: Targets = valid.collect::<Vec<_>>().join(",").parse().unwrap_or_default();
+    filter.with_target(loggers::AUDIT_TARGET, tracing::Level::INFO)
+}
+
+fn is_terminal() -> bool {
+    use std::io::IsTerminal;
+    io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_cannot_forge_lines_or_control_a_terminal() {
+        for format in [LogFormat::Text, LogFormat::Json] {
+            let log = tempfile::NamedTempFile::new().expect("a file");
+            let file = log.reopen().expect("a file");
+            let lines = lines(format, false, move || file.try_clone().expect("a file"));
+            let name = "a\x1b[2J\u{9b}\r\nforged";
+            tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
+                tracing::warn!(user = %name, client_id = name, "login of {name} failed");
+            });
+            let text = std::fs::read_to_string(log.path()).expect("text");
+            let line = text.strip_suffix('\n').expect("a line");
+            assert!(!line.contains(char::is_control), "{line:?}");
+            assert_eq!(line.matches(r"\r\nforged").count(), 3, "{line}");
+        }
+    }
+}

@@ -1,0 +1,350 @@
+//! Connections that the console's budget does not cover: idle ones, and those of logins, files, scrapes and probes.
+//!
+//! Their number is limited, but a new connection is never refused. It replaces a connection of the network that has the most, so
+//! a client can only displace itself and clients with more connections. Many clients can share an address, so connections without
+//! a running request are closed first, the least recently used one before the others.
+
+use std::collections::{BTreeMap, HashMap};
+use std::future::pending;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+/// Limit for the metrics pages that wait for their clients, and the size from which a page counts.
+const LARGE_PAGES_MAX: usize = 4;
+const LARGE_PAGE_BYTES: usize = 1 << 20;
+
+pub struct Connections {
+    open: Arc<Slots>,
+    large_pages: Arc<Slots>,
+}
+
+/// A limited resource. If none is free, the connection that holds one is closed.
+struct Slots {
+    count_max: usize,
+    taken: Mutex<Taken>,
+    /// Notified when a slot becomes free.
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct Taken {
+    by_id: BTreeMap<u64, Holder>,
+    /// Counter for the ids of slots and for the order of their use.
+    next_number: u64,
+}
+
+struct Holder {
+    network: IpAddr,
+    /// Position in the order of use, lowest first; `None` while the budget covers the connection.
+    used: Option<u64>,
+    /// Number of [`Running`] guards.
+    running: usize,
+    is_closing: bool,
+    close: Arc<Notify>,
+}
+
+struct Slot {
+    slots: Arc<Slots>,
+    id: u64,
+}
+
+/// An open connection. Dropping it removes it from the list.
+pub struct Connection {
+    slot: Slot,
+    large_pages: Arc<Slots>,
+    close: Arc<Notify>,
+    has_sent_request: AtomicBool,
+    /// The account of a stream, which covers the connection until it is closed.
+    stream: Mutex<Option<Box<dyn Send>>>,
+}
+
+impl Connections {
+    pub fn new(count_max: usize) -> Self {
+        Self {
+            open: Slots::new(count_max),
+            large_pages: Slots::new(LARGE_PAGES_MAX),
+        }
+    }
+
+    /// Adds a connection. At the limit, waits until a displaced one is closed.
+    pub async fn admit(&self, network: IpAddr) -> Connection {
+        let close = Arc::new(Notify::new());
+        Connection {
+            slot: self.open.take(network, &close).await,
+            large_pages: self.large_pages.clone(),
+            close,
+            has_sent_request: AtomicBool::new(false),
+            stream: Mutex::default(),
+        }
+    }
+}
+
+impl Slots {
+    fn new(count_max: usize) -> Arc<Self> {
+        Arc::new(Self {
+            count_max,
+            taken: Mutex::default(),
+            changed: Notify::new(),
+        })
+    }
+
+    async fn take(self: &Arc<Self>, network: IpAddr, close: &Arc<Notify>) -> Slot {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(id) = self.try_take(network, close) {
+                let slots = self.clone();
+                return Slot { slots, id };
+            }
+            changed.await;
+        }
+    }
+
+    fn try_take(&self, network: IpAddr, close: &Arc<Notify>) -> Option<u64> {
+        let mut taken = self.taken.lock();
+        if taken.by_id.values().filter(|holder| holder.counts()).count() >= self.count_max {
+            taken.displace();
+            return None;
+        }
+        let id = taken.number();
+        let holder = Holder {
+            network,
+            used: Some(id),
+            running: 0,
+            is_closing: false,
+            close: close.clone(),
+        };
+        taken.by_id.insert(id, holder);
+        Some(id)
+    }
+}
+
+impl Holder {
+    fn counts(&self) -> bool {
+        self.used.is_some() || self.is_closing
+    }
+}
+
+impl Taken {
+    fn number(&mut self) -> u64 {
+        self.next_number += 1;
+        self.next_number
+    }
+
+    /// Closes a single connection; each new connection calls this again.
+    fn displace(&mut self) {
+        if self.by_id.values().any(|holder| holder.is_closing) {
+            return;
+        }
+        let mut counts: HashMap<IpAddr, usize> = HashMap::new();
+        for holder in self.by_id.values().filter(|holder| holder.counts()) {
+            *counts.entry(holder.network).or_default() += 1;
+        }
+        let counted = self.by_id.values_mut().filter(|holder| holder.counts());
+        let rank = |holder: &Holder| {
+            (
+                std::cmp::Reverse(counts.get(&holder.network).copied()),
+                holder.running > 0,
+                holder.used,
+            )
+        };
+        if let Some(holder) = counted.min_by_key(|holder| rank(holder)) {
+            holder.is_closing = true;
+            holder.close.notify_one();
+        }
+    }
+}
+
+impl Slot {
+    /// Passes the holder and the next position in the order of use to `change`.
+    fn update(&self, change: impl FnOnce(&mut Holder, u64)) {
+        let mut taken = self.slots.taken.lock();
+        let number = taken.number();
+        if let Some(holder) = taken.by_id.get_mut(&self.id) {
+            change(holder, number);
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.slots.taken.lock().by_id.remove(&self.id);
+        self.slots.changed.notify_waiters();
+    }
+}
+
+impl Connection {
+    /// Records that the headers of a request have arrived. Behind a proxy, `network` is that of the proxy's client.
+    pub fn record_request(&self, network: IpAddr) {
+        self.has_sent_request.store(true, Ordering::Relaxed);
+        self.slot
+            .update(|holder, number| (holder.network, holder.used) = (network, Some(number)));
+    }
+
+    /// Marks a request as running until the guard is dropped. Its body must have arrived, because a client can delay that at no
+    /// cost.
+    pub fn start_request(self: &Arc<Self>) -> Running {
+        self.slot.update(|holder, _| holder.running += 1);
+        Running(self.clone())
+    }
+
+    /// Exempts the connection from the limit until the guard is dropped, for a request that the budget has admitted.
+    pub fn exempt(&self) -> Exemption<'_> {
+        self.slot.update(|holder, _| holder.used = None);
+        Exemption(self)
+    }
+
+    /// Extends the current exemption, and keeps the `account` that covers it, until the connection is closed.
+    pub fn start_stream(&self, account: impl Send + 'static) {
+        *self.stream.lock() = Some(Box::new(account));
+    }
+
+    pub fn is_streaming(&self) -> bool {
+        self.stream.lock().is_some()
+    }
+
+    /// Extends a scrape until its page is sent, and counts a large page. Its size grows with the number of partitions.
+    pub async fn hold_page(self: &Arc<Self>, network: IpAddr, page: String) -> Bytes {
+        struct Held {
+            page: String,
+            _running: Running,
+            _slot: Option<Slot>,
+        }
+        impl AsRef<[u8]> for Held {
+            fn as_ref(&self) -> &[u8] {
+                self.page.as_bytes()
+            }
+        }
+        let _slot = match page.len() {
+            ..LARGE_PAGE_BYTES => None,
+            _ => Some(self.large_pages.take(network, &self.close).await),
+        };
+        Bytes::from_owner(Held {
+            page,
+            _running: self.start_request(),
+            _slot,
+        })
+    }
+
+    /// Completes when the connection must be closed in favour of a new one.
+    pub async fn displaced(&self) {
+        self.close.notified().await;
+    }
+
+    /// Completes after `limit` if no request has arrived.
+    pub async fn idle_for(&self, limit: Duration) {
+        sleep(limit).await;
+        if self.has_sent_request.load(Ordering::Relaxed) {
+            pending().await
+        }
+    }
+}
+
+pub struct Running(Arc<Connection>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.slot.update(|holder, _| holder.running -= 1);
+    }
+}
+
+pub struct Exemption<'a>(&'a Connection);
+
+impl Drop for Exemption<'_> {
+    fn drop(&mut self) {
+        if !self.0.is_streaming() {
+            self.0.slot.update(|holder, number| holder.used = Some(number));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    fn network(number: u8) -> IpAddr {
+        [10, 0, 0, number].into()
+    }
+
+    fn is_displaced(connection: &Connection) -> bool {
+        connection.displaced().now_or_never().is_some()
+    }
+
+    #[test]
+    fn the_network_with_most_connections_loses_its_least_recently_used_one() {
+        let connections = Connections::new(3);
+        let admit = |number| connections.admit(network(number)).now_or_never();
+        let [other, first, second] = [1, 2, 2].map(|number| admit(number).unwrap());
+        first.record_request(network(2));
+        assert!(admit(3).is_none());
+        assert_eq!([&other, &first, &second].map(is_displaced), [false, false, true]);
+        assert!(admit(3).is_none());
+        assert!(!is_displaced(&first), "one is closed at a time");
+        drop(second);
+        assert!(admit(3).is_some());
+    }
+
+    #[test]
+    fn empty_connections_displace_no_running_request_of_their_network() {
+        let connections = Connections::new(3);
+        let admit = || connections.admit(network(1)).now_or_never().map(Arc::new);
+        let [login, scrape, mut empty] = [(); 3].map(|()| admit().unwrap());
+        let _running = login.start_request();
+        let page = scrape.hold_page(network(1), "page".to_owned()).now_or_never();
+        for _ in 0..10 {
+            assert!(admit().is_none() && is_displaced(&empty));
+            drop(empty);
+            empty = admit().unwrap();
+        }
+        drop(page);
+        assert!(admit().is_none() && is_displaced(&scrape) && !is_displaced(&login));
+    }
+
+    #[test]
+    fn a_request_of_the_budget_does_not_count() {
+        let connections = Connections::new(1);
+        let admit = || connections.admit(network(1)).now_or_never();
+        let first = admit().unwrap();
+        let exemption = first.exempt();
+        assert!(admit().is_some() && !is_displaced(&first));
+        drop(exemption);
+        assert!(admit().is_none() && is_displaced(&first));
+    }
+
+    #[test]
+    fn unread_pages_of_metrics_displace_each_other() {
+        let connections = Connections::new(64);
+        let scrape = |number| {
+            let connection = Arc::new(connections.admit(network(number)).now_or_never().unwrap());
+            let page = connection.hold_page(network(number), "x".repeat(LARGE_PAGE_BYTES));
+            let page = page.now_or_never();
+            (connection, page)
+        };
+        let scrapes = [1, 2, 2, 2, 2].map(scrape);
+        let displaced = scrapes.each_ref().map(|(connection, _)| is_displaced(connection));
+        assert_eq!(displaced, [false, true, false, false, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_without_a_request_is_silent() {
+        const LIMIT: Duration = Duration::from_secs(2);
+        let connections = Connections::new(2);
+        let (silent, active) = (
+            connections.admit(network(1)).await,
+            connections.admit(network(1)).await,
+        );
+        active.record_request(network(1));
+        tokio::select! {
+            () = silent.idle_for(LIMIT) => {}
+            () = active.idle_for(LIMIT) => panic!("it has sent a request"),
+        }
+    }
+}

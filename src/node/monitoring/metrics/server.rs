@@ -1,0 +1,176 @@
+//! Metrics of the node: requests, connections, threads, log directories, log cleaner, and the controller's view of the
+//! cluster.
+
+use ottla_api::Node;
+use ottla_api::request_metrics::Part;
+use ottla_metadata::image::topics::NO_LEADER;
+use ottla_replica::log_cleaner::CleanerStats;
+
+use super::Page;
+use super::families::*;
+use super::sources::Sources;
+
+/// Quantiles of the JMX exporter, with the same labels.
+const QUANTILES: [(f64, &str); 6] = [
+    (0.50, "0.50"),
+    (0.75, "0.75"),
+    (0.95, "0.95"),
+    (0.98, "0.98"),
+    (0.99, "0.99"),
+    (0.999, "0.999"),
+];
+
+const RUNNING: u8 = 3;
+const PENDING_CONTROLLED_SHUTDOWN: u8 = 6;
+
+pub(super) fn write(page: &mut Page, sources: &Sources, idle_share: f64) {
+    let node = &sources.node;
+    requests(page, node);
+    for family in [
+        &NETWORK_IDLE,
+        &HANDLER_IDLE,
+        &NETWORK_IDLE_STRIMZI,
+        &HANDLER_IDLE_STRIMZI,
+    ] {
+        page.one(family, idle_share);
+    }
+    let open = (sources.connections)();
+    let mut connections = page.family(&CONNECTIONS);
+    for listener in &node.config.listeners.all {
+        let open = open.iter().find(|(name, _)| *name == listener.name);
+        connections.with(&[&listener.name], open.map_or(0, |(_, open)| *open));
+    }
+    raft(page, node);
+    cluster(page, node);
+    if node.config.is_controller {
+        controller(page, node);
+    }
+    let dirs = node.replicas.log_dirs().dirs();
+    page.one(&OFFLINE_DIRS, dirs.iter().filter(|dir| dir.is_offline()).count());
+    repairs(page, node);
+    if let Some(cleaner) = &sources.cleaner {
+        self::cleaner(page, &cleaner());
+    }
+    page.family(&BUILD).with(&[env!("CARGO_PKG_VERSION")], 1);
+}
+
+fn repairs(page: &mut Page, node: &Node) {
+    let logs = node.replicas.log_dirs().logs();
+    let damaged = logs.iter().filter(|log| log.first_damaged_offset().is_some());
+    page.one(&DAMAGED_REPLICAS, damaged.count());
+    let partitions = node.replicas.all();
+    page.one(
+        &LOST_OFFSETS,
+        partitions
+            .iter()
+            .map(|partition| partition.lost_offsets())
+            .sum::<u64>(),
+    );
+    let counts = node.replicas.repair_counts();
+    page.one(&REPAIRED_SEGMENTS, counts.segments());
+    page.one(&REPAIR_BYTES, counts.fetched_bytes());
+    page.one(&DROPPED_OFFSETS, counts.dropped_offsets());
+    page.one(&BALANCER_RATE, node.replicas.move_throttle().rate());
+    page.one(&SCRUB_BYTES, node.scrubber.read_bytes());
+    let mut findings = page.family(&SCRUB_FINDINGS);
+    for (kind, count) in node.scrubber.finding_counts() {
+        findings.with(&[kind.name()], count);
+    }
+    let mut ages = page.family(&SCRUB_AGE);
+    for dir in node.scrubber.progress() {
+        ages.with(&[&dir.path.to_string_lossy()], dir.age_ms / 1000);
+    }
+}
+
+fn requests(page: &mut Page, node: &Node) {
+    let counts = node.meters.counts();
+    let mut samples = page.family(&REQUESTS);
+    for count in &counts {
+        samples.with(&[count.request, &count.version.to_string()], count.count);
+    }
+    for (family, part) in [
+        (&REQUEST_TIMES, Part::Total),
+        (&REQUEST_LOCAL_TIMES, Part::Local),
+        (&REQUEST_REMOTE_TIMES, Part::Remote),
+    ] {
+        let mut samples = page.family(family);
+        for (request, times) in node.meters.quantiles(part, &QUANTILES.map(|(share, _)| share)) {
+            for ((_, quantile), ms) in QUANTILES.iter().zip(times) {
+                samples.with(&[request, quantile], ms);
+            }
+            let all = counts.iter().filter(|count| count.request == request);
+            samples.count(&family.labels(&[request]), all.map(|count| count.count).sum());
+        }
+    }
+}
+
+fn raft(page: &mut Page, node: &Node) {
+    let quorum = node.controller.quorum();
+    page.one(&RAFT_LEADER, quorum.leader_id);
+    page.one(&RAFT_EPOCH, quorum.leader_epoch);
+    page.one(&RAFT_HIGH_WATERMARK, quorum.high_watermark);
+    page.one(&RAFT_LOG_END, quorum.log_end_offset);
+    page.family(&RAFT_STATE).with(&[quorum.state], 1);
+    page.one(&RAFT_VOTE, quorum.voted_id);
+    let metrics = quorum.metrics;
+    page.one(&RAFT_APPENDS, metrics.appended_records_per_second);
+    page.one(&RAFT_FETCHES, metrics.fetched_records_per_second);
+    page.one(&RAFT_COMMIT_LATENCY, metrics.commit_latency_ms);
+    page.one(&RAFT_REQUESTS, metrics.traffic.requests);
+    page.one(&RAFT_RESPONSES, metrics.traffic.responses);
+    page.one(&RAFT_BYTES_OUT, metrics.traffic.sent_bytes);
+    page.one(&RAFT_BYTES_IN, metrics.traffic.received_bytes);
+}
+
+/// Writes the cluster metrics that are available on every node.
+fn cluster(page: &mut Page, node: &Node) {
+    let (image, id) = (node.image.load(), node.config.node_id);
+    page.one(
+        &BROKERS,
+        image.brokers.values().filter(|broker| broker.is_active()).count(),
+    );
+    let Some(own) = image.brokers.get(&id) else { return };
+    let state = if own.in_controlled_shutdown {
+        PENDING_CONTROLLED_SHUTDOWN
+    } else {
+        RUNNING
+    };
+    page.one(&BROKER_STATE, state);
+    if let Some(endpoint) = own.endpoints.first() {
+        let address = format!("{}:{}", endpoint.host, endpoint.port);
+        page.family(&BROKER_INFO).with(&[&id.to_string(), &address], 1);
+    }
+}
+
+fn controller(page: &mut Page, node: &Node) {
+    let (image, id) = (node.image.load(), node.config.node_id);
+    let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
+    let is_active = node.controller.quorum().leader_id == id;
+    page.one(&ACTIVE_CONTROLLERS, u8::from(is_active));
+    let leaderless = partitions().filter(|state| state.leader == NO_LEADER);
+    page.one(&OFFLINE_PARTITIONS, leaderless.count());
+    let elsewhere = partitions().filter(|state| state.replicas.first() != Some(&state.leader));
+    page.one(&IMBALANCE, elsewhere.count());
+    page.one(&GLOBAL_TOPICS, image.topics.len());
+    page.one(&GLOBAL_PARTITIONS, partitions().count());
+    let fenced = image.brokers.values().filter(|broker| broker.fenced).count();
+    page.one(&ACTIVE_BROKERS, image.brokers.len() - fenced);
+    page.one(&FENCED_BROKERS, fenced);
+    page.one(&UNCLEAN_ELECTIONS, node.unclean_elections.count());
+}
+
+fn cleaner(page: &mut Page, cleaner: &CleanerStats) {
+    page.one(&CLEANER_DIRTY, cleaner.max_dirty_percent);
+    let mut partitions = page.family(&CLEANER_UNCLEANABLE);
+    for dir in &cleaner.uncleanable {
+        partitions.with(&[&dir.dir.display().to_string()], dir.partitions);
+    }
+    let mut bytes = page.family(&CLEANER_UNCLEANABLE_BYTES);
+    for dir in &cleaner.uncleanable {
+        bytes.with(&[&dir.dir.display().to_string()], dir.bytes);
+    }
+    page.one(&CLEANER_RECOPIED, cleaner.cleaner_recopy_percent);
+    page.one(&CLEANER_TIME, cleaner.max_clean_time_secs);
+    page.one(&CLEANER_DELAY, cleaner.max_compaction_delay_secs);
+    page.one(&CLEANER_DEAD, cleaner.dead_thread_count);
+}
