@@ -75,7 +75,7 @@ impl Serve {
     }
 
     /// Returns where the configuration came from, which decides whether new directories are formatted.
-    pub fn source<'a>(&'a self, config: &BrokerConfig, container: &'a Container) -> ConfigSource<'a> {
+    pub(crate) fn source<'a>(&'a self, config: &BrokerConfig, container: &'a Container) -> ConfigSource<'a> {
         let names_directories = ["process.roles", "log.dirs", "log.dir"]
             .iter()
             .any(|key| config.is_set(key));
