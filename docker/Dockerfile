@@ -1,4 +1,4 @@
-# The images `ottla` (only the program), `ottla:tools` (replaces other Kafka images) and `ottla:strimzi`. See docs/containers.md.
+# The images `ottla` (only the program), `ottla:tools` (replaces other Kafka images) and `ottla:strimzi`. See docs/operating/containers.md.
 #
 #   docker build -f docker/Dockerfile -t ottla .
 #   docker build -f docker/Dockerfile -t ottla:tools --target tools .

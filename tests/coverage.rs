@@ -1,6 +1,6 @@
-//! Compares `docs/compatibility.md` with the API table, and the tests named in `docs/traps.md` with the existing tests.
+//! Compares `docs/using/compatibility.md` with the API table, and the tests named in `docs/developing/traps.md` with the existing tests.
 //!
-//! `OTTLA_WRITE_DOCS=1 cargo test -p ottla --test coverage` updates the API table in `docs/compatibility.md`.
+//! `OTTLA_WRITE_DOCS=1 cargo test -p ottla --test coverage` updates the API table in `docs/using/compatibility.md`.
 
 // This whole file is test code, so helper functions may panic too.
 #![allow(clippy::expect_used)]
@@ -15,8 +15,8 @@ const END: &str = "<!-- coverage: end -->";
 
 #[test]
 fn compatibility_page_matches_the_api_table() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/compatibility.md");
-    let page = fs::read_to_string(&path).expect("docs/compatibility.md exists");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/using/compatibility.md");
+    let page = fs::read_to_string(&path).expect("docs/using/compatibility.md exists");
     let (head, rest) = page
         .split_once(BEGIN)
         .expect("the page marks the start of the table");
@@ -24,7 +24,7 @@ fn compatibility_page_matches_the_api_table() {
     let new = coverage();
     if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
         fs::write(&path, format!("{head}{BEGIN}{new}{END}{tail}"))
-            .expect("docs/compatibility.md is writable");
+            .expect("docs/using/compatibility.md is writable");
     } else {
         assert_eq!(
             old, new,
@@ -33,7 +33,7 @@ fn compatibility_page_matches_the_api_table() {
     }
 }
 
-/// Every test that is named in `docs/traps.md` must exist.
+/// Every test that is named in `docs/developing/traps.md` must exist.
 #[test]
 fn every_trap_has_the_tests_that_the_table_names() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -47,7 +47,8 @@ fn every_trap_has_the_tests_that_the_table_names() {
     ] {
         read_all(&root.join(folder), &mut sources);
     }
-    let table = fs::read_to_string(root.join("docs/traps.md")).expect("docs/traps.md exists");
+    let table =
+        fs::read_to_string(root.join("docs/developing/traps.md")).expect("docs/developing/traps.md exists");
     let rows: Vec<&str> = table
         .lines()
         .filter(|line| line.starts_with("| "))
@@ -68,7 +69,10 @@ fn every_trap_has_the_tests_that_the_table_names() {
                 format!("def {}(", test.rsplit("::").next().unwrap_or_default()),
             ];
             let is_there = forms.iter().any(|form| sources.contains(form));
-            assert!(is_there, "docs/traps.md names a test that is not there: {test}");
+            assert!(
+                is_there,
+                "docs/developing/traps.md names a test that is not there: {test}"
+            );
             named += 1;
         }
         assert!(named > 0, "no test in {row}");

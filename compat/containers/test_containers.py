@@ -1,4 +1,4 @@
-"""Builds the container images, and runs them with Docker, Docker Compose and Testcontainers (docs/containers.md).
+"""Builds the container images, and runs them with Docker, Docker Compose and Testcontainers (docs/operating/containers.md).
 
 All checks are in one module, so that they run one after another and share a Docker daemon.
 """

@@ -1,4 +1,4 @@
-"""The alert rules in docs/prometheus."""
+"""The alert rules in docs/operating/prometheus."""
 
 import pytest
 
@@ -10,4 +10,4 @@ from harness import COMPAT
 @pytest.mark.slow
 def test_alert_rules(ctx):
     """The alert rules pass their tests."""
-    ctx.sh(*toolchains.prometheus("promtool"), "test", "rules", "alerts_test.yml", cwd=COMPAT.parent / "docs" / "prometheus")
+    ctx.sh(*toolchains.prometheus("promtool"), "test", "rules", "alerts_test.yml", cwd=COMPAT.parent / "docs/operating/prometheus")

@@ -1,4 +1,4 @@
-"""The Grafana dashboard in docs/prometheus, against a Prometheus that scrapes a cluster."""
+"""The Grafana dashboard in docs/operating/prometheus, against a Prometheus that scrapes a cluster."""
 
 import json
 import math
@@ -18,7 +18,7 @@ from cluster import BOTH, Cluster
 from harness import COMPAT, CheckFailed, eventually, expect
 from ports import free_ports
 
-DASHBOARD = COMPAT.parent / "docs" / "prometheus" / "dashboard.json"
+DASHBOARD = COMPAT.parent / "docs/operating/prometheus" / "dashboard.json"
 JOB, TOPIC = "kafka", "orders"
 RANGE_S = 60
 

@@ -21,7 +21,7 @@ import toolchains
 from harness import KAFKA_HOME, expect, expect_in
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").rglob("*.md"))]
 
 # Sets the loopback interface of the new namespace to IFF_UP, without a program that may not be installed.
 LOOPBACK_UP = """

@@ -1,4 +1,4 @@
-"""The procedures of docs/backup.md: restores of backups that were taken node by node, and the loss of all controllers."""
+"""The procedures of docs/operating/backup.md: restores of backups that were taken node by node, and the loss of all controllers."""
 
 import shutil
 

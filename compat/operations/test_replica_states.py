@@ -1,4 +1,4 @@
-"""The states of docs/replica-states.md in a running cluster, and the configs that store some of them (decision 42)."""
+"""The states of docs/operating/replica-states.md in a running cluster, and the configs that store some of them (decision 42)."""
 
 import json
 import re

@@ -147,12 +147,12 @@ def drop_in(debian, name, settings):
 
 
 def replace_kafka(debian):
-    """Moves the data out of /var/lib/ottla. The broker must refuse to start until the unit has the settings of docs/install.md."""
+    """Moves the data out of /var/lib/ottla. The broker must refuse to start until the unit has the settings of docs/using/install.md."""
     debian.sh(f"systemctl stop ottla; mv /var/lib/ottla/data /var/lib/kafka; echo log.dirs=/var/lib/kafka >>{CONFIG}")
     debian.sh("systemctl start ottla", rc=1)
     eventually(lambda: "Read-only file system" in debian.out("journalctl --unit ottla"), "the log names the reason")
     debian.sh(f"useradd --system kafka; chown -R kafka: /var/lib/kafka; install -D -m 644 {CONFIG} /etc/kafka/server.properties")
-    drop_in(debian, "kafka", re.search(r"```ini\n(.*?)```", (COMPAT.parent / "docs/install.md").read_text(), re.DOTALL)[1])
+    drop_in(debian, "kafka", re.search(r"```ini\n(.*?)```", (COMPAT.parent / "docs/using/install.md").read_text(), re.DOTALL)[1])
     debian.sh("systemctl restart ottla")
     expect_record(debian)
 

@@ -1,7 +1,7 @@
 """Latency of an ordinary client while another client attacks the broker.
 
 Each attack consists of small requests that earlier versions needed many seconds or gigabytes of memory for. The 99th percentile of the
-latency must stay below three times its value without the attack. docs/request-limits.md lists the limits that the broker applies."""
+latency must stay below three times its value without the attack. docs/operating/request-limits.md lists the limits that the broker applies."""
 
 import base64
 import os

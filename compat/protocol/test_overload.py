@@ -1,6 +1,6 @@
 """Memory and latency of the broker while thousands of connections attack it.
 
-docs/request-limits.md lists the limits. $OVERLOAD_FACTOR multiplies the number of malformed requests and of short connections."""
+docs/operating/request-limits.md lists the limits. $OVERLOAD_FACTOR multiplies the number of malformed requests and of short connections."""
 
 import os
 import random

@@ -207,7 +207,7 @@ fn the_console_port_of_a_secured_cluster_serves_no_metrics() {
 
 #[test]
 fn alert_rules_use_only_metrics_that_exist() {
-    let rules = include_str!("../../docs/prometheus/alerts.yml");
+    let rules = include_str!("../../docs/operating/prometheus/alerts.yml");
     let words = rules.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let is_metric = |word: &&str| {
         ["kafka_", "ottla_", "process_"]

@@ -232,7 +232,7 @@ def clock_strobe(it):
     it.victim.set_clock(0)
 
 
-# Disks. Apache Kafka loses committed records after it has lost unsynced data (docs/checker.md), so its nodes keep theirs.
+# Disks. Apache Kafka loses committed records after it has lost unsynced data (docs/developing/checker.md), so its nodes keep theirs.
 
 
 @fault(Effect.DATA_LOSS, kinds=("ottla",))

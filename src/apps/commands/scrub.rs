@@ -158,7 +158,7 @@ fn print_comparison(comparison: &Comparison) {
     println!(
         "Run 'ottla scrub TOPIC' and compare again: Ottla's brokers repair damaged batches, wrong leader epochs, and gaps in\n\
          topics without compaction. If a difference remains, decide which replica is right, and replace the others.\n\
-         See \"Fix a difference\" in docs/scrubbing.md."
+         See \"Fix a difference\" in docs/operating/scrubbing.md."
     );
 }
 

@@ -14,7 +14,7 @@ use crate::json;
 /// Limit for the message in a response. It can quote the request, and the budget does not cover errors.
 const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
-/// Kind of an error. `docs/console-api.md` describes each.
+/// Kind of an error. `docs/developing/console-api.md` describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Code {

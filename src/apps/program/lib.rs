@@ -43,7 +43,7 @@ use kafka_names::Called;
 use ottla_base::ids::{random_id, uuid_to_string};
 
 /// Error message for `-daemon`, an option of `kafka-server-start.sh`.
-const NO_DAEMON: &str = "-daemon is not supported: Ottla runs in the foreground. Use the systemd unit in docs/migration.md, or: \
+const NO_DAEMON: &str = "-daemon is not supported: Ottla runs in the foreground. Use the systemd unit in docs/operating/migration.md, or: \
                          nohup ottla server.properties > ottla.log 2>&1 &";
 
 const EXIT_INVALID_ARGUMENTS: u8 = 2;

@@ -1,4 +1,4 @@
-//! `ottla strimzi`: the start script and the probes of the image `ottla:strimzi` (docs/strimzi.md).
+//! `ottla strimzi`: the start script and the probes of the image `ottla:strimzi` (docs/operating/strimzi.md).
 //!
 //! The operator compares DescribeConfigs with `server.config`, and restarts the pod after any difference. So this module adds only
 //! settings that Apache Kafka does not have.

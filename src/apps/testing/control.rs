@@ -1,4 +1,4 @@
-//! HTTP endpoint through which tests in other languages control a [`Cluster`]. `docs/testing.md` lists the commands.
+//! HTTP endpoint through which tests in other languages control a [`Cluster`]. `docs/using/testing.md` lists the commands.
 //!
 //! Web pages can send requests to loopback addresses. The endpoint therefore has a random path, which also keeps other
 //! users of the machine out, and it rejects the `Origin` header that browsers add to every POST request.

@@ -1,4 +1,4 @@
-//! Brokers and clusters inside a test process, with fault injection. `docs/testing.md` is the guide.
+//! Brokers and clusters inside a test process, with fault injection. `docs/using/testing.md` is the guide.
 //!
 //! ```
 //! use ottla_testing::{Broker, ErrorCode, Fault};

@@ -1,7 +1,7 @@
 //! Definition of a configuration key: type, default, allowed values, update mode, and whether Ottla supports it.
 //!
 //! Each key is defined exactly once, in the tables of `super::defs`. DescribeConfigs, the validation of AlterConfigs,
-//! the parser of `server.properties`, the constants in [`crate::keys`] and `docs/configs.md` all use these tables.
+//! the parser of `server.properties`, the constants in [`crate::keys`] and `docs/operating/configs.md` all use these tables.
 
 use std::fmt;
 

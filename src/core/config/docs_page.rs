@@ -1,4 +1,4 @@
-//! Generates `docs/configs.md` from the setting definitions; the test fails if the page is out of date.
+//! Generates `docs/operating/configs.md` from the setting definitions; the test fails if the page is out of date.
 //!
 //! `OTTLA_WRITE_DOCS=1 cargo test -p ottla-config docs_page` updates the page.
 
@@ -180,15 +180,15 @@ fn row(def: &ConfigDef) -> String {
 
 #[test]
 fn configuration_page_matches_the_definitions() {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/configs.md");
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operating/configs.md");
     let expected = page();
     if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
-        std::fs::write(&path, &expected).expect("docs/configs.md is writable");
+        std::fs::write(&path, &expected).expect("docs/operating/configs.md is writable");
     }
-    let found = std::fs::read_to_string(&path).expect("docs/configs.md exists");
+    let found = std::fs::read_to_string(&path).expect("docs/operating/configs.md exists");
     assert!(
         found == expected,
-        "docs/configs.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-config docs_page"
+        "docs/operating/configs.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-config docs_page"
     );
 }
 

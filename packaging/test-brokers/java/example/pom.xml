@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Run `mvn test` after installing the jar of Ottla in the local Maven repository, as docs/testing.md describes. -->
+<!-- Run `mvn test` after installing the jar of Ottla in the local Maven repository, as docs/using/testing.md describes. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>example</groupId>

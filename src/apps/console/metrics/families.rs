@@ -1,4 +1,4 @@
-//! All metric families, with their help texts. `docs/metrics.md` is generated from this table.
+//! All metric families, with their help texts. `docs/operating/metrics.md` is generated from this table.
 //!
 //! The names equal those which the JMX exporter's rules for Kafka (`kafka-2_0_0.yml`) and Strimzi's rules produce from Kafka's MBeans.
 //! Metrics of groups and topic offsets have the names of kafka-exporter.
@@ -379,17 +379,17 @@ mod tests {
 
     #[test]
     fn metrics_page_matches_the_table() {
-        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/metrics.md");
-        let page = std::fs::read_to_string(&path).expect("docs/metrics.md exists");
+        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operating/metrics.md");
+        let page = std::fs::read_to_string(&path).expect("docs/operating/metrics.md exists");
         let (head, rest) = page.split_once(BEGIN).expect("start marker");
         let (old, tail) = rest.split_once(END).expect("end marker");
         if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
             std::fs::write(&path, format!("{head}{BEGIN}{}{END}{tail}", table()))
-                .expect("docs/metrics.md is writable");
+                .expect("docs/operating/metrics.md is writable");
         } else {
             assert!(
                 old == table(),
-                "docs/metrics.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-console families"
+                "docs/operating/metrics.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-console families"
             );
         }
     }

@@ -1,5 +1,5 @@
 //! `/metrics`: metrics under the names that Apache Kafka's metrics have with the usual rules of the JMX exporter, so
-//! that existing dashboards and alerts continue to work. `docs/metrics.md` contains the table.
+//! that existing dashboards and alerts continue to work. `docs/operating/metrics.md` contains the table.
 //!
 //! Nearly all values are calculated during the scrape, from offsets, logs and the cluster metadata. Request handling
 //! only updates a few counters. A scrape takes no lock that would delay requests.

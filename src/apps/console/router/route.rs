@@ -228,7 +228,7 @@ pub fn openapi() -> Value {
     json!({
         "openapi": "3.1.0",
         "info": {"title": "Ottla console", "version": "1"},
-        "externalDocs": {"description": "Parameters and fields", "url": "console-api.md"},
+        "externalDocs": {"description": "Parameters and fields", "url": "developing/console-api.md"},
         "servers": [{"url": "api/v1"}],
         "paths": paths,
     })

@@ -1,4 +1,4 @@
-//! The part of the health check about the states in `docs/replica-states.md`, and the nodes that cannot be stopped because of them.
+//! The part of the health check about the states in `docs/operating/replica-states.md`, and the nodes that cannot be stopped because of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

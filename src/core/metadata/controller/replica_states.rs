@@ -1,6 +1,6 @@
 //! The one function that says whether a replica can serve, and why not (decision 42).
 //!
-//! Elections, placement, reassignments and the maintenance lock derive their choices from it. `docs/replica-states.md` has the
+//! Elections, placement, reassignments and the maintenance lock derive their choices from it. `docs/operating/replica-states.md` has the
 //! resulting table.
 
 #[cfg(test)]

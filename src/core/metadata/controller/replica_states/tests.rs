@@ -1,4 +1,4 @@
-//! The controller's cells of `docs/replica-states.md`, with one test for each row.
+//! The controller's cells of `docs/operating/replica-states.md`, with one test for each row.
 
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_config::alter::{Change, Op};

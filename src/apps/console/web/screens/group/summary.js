@@ -8,7 +8,7 @@ import { Table } from "../../ui/table.js";
 import { Badge, Count, Duration, Sparkline, Status, Unknown } from "../../ui/value.js";
 
 /**
- * A verdict with its evidence. `docs/console-api.md` lists the further fields of each verdict.
+ * A verdict with its evidence. `docs/developing/console-api.md` lists the further fields of each verdict.
  * @typedef {{verdict: string, explanation: string, known_lag: string | null, unknown_partitions: number,
  *   trend: Trend | null, catch_up_ms: string | null} & Record<string, any>} Diagnosis
  * @typedef {{written_per_second: number, read_per_second: number, lag_change_per_second: number}} Trend
