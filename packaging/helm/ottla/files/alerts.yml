@@ -1,1 +1,1 @@
-../../../../docs/prometheus/alerts.yml
+../../../../docs/operating/prometheus/alerts.yml
