@@ -188,7 +188,7 @@ def damage_a_file(data_dir, chance):
 
 
 def known_gaps(damaged):
-    """Returns the findings that docs/operating/disk-failures.md lists for this damage. They are counted, but do not fail the check."""
+    """Returns the findings that docs/developing/repair-limits.md lists for this damage. They are counted, but do not fail the check."""
     kind = kind_of(damaged.path)
     if kind == "*.timeindex":
         return {"wrong offset for a timestamp"}

@@ -2,7 +2,7 @@
 
 Each round stops or kills some nodes, starts reassignments and elections, damages files of running and stopped nodes, and starts the nodes
 again. `ottla scrub` then replaces the weekly pass. $CLUSTER_CORRUPTIONS sets the number of corruptions, and $DISK_SEED selects other random
-choices. The seed does not repeat the timing, on which the files depend. See docs/operating/disk-failures.md.
+choices. The seed does not repeat the timing, on which the files depend. See docs/developing/evidence/disks.md.
 """
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023

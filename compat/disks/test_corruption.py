@@ -1,7 +1,7 @@
 """Damages one file of a stopped node, starts the node, and compares its responses with the data that was written.
 
 $CORRUPTIONS sets the number of corruptions, and $DISK_SEED selects other random choices. test_campaign.py damages a cluster. See
-docs/operating/disk-failures.md.
+docs/developing/evidence/disks.md.
 """
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023

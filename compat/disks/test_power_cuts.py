@@ -1,6 +1,6 @@
 """Cuts the power of a single node while clients write. In durable mode, everything that was acknowledged must survive.
 
-$POWER_CUTS sets the number of cuts under load, $DISK_SEED selects other random choices. See docs/operating/disk-failures.md.
+$POWER_CUTS sets the number of cuts under load, $DISK_SEED selects other random choices. See docs/developing/evidence/disks.md.
 """
 
 import contextlib

@@ -43,7 +43,7 @@ def accept_a_loss(ctx):
 
 
 def test_restore_a_segment(ctx):
-    """The steps of docs/operating/scrubbing.md undo an accepted loss, after the operator has corrected the file in the quarantine."""
+    """The steps of docs/operating/lost-records.md undo an accepted loss, after the operator has corrected the file in the quarantine."""
     cluster, original = accept_a_loss(ctx)
     (row,) = quarantine(cluster)
     kept = Path(row["path"])

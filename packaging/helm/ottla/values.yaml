@@ -42,7 +42,7 @@ storage:
   className: ""
 
 # The page cache counts towards a memory limit, so a low limit makes consumers read from the disk.
-# Searches in the console can add up to 512 MiB; see ottla.console.memory.bytes in docs/using/console.md.
+# Searches in the console can add up to 512 MiB; see ottla.console.memory.bytes in docs/operating/console-limits.md.
 resources:
   requests: {cpu: 100m, memory: 256Mi}
 

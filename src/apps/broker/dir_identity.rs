@@ -91,7 +91,7 @@ pub(super) fn check_known_to_cluster(
         {
             return Err(BrokerError::Storage(StorageError::Directory(format!(
                 "the cluster metadata contains neither broker {} nor any of its partitions, such as {}. The controllers have \
-                 probably lost their metadata log: see \"Several controllers have lost their disks\" in docs/operating/clusters.md. If the \
+                 probably lost their metadata log: see \"Several controllers have lost their disks\" in docs/operating/replace-disk.md. If the \
                  partitions are no longer needed, delete their directories",
                 config.node_id,
                 example.display()

@@ -162,7 +162,7 @@ fn print_quarantine(report: &DamageReport) {
         println!("Not shown: {}.", count(report.omitted_quarantine, "older file"));
     }
     println!(
-        "The brokers delete these files later. To use one, see \"The quarantine\" in docs/operating/scrubbing.md."
+        "The brokers delete these files later. To use one, see \"Restore a segment\" in docs/operating/lost-records.md."
     );
 }
 

@@ -207,7 +207,7 @@ mod tests {
         assert!(small.reserve(29 << 20).is_ok() && small.check().is_ok());
     }
 
-    /// `docs/using/console.md` states these limits.
+    /// `docs/operating/console-limits.md` states these limits.
     #[test]
     fn eight_full_shares_exclude_other_owners_of_their_kind() {
         let network = |number: u8| Owner::Network([10, 0, 0, number].into());

@@ -75,7 +75,7 @@ fn check_size(source: &str) -> Result<(), FilterError> {
 }
 
 /// A condition on `key`, `value`, `headers`, `partition`, `offset` and `timestamp`, such as `value.customer.id == 17`.
-/// docs/using/command-line.md describes the language.
+/// docs/using/filters.md describes the language.
 #[derive(Clone, Debug)]
 pub struct Expression {
     root: Node,

@@ -1,4 +1,4 @@
-//! Attacks on the console of a broker process. Its memory stays within the limit of `docs/using/console.md`, an administrator can
+//! Attacks on the console of a broker process. Its memory stays within the limit of `docs/operating/console-limits.md`, an administrator can
 //! work, and the metrics and the probes are served.
 
 use std::collections::VecDeque;

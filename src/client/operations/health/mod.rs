@@ -468,7 +468,7 @@ fn check_quorum(
         let has_new_disk = observers.any(|other| other.id == id && other.last_fetch_ms > voter.last_fetch_ms);
         let message = if has_new_disk {
             format!(
-                "Controller {id} has a new disk and cannot vote. See \"Replace a disk\" in docs/operating/clusters.md."
+                "Controller {id} has a new disk and cannot vote. See \"Replace a disk\" in docs/operating/replace-disk.md."
             )
         } else {
             format!(

@@ -94,7 +94,7 @@ pub(crate) fn unevenness(cluster: &Cluster) -> f64 {
 
 /// Checks and prints the copied bytes relative to the lower bound, and the [`unevenness`], of several runs.
 ///
-/// The search is greedy. In a few clusters it ends slightly outside the target for the deviation (docs/operating/balancing.md).
+/// The search is greedy. In a few clusters it ends slightly outside the target for the deviation (docs/developing/evidence/balancer.md).
 pub(crate) fn check_targets(results: &[(f64, f64)], misses_max: usize) {
     let ratio = results.iter().map(|result| result.0).fold(0.0, f64::max);
     let worst = results.iter().map(|result| result.1).fold(0.0, f64::max);

@@ -94,7 +94,7 @@ pub enum MetadataLogError {
         "the quorum leader lacks metadata that was committed before offset {committed}. This node has kept its metadata and \
          its partitions. If the cluster was restored from a backup, run `ottla repair-metadata --config FILE --after-restore` as \
          docs/operating/backup.md describes. If controllers have lost their disks, this node may have the last copy of the metadata: keep it, \
-         and see \"Several controllers have lost their disks\" in docs/operating/clusters.md"
+         and see \"Several controllers have lost their disks\" in docs/operating/replace-disk.md"
     )]
     OtherHistory { committed: i64 },
 }
