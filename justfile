@@ -3,7 +3,7 @@
 
 set positional-arguments
 
-# `.ci/install-tools` installs ruff there.
+# `.ci/install-tools` installs most tools there.
 export PATH := justfile_directory() / "target/tools/bin:" + env("PATH")
 # The directory with the files of a release.
 export PACKAGES := env("PACKAGES", justfile_directory() / "target/packages")
@@ -12,19 +12,28 @@ export PACKAGES := env("PACKAGES", justfile_directory() / "target/packages")
 help:
     @just --list --unsorted
 
-# Format the Rust code, and apply ruff's fixes to the Python code.
+# Format the Rust code and the Markdown files, and apply ruff's fixes to the Python code.
 fmt:
     cargo fmt --all
     ruff check --fix
+    rumdl fmt
 
 # Run all static checks.
-check: lint generated clippy doc
+check: lint book generated clippy doc
 
 # Check the format, the Python code, and the licences and sources of the dependencies.
 lint:
     cargo fmt --all --check
     ruff check
     cargo deny --locked check licenses bans sources
+
+# Check the format of the Markdown files, build the book in target/book, and check the links and anchors of both.
+book:
+    rumdl check
+    git ls-files '*.md' ':!docs/SUMMARY.md' | lychee --offline --include-fragments --no-progress --files-from -
+    mdbook build docs
+    # The READMEs are outside the book.
+    lychee --offline --include-fragments --no-progress --exclude '/README\.html' --exclude-path 404.html target/book
 
 # Check that the generated protocol code is current.
 generated:
