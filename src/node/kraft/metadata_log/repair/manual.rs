@@ -80,7 +80,7 @@ pub fn describe_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> 
     };
     Ok(format!(
         "This gives up {records} from offset {} on in {}. Topics, configurations and ACLs can be lost. Brokers no longer serve the \
-         partitions of a lost topic, and rename their directories with the suffix -stray. To recover them, see \"Damaged metadata\" in \
+         partitions of a lost topic, and rename their directories with the suffix -stray. To recover them, see \"Recover a lost topic\" in \
          docs/operating/damaged-metadata.md.",
         plan.scan.end().end_offset,
         plan.dir.display()
