@@ -23,7 +23,7 @@ use ottla_offline::{dump_log, format, info, repair_metadata};
 use ottla_startup::{EXIT_INVALID_ARGUMENTS, check, kubernetes, ready, serve, strimzi};
 
 /// Error message for `-daemon`, an option of `kafka-server-start.sh`.
-const NO_DAEMON: &str = "-daemon is not supported: Ottla runs in the foreground. Use the systemd unit in docs/migration.md, or: \
+const NO_DAEMON: &str = "-daemon is not supported: Ottla runs in the foreground. Use the systemd unit in docs/operating/migration.md, or: \
                          nohup ottla server.properties > ottla.log 2>&1 &";
 
 /// Parses the arguments, runs the command, and returns the exit code.
