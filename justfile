@@ -55,6 +55,10 @@ audit:
 test *arguments:
     cargo test "$@"
 
+# Run the tests of the history checker, which is not a default member. The other two packages select the features of `cargo test`.
+test-checker:
+    cargo test --lib -p ottla-checker -p ottla -p ottla-test-features
+
 # Run the Rust tests for ARM64 under emulation. Needs the Debian packages g++-aarch64-linux-gnu, qemu-user-static and binfmt-support.
 test-arm64 *arguments:
     rustup target add aarch64-unknown-linux-gnu
@@ -63,16 +67,18 @@ test-arm64 *arguments:
 
 # Build ottla, ottla-checker and bench-driver with the release profile.
 build:
-    cargo build --release --bins
+    cargo build --release --bins -p ottla -p ottla-checker -p ottla-bench-driver
 
 # Test with Apache Kafka's tools and the common clients. The arguments are those of pytest.
 compat *arguments:
     compat/run "$@"
 
-# Run the compat checks that cover each client and feature once, also with Ottla's own tools.
-compat-ci: build
-    OTTLA_BIN=target/release/ottla compat/run -m ci -n 4 --junitxml="$PWD/target/ci/compat.xml"
-    OTTLA_BIN=target/release/ottla OTTLA_TOOLS="$PWD/target/release/ottla" compat/run -m "ci and ottla_tools" -n 4 --junitxml="$PWD/target/ci/tools.xml"
+# Run the compat checks of CI with the debug build: each client and feature, scenarios of each area, and the console in a browser.
+compat-ci $OTTLA_BIN="target/debug/ottla":
+    cargo build --workspace --bin ottla --bin ottla-checker
+    compat/run -m "ci and not alone" -n 4 --junitxml="$PWD/target/ci/compat.xml"
+    OTTLA_TOOLS="$OTTLA_BIN" compat/run -m "ci and ottla_tools" -n 4 --junitxml="$PWD/target/ci/tools.xml"
+    compat/run -m "ci and alone" --junitxml="$PWD/target/ci/browser.xml"
 
 # Run all compat checks, except those that need Docker or programs from outside the package registries.
 compat-full: build
@@ -138,4 +144,4 @@ publish path:
     packaging/publish "$1"
 
 # Run everything except the audit. This takes hours and needs root.
-full: check test count compat-full containers bench-smoke fuzz
+full: check test test-checker count compat-full containers bench-smoke fuzz

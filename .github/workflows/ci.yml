@@ -15,14 +15,13 @@ concurrency:
 
 env:
   CARGO_INCREMENTAL: 0
-  CARGO_PROFILE_DEV_DEBUG: 0
 
 jobs:
-  debug:
+  rust:
     strategy:
       fail-fast: false
       matrix:
-        recipe: [check, test]
+        recipe: [check, test test-checker]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
@@ -32,7 +31,7 @@ jobs:
       - uses: ./.github/actions/setup
       - run: just ${{ matrix.recipe }}
 
-  release:
+  scenarios:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:

@@ -11,14 +11,13 @@ permissions:
 
 env:
   CARGO_INCREMENTAL: 0
-  CARGO_PROFILE_DEV_DEBUG: 0
 
 jobs:
   full:
     strategy:
       fail-fast: false
       matrix:
-        recipe: [audit, check, test, count, compat-full, containers, bench-smoke, fuzz]
+        recipe: [audit, check, test test-checker, count, compat-full, containers, bench-smoke, fuzz]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
