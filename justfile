@@ -55,9 +55,9 @@ audit:
 test *arguments:
     cargo test "$@"
 
-# Run the tests of the history checker, which is not a default member. The other two packages select the features of `cargo test`.
-test-checker:
-    cargo test --lib -p ottla-checker -p ottla -p ottla-test-features
+# Run the tests of the history checker and the benchmark driver, which are not default members. The last two packages select the features of `cargo test`.
+test-other-members:
+    cargo test --lib --bins -p ottla-checker -p ottla-bench-driver -p ottla -p ottla-test-features
 
 # Run the Rust tests for ARM64 under emulation. Needs the Debian packages g++-aarch64-linux-gnu, qemu-user-static and binfmt-support.
 test-arm64 *arguments:
@@ -144,4 +144,4 @@ publish path:
     packaging/publish "$1"
 
 # Run everything except the audit. This takes hours and needs root.
-full: check test test-checker count compat-full containers bench-smoke fuzz
+full: check test test-other-members count compat-full containers bench-smoke fuzz

@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        recipe: [check, test test-checker]
+        recipe: [check, test test-other-members]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:

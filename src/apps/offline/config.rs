@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use ottla_config::{BrokerConfig, ContainerSettings, Source, StartError};
 
-#[cfg(test)]
 pub fn load(file: Option<&Path>, overrides: &[(String, String)]) -> Result<BrokerConfig, StartError> {
     load_with(file, overrides, &ContainerSettings::default())
 }

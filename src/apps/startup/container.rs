@@ -166,7 +166,7 @@ mod tests {
     }
 
     fn load(container: &Container) -> ottla_config::BrokerConfig {
-        crate::config::load_with(None, &[], &container.settings).expect("starts")
+        ottla_offline::config::load_with(None, &[], &container.settings).expect("starts")
     }
 
     fn default<'a>(container: &'a Container, key: &str) -> Option<&'a str> {
