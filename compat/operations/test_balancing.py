@@ -5,7 +5,6 @@ import json
 import re
 import threading
 import time
-import urllib.request
 from collections import Counter
 from pathlib import Path
 
@@ -36,7 +35,6 @@ from _nodes import BROKER
 
 import history
 from harness import eventually, expect, expect_in
-from ports import free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.ottla, pytest.mark.timeout(1800)]
 
@@ -328,37 +326,6 @@ def test_rate_below_writes(ctx):
     producer = Command(cluster, "bench", "produce", "--topic", "t", "--size", 1000, "--rate", 200, "--duration", "10m", "-X", "batch.size=16384")
     run(cluster, "topic", "alter", "t", "-r", 2, "--rate", "100kB", "--yes")
     assert producer.process.poll() is None and cluster.state("t").isr == [1, 2]
-
-
-def test_latency_from_another_cause(ctx):
-    """A slow follower of another topic lowers the rate to its minimum, although the move does not cause the latency. The move still ends."""
-    cluster, (port,) = Cluster(ctx, 3, 1, SETTINGS, start=False), free_ports(1)
-    cluster[1].overrides["ottla.metrics.listeners"] = f"127.0.0.1:{port}"
-    cluster.start()
-    create(cluster, "t", [1], kilobytes=4000)
-    cluster.create("live", [1, 2])
-    cordon(cluster, 2)
-    set_default(cluster, "rate.min", 50_000)
-    set_default(cluster, "rate.max", 2_000_000)
-
-    def rate():
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as response:
-            return float(re.search(r"^ottla_balancer_rate_bytes_per_second\S* (.+)$", response.read().decode(), re.MULTILINE)[1])
-
-    producer = Command(cluster, "bench", "produce", "--topic", "live", "--size", 100, "--rate", 100, "--duration", "20m", "-X", "acks=all")
-    command = Command(cluster, "topic", "alter", "t", "-r", 2, "--yes")
-    eventually(lambda: rate() > 200_000, "the rate has risen", 60)
-    rates, deadline = [], time.monotonic() + 600
-    while command.process.poll() is None and time.monotonic() < deadline:
-        cluster[2].pause()
-        time.sleep(0.2)
-        cluster[2].resume()
-        time.sleep(0.05)
-        rates.append(rate())
-    command.output(1)
-    # A measurement of the baseline also has the minimum rate, but lasts only 6 seconds.
-    assert rates.count(50_000) > 40, rates
-    assert producer.process.poll() is None and cluster.state("t").isr == [1, 3]
 
 
 def test_other_tool(ctx):

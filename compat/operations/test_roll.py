@@ -178,7 +178,7 @@ def test_controller_of_apache_kafka(ctx):
     cluster.create("t", [1, 2], min_insync_replicas=1)
     assert reassign_if(cluster[1], [7, 8], [2, 1]) == 0
     cluster.wait_for("t", replicas=[2, 1])
-    for name, value in (("rate.max", "fast"), ("unknown", "x"), ("maintenance.1", "1")):
+    for name, value in (("rate", "fast"), ("unknown", "x"), ("maintenance.1", "1")):
         assert set_key(cluster[1], name, value) == 0
     cluster.wait_for_metadata()
     # No broker shows that the marker has expired.
@@ -191,12 +191,12 @@ def test_controller_of_apache_kafka(ctx):
     acl = {"ResourceType": 4, "ResourceName": "kafka-cluster", "ResourcePatternType": 3, "Principal": "User:alice", "Host": "*", "Operation": 11, "PermissionType": 3}
     assert cluster[1].call("CreateAcls", Creations=[acl])["Results"][0]["ErrorCode"] == 0
     cluster.wait_for_metadata()
-    assert [set_key(cluster[via], "rate.min", "5", "alice") for via in (1, 2)] == [0, CLUSTER_AUTHORIZATION_FAILED]
-    assert [set_key(cluster[2], "rate.min", value) for value in ("slow", "6")] == [INVALID_CONFIG, 0]
+    assert [set_key(cluster[via], "rate", "5", "alice") for via in (1, 2)] == [0, CLUSTER_AUTHORIZATION_FAILED]
+    assert [set_key(cluster[2], "rate", value) for value in ("slow", "6")] == [INVALID_CONFIG, 0]
     cluster.alter(None, log_retention_ms=1_000_000)
 
     assert roll(cluster, "ottla", "--nodes", "101", "--allow-unavailable")[0] == [101]
-    assert set_key(cluster[1], "rate.min", "7", "alice") == CLUSTER_AUTHORIZATION_FAILED
-    assert [set_key(cluster[1], "rate.min", value) for value in ("slow", "8")] == [INVALID_CONFIG, 0]
+    assert set_key(cluster[1], "rate", "7", "alice") == CLUSTER_AUTHORIZATION_FAILED
+    assert [set_key(cluster[1], "rate", value) for value in ("slow", "8")] == [INVALID_CONFIG, 0]
     assert set_key(cluster[1], "unknown", None) == 0
     assert [reassign_if(cluster[1], expected, [1, 2]) for expected in ([7, 8], [2, 1])] == [INVALID_UPDATE_VERSION, 0]

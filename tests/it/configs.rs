@@ -419,7 +419,7 @@ fn cordoned_log_dirs_get_no_new_partitions() {
     until(0);
 }
 
-const RATE: &str = "ottla.balancer.rate.max";
+const RATE: &str = "ottla.balancer.rate";
 
 #[test]
 fn keys_of_the_balancer_are_validated_and_shown_on_request() {

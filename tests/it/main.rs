@@ -29,7 +29,7 @@ mod librdkafka;
 mod links;
 mod metadata_damage;
 mod monitoring;
-mod move_throttle;
+mod moves;
 mod node;
 mod node_connections;
 mod oauth;

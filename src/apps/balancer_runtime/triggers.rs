@@ -147,7 +147,7 @@ mod tests {
             ("paused", "true"),
             ("maintenance.1", "5"),
             ("decommissioned.1", "AAAAAAAAAAAAAAAAAAA-_w"),
-            ("rate.max", "9"),
+            ("rate", "9"),
         ] {
             assert!(!has_work_with("", name, value), "{name}");
         }

@@ -24,7 +24,6 @@ pub struct Cluster {
 pub struct Broker {
     pub rack: Option<String>,
     pub is_fenced: bool,
-    /// Ottla brokers adapt the rate of moves themselves. Others get a fixed rate.
     pub is_ottla: bool,
     /// A write to a log directory has not returned for several seconds.
     pub has_hanging_disk: bool,

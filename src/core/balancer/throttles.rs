@@ -24,17 +24,12 @@ const DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const TOPICS_NAMED_MAX: usize = 10;
 
 /// Returns the rate at which a broker copies at most.
-pub(crate) fn ceiling_bytes_per_s(cluster: &Cluster, broker: i32) -> u64 {
+pub(crate) fn ceiling_bytes_per_s(cluster: &Cluster) -> u64 {
     let limit = cluster.markers.iter().find_map(|marker| match marker {
         Marker::Limit(rate) => Some(*rate),
         _ => None,
     });
-    let is_ottla = cluster.brokers.get(&broker).is_some_and(|broker| broker.is_ottla);
-    limit.unwrap_or(if is_ottla {
-        cluster.settings.rate_max
-    } else {
-        cluster.settings.rate_fixed
-    })
+    limit.unwrap_or(cluster.settings.rate)
 }
 
 /// Returns the marker of a reassignment, with the entries that the lists of its topic lack.
@@ -287,7 +282,7 @@ impl Rates {
                 _ if foreign_rate(cluster, broker, key).is_some() => None,
                 None => own.filter(|_| keeps_unused),
                 Some(written) => {
-                    let ceiling = ceiling_bytes_per_s(cluster, broker);
+                    let ceiling = ceiling_bytes_per_s(cluster);
                     let with = |added: u64| ceiling.saturating_add(added).min(i64::MAX as u64 - 1);
                     let tolerated =
                         with(written.saturating_sub(ceiling / 10))..=with(2 * written + ceiling / 10);

@@ -69,7 +69,7 @@ fn page() -> String {
 const BALANCER: &str = "
 ## Balancer
 
-These settings exist only as dynamic defaults of all brokers: `ottla config set broker/default ottla.balancer.rate.max=100000000`.
+These settings exist only as dynamic defaults of all brokers: `ottla config set broker/default ottla.balancer.rate=100000000`.
 They have no effect in `server.properties`. Rates are in bytes per second, for each broker and direction.
 
 Other keys with the prefix `ottla.balancer.` hold the state of running operations; `ottla balance`, `ottla broker` and `ottla cluster roll`
@@ -90,9 +90,7 @@ fn balancer_section(page: &mut String) {
         cooldown_ms,
         repair_delay_ms,
         disk_max_percent,
-        rate_min,
-        rate_max,
-        rate_fixed,
+        rate,
         tolerance_percent,
         exclude_topics,
     } = BalancerSettings::default();
@@ -105,9 +103,7 @@ fn balancer_section(page: &mut String) {
         ("cooldown.ms", cooldown_ms.to_string(), "Minimum time between two copies of a partition for an even load."),
         ("disk.max.percent", disk_max_percent.to_string(), "Usage at which replicas move off a log directory, from 20 to 90."),
         ("exclude.topics", exclude_topics, "Regular expression for topics that move only for repairs, full disks and drains."),
-        ("rate.fixed", rate_fixed.to_string(), "Rate of moves on Apache Kafka's brokers."),
-        ("rate.max", rate_max.to_string(), "Maximum rate of moves on Ottla's brokers."),
-        ("rate.min", rate_min.to_string(), "Ottla's brokers do not slow moves below this rate."),
+        ("rate", rate.to_string(), "Rate of moves."),
         ("repair.delay.ms", repair_delay_ms.to_string(), "Time that a broker or log directory is offline before its replicas are replaced."),
         ("tolerance.percent", tolerance_percent.to_string(), "Deviation from the mean at which balancing stops, from 1 to 100."),
     ];

@@ -11,7 +11,6 @@ use ottla_peers::PeerError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::move_throttle::MoveThrottle;
 use super::partition::Partition;
 use super::remote::RemoteTier;
 use super::repair::RepairCounts;
@@ -26,7 +25,6 @@ pub(super) struct Cluster {
     pub isr_changes: IsrChanges,
     pub isr_counts: IsrCounts,
     pub throttles: Throttles,
-    pub move_throttle: MoveThrottle,
     pub disconnected_leaders: DisconnectedLeaders,
     /// Wakes all waiters when the image has changed.
     pub image_changed: Notify,
@@ -58,7 +56,6 @@ impl Cluster {
             isr_changes: IsrChanges::default(),
             isr_counts: IsrCounts::default(),
             throttles: Throttles::default(),
-            move_throttle: MoveThrottle::new(node_id),
             disconnected_leaders: DisconnectedLeaders::default(),
             image_changed: Notify::new(),
             writability_changed: Notify::new(),

@@ -285,12 +285,6 @@ impl Isr {
         Some(awaited.fold(own.settled, |least, follower| least.min(follower.log_end)))
     }
 
-    /// Whether the high watermark waits for this replica.
-    pub fn awaits_replica(&self, id: i32, leader_end: i64, moment: &ClusterSnapshot) -> bool {
-        self.follower(id)
-            .is_some_and(|follower| self.awaits(follower, leader_end, moment))
-    }
-
     fn awaits(&self, follower: &Follower, leader_end: i64, moment: &ClusterSnapshot) -> bool {
         // A follower that has caught up is about to join the ISR. It could not join if the high watermark moved past
         // its log end.

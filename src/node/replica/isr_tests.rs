@@ -279,7 +279,14 @@ fn a_replica_in_an_offline_log_directory_does_not_join() {
             ..state(&[1, 2], &[1], partition_epoch)
         });
         isr.fetched(&fetch(2, 100), 100, &at(0)).unwrap();
-        assert_eq!(isr.awaits_replica(2, 100, &at(0)), joins);
+        let own = LeaderEnd {
+            log_end: 110,
+            settled: 110,
+        };
+        assert_eq!(
+            isr.high_watermark(own, 1, &at(0)),
+            Some(if joins { 100 } else { 110 })
+        );
         assert_eq!(isr.propose_joining(2, 100, &at(0)), joins);
     }
 }

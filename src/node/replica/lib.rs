@@ -4,7 +4,6 @@
 //! state of its followers), [`replication`] (replica fetchers and ISR changes), `dir_io` (isolation of log directories
 //! whose disk hangs), `group_commit` (shared fsync), [`purgatory`] (requests that wait for records or replicas),
 //! [`verification`] (transaction verification, KIP-890), [`dir_moves`] (moves between log directories), `throttle`
-//! (replication quotas), [`move_throttle`] (rate of the moves of the balancer),
 //! [`log_manager`] (retention and flushing), [`log_cleaner`] (compaction), `topic_metrics`,
 //! `traffic_average`, `repair` (damaged segments), `report` (state of the logs, for the controller),
 //! [`scrub`], [`remote`] (tiered storage), `unwritable` (replicas on a full disk), [`log_config`], [`scheduler`], `error`.
@@ -22,7 +21,6 @@ pub mod log_cleaner;
 pub mod log_config;
 pub mod log_manager;
 mod manager;
-pub mod move_throttle;
 mod parallel_io;
 mod partition;
 pub mod purgatory;

@@ -21,7 +21,6 @@ use super::cluster_view::{Cluster, IsrCounts};
 use super::dir_io::DirIo;
 use super::error::ReplicaError;
 use super::log_config::{effective, log_config};
-use super::move_throttle::MoveThrottle;
 use super::partition::{DiskThreads, Partition};
 use super::replication::fetchers::Fetchers;
 use super::report::Capacity;
@@ -242,11 +241,6 @@ impl ReplicaManager {
         (self.all(), *deleted)
     }
 
-    #[inline]
-    pub fn move_throttle(&self) -> &MoveThrottle {
-        &self.cluster.move_throttle
-    }
-
     pub fn isr_counts(&self) -> &IsrCounts {
         &self.cluster.isr_counts
     }
@@ -334,7 +328,7 @@ impl ReplicaManager {
             partition: index,
         } = partition.name();
         partition.throttled.update(image, topic, *index, self.node_id());
-        if self.move_throttle().update(partition, image)
+        if partition.moving.update(image, partition.id(), self.node_id())
             && let Some(fetchers) = self.fetchers.get()
         {
             fetchers.reassign(partition);
@@ -380,7 +374,6 @@ impl ReplicaManager {
                     tracing::error!(topic = &*topic.name, partition = index, %error, "partition offline");
                 }
                 self.host(id, &topic.name, Entry::Offline);
-                self.move_throttle().remove(id);
                 if error.is_transient() {
                     self.retries.lock().insert(id);
                 }
@@ -438,7 +431,6 @@ impl ReplicaManager {
     /// Stops hosting a partition, and returns its log for deletion.
     fn remove(&self, topic: &Topic, index: i32) -> Option<Arc<Log>> {
         self.retries.lock().remove(&id_of(topic, index));
-        self.move_throttle().remove(id_of(topic, index));
         let mut deleted = self.deleted.lock();
         // Release `hosted` at once: every request needs it, and `retire` waits for an append whose disk may hang.
         let entry = self.hosted.write().remove(&id_of(topic, index));

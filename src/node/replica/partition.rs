@@ -34,6 +34,7 @@ use super::isr::{Isr, LeaderEnd};
 use super::purgatory::{Change, Purgatory, Registration, WaitingReader};
 use super::remote::RemoteStats;
 use super::repair::RepairState;
+use super::replication::moves::MoveState;
 use super::throttle::Throttled;
 use super::topic_metrics::{TrafficCounters, TrafficCounts};
 use super::unwritable::Unwritable;
@@ -62,6 +63,7 @@ pub struct Partition {
     threads: DiskThreads,
     traffic: TrafficCounters,
     pub(super) throttled: Throttled,
+    pub(super) moving: MoveState,
     pub(super) unwritable: Unwritable,
     pub(super) repair: RepairState,
     pub(super) remote_stats: Mutex<Option<Box<RemoteStats>>>,
@@ -150,6 +152,7 @@ impl Partition {
             commits: GroupCommit::default(),
             threads,
             throttled: Throttled::default(),
+            moving: MoveState::default(),
             unwritable: Unwritable::default(),
             repair: RepairState::default(),
             remote_stats: Mutex::new(None),

@@ -16,11 +16,11 @@ use tokio::time::Instant;
 /// Periods over which a limit is measured. They correspond to Kafka's sample windows, of which the oldest one is
 /// dropped.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Memory {
+struct Memory {
     /// Maximum burst after a pause, in seconds at the configured rate: one window.
-    pub burst_max_s: f64,
+    burst_max_s: f64,
     /// Maximum delay after a burst, in seconds: all windows.
-    pub delay_max_s: f64,
+    delay_max_s: f64,
 }
 
 impl Memory {
@@ -83,7 +83,7 @@ struct Budget {
 impl Throttle {
     /// Sets the limit in bytes per second; `i64::MAX` removes it. Bytes in excess of the previous limit still count, so
     /// frequent changes do not raise the rate.
-    pub fn set_limit(&self, limit: i64, memory: Memory) {
+    fn set_limit(&self, limit: i64, memory: Memory) {
         let mut budget = self.0.lock();
         let left = budget.as_mut().map_or(0.0, |budget| {
             budget.refill();
@@ -147,8 +147,6 @@ impl Budget {
 pub(super) struct Throttled {
     as_leader: AtomicBool,
     as_follower: AtomicBool,
-    /// Whether the [throttle of the balancer](super::move_throttle) has a move of this partition.
-    is_moving: AtomicBool,
 }
 
 impl Throttled {
@@ -167,15 +165,6 @@ impl Throttled {
 
     pub fn as_follower(&self) -> bool {
         self.as_follower.load(Ordering::Relaxed)
-    }
-
-    /// Returns the previous value.
-    pub fn set_moving(&self, is_moving: bool) -> bool {
-        self.is_moving.swap(is_moving, Ordering::Relaxed)
-    }
-
-    pub fn is_moving(&self) -> bool {
-        self.is_moving.load(Ordering::Relaxed)
     }
 }
 

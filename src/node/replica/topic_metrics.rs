@@ -170,7 +170,7 @@ impl TrafficCounters {
     }
 
     /// Returns the bytes that producers have written, to this node or to a leader that it followed.
-    pub(super) fn produced_bytes(&self) -> u64 {
+    fn produced_bytes(&self) -> u64 {
         let followed = self.followed_bytes_in.load(Ordering::Relaxed);
         self.bytes_in.load(Ordering::Relaxed).wrapping_add(followed)
     }

@@ -194,19 +194,19 @@ fn moves_are_paused_resumed_and_stopped() {
     wait_until(|| metric(r#"ottla_balancer_moves{state="running"}"#) == Some(1.0));
     cluster
         .ottla
-        .ok("config set broker/default ottla.balancer.rate.min=7");
+        .ok("config set broker/default ottla.balancer.rate=7");
     let stopped = cluster.ottla.ok("balance stop --yes");
     assert!(stopped.contains("cancel 1 running move"), "{stopped}");
     assert_eq!(cluster.load("replicas"), [1, 0]);
     let kept = [
         "broker/3 follower.replication.throttled.rate",
-        "broker/default ottla.balancer.rate.min",
+        "broker/default ottla.balancer.rate",
     ];
     assert!(
         cluster
             .configs(&["t"])
             .keys()
-            .filter(|key| key.starts_with("broker/default") || !key.contains("rate.min"))
+            .filter(|key| key.starts_with("broker/default") || !key.contains("balancer.rate"))
             .eq(kept)
     );
     cluster.ottla.ok("balance stop --purge --yes");

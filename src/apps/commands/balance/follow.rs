@@ -28,9 +28,8 @@ const OUTAGE_MAX: Duration = Duration::from_secs(300);
 /// Options of commands that start moves.
 #[derive(Args, Clone, Copy)]
 pub struct MoveOptions {
-    /// Maximum rate of the copies for each broker, such as 100MB. Ottla's brokers copy more slowly if the latency of
-    /// clients rises. The rate is an average: a copy starts with one fetch of up to 1 MiB. Default: 200MiB, and 50MiB for
-    /// Apache Kafka's brokers.
+    /// Maximum rate of the copies for each broker, such as 100MB. The rate is an average: a copy starts with one fetch of up
+    /// to 1 MiB. Default: ottla.balancer.rate, or 50MiB.
     #[arg(long, alias = "throttle", value_name = "BYTES_PER_SECOND", value_parser = rate)]
     rate: Option<u64>,
     /// Return when the cluster has stored the request. Requires an Ottla broker.

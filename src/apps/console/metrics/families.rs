@@ -173,8 +173,6 @@ families! {
         "Bytes that repairs have fetched from other replicas.";
     DROPPED_OFFSETS Counter "ottla_log_dropped_offsets_total" []
         "Lost offsets that were dropped with `ottla repair --accept-loss`.";
-    BALANCER_RATE Gauge "ottla_balancer_rate_bytes_per_second" []
-        "Rate to which this broker limits the moves of the balancer in each direction, without the writes of clients. 0 without moves.";
     SCRUB_BYTES Counter "ottla_scrub_read_bytes_total" []
         "Bytes that the scrubber has read.";
     SCRUB_FINDINGS Counter "ottla_scrub_findings_total" ["kind"]

@@ -69,7 +69,6 @@ fn repairs(page: &mut Page, node: &Node) {
     page.one(&REPAIRED_SEGMENTS, counts.segments());
     page.one(&REPAIR_BYTES, counts.fetched_bytes());
     page.one(&DROPPED_OFFSETS, counts.dropped_offsets());
-    page.one(&BALANCER_RATE, node.replicas.move_throttle().rate());
     page.one(&SCRUB_BYTES, node.scrubber.read_bytes());
     let mut findings = page.family(&SCRUB_FINDINGS);
     for (kind, count) in node.scrubber.finding_counts() {

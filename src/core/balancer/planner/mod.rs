@@ -383,10 +383,8 @@ impl<'a> Planner<'a> {
                 }
             }
         }
-        let times = bytes.into_iter().map(|((broker, _), bytes)| {
-            bytes as f64 / throttles::ceiling_bytes_per_s(self.model.cluster, broker) as f64
-        });
-        (times.fold(0.0, f64::max) * 1000.0) as u64
+        let bytes_max = bytes.into_values().max().unwrap_or(0);
+        (bytes_max as f64 / throttles::ceiling_bytes_per_s(self.model.cluster) as f64 * 1000.0) as u64
     }
 
     fn broker_balance(&self, index: usize) -> BrokerBalance {

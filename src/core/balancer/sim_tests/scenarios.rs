@@ -29,9 +29,7 @@ impl Simulation {
     /// Makes terabytes move within a few rounds.
     fn with_fast_copies(cluster: Cluster) -> Self {
         let mut simulation = Self::new(cluster);
-        simulation
-            .world
-            .set_default(format!("{PREFIX}rate.max"), 100 * GIB);
+        simulation.world.set_default(format!("{PREFIX}rate"), 100 * GIB);
         simulation
     }
 

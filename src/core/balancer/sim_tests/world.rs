@@ -17,6 +17,8 @@ pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 /// `file.delete.delay.ms`
 const DELETE_DELAY_MS: u64 = 60_000;
 const UNTHROTTLED_BYTES_PER_S: u64 = 1000 * MIB;
+/// The durations in the scenarios assume 200 MiB/s.
+const RATE: (&str, &str) = ("ottla.balancer.rate", "209715200");
 
 pub struct World {
     /// The true state, including what fenced brokers would report.
@@ -36,7 +38,8 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(cluster: Cluster) -> Self {
+    pub fn new(mut cluster: Cluster) -> Self {
+        cluster.settings.set(RATE.0, RATE.1).unwrap();
         Self {
             cluster,
             now_ms: 0,
@@ -119,7 +122,7 @@ impl World {
                     .defaults
                     .iter()
                     .map(|(name, value)| (name.as_str(), value.as_str()));
-                cluster.settings = BalancerSettings::from_configs(defaults);
+                cluster.settings = BalancerSettings::from_configs([RATE].into_iter().chain(defaults));
             }
             Action::AlterBroker(id, changes) => {
                 alter(

@@ -41,8 +41,7 @@ impl Automation {
     }
 }
 
-/// The comment of each field starts with the name of its config, after [`PREFIX`]. Rates are in bytes per second, for each
-/// broker and direction.
+/// The comment of each field starts with the name of its config, after [`PREFIX`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BalancerSettings {
     /// `auto`
@@ -51,12 +50,8 @@ pub struct BalancerSettings {
     pub repair_delay_ms: u64,
     /// `disk.max.percent`: usage at which a log directory sheds replicas. The other disk thresholds follow it.
     pub disk_max_percent: u64,
-    /// `rate.min`: an Ottla broker does not slow the moves below this rate.
-    pub rate_min: u64,
-    /// `rate.max`
-    pub rate_max: u64,
-    /// `rate.fixed`: the rate of Apache Kafka's brokers.
-    pub rate_fixed: u64,
+    /// `rate`: bytes per second of all moves, for each broker and direction.
+    pub rate: u64,
     /// `tolerance.percent`: deviation from the mean at which balancing stops.
     pub tolerance_percent: u64,
     /// `cooldown.ms`: minimum time between two copies of a partition that only even out the load.
@@ -71,9 +66,7 @@ impl Default for BalancerSettings {
             auto: BTreeSet::new(),
             repair_delay_ms: 30 * 60_000,
             disk_max_percent: 85,
-            rate_min: 5 * MIB,
-            rate_max: 200 * MIB,
-            rate_fixed: 50 * MIB,
+            rate: 50 * MIB,
             tolerance_percent: 5,
             cooldown_ms: 6 * 3_600_000,
             exclude_topics: String::new(),
@@ -102,9 +95,7 @@ impl BalancerSettings {
             "auto" => self.auto = automations(value)?,
             "repair.delay.ms" => self.repair_delay_ms = number(POSITIVE)?,
             "disk.max.percent" => self.disk_max_percent = number(20..=90)?,
-            "rate.min" => self.rate_min = number(POSITIVE)?,
-            "rate.max" => self.rate_max = number(POSITIVE)?,
-            "rate.fixed" => self.rate_fixed = number(POSITIVE)?,
+            "rate" => self.rate = number(POSITIVE)?,
             "tolerance.percent" => self.tolerance_percent = number(1..=100)?,
             "cooldown.ms" => self.cooldown_ms = number(POSITIVE)?,
             "exclude.topics" => value.clone_into(&mut self.exclude_topics),

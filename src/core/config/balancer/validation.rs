@@ -54,11 +54,11 @@ mod tests {
             ("owns.cordon.2a", "true", true, ""),
             ("owns.cordon.2a", "true", false, "only be set for a single broker"),
             ("drain.4", "true", true, "only be set as the default"),
-            ("rate.max", "5", true, "only be set as the default"),
+            ("rate", "5", true, "only be set as the default"),
             ("paused", "false", false, "delete the key"),
             ("maintenance.4", "1h", false, "expiry time"),
             ("drain.four", "true", false, "no such setting"),
-            ("rate.max", "0", false, "expected a number"),
+            ("rate", "0", false, "expected a number"),
             ("exclude.topics", "(", false, "not a regular expression"),
         ] {
             let result = validate(&format!("{PREFIX}{name}"), value, is_per_broker);

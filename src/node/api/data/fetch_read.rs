@@ -10,9 +10,7 @@ use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 use ottla_replica::remote::RemoteReader;
-use ottla_replica::{
-    FollowerFetch, NewBatch, Partition, REPAIR_REPLICA_ID, ReadBy, ReadRequest, ReplicaError,
-};
+use ottla_replica::{FollowerFetch, NewBatch, Partition, ReadBy, ReadRequest, ReplicaError};
 use ottla_storage::{Blocking, ReadBound, ReadError, ReadOptions, ReadResult};
 use ottla_wire::messages::FetchPartition;
 use tokio::time::Instant;
@@ -107,7 +105,7 @@ pub(super) struct FetchRead {
     /// A partition waits for remote storage. If its last download has failed, the error is returned only when the wait ends, because
     /// consumers repeat the request without a backoff.
     pub awaits_remote: bool,
-    /// When the throttle of the balancer may permit a partition that this pass has skipped.
+    /// When the throttle permits a move of the balancer that this pass has skipped.
     pub paused_until: Option<Instant>,
 }
 
@@ -192,17 +190,16 @@ impl ReadPlan {
 
     /// Updates the metrics for a response.
     pub fn record_metrics(&self, read: &FetchRead) {
-        let (by, replica_id) = match self.reader {
-            Reader::Consumer { .. } => (ReadBy::Consumer, -1),
-            Reader::Follower { replica_id, .. } => (ReadBy::Follower, replica_id),
-            Reader::Repair => (ReadBy::Follower, REPAIR_REPLICA_ID),
+        let by = match self.reader {
+            Reader::Consumer { .. } => ReadBy::Consumer,
+            Reader::Follower { .. } | Reader::Repair => ReadBy::Follower,
         };
         for (replica, result) in self.replicas.iter().zip(&read.partitions) {
             if let Ok(replica) = replica {
                 let bytes = result.read.records_bytes();
                 replica.traffic().fetched(by, bytes, result.error);
                 if by == ReadBy::Follower {
-                    replica.record_sent(replica_id, bytes);
+                    replica.record_sent(bytes);
                 }
             }
         }

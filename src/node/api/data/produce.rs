@@ -10,15 +10,13 @@
 //! Version 7 adds zstd, 8 errors for individual records, 10 the current leader (KIP-951), 11 TRANSACTION_ABORTABLE.
 //! From version 12 on, the request adds its partitions to the transaction. Version 13 adds topic ids (KIP-516).
 
-use std::time::Instant;
-
 use bytes::Bytes;
 use ottla_activity::ClientFlags;
 use ottla_base::ErrorCode;
 use ottla_base::ids::is_internal_topic;
 use ottla_metadata::Image;
 use ottla_metadata::image::Topic;
-use ottla_replica::{Acks, NO_EPOCH, move_throttle};
+use ottla_replica::{Acks, NO_EPOCH};
 use ottla_storage::AppendOrigin;
 use ottla_storage::batch::{BatchHeader, Codec, LongWork, ValidationError, WorkBudget, validate};
 use ottla_wire::TopicKey;
@@ -39,30 +37,7 @@ const ZSTD_FROM: i16 = 7;
 /// Client id of Kafka's admin client, which may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
-pub fn handle(ctx: &Ctx, request: ProduceRequest) -> MaybeReady<Response> {
-    if ctx.node.replicas.move_throttle().is_active() {
-        return produce_timed(ctx, request);
-    }
-    produce(ctx, request)
-}
-
-/// Records the latency, to which the moves of the balancer adapt their rate.
-#[cold]
-fn produce_timed(ctx: &Ctx, request: ProduceRequest) -> MaybeReady<Response> {
-    let operation = match request.acks {
-        ACKS_ALL => move_throttle::Operation::ReplicatedProduce,
-        _ => move_throttle::Operation::OtherProduce,
-    };
-    let (replicas, started_at) = (ctx.node.replicas.clone(), Instant::now());
-    produce(ctx, request).map(move |response| {
-        replicas
-            .move_throttle()
-            .record_latency(operation, started_at.elapsed());
-        response
-    })
-}
-
-fn produce(ctx: &Ctx, mut request: ProduceRequest) -> MaybeReady<Response> {
+pub fn handle(ctx: &Ctx, mut request: ProduceRequest) -> MaybeReady<Response> {
     let transactional_id = request.transactional_id.take();
     let transactional_id = transactional_id.as_deref();
     let mut produce = Produce::prepare(ctx, request, transactional_id);

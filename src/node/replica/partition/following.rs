@@ -12,7 +12,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_storage::batch::AnyBatch;
 use ottla_storage::{AppendError, AppendInfo, Blocking, Log, LogPrefix, StorageError};
-use tokio::time::Instant;
 
 use super::{NO_EPOCH, Partition, Role};
 use crate::error::ReplicaError;
@@ -60,13 +59,6 @@ impl Partition {
     /// throttled.
     pub(crate) fn is_throttled(&self) -> bool {
         self.throttled.as_follower() && !self.is_in_isr()
-    }
-
-    /// Returns the time until which this replica must not fetch, because a move of the balancer has exceeded its rate.
-    pub(crate) fn fetch_paused_until(&self) -> Option<Instant> {
-        self.cluster
-            .move_throttle
-            .paused_until(self, self.cluster.node_id)
     }
 
     /// Starts an fsync of the log, and does not wait for it.

@@ -36,20 +36,17 @@ impl Partition {
     }
 
     /// Returns the time until which the leader sends no records to a follower, because a move of the balancer has exceeded
-    /// its rate. Only Kafka's throttle pauses a follower for which the high watermark waits.
+    /// its rate.
     pub fn move_paused_until(&self, replica_id: i32) -> Option<Instant> {
-        if self.throttled.is_moving() && self.is_follower_throttled(replica_id) {
-            return self.cluster.throttles.sent.closed_until();
+        if self.moving.is_source() && self.is_follower_throttled(replica_id) {
+            self.cluster.throttles.sent.closed_until()
+        } else {
+            None
         }
-        let until = self.cluster.move_throttle.paused_until(self, replica_id)?;
-        let (role, log_end) = (self.read_role(), self.log.load().log_end_offset());
-        let isr = role.leadership().ok()?.isr.lock();
-        (!isr.awaits_replica(replica_id, log_end, &self.cluster.now())).then_some(until)
     }
 
-    /// Counts the bytes sent to a follower towards the throttles.
-    pub fn record_sent(&self, replica_id: i32, bytes: usize) {
-        self.cluster.move_throttle.record_copied(self, replica_id, bytes);
+    /// Counts the bytes sent to a follower towards the throttle.
+    pub fn record_sent(&self, bytes: usize) {
         if self.throttled.as_leader() {
             self.cluster.throttles.sent.record(bytes);
         }

@@ -28,7 +28,6 @@ use super::reconciliation::Reconciliation;
 use super::schedule::{BUSY_WAIT_MAX, FetchSchedule, NextFetch, RequestedPartition, SessionChanges, Step};
 use super::{Connect, FetchSettings, Leader, OffsetQuery};
 use crate::cluster_view::Cluster;
-use crate::move_throttle::Operation;
 use crate::{LeaderData, Partition, ReplicaError, SubmittedJob};
 
 /// Delay before a fetch is repeated because one of the brokers has not received new metadata yet. It doubles with each
@@ -411,17 +410,11 @@ impl Fetcher {
             log_start_offset: response.log_start_offset,
             records: response.records,
         };
-        let (bytes, high_watermark) = (data.records.len(), data.high_watermark);
-        let throttle = &self.cluster.move_throttle;
+        let bytes = data.records.len();
         if partition.has_changes(&data) && self.may_append(fetch, &data).await? {
-            let is_timed = throttle.is_active() && bytes > 0 && position.offset >= high_watermark;
-            let started_at = is_timed.then(Instant::now);
             self.append(fetch, data).await?;
-            if let Some(started_at) = started_at {
-                throttle.record_latency(Operation::FollowerAppend, started_at.elapsed());
-            }
         }
-        if throttle.record_fetched(partition, bytes, high_watermark) {
+        if partition.moving.record_fetched(bytes) {
             partition.start_sync();
         }
         Ok(())

@@ -67,7 +67,7 @@ impl Fetchers {
             let key = Key {
                 leader,
                 number: self.number_of(&partition.id()),
-                is_for_moves: self.cluster.move_throttle.is_destination(&partition),
+                is_for_moves: partition.moving.is_destination(),
             };
             let running = running.entry(key).or_insert_with(|| self.start(key));
             running.fetcher.add(partition);

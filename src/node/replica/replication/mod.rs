@@ -15,6 +15,7 @@ pub(super) mod fetchers;
 mod isr_changes;
 #[cfg(test)]
 mod move_tests;
+pub(super) mod moves;
 mod reconciliation;
 #[cfg(test)]
 mod reconciliation_tests;
@@ -40,7 +41,6 @@ use ottla_supervisor::critical;
 use tokio::task::JoinHandle;
 
 use super::ReplicaManager;
-use crate::move_throttle;
 use crate::repair::Repairs;
 use fetchers::Fetchers;
 pub(crate) use reconciliation::TOMBSTONES_RETAINED_MS;
@@ -165,10 +165,6 @@ impl Replication {
             )),
             tokio::spawn(critical("ISR expiration", isr_changes::watch(manager.clone()))),
             tokio::spawn(critical("repairs", repairs)),
-            tokio::spawn(critical(
-                "move throttle",
-                move_throttle::run(manager.cluster.clone()),
-            )),
         ];
         Self { fetchers, tasks }
     }

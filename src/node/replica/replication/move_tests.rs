@@ -1,4 +1,4 @@
-//! Tests of the fetchers of a replica that the balancer adds.
+//! Tests of a replica that the balancer adds.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::registration_tests::{Silent, registered};
-use super::schedule::{FetchSchedule, Step};
 use super::tests::until;
 use super::*;
 use crate::test_node::{TOPIC_ID, TestNode, move_marker, partition};
@@ -93,22 +92,32 @@ async fn a_new_replica_has_another_connection_until_it_is_in_the_isr() {
     replication.stop();
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_moves_of_the_balancer_share_a_rate_that_other_moves_ignore() {
+#[tokio::test]
+async fn the_destination_syncs_continuously() {
     let mut node = TestNode::of_cluster(2, 1, |path| Disk::new(path));
     add_replicas(&mut node);
-    let mut schedule = FetchSchedule::default();
-    for index in 0..3 {
-        schedule.add(node.partition(index));
+    let record = |index| node.partition(index).moving.record_fetched(3 << 20);
+    assert_eq!([0; 4].map(record), [false, false, true, false]);
+    assert_eq!([2; 4].map(record), [false; 4]);
+}
+
+/// Otherwise the fetch would wait for its timeout, and the saved bytes would follow in a burst.
+#[tokio::test(start_paused = true)]
+async fn the_pause_of_a_move_ends_when_the_throttle_permits() {
+    for (target, is_own) in [([1, 2], true), ([1, 4], false)] {
+        let mut node = TestNode::of_cluster(1, 1, |path| Disk::new(path));
+        node.set_broker_config(&move_marker(0, &target), Marker::VALUE);
+        let moving = PartitionRecord {
+            adding_replicas: vec![2],
+            removing_replicas: vec![3],
+            ..partition(&[1, 2, 3], &[1, 3])
+        };
+        node.create_topic("t", TOPIC_ID, vec![moving]);
+        node.set_config("t", "leader.replication.throttled.replicas", "0:1");
+        node.set_broker_config("leader.replication.throttled.rate", "1000");
+        node.partition(0).record_sent(2000);
+        let end = Instant::now() + Duration::from_secs(2);
+        assert_eq!(node.partition(0).move_paused_until(2), is_own.then_some(end));
+        assert_eq!(node.partition(0).move_paused_until(3), None);
     }
-    let mut added = || match schedule.next(1, Instant::now(), None) {
-        Step::Fetch(changes) => Vec::from_iter(changes.updated.iter().map(|(id, _)| id.partition)),
-        step => panic!("no request: {step:?}"),
-    };
-    node.manager
-        .move_throttle()
-        .record_fetched(&node.partition(0), 1 << 20, 99);
-    assert_eq!(added(), [2]);
-    tokio::time::sleep(Duration::from_millis(201)).await;
-    assert_eq!(added(), [0, 1]);
 }

@@ -257,10 +257,7 @@ impl PartitionState {
             _ if throttled_until.is_some() && self.partition.is_throttled() => {
                 Decision::Wait(throttled_until)
             }
-            _ => match self.partition.fetch_paused_until() {
-                None => Decision::Fetch(position),
-                until => Decision::Wait(until),
-            },
+            _ => Decision::Fetch(position),
         }
     }
 }

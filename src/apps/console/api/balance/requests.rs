@@ -124,8 +124,7 @@ fn cost(plan: &Plan) -> String {
         0 if plan.moves.is_empty() => "Nothing has to move.".to_owned(),
         0 => format!("Changes {partitions}, and copies no records."),
         bytes => format!(
-            "Changes {partitions}, and copies {} in about {} at the maximum rate. Ottla's brokers copy more slowly if the \
-             latency of clients rises.",
+            "Changes {partitions}, and copies {} in about {} at the maximum rate.",
             size_text(bytes),
             duration_text(i64::try_from(plan.duration_ms.max(1000)).unwrap_or(i64::MAX))
         ),

@@ -1,0 +1,68 @@
+//! The role of a replica in a move of the balancer. Kafka's replication throttle limits the rate of the move.
+//!
+//! A move belongs to the balancer if the cluster-wide defaults have a [`Marker::Move`] with its target.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use ottla_base::TopicIdPartition;
+use ottla_base::ids::uuid_to_string;
+use ottla_config::balancer::{Marker, PREFIX};
+use ottla_metadata::Image;
+use ottla_metadata::image::{self, ConfigResource};
+
+/// The destination starts an fsync after this many bytes. Otherwise the kernel would write up to a segment at once, long after
+/// the copy, and a lower rate would not shorten that stall.
+const UNSYNCED_BYTES_MAX: usize = 8 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct MoveState {
+    is_source: AtomicBool,
+    is_destination: AtomicBool,
+    unsynced_bytes: AtomicUsize,
+}
+
+impl MoveState {
+    /// Applies the metadata of the partition. Returns whether [`Self::is_destination`] has changed.
+    pub fn update(&self, image: &Image, id: TopicIdPartition, node_id: i32) -> bool {
+        let topic = image.topics.by_id(id.topic_id);
+        let state = topic.and_then(|topic| topic.partitions.get(&id.partition));
+        let moving = state.filter(|state| {
+            state.adding.iter().any(|id| !state.isr.contains(id)) && belongs_to_balancer(image, id, state)
+        });
+        let is_source = moving.is_some_and(|state| state.leader == node_id);
+        let is_destination =
+            moving.is_some_and(|state| state.adding.contains(&node_id) && !state.isr.contains(&node_id));
+        self.is_source.store(is_source, Ordering::Relaxed);
+        self.is_destination.swap(is_destination, Ordering::Relaxed) != is_destination
+    }
+
+    /// Returns whether this node is the leader, and a new replica is not in the ISR yet.
+    pub fn is_source(&self) -> bool {
+        self.is_source.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this node is a new replica that is not in the ISR yet.
+    pub fn is_destination(&self) -> bool {
+        self.is_destination.load(Ordering::Relaxed)
+    }
+
+    /// Counts bytes that this node has fetched as a follower. Returns whether the log must be synced.
+    pub fn record_fetched(&self, bytes: usize) -> bool {
+        let must_sync = self.is_destination()
+            && self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= UNSYNCED_BYTES_MAX;
+        if must_sync {
+            self.unsynced_bytes.store(0, Ordering::Relaxed);
+        }
+        must_sync
+    }
+}
+
+fn belongs_to_balancer(image: &Image, id: TopicIdPartition, state: &image::Partition) -> bool {
+    let prefix = format!("{PREFIX}move.{}.{}.", uuid_to_string(id.topic_id), id.partition);
+    let target = || state.replicas.iter().filter(|id| !state.removing.contains(id));
+    let defaults = image.configs.get(&ConfigResource::cluster_default());
+    defaults
+        .range(prefix.clone()..)
+        .take_while(|(name, _)| name.starts_with(&prefix))
+        .any(|(name, _)| matches!(Marker::parse(name), Some(Marker::Move(found)) if found.target.iter().eq(target())))
+}
