@@ -13,6 +13,7 @@ pub mod key_hash;
 pub mod limits;
 pub mod log_limit;
 pub mod page_cache;
+pub mod parallel;
 pub mod poison;
 pub mod process;
 pub mod retry;

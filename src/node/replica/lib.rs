@@ -21,7 +21,6 @@ pub mod log_cleaner;
 pub mod log_config;
 pub mod log_manager;
 mod manager;
-mod parallel_io;
 mod partition;
 pub mod purgatory;
 pub mod remote;

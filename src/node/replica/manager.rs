@@ -9,6 +9,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
+use ottla_base::parallel;
 use ottla_base::{Clock, TopicIdPartition, TopicPartition, Uuid};
 use ottla_config::effective::EffectiveConfig;
 use ottla_config::{Settings, keys};
@@ -24,8 +25,10 @@ use super::log_config::{effective, log_config};
 use super::partition::{DiskThreads, Partition};
 use super::replication::fetchers::Fetchers;
 use super::report::Capacity;
+use super::startup;
+use super::tiered;
 use super::topic_metrics::TrafficCounts;
-use super::{parallel_io, startup, tiered, unwritable};
+use super::unwritable;
 
 pub struct ReplicaManager {
     pub(super) cluster: Arc<Cluster>,
@@ -264,12 +267,13 @@ impl ReplicaManager {
                 let name = TopicPartition::new(change.topic.name.clone(), change.index);
                 self.dirs.get(&name).is_some()
             });
-        parallel_io::for_each(&with_log, |change| {
+        parallel::for_each(&with_log, io_threads(with_log.len()), |change| {
             self.follow(self.apply_partition(change, image))
         });
         let followers = Mutex::new(Vec::new());
         // Creating a log does not wait for a sync. More threads would only spin on the kernel's lock of the log directory.
-        parallel_io::for_each_on(self.dirs.dirs().len(), &without_log, |change| {
+        let threads = io_threads(without_log.len()).min(self.dirs.dirs().len());
+        parallel::for_each(&without_log, threads, |change| {
             let follower = self.apply_partition(change, image);
             followers.lock().extend(follower);
         });
@@ -541,4 +545,10 @@ fn id_of(topic: &Topic, partition: i32) -> TopicIdPartition {
         topic_id: topic.id,
         partition,
     }
+}
+
+/// Returns the number of threads that apply the changes of partitions. They wait for the disk, not for a core. For fewer than
+/// four partitions, a thread costs more than it saves.
+fn io_threads(partitions: usize) -> usize {
+    (partitions / 4).min(16)
 }

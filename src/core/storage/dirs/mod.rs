@@ -23,10 +23,12 @@ mod meta_properties;
 mod subsets;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ottla_base::parallel;
 use ottla_base::{TopicPartition, Uuid};
 use parking_lot::{Mutex, RwLock};
 
@@ -264,25 +266,10 @@ fn suffixed_path(log: &Log, suffix: &str) -> PathBuf {
         .with_file_name(suffixed_dir_name(log.topic_partition(), Uuid::new_v4(), suffix))
 }
 
-/// Runs `work` for all items on up to `threads` threads, and returns the first error. A thread stops at its first error.
+/// Like [`parallel::try_for_each`], but a panic becomes an error.
 fn in_parallel<T: Sync>(items: &[T], threads: usize, work: impl Fn(&T) -> Result<()> + Sync) -> Result<()> {
-    let queue = Mutex::new(items.iter());
-    let run = || std::iter::from_fn(|| queue.lock().next()).try_for_each(&work);
-    let panicked = |_| {
-        Err(StorageError::Directory(
-            "a thread that loads or closes logs has failed".to_owned(),
-        ))
-    };
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..threads.max(1).min(items.len()))
-            .map(|_| scope.spawn(run))
-            .collect();
-        let outcomes: Vec<_> = threads
-            .into_iter()
-            .map(|thread| thread.join().unwrap_or_else(panicked))
-            .collect();
-        outcomes.into_iter().collect()
-    })
+    catch_unwind(AssertUnwindSafe(|| parallel::try_for_each(items, threads, work)))
+        .map_err(|_| StorageError::Directory("a thread that loads or closes logs has failed".to_owned()))?
 }
 
 /// Returns a callback for the case that the file descriptor limit is reached. It closes the files of all logs that are

@@ -3,26 +3,11 @@
 use ottla_base::ErrorCode;
 use ottla_coordinator::request::ReadState;
 use ottla_coordinator::share_state::command::StateRead;
-use ottla_wire::messages::share_group_state::read::{
-    Partition, PartitionResult, Request, Response, TopicResult,
-};
+use ottla_wire::messages::share_group_state::read::{self, Partition, PartitionResult};
 
 use super::states;
-use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: Request) -> MaybeReady<Response> {
-    let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(operation);
-        (topic.topic_id, partitions.collect())
-    });
-    let topic = |topic_id, partitions: Vec<_>| TopicResult {
-        topic_id,
-        partitions: partitions.into_iter().map(result).collect(),
-    };
-    states::respond(ctx, request.group_id, topics.collect(), topic, |results| {
-        Response { results }
-    })
-}
+states::handler!(read, operation, result);
 
 fn operation(request: Partition) -> (i32, ReadState) {
     let operation = ReadState {

@@ -7,31 +7,50 @@ use ottla_coordinator::records::share_state::ShareStateKey;
 use ottla_coordinator::request::Request;
 use ottla_coordinator::share_state::command::{Response, StateOperation};
 
+use crate::Ctx;
 use crate::authorizer::Operation;
-use crate::{Ctx, MaybeReady};
 
 /// A value for each partition, by topic and in request order.
 pub type ByPartition<T> = Vec<(Uuid, Vec<(i32, T)>)>;
 
-/// Sends the commands to the shards and builds the response of an API. `topic` builds the entry of a topic, `response`
-/// the whole response.
-pub fn respond<Q: Request<StateOperation, Response>, T: Send + 'static, R: Send + 'static>(
-    ctx: &Ctx,
-    group_id: String,
-    topics: ByPartition<Q>,
-    topic: impl Fn(Uuid, Vec<(i32, Result<Q::Response, ErrorCode>)>) -> T + Send + 'static,
-    response: impl FnOnce(Vec<T>) -> R + Send + 'static,
-) -> MaybeReady<R> {
-    let responses = submit_commands(ctx, group_id, topics);
-    MaybeReady::later(async move {
-        let topics = responses.await.into_iter();
-        response(topics.map(|(id, partitions)| topic(id, partitions)).collect())
-    })
+/// Defines `handle` for the API with the messages in module `$api`. `$operation` converts a partition of the request, and
+/// `$result` builds a partition of the response. By default, that contains only the error.
+macro_rules! handler {
+    ($api:ident, $operation:expr) => {
+        states::handler!($api, $operation, |(partition, response)| {
+            let (error_code, error_message) = states::error(&response);
+            $api::PartitionResult {
+                partition,
+                error_code,
+                error_message,
+            }
+        });
+    };
+    ($api:ident, $operation:expr, $result:expr) => {
+        pub fn handle(ctx: &$crate::Ctx, request: $api::Request) -> $crate::MaybeReady<$api::Response> {
+            let topics = request.topics.into_iter().map(|topic| {
+                let partitions = topic.partitions.into_iter().map($operation);
+                (topic.topic_id, partitions.collect())
+            });
+            let responses = states::submit_commands(ctx, request.group_id, topics.collect());
+            $crate::MaybeReady::later(async move {
+                let topics = responses.await.into_iter();
+                let results = topics.map(|(topic_id, partitions)| $api::TopicResult {
+                    topic_id,
+                    partitions: partitions.into_iter().map($result).collect(),
+                });
+                $api::Response {
+                    results: results.collect(),
+                }
+            })
+        }
+    };
 }
+pub(super) use handler;
 
 /// Sends the commands to their shards before it returns. As in Kafka, a request without group or partitions gets an
 /// empty response.
-fn submit_commands<Q: Request<StateOperation, Response>>(
+pub fn submit_commands<Q: Request<StateOperation, Response>>(
     ctx: &Ctx,
     group_id: String,
     topics: ByPartition<Q>,
