@@ -304,7 +304,7 @@ fn format_dirs(config: &BrokerConfig, features: &[(&str, i16)], may_vote: bool) 
 fn a_panic_in_a_background_task_is_a_fatal_error() {
     let node = Node::start();
     assert!(!node.has_failed());
-    let task = ottla_supervisor::critical("test", async { panic!("on purpose") });
+    let task = ottla_tasks::critical("test", async { panic!("on purpose") });
     let ended: Result<(), _> = node.runtime.block_on(node.runtime.spawn(task));
     assert!(ended.is_err());
     assert!(node.has_failed());

@@ -17,8 +17,8 @@ use ottla_kraft::metadata_publisher::Subscriber;
 use ottla_metadata::{Delta, Image};
 use ottla_replica::ReplicaManager;
 use ottla_storage::dirs::LogDir;
-use ottla_supervisor::critical;
-use tokio::task::{JoinSet, spawn_blocking};
+use ottla_tasks::{critical, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::warn;
 

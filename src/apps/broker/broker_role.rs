@@ -21,7 +21,7 @@ use ottla_replica::log_cleaner::{CleanerSettings, CleanerStats, LogCleaner};
 use ottla_replica::log_manager::{Intervals, LogManager};
 use ottla_replica::replication::Replication;
 use ottla_replica::scrub::ScrubTasks;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -164,7 +164,7 @@ impl BrokerRole {
                 unfenced = published.wait_for(|image| membership.is_unfenced_in(image)) => unfenced.is_ok(),
                 () = controller.stopped() => false,
                 () = self.failed() => false,
-                () = ottla_supervisor::failed() => false,
+                () = ottla_tasks::failed() => false,
             }
         });
         loop {

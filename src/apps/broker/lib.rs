@@ -61,12 +61,12 @@ use ottla_replica::ReplicaManager;
 use ottla_replica::log_config::effective;
 use ottla_storage::dirs::ClusterIdentity;
 use ottla_storage::{LogDirs, StorageError};
-use ottla_supervisor::critical;
+use ottla_tasks::{critical, spawn_blocking};
 use ottla_tier::TierTasks;
 use ottla_wire::service::Service;
 use thiserror::Error;
 use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::{JoinError, JoinHandle};
 use tracing::{error, info};
 
 use self::assembly::{ListenerSecurity, assemble, replicate};
@@ -168,11 +168,11 @@ impl Broker {
     ) -> Result<Self, BrokerError> {
         let clock = environment.clock.clone();
         let Listening { mut server, bound } = listening;
-        let log_dirs = blocking({
+        let log_dirs = spawn_blocking({
             let (config, environment) = (config.clone(), environment.clone());
             move || LogDirSet::open(&config, &environment)
         })
-        .await?;
+        .await??;
         let opened = open_metadata(&config, &bound, &log_dirs, &clock).await?;
         let (source, controller, endpoints) = (opened.source, opened.controller, opened.broker_endpoints);
         let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;
@@ -194,7 +194,7 @@ impl Broker {
         let (loading, image) = (node.clone(), source.image());
         let tier = tiering::start(&node, &image, &brokers).await?;
         let load = move || dir_identity::load_partitions(&loading, &image);
-        let previous_epoch = environment.status.during_recovery(blocking(load)).await?;
+        let previous_epoch = environment.status.during_recovery(spawn_blocking(load)).await??;
         let replication = replicate(&node, &config, &controller, &brokers);
         let (known, is_known) = oneshot::channel();
         let membership = config.is_broker.then(|| Membership {
@@ -287,7 +287,7 @@ impl Broker {
         tokio::select! {
             () = self.node.controller.stopped() => {}
             () = role_failed => {}
-            () = ottla_supervisor::failed() => {}
+            () = ottla_tasks::failed() => {}
         }
     }
 
@@ -317,13 +317,13 @@ impl Broker {
         self.node.groups.close();
         self.node.controller.stop().await;
         let (log_dirs, metadata_thread) = (self.log_dirs, self.metadata_thread);
-        let closed = blocking(move || {
+        let closed = spawn_blocking(move || {
             if metadata_thread.join().is_err() {
                 error!("metadata log thread panicked");
             }
             log_dirs.close(epoch)
         });
-        match closed.await {
+        match closed.await.map_err(BrokerError::from).flatten() {
             Ok(()) => info!("logs flushed and closed"),
             Err(problem) => error!(%problem, "unclean shutdown; logs will be recovered at the next start"),
         }
@@ -417,12 +417,12 @@ async fn open_metadata(
     let (config, bound, clock) = (config.clone(), bound.to_vec(), clock.clone());
     let dirs = log_dirs.metadata().clone();
     let runtime = tokio::runtime::Handle::current();
-    blocking(move || {
+    spawn_blocking(move || {
         let controllers = to_controllers(&config)?;
         let endpoints = endpoints::registered(&config, &bound);
         metadata::open(&config, &dirs, endpoints, &controllers, &clock, &runtime)
     })
-    .await
+    .await?
 }
 
 /// Loads the TLS and SASL settings of the listeners from the effective configuration, because dynamic settings may
@@ -433,7 +433,7 @@ async fn open_listener_security(
     clock: &Arc<dyn Clock>,
 ) -> Result<(ListenerSecurity, PeerSettingsResult), BrokerError> {
     let (config, clock) = (config.clone(), clock.clone());
-    blocking(move || {
+    spawn_blocking(move || {
         let in_force = effective(&EffectiveConfig::of_file(config.clone()), &image);
         let of_logins = in_force.of_logins().unwrap_or_else(|why| {
             error!("ignored dynamic SASL mechanisms, using those of the configuration file: {why}");
@@ -444,7 +444,7 @@ async fn open_listener_security(
         let brokers = open_to_brokers(&of_logins, &in_force)?;
         Ok((ListenerSecurity { tls, logins }, brokers))
     })
-    .await
+    .await?
 }
 
 /// Returns the subscribers to metadata changes, in order: TLS clients, replicas, request handlers, coordinators. A
@@ -549,13 +549,9 @@ fn identify(
     }
 }
 
-/// Runs disk I/O on a thread that may block.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, BrokerError> + Send + 'static,
-) -> Result<T, BrokerError> {
-    match spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(error) => Err(BrokerError::Thread(io::Error::other(error))),
+impl From<JoinError> for BrokerError {
+    fn from(error: JoinError) -> Self {
+        Self::Thread(io::Error::other(error))
     }
 }
 

@@ -21,10 +21,11 @@ use ottla_metadata::Image;
 use ottla_replica::log_config::effective;
 use ottla_replica::{startup, tiered};
 use ottla_storage::dirs::{Inspection, MetaProperties};
+use ottla_tasks::spawn_blocking;
 use ottla_tier::{RemoteStore, check_metadata_topic};
 
 use super::peer_settings::to_controllers;
-use super::{BrokerError, blocking, dir_identity, endpoints, inter_node_access, open_listener_security};
+use super::{BrokerError, dir_identity, endpoints, inter_node_access, open_listener_security};
 
 /// Result of a dry run of startup.
 #[derive(Debug, Default)]
@@ -73,12 +74,12 @@ impl Preflight {
     /// formatted are skipped.
     pub async fn run(config: &Arc<BrokerConfig>) -> Self {
         let on_disk = config.clone();
-        let checked = blocking(move || {
+        let checked = spawn_blocking(move || {
             let mut preflight = Self::default();
             let stored = preflight.check_disk(&on_disk);
-            Ok((preflight, stored))
+            (preflight, stored)
         });
-        let (mut preflight, stored) = match checked.await {
+        let (mut preflight, stored) = match checked.await.map_err(BrokerError::from) {
             Ok(checked) => checked,
             Err(error) => {
                 return Self {
@@ -116,7 +117,8 @@ impl Preflight {
             ));
         }
         let config = config.clone();
-        let store = blocking(move || Ok(RemoteStore::open_for_tool(&config)?)).await;
+        let store = spawn_blocking(move || Ok(RemoteStore::open_for_tool(&config)?)).await;
+        let store = store.map_err(BrokerError::from).flatten();
         if let Some(Some(store)) = self.passed(store) {
             match store.check_access().await {
                 Ok(()) => self

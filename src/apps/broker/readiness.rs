@@ -10,10 +10,10 @@ use ottla_console::{NodeState, NodeStatus, Probes};
 use ottla_metadata::Image;
 use ottla_metadata::image::Partition;
 use ottla_security::tls::Identity;
-use tokio::task::spawn_blocking;
+use ottla_tasks::spawn_blocking;
 use tokio::time::sleep;
 
-use super::{Broker, BrokerError, blocking};
+use super::{Broker, BrokerError};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -29,7 +29,10 @@ pub async fn open_probes(config: &Arc<BrokerConfig>, agent: Option<Address>) -> 
     if let Some((address, listener)) = agent.zip(internal) {
         let mut settings = EffectiveConfig::of_file(config.clone()).tls(listener)?;
         settings.client_auth = ClientAuth::Required;
-        let identity = blocking(move || Ok(Identity::load(&settings, &|path| std::fs::read(path))?)).await?;
+        let identity = spawn_blocking(move || -> Result<_, BrokerError> {
+            Ok(Identity::load(&settings, &|path| std::fs::read(path))?)
+        })
+        .await??;
         let served = probes.serve_agent(address, identity.server().clone()).await;
         served.map_err(|error| BrokerError::Unsupported(error.to_string()))?;
     }

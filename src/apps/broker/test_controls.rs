@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_metadata::{Outcome, Problem};
-use tokio::task::spawn_blocking;
+use ottla_tasks::spawn_blocking;
 use tracing::error;
 
 use super::{Broker, BrokerError};

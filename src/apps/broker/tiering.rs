@@ -6,10 +6,11 @@ use ottla_api::Node;
 use ottla_kraft::metadata_publisher::Subscriber;
 use ottla_kraft::metadata_publisher::membership::{Membership, subscribe_after_registration};
 use ottla_metadata::{Delta, Image};
+use ottla_tasks::spawn_blocking;
 use ottla_tier::{RemoteStore, Tier, TierTasks, check_metadata_topic};
 
+use super::BrokerError;
 use super::peer_settings::PeerSettingsResult;
-use super::{BrokerError, blocking};
 
 /// Returns `None` if tiered storage is disabled.
 pub(super) async fn start(
@@ -19,7 +20,8 @@ pub(super) async fn start(
 ) -> Result<Option<Arc<TierTasks>>, BrokerError> {
     check_metadata_topic(&node.config, image)?;
     let config = node.config.clone();
-    let store = blocking(move || Ok(RemoteStore::open(&config)?)).await?;
+    let store =
+        spawn_blocking(move || -> Result<_, BrokerError> { Ok(RemoteStore::open(&config)?) }).await??;
     Ok(store.map(|store| {
         let (replicas, controller) = (node.replicas.clone(), node.controller.clone());
         TierTasks::start(Tier::new(

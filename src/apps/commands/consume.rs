@@ -14,8 +14,8 @@ use ottla_client::time::now_ms;
 use ottla_client::{Client, ConsumerSettings, Isolation, Position, Subscription, Topic, terminal};
 use ottla_client_operations::lookup::find_topic;
 use ottla_client_operations::records::{self, Bound, OutOfRange, RangeReader, RecordRange};
+use ottla_tasks::run_blocking;
 use tokio::sync::watch;
-use tokio::task::block_in_place;
 
 use super::connection::block_on;
 use super::error::permission;
@@ -358,9 +358,9 @@ async fn warn_of_outages(
     client: &Client,
     outage: watch::Receiver<Option<TopicPartition>>,
 ) -> Result<String, watch::error::RecvError> {
-    // Use `block_in_place`: standard error may be a full pipe, and this worker thread also sends the group heartbeats.
+    // Use `run_blocking`: standard error may be a full pipe, and this worker thread also sends the group heartbeats.
     let warn = |partition: &TopicPartition| {
-        block_in_place(|| eprintln!("warning: the leader of {partition} does not respond; retrying"));
+        run_blocking(|| eprintln!("warning: the leader of {partition} does not respond; retrying"));
     };
     records::watch_outages(client, outage, warn).await
 }

@@ -17,10 +17,10 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use ottla_base::{ErrorCode, Uuid};
+use ottla_tasks::spawn_blocking;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::spawn_blocking;
 use tracing::{debug, warn};
 
 use crate::{Cluster, Error, Fault, Result};

@@ -8,9 +8,9 @@ use hyper::Method;
 use ottla_config::SettingError;
 use ottla_config::sasl::oauth::WebLocation;
 use ottla_peers::http_client::{HttpClient, HttpError};
+use ottla_tasks::spawn_blocking;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use crate::connector::{RawConnector, RawInfo};

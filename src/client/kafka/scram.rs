@@ -10,6 +10,7 @@ use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 use ottla_base::{ErrorCode, Uuid};
 use ottla_security::scram::Mechanism;
+use ottla_tasks::spawn_blocking;
 
 use crate::{ApiError, Client, ClientError, check, text};
 
@@ -109,5 +110,5 @@ async fn salted_password(
             Some("Failed to hash the password."),
         )
     };
-    tokio::task::spawn_blocking(hash).await.map_err(failed)
+    spawn_blocking(hash).await.map_err(failed)
 }

@@ -31,6 +31,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use ottla_client::ConsumedRecord;
+use ottla_tasks::spawn_blocking;
 use serde::de::IgnoredAny;
 
 use avro::AvroSchema;
@@ -150,7 +151,7 @@ impl Schema {
 async fn parse_in_background<T: Send + 'static>(
     parse: impl FnOnce() -> Result<T, Invalid> + Send + 'static,
 ) -> Result<T, Invalid> {
-    let parsed = tokio::task::spawn_blocking(parse).await;
+    let parsed = spawn_blocking(parse).await;
     parsed.unwrap_or_else(|error| Err(format!("the parser failed: {error}").into()))
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A batch is validated on the reactor thread that received it. Most validations take microseconds, less than a handoff
 //! to another thread. If a batch decompresses to more than a limit, its validation continues on the same thread, and
-//! the runtime moves the other tasks to another thread first (`block_in_place`). Requests of a connection therefore
+//! the runtime moves the other tasks to another thread first (`run_blocking`). Requests of a connection therefore
 //! stay in order, and nothing is decompressed twice.
 //!
 //! If all permits for such work are in use, the request waits for one and the validation of the batch starts again.
@@ -20,8 +20,8 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ottla_replica::scheduler::run_blocking;
 use ottla_storage::batch::{LongWork, WorkBudget};
+use ottla_tasks::run_blocking;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::timeout;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::messages::ApiKey;
 use ottla_base::ErrorCode;
-use ottla_replica::scheduler::run_blocking;
+use ottla_tasks::run_blocking;
 use ottla_wire::schema::error_codes;
 use parking_lot::Mutex;
 

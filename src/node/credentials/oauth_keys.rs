@@ -13,9 +13,9 @@ use ottla_config::SettingError;
 use ottla_config::sasl::oauth::{KeyLocation, KeySource};
 use ottla_peers::http_client::{HttpClient, HttpError};
 use ottla_security::oauth::keys::KeySet;
-use ottla_supervisor::critical;
+use ottla_tasks::{critical, spawn_blocking};
 use tokio::sync::{Notify, watch};
-use tokio::task::{AbortHandle, spawn_blocking};
+use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 

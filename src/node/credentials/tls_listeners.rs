@@ -15,10 +15,10 @@ use ottla_base::Clock;
 use ottla_config::tls::ClientAuth;
 use ottla_config::{EffectiveConfig, Listener, SettingError, TlsSettings};
 use ottla_security::tls::{Identity, ReplacementError, TrustError};
+use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
 use rustls::pki_types::UnixTime;
 use thiserror::Error;
-use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{error, info, warn};
 

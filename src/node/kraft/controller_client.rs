@@ -18,7 +18,7 @@ use ottla_metadata::{Controller, Image, Outcome, Problem};
 pub use ottla_peers::Client;
 use ottla_peers::active_controller::{ActiveController, Leader};
 use ottla_peers::{NodeApiVersions, PeerSettings};
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 

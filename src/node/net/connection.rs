@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::StreamExt;
+use ottla_tasks::{BlockingTask, spawn_blocking};
 use ottla_wire::service::{ConnectionInfo, Service};
 use ottla_wire::{MaybeReady, Next, Response};
 use thiserror::Error;
 use tokio::io::Interest;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, spawn_blocking, yield_now};
+use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 use super::buffers::BufferPool;
@@ -152,7 +153,7 @@ struct Connection<T> {
     write_stalled: Option<Instant>,
     muted_until: Option<Instant>,
     /// Task that loads the next file range to send into the page cache.
-    loading: Option<JoinHandle<io::Result<Option<Bytes>>>>,
+    loading: Option<BlockingTask<io::Result<Option<Bytes>>>>,
 }
 
 /// Source of the next request of a connection.
@@ -507,7 +508,7 @@ async fn writable<T: Transport>(transport: &T) {
 }
 
 /// Waits for the thread that loads a file range.
-async fn loaded(loading: &mut Option<JoinHandle<io::Result<Option<Bytes>>>>) -> io::Result<Option<Bytes>> {
+async fn loaded(loading: &mut Option<BlockingTask<io::Result<Option<Bytes>>>>) -> io::Result<Option<Bytes>> {
     match loading {
         Some(handle) => handle.await.unwrap_or_else(|error| Err(io::Error::other(error))),
         None => Ok(None),

@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use ottla_activity::{Cause, RefusedClient};
 use ottla_config::Listener;
 use ottla_security::tls::Identity;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use ottla_wire::service::{ConnectionInfo, Service};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use thiserror::Error;

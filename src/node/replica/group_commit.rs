@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use ottla_base::Uuid;
-use ottla_supervisor::critical_blocking;
+use ottla_tasks::{critical_blocking, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -117,7 +117,7 @@ impl Syncers {
         if syncer.threads < THREADS_PER_DIR_MAX {
             syncer.threads += 1;
             let syncers = self.clone();
-            tokio::task::spawn_blocking(critical_blocking("log sync", move || syncers.run(dir_id)));
+            spawn_blocking(critical_blocking("log sync", move || syncers.run(dir_id)));
         }
     }
 

@@ -27,7 +27,6 @@ pub mod remote;
 mod repair;
 pub mod replication;
 mod report;
-pub mod scheduler;
 pub mod scrub;
 pub mod share;
 pub mod startup;

@@ -15,7 +15,7 @@ use ottla_base::{Clock, TopicPartition, Uuid};
 use ottla_config::{Settings, keys};
 use ottla_storage::cleaner::{self, CleanerMemory};
 use ottla_storage::{Log, LogDirs};
-use ottla_supervisor::critical;
+use ottla_tasks::{critical, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -146,7 +146,7 @@ async fn run_thread(shared: Arc<Shared>, number: usize, mut stopped: watch::Rece
         if number >= settings.threads || *stopped.borrow() {
             return;
         }
-        let round = tokio::task::spawn_blocking({
+        let round = spawn_blocking({
             let shared = Arc::clone(&shared);
             move || shared.clean_one(number, &settings)
         });

@@ -18,7 +18,7 @@ use ottla_base::Clock;
 use ottla_storage::dirs::LogDir;
 use ottla_storage::quarantine::QuarantineLimits;
 use ottla_storage::{Log, LogDirs, StorageError};
-use ottla_supervisor::{critical, critical_blocking};
+use ottla_tasks::{critical, critical_blocking, spawn_blocking};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -109,7 +109,7 @@ async fn run(
             Ok(()) = woken.changed(), if task != Task::Periodic => {}
             _ = stopped.changed() => return,
         }
-        let round = tokio::task::spawn_blocking(critical_blocking("log manager", move || {
+        let round = spawn_blocking(critical_blocking("log manager", move || {
             rounds.run_round(task);
             rounds
         }));

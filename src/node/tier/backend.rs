@@ -12,6 +12,7 @@ use object_store::local::LocalFileSystem;
 use object_store::{ClientConfigKey, CredentialProvider, ObjectStore, RetryConfig};
 use ottla_config::SettingError;
 use ottla_config::tiered::{Backend, PluginSettings};
+use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
 
 use crate::http::Connector;
@@ -242,8 +243,7 @@ impl CredentialProvider for CredentialsFile {
             return Ok(credential);
         }
         let (path, profile) = (self.path.clone(), self.profile.clone());
-        let mut entries =
-            tokio::task::spawn_blocking(move || read_section(&path, profile.as_deref())).await?;
+        let mut entries = spawn_blocking(move || read_section(&path, profile.as_deref())).await?;
         let [Some(key_id), Some(secret_key), token] =
             ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"]
                 .map(|key| entries.remove(key))

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use futures::future::join_all;
 use ottla_peers::list_offsets::OffsetSpec;
 use ottla_replica::{DEBUGGING_REPLICA_ID, NO_EPOCH, Partition};
+use ottla_tasks::spawn_blocking;
 
+use crate::Tier;
 use crate::error::{Result, TierError};
 use crate::metadata::REQUEST_TIMEOUT;
 use crate::segments::Lineage;
-use crate::{Tier, blocking};
 
 impl Tier {
     /// Resolves the offset gaps of the local log, and returns the last offsets before it that no remote segment has. The metadata must
@@ -22,7 +23,7 @@ impl Tier {
         partition: &Arc<Partition>,
     ) -> Result<Option<Range<i64>>> {
         let (tier, partition) = (self.clone(), partition.clone());
-        blocking(move || {
+        spawn_blocking(move || {
             let log = partition.log();
             tier.update_tiered_end(&partition)?;
             log.compare_gaps_with_remote(tier.clock.now_ms())?;
@@ -32,7 +33,7 @@ impl Tier {
                 segments.last_missing(start..local_start, &lineage)
             }))
         })
-        .await
+        .await?
     }
 
     /// Fails, and keeps this replica out of the ISR, if an in-sync replica has some of the `missing` offsets on its disk. That replica

@@ -19,7 +19,9 @@ use ottla_storage::batch::{AnyBatch, Codec};
 use ottla_storage::batch_iter::BatchIter;
 use ottla_storage::txn_index::AbortedTxn;
 use ottla_storage::{Log, LogPrefix, RemoteConfig, SealedSegment};
+use ottla_tasks::spawn_blocking;
 
+use crate::Tier;
 use crate::error::{Result, TierError};
 use crate::format::chunks::{ChunkEncoder, Transform};
 use crate::format::indexes::Indexes;
@@ -28,7 +30,6 @@ use crate::format::records::{
     MetadataRecord, ObjectName, SegmentEpoch, SegmentId, SegmentPartition, SegmentRecord, State,
 };
 use crate::store::{INDEXES, LOG, MANIFEST, PART_BYTES, PARTS_IN_FLIGHT};
-use crate::{Tier, blocking};
 
 /// Bytes between the entries of the remote indexes. Reads need no more precision, because they download larger ranges.
 const INDEX_INTERVAL_BYTES: u64 = 64 << 10;
@@ -121,7 +122,7 @@ impl Tier {
     ) -> Result<u64> {
         let _permit = self.uploads.acquire().await;
         let (id, tier, here) = (partition.id(), self.clone(), partition.clone());
-        let (source, new) = blocking(move || {
+        let (source, new) = spawn_blocking(move || -> Result<_> {
             let source = Source::verified(&here, base_offset)?;
             let key_id = tier.store.settings.encryption_key_id.as_ref();
             let new = Attempt {
@@ -135,7 +136,7 @@ impl Tier {
             };
             Ok((Arc::new(source), new))
         })
-        .await?;
+        .await??;
         let state = |previous: &Attempt| {
             self.metadata
                 .with(id, |segments| segments.state(previous.record.id.id))
@@ -227,12 +228,12 @@ impl Tier {
         let settings = &self.store.settings;
         let (tier, segment) = (self.clone(), &source.segment);
         let key = attempt.key.clone();
-        let cipher = blocking(move || {
+        let cipher = spawn_blocking(move || {
             key.map(|key| tier.store.keys.open(&key))
                 .transpose()
                 .map_err(TierError::Local)
         })
-        .await?;
+        .await??;
         let is_useless =
             segment.size_bytes == 0 || (settings.uses_compression_heuristic && source.starts_compressed);
         let is_compressed = settings.compresses && !is_useless;
@@ -307,14 +308,14 @@ impl Tier {
                 .wait(len, rate.min(self.store.settings.upload_bytes_per_second))
                 .await;
             let piece;
-            (piece, encoder, digest) = blocking(move || {
+            (piece, encoder, digest) = spawn_blocking(move || -> Result<_> {
                 let mut plain = vec![0; len as usize];
                 file.read_exact_at(&mut plain, position)
                     .map_err(TierError::local)?;
                 digest.update(&plain);
                 Ok((encoder.encode(plain).map_err(TierError::Local)?, encoder, digest))
             })
-            .await?;
+            .await??;
             // The object does not exist before its last piece is written. The next attempt reports the damage to the repair.
             if position + len == file_bytes && digest.finalize() != source.checksum {
                 return Err(TierError::local("the segment has changed since it was verified"));

@@ -11,10 +11,12 @@ use ottla_replica::Partition;
 use ottla_replica::remote::WaitKind;
 use ottla_storage::AbortedRange;
 use ottla_storage::txn_index::AbortedTxn;
+use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 
+use crate::Tier;
 use crate::cache::{Cache, Entry, Reporter, Weighted, without_panic};
 use crate::error::{Result, TierError};
 use crate::extent::Extent;
@@ -26,7 +28,6 @@ use crate::schedule::{LEASE, Lookup, Schedule};
 use crate::segments::RemoteSegment;
 use crate::store::{INDEXES, LOG};
 use crate::waits::{Wait, Waits};
-use crate::{Tier, blocking};
 
 /// Intervals at which the schedule is checked for leases that have ended, with and without queued downloads.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
@@ -350,6 +351,6 @@ impl Tier {
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let _permit = self.downloads.threads.acquire().await;
-        blocking(work).await
+        spawn_blocking(work).await?
     }
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use ottla_replica::ReplicaError;
 use ottla_storage::StorageError;
+use tokio::task::JoinError;
 
 pub(crate) type Result<T, E = TierError> = std::result::Result<T, E>;
 
@@ -52,6 +53,12 @@ impl TierError {
 
 impl From<StorageError> for TierError {
     fn from(error: StorageError) -> Self {
+        Self::local(error)
+    }
+}
+
+impl From<JoinError> for TierError {
+    fn from(error: JoinError) -> Self {
         Self::local(error)
     }
 }

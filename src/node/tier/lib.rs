@@ -105,12 +105,3 @@ impl Tier {
         tier
     }
 }
-
-/// Runs disk I/O or long computations on a thread that may block.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> error::Result<T> + Send + 'static,
-) -> error::Result<T> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(TierError::local)?
-}

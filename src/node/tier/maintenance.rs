@@ -11,14 +11,15 @@ use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_replica::Partition;
 use ottla_replica::remote::WaitKind;
 use ottla_storage::LogConfig;
+use ottla_tasks::spawn_blocking;
 
+use crate::Tier;
 use crate::copy::{Attempt, DueSegment, due_segments, segment_id};
 use crate::error::{Result, TierError};
 use crate::format::records::{MetadataRecord, ObjectName, State, UpdateRecord};
 use crate::segments::{Lineage, PartitionSegments, RemoteSegment, Retention};
 use crate::store::{DELETES_IN_FLIGHT, MANIFEST, SUFFIXES};
 use crate::waits::Wait;
-use crate::{Tier, blocking};
 
 /// Number of segments whose deletion shares the writes to the metadata topic.
 const DELETE_BATCH: usize = 100;
@@ -64,7 +65,7 @@ impl Tier {
         loop {
             // The lag is also reported while the metadata is not available.
             let (tier, here) = (self.clone(), partition.clone());
-            let next = blocking(move || tier.update_tiered_end(&here)).await?;
+            let next = spawn_blocking(move || tier.update_tiered_end(&here)).await??;
             self.track_transaction(partition, next.as_ref(), progress);
             let next = next.filter(|next| next.is_stable);
             let wait = next
@@ -89,7 +90,7 @@ impl Tier {
         }
         deletion?;
         let (tier, partition) = (self.clone(), partition.clone());
-        blocking(move || tier.check_complete(&partition)).await
+        spawn_blocking(move || tier.check_complete(&partition)).await?
     }
 
     /// Deletes some segments, and copies `next`. Returns whether there may be more work. `deletion` is the result of the last deletion.
@@ -241,7 +242,7 @@ impl Tier {
     /// Applies total retention, and deletes some of the obsolete segments. Returns whether it has deleted any.
     async fn expire(self: &Arc<Self>, partition: &Arc<Partition>) -> Result<bool> {
         let (id, tier, here) = (partition.id(), self.clone(), partition.clone());
-        let obsolete = blocking(move || {
+        let obsolete = spawn_blocking(move || -> Result<_> {
             tier.advance_log_start(&here)?;
             let (log, leader_epoch) = (here.log(), here.leader_epoch());
             let log_start = log.log_start_offset();
@@ -264,7 +265,8 @@ impl Tier {
                     .collect::<Vec<_>>()
             }))
         });
-        self.set_state(id, &obsolete.await?, State::DeleteStarted).await?;
+        self.set_state(id, &obsolete.await??, State::DeleteStarted)
+            .await?;
         let deleted = self.finish_deletions(id).await;
         if deleted != Ok(false) {
             partition.update_remote_stats(|stats| stats.deletes.record(deleted.is_ok(), 0));

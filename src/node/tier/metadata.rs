@@ -25,10 +25,10 @@ use ottla_peers::{Peer, PeerSettings};
 use ottla_replica::{Acks, NO_EPOCH, Partition, ReadRequest, ReplicaManager};
 use ottla_storage::batch::{self, AnyBatch, BatchBuilder, BatchOptions, ValidBatch};
 use ottla_storage::{AppendOrigin, ReadBound, ReadOptions};
+use ottla_tasks::spawn_blocking;
 use parking_lot::RwLock;
 use tokio::time::Instant;
 
-use crate::blocking;
 use crate::error::{Result, TierError};
 use crate::format::records::{MetadataRecord, metadata_partition};
 use crate::segments::PartitionSegments;
@@ -185,9 +185,9 @@ impl RemoteMetadata {
             };
             // The lock moves to the thread, so that a cancelled call cannot leave records applied without their offset.
             let (segments, before) = (partition.segments.clone(), position.offset);
-            position = blocking(move || {
+            position = spawn_blocking(move || {
                 replay(&segments, &batches, &mut position.offset);
-                Ok(position)
+                position
             })
             .await?;
             if position.offset >= high_watermark {
@@ -270,7 +270,9 @@ impl RemoteMetadata {
 
     async fn fetch(&self, id: TopicIdPartition, offset: i64) -> Result<Fetched> {
         let peer = match self.leader(id.partition, &self.readers)? {
-            Leader::Local(partition) => return blocking(move || read_local(&partition, offset)).await,
+            Leader::Local(partition) => {
+                return spawn_blocking(move || read_local(&partition, offset)).await?;
+            }
             Leader::Remote(peer) => peer,
         };
         let from = From {

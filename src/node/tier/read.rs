@@ -13,8 +13,10 @@ use ottla_replica::remote::{RemoteReader, RemoteTier, RemoteWait, WaitKind};
 use ottla_replica::{FetchPosition, Partition, ReplicaError};
 use ottla_storage::batch_iter::PositionedBatch;
 use ottla_storage::{AbortedRange, FoundTimestamp, LogPrefix, ReadBound, ReadError, ReadOptions, ReadResult};
+use ottla_tasks::spawn_blocking;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::Tier;
 use crate::cache::{Entry, Weighted};
 use crate::error::{Result, TierError};
 use crate::extent::Extent;
@@ -24,7 +26,6 @@ use crate::layout::Layout;
 use crate::schedule::Lookup;
 use crate::segments::{Lineage, Located, RemoteSegment};
 use crate::store::LOG;
-use crate::{Tier, blocking};
 
 /// Limits for the number of extents that are read ahead for one reader.
 const WINDOW_MIN: usize = 2;
@@ -306,12 +307,13 @@ impl Tier {
             .without_aborts
             .get((id, remote.end, log.truncations()), partition, || {
                 let (tier, partition) = (self.clone(), partition.clone());
-                blocking(move || {
+                let find = move || {
                     let lineage = Lineage::of(&partition.log());
                     Ok(tier
                         .metadata
                         .with(id, |segments| segments.without_aborts(remote, &lineage)))
-                })
+                };
+                async move { spawn_blocking(find).await? }
             })
     }
 
@@ -362,7 +364,7 @@ impl Tier {
                         "the outcome of a transaction is unknown until the damaged local records are repaired",
                     ));
                 }
-                let entries = blocking(move || Ok(local.aborted_entries(offset, upper)?)).await;
+                let entries = spawn_blocking(move || local.aborted_entries(offset, upper)).await?;
                 if offset < log.local_start_offset() {
                     // Local retention has deleted segments in the meantime.
                     continue;

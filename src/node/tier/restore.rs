@@ -11,7 +11,9 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use ottla_base::{TopicIdPartition, TopicPartition, Uuid};
 use ottla_replica::Partition;
+use ottla_tasks::spawn_blocking;
 
+use crate::Tier;
 use crate::copy::segment_id;
 use crate::error::{Result, TierError};
 use crate::format::chunks::stored_bytes;
@@ -23,7 +25,6 @@ use crate::inventory::{
 };
 use crate::segments::{Lineage, PartitionSegments, RESTORED_BROKER_ID};
 use crate::store::{INDEXES, LOG, MANIFEST, RemoteStore, SUFFIXES};
-use crate::{Tier, blocking};
 
 /// The segments of a topic in the store.
 #[derive(Debug, Default)]
@@ -316,13 +317,13 @@ impl Tier {
             end_offset: prefix.end_offset,
         };
         let (tier, partition) = (self.clone(), partition.clone());
-        blocking(move || {
+        spawn_blocking(move || {
             let segments = tier
                 .metadata
                 .with(id, |segments| segments.of_log(0..lineage.end_offset, &lineage));
             let (first, _) = segments.first().ok_or(TierError::NoSegment(last.offsets.start))?;
             Ok(partition.continue_after_remote(first.offsets.start, &prefix)?)
         })
-        .await
+        .await?
     }
 }

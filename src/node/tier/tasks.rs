@@ -14,17 +14,17 @@ use ottla_metadata::image::{ConfigKind, ConfigResource, Topic};
 use ottla_metadata::{Delta, Image};
 use ottla_replica::Partition;
 use ottla_storage::RemoteConfig;
-use ottla_supervisor::critical;
+use ottla_tasks::{critical, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
+use crate::Tier;
 use crate::error::{Result, TierError};
 use crate::maintenance::Progress;
 use crate::segments::RemoteSegment;
-use crate::{Tier, blocking};
 
 const ENABLE: &str = keys::topic::REMOTE_STORAGE_ENABLE.name();
 const DELETE_ON_DISABLE: &str = keys::topic::REMOTE_LOG_DELETE_ON_DISABLE.name();
@@ -297,12 +297,12 @@ impl Tier {
         }
         let raise_log_start = || {
             let log = partition.log();
-            blocking(move || {
+            spawn_blocking(move || {
                 log.delete_records_before(log.local_start_offset())
                     .map_err(TierError::local)
             })
         };
-        while let Err(error) = raise_log_start().await {
+        while let Err(error) = raise_log_start().await.map_err(TierError::from).flatten() {
             backoff.after(&error, partition.name(), self.interval).await;
         }
         partition.wake_waiters();

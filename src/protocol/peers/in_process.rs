@@ -11,12 +11,12 @@ use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::Address;
+use ottla_tasks::spawn_blocking;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::service::{ConnectionInfo, Service};
 use ottla_wire::{Body, Chunk, Next, NodeApiVersions, PRIVATE_APIS, WireError, peer_call};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{Memory, PeerError, UntypedRequest};

@@ -16,8 +16,8 @@ use ottla_security::sasl::client::{self, Scram};
 use ottla_security::sasl::{bearer, gssapi};
 use ottla_security::scram::Mechanism;
 use ottla_security::tls::random;
+use ottla_tasks::spawn_blocking;
 use ottla_wire::PeerRequest;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 

@@ -10,7 +10,7 @@ use ottla_client::{
 };
 use ottla_client_operations::records::{Bound, METADATA_INTERVAL};
 use ottla_config::ClientConfig;
-use tokio::task::block_in_place;
+use ottla_tasks::run_blocking;
 
 use super::{Consume, check_stop, usage, warn_of_outages};
 use crate::CommandError;
@@ -49,7 +49,7 @@ impl Consume {
         tokio::spawn(async move {
             if let Ok(topic) = warn_of_outages(&watched, outage).await {
                 // A full pipe must not block the worker thread, which sends the heartbeats.
-                block_in_place(|| eprintln!("warning: topic {topic} was deleted"));
+                run_blocking(|| eprintln!("warning: topic {topic} was deleted"));
             }
         });
         let result = self.follow_group(&client, &mut consumer, printer, &stop).await;

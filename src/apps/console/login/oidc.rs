@@ -15,11 +15,11 @@ use ottla_config::{ConsoleSettings, OidcSettings, keys};
 use ottla_peers::http_client::HttpClient;
 use ottla_security::oauth::keys::KeySet;
 use ottla_security::oauth::signed;
+use ottla_tasks::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use tokio::sync::OnceCell;
-use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use super::sessions::random_id;

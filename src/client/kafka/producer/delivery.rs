@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_storage::batch::{self, Codec};
-use tokio::task::spawn_blocking;
+use ottla_tasks::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use super::queue::{Batch, Partition};

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use ottla_client::{Client, ClientError, join};
 use ottla_config::balancer::{Automation, Marker, PREFIX};
+use ottla_tasks::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::execute::{alter_defaults, delete, execute, set};
-use super::{Cluster, Goal, Observation, planning};
+use super::{Cluster, Goal, Observation, planner_failed};
 
 /// Moves that have not been cancelled after this time continue.
 const CANCELLATION_WAIT_MAX: Duration = Duration::from_secs(20);
@@ -61,7 +62,9 @@ pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) ->
     while !brokers.is_empty() && Instant::now() < deadline {
         let observation = Observation::read(client).await?;
         let (cluster, brokers) = (observation.cluster.clone(), brokers.clone());
-        let action = planning(move || ottla_balancer::cancel_moves_off(&cluster, &brokers)).await?;
+        let action = spawn_blocking(move || ottla_balancer::cancel_moves_off(&cluster, &brokers))
+            .await
+            .map_err(planner_failed)?;
         let has_cordon = goals.iter().any(|goal| goal.has_cordon(&observation.cluster));
         if !action.is_empty() {
             execute(&observation, &[action]).await?;

@@ -8,6 +8,7 @@ use ottla_balancer::{Action, Balancer, Cause, Cluster, Move, Reason, Round, Stat
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{Client, ClientError, join};
 use ottla_config::balancer::{Marker, MoveMarker};
+use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -15,7 +16,7 @@ use tracing::{info, warn};
 use super::execute::{START_WAIT_MAX, execute, is_about_move};
 use super::progress::describe_request;
 use super::trust::Enforcement;
-use super::{Observation, Progress, describe_blocked, failure, planning};
+use super::{Observation, Progress, describe_blocked, failure, planner_failed};
 
 /// Minimum time between two changes of broker configs if the cluster has Apache Kafka's brokers, which log about 900 lines for each.
 const JAVA_CONFIG_INTERVAL: Duration = Duration::from_secs(10);
@@ -162,7 +163,7 @@ impl Driver {
     async fn plan(&mut self, observation: &Observation, is_round: bool) -> Result<Round, ClientError> {
         let (balancer, cluster, role) = (self.balancer.clone(), observation.cluster.clone(), self.role);
         let now_ms = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX);
-        planning(move || match (is_round, role) {
+        spawn_blocking(move || match (is_round, role) {
             (true, Role::Stop) => balancer.lock().stop(&cluster, now_ms),
             (true, _) => balancer.lock().round(&cluster, now_ms),
             (false, _) => Round {
@@ -171,6 +172,7 @@ impl Driver {
             },
         })
         .await
+        .map_err(planner_failed)
         // The state may be inconsistent after a panic.
         .inspect_err(|_| self.balancer = Arc::default())
     }

@@ -9,10 +9,11 @@ use ottla_balancer::{
 use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_client::{Client, count, join};
 use ottla_config::balancer::{Marker, MoveMarker};
+use ottla_tasks::spawn_blocking;
 
 use super::execute::{delete, execute, set};
 use super::observe::{THROTTLED_FOLLOWERS, THROTTLED_LEADERS};
-use super::{Observation, Progress, Request, Stage, planning};
+use super::{Observation, Progress, Request, Stage, planner_failed};
 use crate::OperationError;
 
 /// The new replicas of partitions.
@@ -28,7 +29,9 @@ pub async fn start_throttled(
 ) -> Result<(), OperationError> {
     let observation = Observation::read(client).await?;
     let (cluster, targets) = (Cluster::clone(&observation.cluster), targets.clone());
-    let actions = planning(move || actions(cluster, &targets, rate_bytes_per_s)).await??;
+    let actions = spawn_blocking(move || actions(cluster, &targets, rate_bytes_per_s))
+        .await
+        .map_err(planner_failed)??;
     let rejected = execute(&observation, &actions).await?;
     match join(
         rejected

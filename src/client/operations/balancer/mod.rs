@@ -39,19 +39,16 @@ pub use trust::is_unconfirmed;
 
 use ottla_base::ErrorCode;
 use ottla_client::{ApiError, ClientError};
+use tokio::task::JoinError;
 
 /// The ACLs that a driver needs, in the terms of `ottla acl`.
 pub const PERMISSIONS: &str = "alter and alter-configs on cluster; describe and alter-configs on all topics";
 
-/// Runs the planner, which can take seconds, on a thread that may block.
-async fn planning<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ClientError> {
-    let result = tokio::task::spawn_blocking(work).await;
-    result.map_err(|error| {
-        failure(
-            ErrorCode::UnknownServerError,
-            &format!("the planner failed: {error}"),
-        )
-    })
+fn planner_failed(error: JoinError) -> ClientError {
+    failure(
+        ErrorCode::UnknownServerError,
+        &format!("the planner failed: {error}"),
+    )
 }
 
 fn failure(code: ErrorCode, message: &str) -> ClientError {

@@ -11,13 +11,14 @@ use ottla_client::repairs::RemoteWait;
 use ottla_client::time::now_ms;
 use ottla_client::{Client, ClientError, Node, Reassignment, join};
 use ottla_config::balancer::{BalancerSettings, Maintenance, Marker, PREFIX};
+use ottla_tasks::spawn_blocking;
 use tokio::time::sleep;
 
 use super::execute::UNUSED_TOPIC;
 use super::probe::{self, POLL_INTERVAL, Probe, RESPONSE_WAIT_MAX, SLOW_RESPONSE_WAIT_MAX};
 use super::progress::describe_request;
 use super::trust::Enforcement;
-use super::{failure, planning};
+use super::{failure, planner_failed};
 
 const MIN_ISR: &str = "min.insync.replicas";
 pub(super) const THROTTLED_LEADERS: &str = "leader.replication.throttled.replicas";
@@ -131,10 +132,12 @@ impl Observation {
         }
         let activity = (probes.by_broker.values()).find_map(|probe| probe.report.as_ref()?.balancer.clone());
         let remote_waits = probes.remote_waits(&cluster.topics);
-        let cluster = planning(move || {
+        let cluster = spawn_blocking(move || {
             probes.add_figures(&mut cluster);
             Arc::new(cluster)
-        });
+        })
+        .await
+        .map_err(planner_failed);
         Ok(Self {
             cluster: cluster.await?,
             unresponsive,
@@ -386,10 +389,12 @@ async fn topics(source: &Client, mut earlier: Reassignments) -> Result<Vec<Topic
     for _ in 0..ATTEMPTS_MAX {
         let topics = source.all_topics().await?;
         let later = source.reassignments().await?;
-        let combined = planning(move || {
+        let combined = spawn_blocking(move || {
             let combined: Option<Vec<_>> = topics.iter().map(|one| topic(one, &earlier, &later)).collect();
             combined.ok_or_else(|| earlier.into_iter().chain(later).collect())
-        });
+        })
+        .await
+        .map_err(planner_failed);
         match combined.await? {
             Ok(topics) => return Ok(topics),
             Err(all) => earlier = all,

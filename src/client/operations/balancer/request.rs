@@ -6,9 +6,10 @@ use ottla_balancer::{Blocked, Broker, Cause, Cluster, LogDir, Plan, Topic};
 use ottla_client::{Client, join};
 use ottla_config::balancer::Marker;
 use ottla_config::nearest_key;
+use ottla_tasks::spawn_blocking;
 
 use super::execute::{alter_defaults, delete, set};
-use super::{Progress, describe_blocked, planning};
+use super::{Progress, describe_blocked, planner_failed};
 use crate::OperationError;
 
 /// A state of the cluster that the balancer can establish.
@@ -99,7 +100,7 @@ impl Request {
         let is_idle =
             replaced.is_empty() && !has_move_markers(cluster) && !self.goals.iter().any(has_own_work);
         let (mut cluster, rate) = (cluster.clone(), self.rate_bytes_per_s);
-        let preview = planning(move || {
+        let preview = spawn_blocking(move || {
             let before = refused_partitions(&ottla_balancer::plan(&cluster));
             cluster.markers.retain(|marker| !replaced.contains(marker));
             cluster.markers.extend(added.iter().cloned());
@@ -123,7 +124,9 @@ impl Request {
                 added,
                 replaced,
             }
-        });
+        })
+        .await
+        .map_err(planner_failed);
         Ok(preview.await?)
     }
 

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use ottla_activity::{Metric, Position, Range, SAMPLE_INTERVAL_MS, Sample, Subject, Traffic};
 use ottla_coordinator::command::ListGroups;
-use ottla_replica::scheduler::run_blocking;
-use tokio::task::{JoinHandle, spawn_blocking};
+use ottla_tasks::{BlockingTask, run_blocking, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use super::{collect_counters, collect_rebalances};
@@ -33,7 +32,7 @@ struct Sampler {
     /// Whether clients have written since the last complete sample.
     has_writes: bool,
     /// A file system that hangs occupies at most this one thread.
-    disk_reader: Option<JoinHandle<()>>,
+    disk_reader: Option<BlockingTask<()>>,
 }
 
 /// Samples until the node is dropped.

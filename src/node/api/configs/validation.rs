@@ -11,7 +11,7 @@ use ottla_config::{ConfigError, EffectiveConfig, Scope};
 use ottla_metadata::Image;
 use ottla_metadata::controller::{AlterOptions, Problem};
 use ottla_metadata::image::{ConfigKind, ConfigResource};
-use tokio::task::spawn_blocking;
+use ottla_tasks::spawn_blocking;
 
 use super::{BROKER_LOGGER, authorize, balancer, dynamic_configs, effective, forwarded_changes, loggers};
 use crate::authorizer::Operation;

@@ -14,7 +14,7 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_replica::dir_moves::{Move, MoveError};
-use ottla_supervisor::critical_blocking;
+use ottla_tasks::{critical_blocking, spawn_blocking};
 
 use crate::authorizer::Operation;
 use crate::{Ctx, MaybeReady, Node};
@@ -22,7 +22,7 @@ use crate::{Ctx, MaybeReady, Node};
 pub fn handle(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> MaybeReady<AlterReplicaLogDirsResponse> {
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let response = tokio::task::spawn_blocking(move || start_moves(&ctx, request)).await;
+        let response = spawn_blocking(move || start_moves(&ctx, request)).await;
         response.unwrap_or_default()
     })
 }
@@ -99,8 +99,7 @@ fn start_move(ctx: &Ctx, name: &TopicPartition, dir: Uuid) -> Result<(), ErrorCo
 /// Resumes moves that a restart interrupted.
 pub async fn resume_moves(node: Arc<Node>) {
     let replicas = node.replicas.clone();
-    let resumed =
-        tokio::task::spawn_blocking(critical_blocking("replica move", move || replicas.resume_moves())).await;
+    let resumed = spawn_blocking(critical_blocking("replica move", move || replicas.resume_moves())).await;
     for replica_move in resumed.unwrap_or_default() {
         tokio::spawn(run_move(node.clone(), replica_move));
     }
@@ -125,7 +124,7 @@ async fn run_move(node: Arc<Node>, replica_move: Move) {
 /// log. The next start finishes or repeats the move.
 async fn copy_and_replace(replica_move: Move) -> bool {
     let name = replica_move.partition().name().clone();
-    match tokio::task::spawn_blocking(critical_blocking("replica move", move || replica_move.run())).await {
+    match spawn_blocking(critical_blocking("replica move", move || replica_move.run())).await {
         Ok(Ok(is_moved)) => return is_moved,
         Ok(Err(error)) => tracing::error!(partition = %name, %error, "replica move failed"),
         Err(error) => tracing::error!(partition = %name, %error, "replica move failed"),
@@ -161,7 +160,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             assert!(!copy_and_replace(replica_move.unwrap().unwrap()).await);
-            assert!(ottla_supervisor::failed().now_or_never().is_some());
+            assert!(ottla_tasks::failed().now_or_never().is_some());
         });
     }
 }

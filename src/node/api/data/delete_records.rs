@@ -12,6 +12,7 @@ use ottla_base::ErrorCode;
 use ottla_base::ids::{REMOTE_LOG_METADATA_TOPIC, is_internal_topic};
 use ottla_metadata::Image;
 use ottla_replica::{Partition, ReplicaError};
+use ottla_tasks::spawn_blocking;
 use tokio::time::Instant;
 
 use super::partition_lookup;
@@ -28,7 +29,7 @@ pub fn handle(ctx: &Ctx, request: DeleteRecordsRequest) -> MaybeReady<DeleteReco
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
     MaybeReady::later(async move {
-        let deleted = tokio::task::spawn_blocking(move || delete_all(&ctx, request)).await;
+        let deleted = spawn_blocking(move || delete_all(&ctx, request)).await;
         let mut topics = Vec::new();
         for (name, partitions) in deleted.unwrap_or_default() {
             let mut results = Vec::new();

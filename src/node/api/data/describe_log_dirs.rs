@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::DescribeLogDirsRequest;
 use ottla_base::{ErrorCode, TopicPartition};
-use ottla_replica::scheduler::cold_read;
 use ottla_storage::Log;
 use ottla_storage::dirs::LogDir;
+use ottla_tasks::spawn_blocking;
 use ottla_wire::messages::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -25,7 +25,7 @@ pub fn handle(ctx: &Ctx, request: DescribeLogDirsRequest) -> MaybeReady<Describe
     }
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let described = cold_read(move || describe(&ctx, request)).await;
+        let described = spawn_blocking(move || describe(&ctx, request)).await.ok();
         described.unwrap_or_else(|| response(ErrorCode::UnknownServerError, Vec::new()))
     })
 }

@@ -21,9 +21,9 @@ use ottla_base::ErrorCode;
 use ottla_config::{BrokerConfig, Settings, keys};
 use ottla_metadata::Image;
 use ottla_replica::purgatory::Registration;
-use ottla_replica::scheduler::cold_read;
 use ottla_replica::{NewBatch, Partition, REPAIR_REPLICA_ID, WaitingReader};
 use ottla_storage::{Blocking, ReadBound};
+use ottla_tasks::spawn_blocking;
 use ottla_wire::messages::{FetchPartition, FetchRequest};
 use ottla_wire::{Body, TopicKey};
 use tokio::time::{Instant, timeout_at};
@@ -236,7 +236,9 @@ impl Fetch {
         }
         drop((read, new_batch));
         let fetch = Arc::clone(self);
-        let read = cold_read(move || fetch.plan.read(None, Blocking::Allowed)).await;
+        let read = spawn_blocking(move || fetch.plan.read(None, Blocking::Allowed))
+            .await
+            .ok();
         read.filter(|read| !read.would_block)
             .unwrap_or_else(|| self.plan.failed(ErrorCode::UnknownServerError))
     }

@@ -11,7 +11,7 @@ use ottla_security::kerberos;
 use ottla_security::oauth::{Bearer, Refusal};
 use ottla_security::sasl::{Failure, bearer, gssapi, scram};
 use ottla_security::scram::{Credential, Mechanism};
-use tokio::task::spawn_blocking;
+use ottla_tasks::spawn_blocking;
 use uuid::Uuid;
 
 use super::kerberos_listener::{Accepted, KerberosListener};

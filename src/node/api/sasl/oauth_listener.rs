@@ -8,7 +8,7 @@ use ottla_config::sasl::oauth::{TokenRules, UnsignedRules};
 use ottla_credentials::OauthKeys;
 use ottla_security::oauth::keys::KeySet;
 use ottla_security::oauth::{Bearer, Refusal, signed, strimzi, unsigned};
-use tokio::task::spawn_blocking;
+use ottla_tasks::spawn_blocking;
 
 /// Validates a token. The arguments are the token, the keys of its provider, and the current time in milliseconds.
 type Validator = Arc<dyn Fn(&str, &KeySet, i64) -> Result<Bearer, Refusal> + Send + Sync>;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use ottla_base::{Clock, ErrorCode, TopicIdPartition};
 use ottla_metadata::Image;
-use ottla_replica::scheduler::cold_read;
 use ottla_replica::share::{AcquireRequest, SharePartition, ShareRead, ShareSettings, UnacquiredBatches};
 use ottla_storage::Blocking;
+use ottla_tasks::spawn_blocking;
 use ottla_wire::messages::share_fetch::ShareFetchRequest;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
@@ -246,7 +246,9 @@ impl Plan {
             return pass;
         }
         let plan = Arc::clone(self);
-        let read = cold_read(move || plan.read(&settings, Blocking::Allowed)).await;
+        let read = spawn_blocking(move || plan.read(&settings, Blocking::Allowed))
+            .await
+            .ok();
         read.flatten().unwrap_or_else(|| Pass {
             found: self
                 .targets

@@ -42,7 +42,7 @@ use ottla_base::retry::Backoff;
 use ottla_base::{Clock, ErrorCode};
 use ottla_coordinator::{Machine, Now, Token};
 use ottla_storage::batch::Codec;
-use ottla_supervisor::critical;
+use ottla_tasks::{critical, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::{error, info, warn};
@@ -432,7 +432,7 @@ async fn load<M: Machine>(
     options: LoopOptions,
 ) -> Result<M, loader::LoadError> {
     let (name, started) = (options.name.clone(), Instant::now());
-    let loading = tokio::task::spawn_blocking(move || loader::load(&*new_machine, &*log, end, &options));
+    let loading = spawn_blocking(move || loader::load(&*new_machine, &*log, end, &options));
     let (machine, summary) = loading.await.map_err(loader::LoadError::Task)??;
     info!(
         partition = %name,

@@ -8,7 +8,7 @@ use ottla_replica::purgatory::Registration;
 use ottla_replica::{Acks, NO_EPOCH, Partition, ReplicaError};
 use ottla_storage::batch::ValidBatch;
 use ottla_storage::{AppendOrigin, ReadBound, ReadError, ReadOptions};
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use tokio::sync::Notify;
 use tracing::warn;
 

@@ -33,9 +33,9 @@ use ottla_replica::share::dead_letters::{DeadLetterQueues, DeadLetterRange, Dead
 use ottla_replica::{Acks, ReplicaManager};
 use ottla_storage::AppendOrigin;
 use ottla_storage::batch::{ValidationError, WorkBudget, validate};
+use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info};
 

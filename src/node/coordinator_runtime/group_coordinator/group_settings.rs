@@ -9,8 +9,8 @@ use ottla_coordinator::GroupConfig;
 use ottla_coordinator::config::{ConsumerGroupConfig, ManagedConfig, ShareGroupConfig, StreamsGroupConfig};
 use ottla_coordinator::consumer::{Assignor, MigrationPolicy};
 use ottla_coordinator::modern_group::AssignorExecutor;
-use ottla_replica::scheduler::run_blocking;
 use ottla_storage::batch::Codec;
+use ottla_tasks::run_blocking;
 
 /// Settings of the broker. Only the assignment intervals can change at runtime; see `managed_config`.
 #[derive(Clone)]

@@ -20,7 +20,7 @@ use ottla_coordinator::request::Request;
 use ottla_coordinator::{Command, GroupConfig, GroupShard, Response};
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;

@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 
 use ottla_coordinator::consumer::regex::{RegexResolution, ResolvedRegexes};
 use ottla_coordinator::{Command, GroupShard, Response};
-use ottla_supervisor::critical;
+use ottla_tasks::{critical, spawn_blocking};
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 
 use crate::coordinator_loop::ShardHandle;
 

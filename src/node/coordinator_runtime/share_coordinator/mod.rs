@@ -24,7 +24,7 @@ use ottla_coordinator::{ShareStateConfig, ShareStateShard};
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
 use ottla_storage::batch::Codec;
-use ottla_supervisor::critical;
+use ottla_tasks::{critical, spawn_blocking};
 use tokio::runtime::Handle;
 use tracing::{debug, warn};
 
@@ -196,7 +196,7 @@ impl ShareCoordinator {
                 continue;
             };
             // Runs on a blocking thread, because the log may be rolling or syncing.
-            let deleted = tokio::task::spawn_blocking(move || partition.delete_records_before(offset));
+            let deleted = spawn_blocking(move || partition.delete_records_before(offset));
             match deleted.await {
                 Ok(Ok(start)) => debug!(index, start, "log start of share group state partition advanced"),
                 Ok(Err(error)) => {

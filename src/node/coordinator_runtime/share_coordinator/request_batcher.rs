@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_coordinator::share_state::command::{Response, StateOperation};
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 

@@ -31,7 +31,7 @@ use ottla_metadata::features::TRANSACTION_VERSION;
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
 use ottla_storage::batch::Codec;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use tokio::runtime::Handle;
 
 use super::coordinator_loop::partition_log::PartitionLog;

@@ -7,7 +7,7 @@ use ottla_coordinator::transaction::command::{Markers, MarkersWritten, Work};
 use ottla_coordinator::transaction::{Command, Response, TransactionShard};
 use ottla_kraft::producer_ids::ProducerIds;
 use ottla_metadata::Image;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 
 use super::markers::MarkerSender;
 use crate::coordinator_loop::ShardHandle;

@@ -14,7 +14,7 @@ use ottla_peers::PeerError;
 use ottla_peers::active_controller::ActiveController;
 use ottla_peers::failure_log::{FailureLog, explain};
 use ottla_peers::fetch::{Fetched, FetchedPartition};
-use ottla_supervisor::{critical, critical_blocking};
+use ottla_tasks::{critical, critical_blocking, spawn_blocking};
 use tracing::{debug, info, warn};
 
 use super::events::Event;
@@ -361,17 +361,15 @@ impl QuorumMember {
         self.following.is_pending = true;
         let runtime = self.options.runtime.clone();
         // Writes to the disk, which must not block a thread that handles requests.
-        self.options
-            .runtime
-            .spawn_blocking(critical_blocking("metadata snapshot fetch", move || {
-                runtime.block_on(async {
-                    let on_piece =
-                        || drop(events.try_send(Event::Followed(FetchOutcome::Progress(generation))));
-                    let fetched = fetcher.fetch_snapshot(&peer, epoch, id, &path, on_piece);
-                    let followed = FetchOutcome::Snapshot(generation, id, fetched.await);
-                    let _ = events.send(Event::Followed(followed)).await;
-                });
-            }));
+        let _runtime = self.options.runtime.enter();
+        spawn_blocking(critical_blocking("metadata snapshot fetch", move || {
+            runtime.block_on(async {
+                let on_piece = || drop(events.try_send(Event::Followed(FetchOutcome::Progress(generation))));
+                let fetched = fetcher.fetch_snapshot(&peer, epoch, id, &path, on_piece);
+                let followed = FetchOutcome::Snapshot(generation, id, fetched.await);
+                let _ = events.send(Event::Followed(followed)).await;
+            });
+        }));
     }
 
     fn install_snapshot(

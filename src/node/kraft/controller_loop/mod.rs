@@ -44,7 +44,7 @@ use ottla_metadata::image::{Endpoint, Voter};
 use ottla_metadata::raft::{LeaderAnnouncement, PartitionResponse, ReplicaKey, VoteRequest};
 use ottla_metadata::{Controller, Image, Outcome, Problem, Record};
 use ottla_storage::Log;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};

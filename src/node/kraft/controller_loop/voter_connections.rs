@@ -10,7 +10,7 @@ use ottla_metadata::features::KRAFT_VERSION;
 use ottla_metadata::raft::{Call, ReplicaKey, Response};
 use ottla_peers::quorum::Caller;
 use ottla_peers::{Peer, TrafficCounters};
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use tokio::sync::mpsc;
 
 use super::events::Event;

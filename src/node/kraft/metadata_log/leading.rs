@@ -19,9 +19,9 @@ use ottla_base::ErrorCode;
 use ottla_metadata::raft::ReplicaKey;
 use ottla_storage::batch::{BatchHeader, crc_is_valid};
 use ottla_storage::{Log, ReadBound, ReadError, ReadOptions};
+use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::warn;
 

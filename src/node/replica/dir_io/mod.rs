@@ -29,6 +29,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_base::Uuid;
+use ottla_tasks::{release_lifo_slot, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -39,7 +40,6 @@ pub use queue::Queued;
 pub(super) use queued_jobs::QueuedJobs;
 use watch::Watch;
 
-use crate::scheduler::{cold_read, release_lifo_slot};
 use crate::sync;
 
 /// Maximum number of concurrent lookups per directory. Each may hold a batch and a decoder, whose window is up to 128
@@ -161,11 +161,11 @@ impl DirIo {
     ) -> Option<T> {
         let lookups = self.queues[self.number_of(dir)].lookups.clone();
         let permit = lookups.acquire_owned().await.ok()?;
-        let found = cold_read(move || {
+        let found = spawn_blocking(move || {
             let _permit = permit;
             lookup()
         });
-        found.await
+        found.await.ok()
     }
 
     /// Returns whether one write to the directory has been running for `timeout`. Runtime threads do not read the clock, so the

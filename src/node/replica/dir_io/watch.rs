@@ -15,12 +15,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ottla_supervisor::critical_thread;
+use ottla_tasks::{critical_thread, wake_idle_thread};
 use tokio::runtime::Handle;
 
 use super::sync::thread::{self, Thread};
 use super::sync::{AtomicBool, AtomicU64, Instant, Mutex};
-use crate::scheduler::wake_idle_thread;
 
 const BUSY_CHECK_MS: u64 = 2;
 /// Time until the next check if no slot was occupied.

@@ -31,10 +31,10 @@ use ottla_peers::PeerError;
 use ottla_peers::fetch::{Fetch, From};
 use ottla_peers::list_offsets::OffsetSpec;
 use ottla_storage::ReadError;
-use ottla_supervisor::critical;
+use ottla_tasks::{critical, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::replication::{Connect, Leader, OffsetQuery};

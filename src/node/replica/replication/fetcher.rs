@@ -19,7 +19,7 @@ use ottla_peers::failure_log::FailureLog;
 use ottla_peers::fetch::{Fetch, Fetched, FetchedPartition, From};
 use ottla_peers::list_offsets::OffsetSpec;
 use ottla_storage::dirs::LogDirs;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

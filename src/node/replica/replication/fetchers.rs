@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use ottla_base::TopicIdPartition;
 use ottla_storage::dirs::LogDirs;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;

@@ -37,7 +37,7 @@ use ottla_peers::PeerError;
 use ottla_peers::fetch::{Fetch, Fetched};
 use ottla_peers::fetch_session::FollowedPeer;
 use ottla_peers::list_offsets::OffsetSpec;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use tokio::task::JoinHandle;
 
 use super::ReplicaManager;

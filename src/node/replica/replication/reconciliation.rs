@@ -20,6 +20,7 @@ use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_storage::Log;
 use ottla_storage::batch::{AnyBatch, visit_records};
 use ottla_storage::cleaner::CleanError;
+use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -146,7 +147,7 @@ impl Fetcher {
             "follower may have missed tombstones or transaction markers; removing the records that the leader has compacted");
         let (sender, receiver) = mpsc::channel(1);
         let (log, now_ms) = (partition.log(), self.cluster.wall_ms());
-        let removal = tokio::task::spawn_blocking(move || log.reconcile(offsets(receiver), now_ms));
+        let removal = spawn_blocking(move || log.reconcile(offsets(receiver), now_ms));
         let read = async move {
             loop {
                 let next = chunk.iter().flatten().last().map(|(last, _)| last.next_offset());

@@ -24,7 +24,7 @@ use std::time::Duration;
 use ottla_base::{Clock, TopicPartition, Uuid};
 use ottla_config::{Settings, keys};
 use ottla_storage::LogDirs;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use ottla_base::TopicPartition;
 use ottla_storage::Log;
 use ottla_storage::dirs::LogDir;
-use ottla_supervisor::critical_blocking;
-use tokio::task::spawn_blocking;
+use ottla_tasks::{critical_blocking, spawn_blocking};
 
 use super::checkpoint::{self, Checkpoint};
 use super::log_scrub::LogScrub;

@@ -8,6 +8,7 @@ use ottla_metadata::records::{NoOpRecord, RegisterBrokerRecord};
 use ottla_peers::Security;
 use ottla_peers::fetch::{Fetched, FetchedPartition};
 use ottla_storage::batch::BatchOptions;
+use ottla_tasks::run_blocking;
 
 use super::*;
 use crate::metadata_log::batches::data_batch;
@@ -219,6 +220,6 @@ async fn a_leader_processes_all_queued_events_between_two_rounds() {
         let fetch = Event::Confirmed(member.quorum.leader().0, observer, Some(0));
         assert!(sender.try_send(fetch).is_ok());
     }
-    assert!(tokio::task::block_in_place(|| member.process(&mut commands, &mut events)).is_ok());
+    assert!(run_blocking(|| member.process(&mut commands, &mut events)).is_ok());
     assert!(events.is_empty());
 }

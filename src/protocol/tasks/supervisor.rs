@@ -6,9 +6,12 @@
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::Pin;
 use std::sync::LazyLock;
+use std::task::{Context, Poll};
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::watch;
 
@@ -16,10 +19,26 @@ use tokio::sync::watch;
 static FAILED_RUNTIMES: LazyLock<watch::Sender<Vec<Id>>> = LazyLock::new(|| watch::Sender::new(Vec::new()));
 
 /// Wraps a task without which the node cannot work correctly. `name` appears in the log.
-pub fn critical<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::Output> {
-    AssertUnwindSafe(task)
-        .catch_unwind()
-        .map(move |result| result.unwrap_or_else(|panic| fail(name, panic)))
+pub fn critical<T>(name: &'static str, task: impl Future<Output = T> + Send + 'static) -> Critical<T> {
+    Critical {
+        name,
+        task: Box::pin(task),
+    }
+}
+
+/// Future of [`critical`]. The box lets all these tasks share one instantiation of tokio's task code.
+#[must_use]
+pub struct Critical<T> {
+    name: &'static str,
+    task: BoxFuture<'static, T>,
+}
+
+impl<T> Future for Critical<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        critical_blocking(self.name, || self.task.poll_unpin(context))()
+    }
 }
 
 /// Like [`critical`], for work on a blocking thread of the runtime.
@@ -75,7 +94,7 @@ mod tests {
         assert!(!has_failed(&second));
 
         second
-            .block_on(second.spawn_blocking(critical_blocking("test", bug)))
+            .block_on(async { crate::spawn_blocking(critical_blocking("test", bug)).await })
             .unwrap_err();
         assert!(has_failed(&second));
     }
