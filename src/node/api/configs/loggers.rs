@@ -68,7 +68,10 @@ const KAFKA_LOGGERS: &[(&str, &[&str])] = &[
     ),
 ];
 const CONTROLLER: &[&str] = &["ottla.kraft.controller_loop"];
-const CLEANER: &[&str] = &["ottla.storage.cleaner", "ottla.replica.log_cleaner"];
+const CLEANER: &[&str] = &[
+    "ottla.storage.cleaner",
+    "ottla.replica.log_maintenance.log_cleaner",
+];
 
 /// Returns the modules of one of Kafka's loggers, or the module with this name.
 fn modules_of(name: &str) -> Vec<&str> {

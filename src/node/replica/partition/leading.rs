@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::{Leadership, Partition, Role, check_epoch};
 use crate::error::ReplicaError;
-use crate::isr::{FollowerFetch, IsrChangeResult};
-use crate::purgatory::{Change, PartitionWatcher, Registration};
+use crate::partition::isr::{FollowerFetch, IsrChangeResult};
+use crate::partition::purgatory::{Change, PartitionWatcher, Registration};
 use crate::replication::TOMBSTONES_RETAINED_MS;
 
 impl Partition {

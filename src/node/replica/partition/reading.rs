@@ -5,7 +5,7 @@ use ottla_storage::{AppendInfo, Log, ReadBound, ReadError, ReadOptions, ReadResu
 
 use super::{NO_EPOCH, Partition, Role, check_epoch};
 use crate::error::ReplicaError;
-use crate::purgatory::NewBatch;
+use crate::partition::purgatory::NewBatch;
 
 /// Maximum size of a batch that readers receive from memory. A socket accepts about this much at once. For larger
 /// batches, `sendfile` is just as fast.

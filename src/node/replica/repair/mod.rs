@@ -9,11 +9,7 @@
 
 mod latest_values;
 mod missing;
-#[cfg(test)]
-mod proof_tests;
 mod round;
-#[cfg(test)]
-mod sim_tests;
 mod sources;
 #[cfg(test)]
 mod tests;

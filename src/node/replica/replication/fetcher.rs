@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::reconciliation::Reconciliation;
 use super::schedule::{BUSY_WAIT_MAX, FetchSchedule, NextFetch, RequestedPartition, SessionChanges, Step};
 use super::{Connect, FetchSettings, Leader, OffsetQuery};
-use crate::cluster_view::Cluster;
+use crate::manager::cluster_view::Cluster;
 use crate::{LeaderData, Partition, ReplicaError, SubmittedJob};
 
 /// Delay before a fetch is repeated because one of the brokers has not received new metadata yet. It doubles with each

@@ -17,7 +17,7 @@ use tokio::task::AbortHandle;
 use super::fetcher::Fetcher;
 use super::{Connect, FetchSettings};
 use crate::Partition;
-use crate::cluster_view::Cluster;
+use crate::manager::cluster_view::Cluster;
 
 pub(crate) struct Fetchers {
     cluster: Arc<Cluster>,

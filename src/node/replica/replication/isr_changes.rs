@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::IsrController;
 use crate::ReplicaManager;
-use crate::cluster_view::Cluster;
-use crate::isr::IsrChangeResult;
+use crate::manager::cluster_view::Cluster;
+use crate::partition::isr::IsrChangeResult;
 
 /// Delay before a change is sent again.
 const RETRY: Duration = Duration::from_millis(50);

@@ -13,17 +13,12 @@
 mod fetcher;
 pub(super) mod fetchers;
 mod isr_changes;
-#[cfg(test)]
-mod move_tests;
 pub(super) mod moves;
 mod reconciliation;
-#[cfg(test)]
-mod reconciliation_tests;
-#[cfg(test)]
-mod registration_tests;
 mod schedule;
 #[cfg(test)]
 mod tests;
+pub(crate) mod throttle;
 
 use std::sync::Arc;
 use std::time::Duration;

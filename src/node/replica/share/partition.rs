@@ -29,7 +29,7 @@ use super::settings::ShareSettings;
 use super::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates};
 use crate::error::ReplicaError;
 use crate::partition::Partition;
-use crate::purgatory::{Purgatory, Registration};
+use crate::partition::purgatory::{Purgatory, Registration};
 
 /// How long a share partition without members waits for its write to the dead-letter queue. Retries can take minutes, and
 /// an administrator may meanwhile delete the group or change its offsets.

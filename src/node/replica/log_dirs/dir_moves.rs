@@ -1,0 +1,595 @@
+//! Moves a replica to another log directory of this node while it serves reads and writes.
+//!
+//! A copy of the log follows the original as a follower replicates its leader. When the copy has almost caught up,
+//! appends are blocked for a short time while the remaining records are copied and the copy replaces the original.
+//! The original is not compacted meanwhile; see [`ottla_storage::cleaner::next_log`].
+
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_base::{ErrorCode, TopicPartition, Uuid};
+use ottla_storage::batch::AnyBatch;
+use ottla_storage::{AppendError, Log, ReadBound, ReadError, ReadOptions, StorageError};
+use tokio::time::Instant;
+
+use crate::error::ReplicaError;
+use crate::manager::ReplicaManager;
+use crate::partition::Partition;
+
+/// Maximum number of bytes per copy step.
+const CHUNK_BYTES: usize = 1 << 20;
+/// Maximum number of bytes left to copy when appends are blocked.
+const LAST_CHUNK_BYTES: usize = 1 << 20;
+/// Maximum sleep of a throttled move. Afterwards it checks whether it was cancelled or its limit was raised.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// Maximum length of a directory name. While a replica is moved, the name of its new directory is the topic name with
+/// the suffix `-<partition>.<32 digits>-future`.
+const DIR_NAME_BYTES_MAX: usize = 255;
+
+/// Reason why a replica cannot be moved.
+#[derive(Debug, thiserror::Error)]
+pub enum MoveError {
+    #[error("the topic name is too long for a future log directory")]
+    NameTooLong,
+    #[error("unknown or offline log directory")]
+    UnknownDirectory,
+    #[error("the log directory is cordoned")]
+    Cordoned,
+    #[error("this node does not host the partition")]
+    NotHosted,
+    #[error(transparent)]
+    Replica(#[from] ReplicaError),
+}
+
+impl MoveError {
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::NameTooLong => ErrorCode::InvalidTopicException,
+            Self::UnknownDirectory => ErrorCode::KafkaStorageError,
+            Self::Cordoned => ErrorCode::InvalidReplicaAssignment,
+            // AlterReplicaLogDirs keeps the older error code for compatibility, as in Apache Kafka.
+            Self::NotHosted => ErrorCode::ReplicaNotAvailable,
+            Self::Replica(error) => error.code(),
+        }
+    }
+}
+
+/// A move that was started and must be carried out with [`Move::run`].
+pub struct Move {
+    manager: Arc<ReplicaManager>,
+    partition: Arc<Partition>,
+    future: Arc<Log>,
+    /// Truncation count of the original when the copy was started.
+    truncations: u64,
+}
+
+impl ReplicaManager {
+    /// Starts moving a replica to the log directory `dir`. Returns `None` if it is already there or already moving
+    /// there. Cancels a move to a different directory. If this node has no such replica, a later one is created in `dir`.
+    pub fn start_move(self: &Arc<Self>, name: &TopicPartition, dir: Uuid) -> Result<Option<Move>, MoveError> {
+        if name.topic.len() + format!("-{}.{}-future", name.partition, dir.simple()).len()
+            > DIR_NAME_BYTES_MAX
+        {
+            return Err(MoveError::NameTooLong);
+        }
+        let _one_at_a_time = self.changes.lock();
+        let Some(partition) = self.by_name(&name.topic, name.partition) else {
+            self.dirs.set_preferred_dir(name, dir);
+            return Err(MoveError::NotHosted);
+        };
+        let current = partition.log();
+        if let Some(other) = self.dirs.future_log(name) {
+            if other.dir_id() == dir {
+                return Ok(None);
+            }
+            self.dirs
+                .cancel_future(&other, self.clock.now_ms())
+                .map_err(ReplicaError::from)?;
+        }
+        if current.dir_id() == dir {
+            return Ok(None);
+        }
+        let future = self
+            .dirs
+            .create_future(&current, dir, self.clock.now_ms())
+            .map_err(ReplicaError::from)?;
+        Ok(Some(Move {
+            manager: self.clone(),
+            partition,
+            future,
+            truncations: current.truncations(),
+        }))
+    }
+
+    /// Restarts the moves that the previous process did not finish. Must be called once, after the partitions are
+    /// loaded.
+    pub fn resume_moves(self: &Arc<Self>) -> Vec<Move> {
+        let interrupted = self.dirs.take_interrupted_moves().into_iter();
+        let moves = interrupted.filter_map(|(name, dir)| {
+            self.start_move(&name, dir).unwrap_or_else(|error| {
+                tracing::warn!(partition = %name, %error, "failed to resume replica move");
+                None
+            })
+        });
+        moves.collect()
+    }
+
+    /// Cancels the move of a deleted partition.
+    pub(crate) fn cancel_move(&self, name: &TopicPartition) {
+        let Some(future) = self.dirs.future_log(name) else {
+            return;
+        };
+        if let Err(error) = self.dirs.cancel_future(&future, self.clock.now_ms()) {
+            tracing::error!(partition = %name, %error, "failed to delete the future log of a deleted replica");
+        }
+    }
+}
+
+enum Step {
+    Done,
+    Aborted,
+    Again,
+}
+
+impl Move {
+    pub fn partition(&self) -> &Arc<Partition> {
+        &self.partition
+    }
+
+    /// Returns the target directory of the move.
+    pub fn dir_id(&self) -> Uuid {
+        self.future.dir_id()
+    }
+
+    /// Copies the log and replaces the original. Returns false if the move was cancelled. Blocks until finished.
+    pub fn run(&self) -> Result<bool, ReplicaError> {
+        let outcome = self.copy();
+        match outcome {
+            Ok(true) => self.checkpoint(),
+            Ok(false) => {}
+            Err(_) => self.delete_copy(),
+        }
+        outcome
+    }
+
+    /// Checkpoints the high watermark and the recovery point in the new directory. Missing entries are safe, so this runs
+    /// after appends have resumed.
+    fn checkpoint(&self) {
+        let dirs = &self.manager.dirs;
+        if let Some(dir) = dirs.dir(self.dir_id())
+            && let Err(error) = dirs.checkpoint(dir)
+        {
+            tracing::error!(partition = %self.partition.name(), %error, "failed to write the checkpoints after a replica move");
+        }
+    }
+
+    /// Deletes the partial copy after a failure. Otherwise it would waste disk space, and the next attempt would
+    /// mistake it for a move in progress.
+    fn delete_copy(&self) {
+        let _no_changes = self.manager.changes.lock();
+        // Once the original is closed, the copy is the only remaining log.
+        if self.future.is_closed() || self.partition.log().is_closed() {
+            return;
+        }
+        let now_ms = self.manager.clock.now_ms();
+        if let Err(error) = self.manager.dirs.cancel_future(&self.future, now_ms) {
+            tracing::error!(partition = %self.partition.name(), %error, "failed to delete future log");
+        }
+    }
+
+    fn copy(&self) -> Result<bool, ReplicaError> {
+        let mut truncations = self.truncations;
+        loop {
+            let current = self.partition.log();
+            if current.truncations() != truncations {
+                truncations = current.truncations();
+                self.future
+                    .truncate_fully_and_start_at(current.log_start_offset())?;
+            }
+            let local_start = current.local_start_offset();
+            match self.copy_and_replace(&current, truncations) {
+                Ok(Step::Again) => {}
+                Ok(Step::Done) => return Ok(true),
+                Ok(Step::Aborted) => return Ok(false),
+                // The original was truncated during the copy. Start again.
+                Err(_) if current.truncations() != truncations => {}
+                // Retention or DeleteRecords has advanced the log start offset past the read. Retry.
+                Err(ReplicaError::Read(ReadError::OffsetOutOfRange { .. } | ReadError::Tiered))
+                    if current.local_start_offset() > local_start => {}
+                Err(error) if self.partition.awaits_repair(&error) => std::thread::sleep(PAUSE_MAX),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn copy_and_replace(&self, current: &Arc<Log>, truncations: u64) -> Result<Step, ReplicaError> {
+        loop {
+            if self.future.is_closed() || current.is_closed() {
+                return Ok(Step::Aborted);
+            }
+            if self.is_almost_copied(current)? {
+                break;
+            }
+            if let Some(until) = self.manager.cluster.throttles.moved.closed_until() {
+                let pause = until.saturating_duration_since(Instant::now());
+                std::thread::sleep(pause.min(PAUSE_MAX));
+                continue;
+            }
+            if !self.copy_chunk(current)? {
+                break;
+            }
+        }
+        // Flush now, so that less is left to flush while appends are blocked.
+        self.future.flush()?;
+        let _no_changes = self.manager.changes.lock();
+        if self.future.is_closed() || current.is_closed() {
+            return Ok(Step::Aborted);
+        }
+        let take_over = || {
+            if current.truncations() == truncations {
+                self.replace_log(current)
+            } else {
+                Ok(false)
+            }
+        };
+        if self.partition.replace_log(&self.future, take_over)? {
+            Ok(Step::Done)
+        } else {
+            Ok(Step::Again)
+        }
+    }
+
+    /// Returns whether the remaining records are few enough to copy while appends are blocked. Comparing the log sizes
+    /// would not work, because the copy keeps the records that retention has removed from the original.
+    fn is_almost_copied(&self, current: &Log) -> Result<bool, ReplicaError> {
+        let from = self.future.log_end_offset().max(current.local_start_offset());
+        // A read stops at the end of its segment, so later segments are counted separately.
+        let next = current.read(&ReadOptions::new(from, LAST_CHUNK_BYTES, ReadBound::LogEnd))?;
+        let segments = current.segments();
+        let later = segments.iter().filter(|segment| segment.base_offset() > from);
+        let later_bytes: u64 = later.map(|segment| segment.size_bytes()).sum();
+        Ok(next.records_bytes() as u64 + later_bytes < LAST_CHUNK_BYTES as u64)
+    }
+
+    /// Copies the remaining records and swaps the logs. Appends are blocked meanwhile.
+    fn replace_log(&self, current: &Arc<Log>) -> Result<bool, ReplicaError> {
+        while self.copy_chunk(current)? {}
+        let end = current.log_end_offset();
+        if self.future.log_end_offset() != end {
+            return Ok(false);
+        }
+        if let Some(epoch) = current.latest_epoch() {
+            self.future.assign_epoch(epoch, end);
+        }
+        self.future.raise_high_watermark(current.high_watermark());
+        self.future.delete_records_before(current.log_start_offset())?;
+        self.manager
+            .dirs
+            .promote_future(&self.future, current, self.manager.clock.now_ms())?;
+        self.future.move_verifications(current);
+        Ok(true)
+    }
+
+    /// Empties the copy and lets it start at `offset`, with the state of the records that are only in remote storage.
+    fn restart_copy(&self, current: &Log, offset: i64) -> Result<(), StorageError> {
+        match current.log_start_offset() {
+            log_start if log_start < offset => self
+                .future
+                .restart_after(log_start, &current.prefix_before(offset)?),
+            _ => self.future.truncate_fully_and_start_at(offset),
+        }
+    }
+
+    /// Copies the next batches. Returns false if there are none left.
+    fn copy_chunk(&self, current: &Log) -> Result<bool, ReplicaError> {
+        // Configuration changes are applied only to the original.
+        self.future.set_config(current.config());
+        let copied_to = self.future.log_end_offset();
+        // `from` is beyond the end of the copy if the copy is new, or if the original's log start offset has passed
+        // everything that was copied.
+        let local_start = current.local_start_offset();
+        let from = copied_to.max(local_start);
+        let read = current.read(&ReadOptions {
+            verify: true,
+            ..ReadOptions::new(from, CHUNK_BYTES, ReadBound::LogEnd)
+        })?;
+        let Some(slice) = read.slice else {
+            if copied_to < from {
+                self.restart_copy(current, from)?;
+            }
+            return Ok(false);
+        };
+        let mut batches = vec![0; slice.len];
+        slice
+            .file
+            .read_exact_at(&mut batches, slice.position)
+            .map_err(|source| StorageError::Io {
+                action: "read",
+                path: current.path(),
+                source,
+            })?;
+        if from == local_start {
+            // The log start offset may be in the middle of a batch.
+            let first = AnyBatch::parse(&batches).map_err(AppendError::Malformed)?;
+            let start = first.first_offset(&batches).min(from);
+            if start != copied_to {
+                self.restart_copy(current, start)?;
+            }
+        }
+        let now_ms = self.manager.clock.now_ms();
+        self.future.append_as_follower(&batches, i32::MAX, now_ms)?;
+        self.manager.cluster.throttles.moved.record(batches.len());
+        Ok(self.future.log_end_offset() > copied_to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use bytes::Bytes;
+    use ottla_storage::batch::{BatchBuilder, BatchOptions, ValidBatch};
+    use ottla_storage::disk::{Disk, DiskOp, Faults};
+    use ottla_storage::{AppendOrigin, TransactionStart};
+
+    use crate::test_node::{NODE_ID, TOPIC_ID, TestNode, batch, partition};
+    use crate::{Acks, LeaderData};
+
+    fn lead_in_first_dir(node: &mut TestNode) {
+        let mut led = partition(&[NODE_ID], &[NODE_ID]);
+        led.directories = vec![node.dirs[0]];
+        node.create_topic("t", TOPIC_ID, vec![led]);
+    }
+
+    #[test]
+    fn throttled_moves_continue() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        let (led, limit) = (
+            node.partition(0),
+            "replica.alter.log.dirs.io.max.bytes.per.second",
+        );
+        for _ in 0..30 {
+            led.append_blocking(batch(1000), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+        }
+        node.set_broker_config(limit, "1000");
+        let replica_move = node
+            .manager
+            .start_move(led.name(), node.dirs[1])
+            .unwrap()
+            .unwrap();
+        std::thread::scope(|scope| {
+            let moving = scope.spawn(|| replica_move.run().unwrap());
+            std::thread::sleep(2 * super::PAUSE_MAX);
+            assert!(!moving.is_finished());
+            assert_eq!(led.log().dir_id(), node.dirs[0]);
+            node.set_broker_config(limit, "1000000000");
+            assert!(moving.join().unwrap());
+        });
+        assert_eq!(
+            (led.log().dir_id(), led.log().log_end_offset()),
+            (node.dirs[1], 30_000)
+        );
+    }
+
+    #[test]
+    fn the_copy_gets_the_settings_that_change_during_the_move() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        let led = node.partition(0);
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        node.set_config("t", "retention.ms", "-1");
+        assert!(replica_move.unwrap().unwrap().run().unwrap());
+        assert_eq!(led.log().config().retention_ms, -1);
+    }
+
+    #[test]
+    fn deleted_records_in_the_copy_do_not_count_as_progress() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        node.set_config("t", "segment.bytes", "1048576");
+        let led = node.partition(0);
+        while led.log().segments().len() < 7 {
+            led.append_blocking(batch(1000), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+        }
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        let (replica_move, log) = (replica_move.unwrap().unwrap(), led.log());
+        let start = log.segments()[4].base_offset();
+        while replica_move.future.log_end_offset() < start {
+            replica_move.copy_chunk(&log).unwrap();
+        }
+        log.delete_records_before(start).unwrap();
+        assert_eq!(log.apply_retention(0).unwrap(), 4);
+        assert!(!replica_move.is_almost_copied(&log).unwrap());
+        assert!(replica_move.run().unwrap());
+    }
+
+    #[test]
+    fn moves_continue_after_a_restart() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        let led = node.partition(0);
+        led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
+            .unwrap();
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        replica_move.unwrap().unwrap().copy_chunk(&led.log()).unwrap();
+        node.restart(node.image.clone());
+        let resumed = node.manager.resume_moves();
+        assert_eq!(resumed.len(), 1);
+        assert!(resumed[0].run().unwrap());
+        let log = node.partition(0).log();
+        assert_eq!((log.dir_id(), log.log_end_offset()), (node.dirs[1], 10));
+        assert!(node.manager.resume_moves().is_empty());
+    }
+
+    #[test]
+    fn a_moved_log_keeps_its_offsets_after_a_crash() {
+        let mut node = TestNode::new(2);
+        let mut led = partition(&[NODE_ID, 2], &[NODE_ID]);
+        led.directories = vec![node.dirs[0], node.dirs[0]];
+        node.create_topic("t", TOPIC_ID, vec![led]);
+        let led = node.partition(0);
+        led.append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0)
+            .unwrap();
+        led.delete_records_before(5).unwrap();
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        assert!(replica_move.unwrap().unwrap().run().unwrap());
+        // A follower does not raise its high watermark at startup.
+        node.lead_by(2);
+        node.restart(node.image.clone());
+        let log = node.partition(0).log();
+        assert_eq!(
+            (log.dir_id(), log.log_start_offset(), log.high_watermark()),
+            (node.dirs[1], 5, 10)
+        );
+    }
+
+    #[test]
+    fn a_move_fails_at_a_damaged_batch() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        for _ in 0..4 {
+            let led = node.partition(0);
+            led.append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+        }
+        assert!(node.damage_log(1, 250));
+        let led = node.partition(0);
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        let error = replica_move.unwrap().unwrap().run().unwrap_err();
+        assert_eq!(error.code(), ottla_base::ErrorCode::CorruptMessage);
+        assert_eq!(
+            (led.log().dir_id(), led.log().log_end_offset()),
+            (node.dirs[0], 4)
+        );
+        assert!(node.manager.log_dirs().future_logs().is_empty());
+    }
+
+    /// Simulates a full disk in one of the directories while set.
+    #[derive(Default)]
+    struct Full(AtomicBool);
+
+    impl Faults for Full {
+        fn before(&self, op: DiskOp, path: &Path) -> std::io::Result<()> {
+            let is_log = path.extension().is_some_and(|suffix| suffix == "log");
+            if op == DiskOp::Write && is_log && self.0.load(Ordering::SeqCst) {
+                Err(std::io::ErrorKind::StorageFull.into())
+            } else {
+                Ok(())
+            }
+        }
+    }
+
+    #[test]
+    fn moves_can_be_repeated_after_a_full_disk() {
+        let full = Arc::new(Full::default());
+        let mut node = TestNode::on(2, |path| Disk::with_faults(path, full.clone()));
+        lead_in_first_dir(&mut node);
+        let led = node.partition(0);
+        led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
+            .unwrap();
+        full.0.store(true, Ordering::SeqCst);
+        let begin = || node.manager.start_move(led.name(), node.dirs[1]).unwrap();
+        assert!(begin().unwrap().run().is_err());
+        assert!(node.manager.log_dirs().future_logs().is_empty());
+        full.0.store(false, Ordering::SeqCst);
+        assert!(begin().unwrap().run().unwrap());
+        assert_eq!(
+            (led.log().dir_id(), led.log().log_end_offset()),
+            (node.dirs[1], 10)
+        );
+    }
+
+    /// A transaction verification may start before the replica is moved, and the verified batch may be appended after
+    /// the move.
+    #[test]
+    fn a_transaction_that_is_being_verified_moves_along() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        let led = node.partition(0);
+        let start = TransactionStart {
+            producer_id: 7,
+            producer_epoch: 0,
+            base_sequence: 0,
+            raises_epoch: true,
+        };
+        let guard = led.log().start_verification(&start, 0).unwrap().unwrap();
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        assert!(replica_move.unwrap().unwrap().run().unwrap());
+        let mut builder = BatchBuilder::new(BatchOptions {
+            producer_id: 7,
+            producer_epoch: 0,
+            base_sequence: 0,
+            transactional: true,
+            ..BatchOptions::default()
+        });
+        builder.append(0, None, Some(b"x"), &[]);
+        let batch = ValidBatch::trusted(&builder.build()).unwrap();
+        let origin = AppendOrigin::VerifiedClient(guard);
+        led.append_blocking(batch, origin, Acks::All, 0).unwrap();
+        assert_eq!(led.log().dir_id(), node.dirs[1]);
+    }
+
+    /// After a truncation of the original, the copy starts again at the log start offset.
+    #[test]
+    fn the_copy_may_start_again_inside_a_batch() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        let led = node.partition(0);
+        for _ in 0..2 {
+            led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+        }
+        led.log().delete_records_before(5).unwrap();
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        led.log().truncate_to(10).unwrap();
+        assert!(replica_move.unwrap().unwrap().run().unwrap());
+        assert_eq!(
+            (led.log().log_start_offset(), led.log().log_end_offset()),
+            (5, 10)
+        );
+    }
+
+    #[test]
+    fn the_copy_is_truncated_with_the_original() {
+        let mut node = TestNode::new(2);
+        let mut led = partition(&[NODE_ID, 2], &[NODE_ID, 2]);
+        led.directories = vec![node.dirs[0], node.dirs[0]];
+        node.create_topic("t", TOPIC_ID, vec![led]);
+        let partition = node.partition(0);
+        let append = |records| {
+            partition
+                .append_blocking(batch(records), AppendOrigin::Client, Acks::All, 0)
+                .unwrap()
+        };
+        append(10);
+        append(20);
+        node.lead_by(2);
+        let replica_move = node
+            .manager
+            .start_move(partition.name(), node.dirs[1])
+            .unwrap()
+            .unwrap();
+        while replica_move.copy_chunk(&partition.log()).unwrap() {}
+        assert_eq!(replica_move.future.log_end_offset(), 30);
+        let position = partition.fetch_position(2).unwrap();
+        partition.truncate_diverging(&position, (5, 10)).unwrap();
+        let position = partition.fetch_position(2).unwrap();
+        let data = LeaderData {
+            high_watermark: 10,
+            log_start_offset: 0,
+            records: Bytes::new(),
+        };
+        partition.append_fetched(&position, &data, 0).unwrap();
+        assert!(replica_move.run().unwrap());
+        assert_eq!(
+            (partition.log().dir_id(), partition.log().log_end_offset()),
+            (node.dirs[1], 10)
+        );
+    }
+}

@@ -1,0 +1,202 @@
+//! Cluster state that the partitions of a node depend on. Partitions without other replicas never read it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use arc_swap::ArcSwap;
+use ottla_base::{Clock, TopicIdPartition};
+use ottla_metadata::Image;
+use ottla_peers::PeerError;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::partition::Partition;
+use crate::remote::RemoteTier;
+use crate::repair::RepairCounts;
+use crate::replication::throttle::Throttles;
+
+pub(crate) struct Cluster {
+    pub node_id: i32,
+    image: ArcSwap<Image>,
+    pub clock: Arc<dyn Clock>,
+    /// `replica.lag.time.max.ms`
+    lag_max_ms: i64,
+    pub isr_changes: IsrChanges,
+    pub isr_counts: IsrCounts,
+    pub throttles: Throttles,
+    pub disconnected_leaders: DisconnectedLeaders,
+    /// Wakes all waiters when the image has changed.
+    pub image_changed: Notify,
+    /// Notified when a replica has become unwritable or writable.
+    pub writability_changed: Notify,
+    /// Notified when a log may need a repair.
+    pub damage_found: Arc<Notify>,
+    pub repair_counts: RepairCounts,
+    pub remote_tier: OnceLock<Weak<dyn RemoteTier>>,
+}
+
+/// Snapshot of the cluster state, for the rules that depend on it.
+pub(crate) struct ClusterSnapshot {
+    pub node_id: i32,
+    pub image: Arc<Image>,
+    /// [`Clock::monotonic_ms`], so that changes of the system clock neither make followers appear to lag nor hide real
+    /// lag.
+    pub now_ms: i64,
+    pub lag_max_ms: i64,
+}
+
+impl Cluster {
+    pub fn new(node_id: i32, lag_max_ms: i64, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            node_id,
+            image: ArcSwap::from_pointee(Image::empty()),
+            clock,
+            lag_max_ms,
+            isr_changes: IsrChanges::default(),
+            isr_counts: IsrCounts::default(),
+            throttles: Throttles::default(),
+            disconnected_leaders: DisconnectedLeaders::default(),
+            image_changed: Notify::new(),
+            writability_changed: Notify::new(),
+            damage_found: Arc::default(),
+            repair_counts: RepairCounts::default(),
+            remote_tier: OnceLock::new(),
+        }
+    }
+
+    pub fn update(&self, image: &Image) {
+        self.image.store(Arc::new(image.clone()));
+        self.image_changed.notify_waiters();
+    }
+
+    pub fn now(&self) -> ClusterSnapshot {
+        ClusterSnapshot {
+            node_id: self.node_id,
+            image: self.image.load_full(),
+            now_ms: self.clock.monotonic_ms(),
+            lag_max_ms: self.lag_max_ms,
+        }
+    }
+
+    /// Returns whether this is the only broker, so that there are no followers that could fall behind.
+    pub fn is_only_broker(&self) -> bool {
+        self.image.load().brokers.len() <= 1
+    }
+
+    /// Wall-clock time, for timestamps in the log.
+    pub fn wall_ms(&self) -> i64 {
+        self.clock.now_ms()
+    }
+
+    /// Monotonic time, like [`ClusterSnapshot::now_ms`].
+    pub fn now_ms(&self) -> i64 {
+        self.clock.monotonic_ms()
+    }
+
+    /// Interval at which leaders check for followers that have fallen behind.
+    pub fn lag_check_ms(&self) -> u64 {
+        u64::try_from(self.lag_max_ms / 2).unwrap_or(0).max(1)
+    }
+}
+
+impl ClusterSnapshot {
+    /// Epoch of this broker's registration, or -1 before the registration is in the metadata.
+    pub fn broker_epoch(&self) -> i64 {
+        self.image
+            .brokers
+            .get(&self.node_id)
+            .map_or(-1, |broker| broker.epoch)
+    }
+}
+
+/// Brokers whose process may have ended, because they closed or refused the connection of a replica fetcher.
+#[derive(Default)]
+pub(crate) struct DisconnectedLeaders(Mutex<BTreeMap<i32, i64>>);
+
+impl DisconnectedLeaders {
+    /// Records the result of a fetch request. The time of the first failure is kept until a request succeeds.
+    pub fn record<T>(&self, leader: i32, response: &Result<T, PeerError>, now_ms: i64) {
+        match response {
+            Ok(_) => drop(self.0.lock().remove(&leader)),
+            Err(error) if error.is_disconnect() => {
+                self.0.lock().entry(leader).or_insert(now_ms);
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// Returns the monotonic time of the first failure by broker id.
+    pub fn since_ms(&self) -> BTreeMap<i32, i64> {
+        self.0.lock().clone()
+    }
+}
+
+/// Number of ISR shrinks and expansions of the partitions that this node leads.
+#[derive(Debug, Default)]
+pub struct IsrCounts {
+    shrinks: AtomicU64,
+    expands: AtomicU64,
+    /// ISR changes that the controller rejected.
+    failed: AtomicU64,
+}
+
+impl IsrCounts {
+    pub(crate) fn note(&self, before: &[i32], after: &[i32]) {
+        match after.len().cmp(&before.len()) {
+            std::cmp::Ordering::Less => self.shrinks.fetch_add(1, Ordering::Relaxed),
+            std::cmp::Ordering::Greater => self.expands.fetch_add(1, Ordering::Relaxed),
+            std::cmp::Ordering::Equal => 0,
+        };
+    }
+
+    pub(crate) fn record_failure(&self) {
+        self.failed.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn shrinks(&self) -> u64 {
+        self.shrinks.load(Ordering::Relaxed)
+    }
+
+    pub fn expands(&self) -> u64 {
+        self.expands.load(Ordering::Relaxed)
+    }
+
+    pub fn failed(&self) -> u64 {
+        self.failed.load(Ordering::Relaxed)
+    }
+}
+
+/// Partitions led by this node with a pending ISR change. Each partition is queued at most once.
+#[derive(Default)]
+pub(crate) struct IsrChanges {
+    waiting: Mutex<HashMap<TopicIdPartition, Arc<Partition>>>,
+    wake: Notify,
+}
+
+impl IsrChanges {
+    pub fn submit(&self, partition: Arc<Partition>) {
+        self.waiting.lock().insert(partition.id(), partition);
+        self.wake.notify_one();
+    }
+
+    /// Removes and returns all queued partitions.
+    pub fn take_all(&self) -> Vec<Arc<Partition>> {
+        self.waiting
+            .lock()
+            .drain()
+            .map(|(_, partition)| partition)
+            .collect()
+    }
+
+    /// Like [`Self::take_all`], but waits until there is at least one partition.
+    pub async fn next(&self) -> Vec<Arc<Partition>> {
+        loop {
+            let due = self.take_all();
+            if !due.is_empty() {
+                return due;
+            }
+            self.wake.notified().await;
+        }
+    }
+}

@@ -1,0 +1,557 @@
+//! Replica manager: the partitions that this node hosts, kept in sync with the cluster metadata.
+//!
+//! Locks: `changes` is held while a delta is applied and while a replica moves between log directories, `hosted` only
+//! to look up or replace an entry. Requests only take the read lock of `hosted`.
+
+pub(crate) mod cluster_view;
+pub(crate) mod report;
+pub mod startup;
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use ottla_base::parallel;
+use ottla_base::{Clock, TopicIdPartition, TopicPartition, Uuid};
+use ottla_config::effective::EffectiveConfig;
+use ottla_config::{Settings, keys};
+use ottla_metadata::image::{self, ConfigKind, Topic};
+use ottla_metadata::{Delta, Image};
+use ottla_storage::{Log, LogConfig, LogDirs, StorageError};
+use parking_lot::{Mutex, RwLock};
+
+use self::cluster_view::{Cluster, IsrCounts};
+use self::report::Capacity;
+use crate::error::ReplicaError;
+use crate::log_dirs::dir_io::DirIo;
+use crate::log_dirs::unwritable;
+use crate::log_maintenance::log_config::{effective, log_config};
+use crate::metrics::topic_metrics::TrafficCounts;
+use crate::partition::{DiskThreads, Partition};
+use crate::remote::tiered;
+use crate::replication::fetchers::Fetchers;
+
+pub struct ReplicaManager {
+    pub(super) cluster: Arc<Cluster>,
+    /// Replica fetchers; see [`crate::replication`].
+    pub(super) fetchers: OnceLock<Arc<Fetchers>>,
+    pub(super) dirs: Arc<LogDirs>,
+    pub(super) threads: DiskThreads,
+    pub(super) capacity: Mutex<Capacity>,
+    /// Effective configuration: the file, overridden by dynamic values from the metadata.
+    config: ArcSwap<EffectiveConfig>,
+    pub(super) clock: Arc<dyn Clock>,
+    hosted: RwLock<Hosted>,
+    pub(super) changes: Mutex<()>,
+    /// Traffic of partitions that were removed from this node. It is included in the totals, which must never decrease.
+    deleted: Mutex<TrafficCounts>,
+    /// Partitions that are offline because of a transient error.
+    retries: Mutex<HashSet<TopicIdPartition>>,
+}
+
+#[derive(Default)]
+struct Hosted {
+    topics: HashMap<Uuid, HostedTopic, BuildHasherDefault<TopicIdHasher>>,
+    ids: HashMap<Arc<str>, Uuid>,
+}
+
+/// Hasher for the lookup in each request. The controller chooses topic ids at random, so clients cannot cause collisions.
+#[derive(Default)]
+struct TopicIdHasher(u64);
+
+impl Hasher for TopicIdHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        for word in bytes.as_chunks().0 {
+            self.0 ^= u64::from_ne_bytes(*word);
+        }
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+struct HostedTopic {
+    name: Arc<str>,
+    partitions: BTreeMap<i32, Entry>,
+}
+
+/// A hosted partition, or a placeholder for one whose log could not be opened.
+enum Entry {
+    Online(Arc<Partition>),
+    Offline,
+}
+
+/// A partition that is changed by a metadata delta.
+struct Change<'a> {
+    topic: &'a Topic,
+    index: i32,
+    state: &'a image::Partition,
+    config: Arc<LogConfig>,
+}
+
+struct Follower {
+    partition: Arc<Partition>,
+    leader_id: i32,
+}
+
+impl HostedTopic {
+    fn online(&self) -> impl Iterator<Item = Arc<Partition>> {
+        self.partitions.values().filter_map(|entry| match entry {
+            Entry::Online(partition) => Some(partition.clone()),
+            Entry::Offline => None,
+        })
+    }
+}
+
+impl Hosted {
+    fn entry(&self, id: &TopicIdPartition) -> Option<&Entry> {
+        self.topics.get(&id.topic_id)?.partitions.get(&id.partition)
+    }
+
+    /// Adds an entry and returns the previous one.
+    fn put(&mut self, id: TopicIdPartition, name: &Arc<str>, entry: Entry) -> Option<Entry> {
+        self.ids.insert(name.clone(), id.topic_id);
+        let topic = self.topics.entry(id.topic_id).or_insert_with(|| HostedTopic {
+            name: name.clone(),
+            partitions: BTreeMap::new(),
+        });
+        topic.partitions.insert(id.partition, entry)
+    }
+
+    fn remove(&mut self, id: &TopicIdPartition) -> Option<Entry> {
+        let topic = self.topics.get_mut(&id.topic_id)?;
+        let entry = topic.partitions.remove(&id.partition);
+        if topic.partitions.is_empty() {
+            // A newer topic may already use the name.
+            if self.ids.get(&topic.name) == Some(&id.topic_id) {
+                self.ids.remove(&topic.name);
+            }
+            self.topics.remove(&id.topic_id);
+        }
+        entry
+    }
+}
+
+impl ReplicaManager {
+    /// Creates a manager without partitions. They are added with the first image.
+    pub fn new(file: EffectiveConfig, dirs: Arc<LogDirs>, clock: Arc<dyn Clock>) -> Arc<Self> {
+        let dir_ids: Vec<Uuid> = dirs.dirs().iter().map(|dir| dir.id()).collect();
+        let lag_max_ms = file.get(keys::REPLICA_LAG_TIME_MAX_MS);
+        Arc::new(Self {
+            cluster: Arc::new(Cluster::new(file.node().node_id, lag_max_ms, clock.clone())),
+            fetchers: OnceLock::new(),
+            threads: DiskThreads {
+                dir_io: Arc::new(DirIo::new(&dir_ids)),
+                syncers: Arc::default(),
+            },
+            dirs,
+            config: ArcSwap::from_pointee(file),
+            clock,
+            hosted: RwLock::new(Hosted::default()),
+            changes: Mutex::new(()),
+            deleted: Mutex::default(),
+            retries: Mutex::default(),
+            capacity: Mutex::default(),
+        })
+    }
+
+    /// Loads the logs of all directories, using the image at startup. Logs of unknown partitions, or of partitions that
+    /// are not assigned to this node, are set aside as strays. Must be called once, before the first image is applied.
+    /// Blocks.
+    pub fn load(&self, image: &Image) -> Result<(), StorageError> {
+        let config = effective(&self.config.load(), image);
+        startup::with_load_options(&config, image, self.clock.now_ms(), |options| {
+            self.dirs.load_all(options)
+        })?;
+        self.set_config(config);
+        Ok(())
+    }
+
+    pub fn node_id(&self) -> i32 {
+        self.cluster.node_id
+    }
+
+    /// Returns the brokers whose process may have ended, because they closed or refused the connection of a replica
+    /// fetcher, with the monotonic time of the first failure.
+    pub fn disconnected_leaders(&self) -> BTreeMap<i32, i64> {
+        self.cluster.disconnected_leaders.since_ms()
+    }
+
+    /// Returns the image from which the replicas take their roles. Request handlers receive it only after all replicas have
+    /// applied it.
+    pub fn image(&self) -> Arc<Image> {
+        self.cluster.now().image
+    }
+
+    pub fn log_dirs(&self) -> &Arc<LogDirs> {
+        &self.dirs
+    }
+
+    /// Returns the effective configuration.
+    pub fn config(&self) -> Arc<EffectiveConfig> {
+        self.config.load_full()
+    }
+
+    fn set_config(&self, config: EffectiveConfig) {
+        self.cluster.throttles.set_limits(&config);
+        self.dirs.set_cordoned(&config.get(keys::CORDONED_LOG_DIRS));
+        self.config.store(Arc::new(config));
+    }
+
+    pub fn get(&self, id: &TopicIdPartition) -> Option<Arc<Partition>> {
+        self.find(id).ok()
+    }
+
+    pub fn by_name(&self, topic: &str, partition: i32) -> Option<Arc<Partition>> {
+        let topic_id = *self.hosted.read().ids.get(topic)?;
+        self.get(&TopicIdPartition { topic_id, partition })
+    }
+
+    /// Returns the partition, or the reason why this node cannot serve it although it exists in the cluster.
+    pub fn find(&self, id: &TopicIdPartition) -> Result<Arc<Partition>, ReplicaError> {
+        match self.hosted.read().entry(id) {
+            Some(Entry::Online(partition)) if partition.is_offline() => Err(ReplicaError::Offline),
+            Some(Entry::Online(partition)) => Ok(partition.clone()),
+            Some(Entry::Offline) => Err(ReplicaError::Offline),
+            None => Err(ReplicaError::NotLeader),
+        }
+    }
+
+    /// Returns the partition, even if its log directory has failed.
+    fn hosted(&self, id: &TopicIdPartition) -> Option<Arc<Partition>> {
+        match self.hosted.read().entry(id) {
+            Some(Entry::Online(partition)) => Some(partition.clone()),
+            Some(Entry::Offline) | None => None,
+        }
+    }
+
+    /// Returns all online partitions.
+    pub fn all(&self) -> Vec<Arc<Partition>> {
+        let hosted = self.hosted.read();
+        hosted.topics.values().flat_map(HostedTopic::online).collect()
+    }
+
+    /// Returns the online partitions of a topic.
+    pub(super) fn of_topic(&self, name: &str) -> Vec<Arc<Partition>> {
+        let hosted = self.hosted.read();
+        let topic = hosted.ids.get(name).and_then(|id| hosted.topics.get(id));
+        topic.into_iter().flat_map(HostedTopic::online).collect()
+    }
+
+    /// Returns all online partitions and the traffic of removed ones. Every partition is in exactly one of the two.
+    pub fn all_and_deleted(&self) -> (Vec<Arc<Partition>>, TrafficCounts) {
+        let deleted = self.deleted.lock();
+        (self.all(), *deleted)
+    }
+
+    pub fn isr_counts(&self) -> &IsrCounts {
+        &self.cluster.isr_counts
+    }
+
+    /// Applies a metadata delta: deletes and creates partitions, changes leaders and followers, and updates log
+    /// configurations. Blocks on disk I/O.
+    pub fn apply(&self, image: &Image, delta: &Delta) {
+        let _one_at_a_time = self.changes.lock();
+        self.cluster.update(image);
+        let deleted = delta.deleted_topics.values().flat_map(|topic| {
+            topic
+                .partitions
+                .keys()
+                .filter_map(|index| self.remove(topic, *index))
+        });
+        self.delete_logs(&Vec::from_iter(deleted));
+        self.apply_configs(image, delta);
+        tiered::log_hosted_topics(image, delta, self.config.load().node());
+        let (with_log, without_log): (Vec<_>, Vec<_>) =
+            self.changes_of(image, delta).into_iter().partition(|change| {
+                let name = TopicPartition::new(change.topic.name.clone(), change.index);
+                self.dirs.get(&name).is_some()
+            });
+        parallel::for_each(&with_log, io_threads(with_log.len()), |change| {
+            self.follow(self.apply_partition(change, image))
+        });
+        let followers = Mutex::new(Vec::new());
+        // Creating a log does not wait for a sync. More threads would only spin on the kernel's lock of the log directory.
+        let threads = io_threads(without_log.len()).min(self.dirs.dirs().len());
+        parallel::for_each(&without_log, threads, |change| {
+            let follower = self.apply_partition(change, image);
+            followers.lock().extend(follower);
+        });
+        // The leaders create their logs at the same time, and reject fetches until then. As in Kafka, the followers start
+        // after the last creation. Otherwise, each would retry on its own schedule, with its own requests.
+        self.follow(followers.into_inner());
+        self.dirs.deferred_io().start_dir_syncs();
+    }
+
+    fn follow(&self, followers: impl IntoIterator<Item = Follower>) {
+        let Some(fetchers) = self.fetchers.get() else {
+            return;
+        };
+        for Follower { partition, leader_id } in followers {
+            fetchers.follow(partition, leader_id);
+        }
+    }
+
+    /// Returns the partitions that are offline because disk space, file descriptors or memory were exhausted. Applying
+    /// this delta tries to open them again.
+    pub fn partitions_to_retry(&self) -> Delta {
+        let mut delta = Delta::default();
+        for id in self.retries.lock().iter() {
+            let topic = delta.topics.entry(id.topic_id).or_default();
+            topic.partitions.insert(id.partition);
+        }
+        delta
+    }
+
+    /// Returns the partitions in the delta with their new state.
+    fn changes_of<'a>(&self, image: &'a Image, delta: &Delta) -> Vec<Change<'a>> {
+        let mut changes = Vec::new();
+        for (topic_id, changed) in &delta.topics {
+            let Some(topic) = image.topics.by_id(*topic_id) else {
+                continue;
+            };
+            let config = Arc::new(log_config(&self.config.load(), image, &topic.name));
+            for index in &changed.partitions {
+                if let Some(state) = topic.partitions.get(index) {
+                    let (index, config) = (*index, config.clone());
+                    changes.push(Change {
+                        topic,
+                        index,
+                        state,
+                        config,
+                    });
+                }
+            }
+        }
+        changes
+    }
+
+    fn update_throttled(&self, partition: &Arc<Partition>, image: &Image) {
+        let TopicPartition {
+            topic,
+            partition: index,
+        } = partition.name();
+        partition.throttled.update(image, topic, *index, self.node_id());
+        if partition.moving.update(image, partition.id(), self.node_id())
+            && let Some(fetchers) = self.fetchers.get()
+        {
+            fetchers.reassign(partition);
+        }
+    }
+
+    /// Returns the partition if it follows a leader afterwards.
+    fn apply_partition(&self, change: &Change<'_>, image: &Image) -> Option<Follower> {
+        let Change {
+            topic,
+            index,
+            state,
+            config,
+        } = change;
+        let id = id_of(topic, *index);
+        if !state.replicas.contains(&self.node_id()) {
+            self.delete_logs(self.remove(topic, *index).as_slice());
+            return None;
+        }
+        let is_retry = self.retries.lock().remove(&id);
+        let hosted = match self.hosted(&id) {
+            Some(partition) => Ok(partition),
+            None => tiered::check_new_replica(image, &topic.name, state, self.config.load().node())
+                .and_then(|()| self.open(id, &topic.name, state, config)),
+        };
+        if let Ok(partition) = &hosted {
+            self.update_throttled(partition, image);
+        }
+        let applied = hosted.and_then(|partition| match partition.apply(state) {
+            Ok(leader) => Ok((leader, partition)),
+            Err(error) => {
+                // Wake all waiting requests, because they can no longer succeed.
+                partition.retire(false);
+                Err(error)
+            }
+        });
+        match applied {
+            Ok((leader, partition)) => leader.map(|leader_id| Follower { partition, leader_id }),
+            Err(error) => {
+                if is_retry && error.is_transient() {
+                    tracing::debug!(topic = &*topic.name, partition = index, %error, "partition still offline");
+                } else {
+                    tracing::error!(topic = &*topic.name, partition = index, %error, "partition offline");
+                }
+                self.host(id, &topic.name, Entry::Offline);
+                if error.is_transient() {
+                    self.retries.lock().insert(id);
+                }
+                None
+            }
+        }
+    }
+
+    /// Opens a partition with the log that was loaded at startup, or with a new one.
+    fn open(
+        &self,
+        id: TopicIdPartition,
+        name: &Arc<str>,
+        state: &image::Partition,
+        config: &Arc<LogConfig>,
+    ) -> Result<Arc<Partition>, ReplicaError> {
+        let topic_partition = TopicPartition::new(name.clone(), id.partition);
+        let log = match self.dirs.load(&topic_partition, id.topic_id, config) {
+            Some(log) => log,
+            None => self.create_log(&topic_partition, id.topic_id, state, config)?,
+        };
+        let partition = Partition::new(id, self.cluster.clone(), log, self.threads.clone());
+        self.host(id, name, Entry::Online(partition.clone()));
+        Ok(partition)
+    }
+
+    /// Adds or replaces a partition. The traffic of a partition whose disk has failed stays in the totals.
+    fn host(&self, id: TopicIdPartition, name: &Arc<str>, entry: Entry) {
+        let mut deleted = self.deleted.lock();
+        let before = self.hosted.write().put(id, name, entry);
+        if let Some(Entry::Online(before)) = before {
+            *deleted += before.traffic_counts();
+        }
+    }
+
+    fn create_log(
+        &self,
+        partition: &TopicPartition,
+        topic_id: Uuid,
+        state: &image::Partition,
+        config: &Arc<LogConfig>,
+    ) -> Result<Arc<Log>, ReplicaError> {
+        // This is the log of a previous topic with the same name. The metadata contained no deletion for it, so its
+        // records are kept as a stray.
+        if let Some(other) = self.dirs.get(partition) {
+            self.dirs.set_stray(&other)?;
+        }
+        let directory = state.directory_of(self.node_id());
+        let now_ms = self.clock.now_ms();
+        Ok(self
+            .dirs
+            .create_log(partition, topic_id, directory, config.clone(), now_ms)?)
+    }
+
+    /// Stops hosting a partition, and returns its log for deletion.
+    fn remove(&self, topic: &Topic, index: i32) -> Option<Arc<Log>> {
+        self.retries.lock().remove(&id_of(topic, index));
+        let mut deleted = self.deleted.lock();
+        // Release `hosted` at once: every request needs it, and `retire` waits for an append whose disk may hang.
+        let entry = self.hosted.write().remove(&id_of(topic, index));
+        match entry {
+            Some(Entry::Online(partition)) => {
+                *deleted += partition.traffic_counts();
+                drop(deleted);
+                partition.retire(self.image().topics.by_id(topic.id).is_none());
+                self.cancel_move(partition.name());
+                Some(partition.log())
+            }
+            // An offline partition has a log if only its truncation failed. A partition without an entry has one if it was
+            // deleted after the log was loaded at startup, but before this node registered.
+            Some(Entry::Offline) | None => {
+                let name = TopicPartition::new(topic.name.clone(), index);
+                self.dirs.get(&name).filter(|log| log.topic_id() == topic.id)
+            }
+        }
+    }
+
+    fn delete_logs(&self, logs: &[Arc<Log>]) {
+        if let Err(error) = self.dirs.delete_logs(logs, self.clock.now_ms()) {
+            tracing::error!(%error, "failed to delete the logs of deleted partitions");
+        }
+    }
+
+    /// Returns the replicas whose log directory differs from the one in the image, with the actual directory, even if it has failed.
+    /// Checks the partitions in the delta, and all partitions if the registration of this broker has changed: registrations contain log
+    /// directories only since `metadata.version` 3.7-IV2.
+    pub fn misplaced(&self, image: &Image, delta: &Delta) -> Vec<(TopicIdPartition, Uuid)> {
+        let changed = delta.topics.iter();
+        let changed = changed.filter_map(|(id, changed)| Some((image.topics.by_id(*id)?, changed)));
+        let mut ids: HashSet<TopicIdPartition> = changed
+            .flat_map(|(topic, changed)| changed.partitions.iter().map(move |index| id_of(topic, *index)))
+            .collect();
+        if delta.brokers.contains(&self.node_id()) {
+            ids.extend(self.all().iter().map(|partition| partition.id()));
+        }
+        self.assignments(image, ids.into_iter())
+    }
+
+    /// Returns the directory assignments of these replicas that the controller must change. A replica whose log could not
+    /// be opened counts as [unwritable](crate::log_dirs::unwritable).
+    pub(super) fn assignments(
+        &self,
+        image: &Image,
+        ids: impl Iterator<Item = TopicIdPartition>,
+    ) -> Vec<(TopicIdPartition, Uuid)> {
+        if !image.features.metadata_version().has_directories() {
+            return Vec::new();
+        }
+        let assignments = ids.filter_map(|id| {
+            let state = image.topics.by_id(id.topic_id)?.partitions.get(&id.partition)?;
+            let (actual, is_unwritable) = match self.hosted.read().entry(&id)? {
+                Entry::Online(partition)
+                    if partition.is_incomplete(state) && unwritable::has_successor(self.node_id(), state) =>
+                {
+                    return unwritable::as_lost(self.node_id(), state).map(|lost| (id, lost));
+                }
+                Entry::Online(partition) => (Some(partition.log().dir_id()), partition.is_unwritable()),
+                Entry::Offline => (None, true),
+            };
+            Some((
+                id,
+                unwritable::assignment(self.node_id(), state, actual, is_unwritable)?,
+            ))
+        });
+        assignments.collect()
+    }
+
+    /// Applies only configuration changes, for nodes that host no partitions. [`Self::apply`] includes this.
+    pub fn apply_configs(&self, image: &Image, delta: &Delta) {
+        let own_name = self.node_id().to_string();
+        let is_ours = |name: &str| name.is_empty() || name == own_name;
+        let broker_changed = delta
+            .configs
+            .iter()
+            .any(|resource| resource.kind == ConfigKind::Broker && is_ours(&resource.name));
+        if broker_changed {
+            self.set_config(effective(&self.config.load(), image));
+        }
+        let broker = self.config.load();
+        if let Some(fetchers) = self.fetchers.get().filter(|_| broker_changed) {
+            fetchers.spread(broker.get(keys::NUM_REPLICA_FETCHERS));
+        }
+        let changed: Vec<Arc<str>> = if broker_changed {
+            self.hosted.read().ids.keys().cloned().collect()
+        } else {
+            let topics = delta
+                .configs
+                .iter()
+                .filter(|resource| resource.kind == ConfigKind::Topic);
+            topics.map(|resource| resource.name.as_str().into()).collect()
+        };
+        for name in changed {
+            let config = LazyCell::new(|| Arc::new(log_config(&broker, image, &name)));
+            for partition in self.of_topic(&name) {
+                partition.log().set_config(Arc::clone(&config));
+                partition.settings_changed();
+                self.update_throttled(&partition, image);
+            }
+        }
+    }
+}
+
+fn id_of(topic: &Topic, partition: i32) -> TopicIdPartition {
+    TopicIdPartition {
+        topic_id: topic.id,
+        partition,
+    }
+}
+
+/// Returns the number of threads that apply the changes of partitions. They wait for the disk, not for a core. For fewer than
+/// four partitions, a thread costs more than it saves.
+fn io_threads(partitions: usize) -> usize {
+    (partitions / 4).min(16)
+}

@@ -1,0 +1,135 @@
+//! The report about the replicas of this node that each heartbeat sends to the controller (decision 31).
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use nix::sys::statvfs::statvfs;
+use ottla_base::{TopicIdPartition, Uuid};
+use ottla_metadata::controller::{DamagedReplica, ReplicaReport, ReportedEpoch, ReportedLog};
+use ottla_storage::dirs::LogDir;
+
+use crate::log_dirs::unwritable::WRITABLE_BYTES;
+use crate::{Partition, ReplicaManager};
+
+/// Maximum number of leader epochs in the report of a log. The controller cannot compare it with a log that ends before them.
+const EPOCHS_MAX: usize = 8;
+/// A log directory hangs if one write takes this long. A saturated disk usually delays a write for less than a second.
+const HANGING_AFTER: Duration = Duration::from_secs(5);
+
+/// The limits of this broker for further replicas and records.
+#[derive(Default)]
+pub(crate) struct Capacity {
+    replicas_max: i32,
+    /// Log directories with a replica that cannot write.
+    pub unwritable_dirs: HashSet<Uuid>,
+    /// Log directories in which the next write would probably fail.
+    dirs_without_space: HashSet<Uuid>,
+}
+
+impl ReplicaManager {
+    /// Sets the effective `ottla.broker.max.replicas`.
+    pub fn set_replicas_max(&self, replicas_max: i32) {
+        self.capacity.lock().replicas_max = replicas_max;
+    }
+
+    /// Returns 0 until the limit is set.
+    pub fn replicas_max(&self) -> i32 {
+        self.capacity.lock().replicas_max
+    }
+
+    /// Records for [`Self::full_dirs`] whether the directory has space. Blocks on disk I/O.
+    pub fn check_space(&self, dir: &LogDir) {
+        let is_full = statvfs(dir.path()).is_ok_and(|volume| {
+            let usable_bytes = volume.blocks_available().saturating_mul(volume.fragment_size());
+            // Some network and FUSE file systems report no size.
+            volume.blocks() > 0 && usable_bytes < WRITABLE_BYTES as u64
+        });
+        let dirs = &mut self.capacity.lock().dirs_without_space;
+        if is_full {
+            dirs.insert(dir.id());
+        } else {
+            dirs.remove(&dir.id());
+        }
+    }
+
+    /// Returns the online log directories that have no space, or in which a replica cannot write.
+    pub fn full_dirs(&self) -> impl Iterator<Item = &LogDir> {
+        self.online_dirs().filter(|dir| {
+            let capacity = self.capacity.lock();
+            capacity.unwritable_dirs.contains(&dir.id()) || capacity.dirs_without_space.contains(&dir.id())
+        })
+    }
+
+    /// Returns the online log directories in which a write has not returned for several seconds. Does not wait for a disk.
+    pub fn hanging_dirs(&self) -> impl Iterator<Item = &LogDir> {
+        let (dir_io, now) = (&self.threads.dir_io, Instant::now());
+        self.online_dirs()
+            .filter(move |dir| dir_io.is_hanging(dir.id(), HANGING_AFTER, now))
+    }
+
+    fn online_dirs(&self) -> impl Iterator<Item = &LogDir> {
+        let dirs = self.dirs.dirs().iter();
+        dirs.map(AsRef::as_ref).filter(|dir: &&LogDir| !dir.is_offline())
+    }
+
+    /// Returns the current report. Does not wait for a disk.
+    pub fn report(&self) -> ReplicaReport {
+        let mut report = ReplicaReport {
+            replicas_max: self.replicas_max(),
+            full_dirs: self.full_dirs().map(LogDir::id).collect(),
+            hanging_dirs: self.hanging_dirs().map(LogDir::id).collect(),
+            ..ReplicaReport::default()
+        };
+        if self.cluster.is_only_broker() {
+            return report;
+        }
+        let image = self.image();
+        let replicated = |partition: &Partition| {
+            let id = partition.id();
+            let state = image.topics.by_id(id.topic_id)?.partitions.get(&id.partition)?;
+            (state.replicas.len() > 1 && !partition.is_offline()).then_some(state)
+        };
+        for partition in image
+            .topics
+            .offline_or_reassigning()
+            .flat_map(|topic| self.of_topic(&topic.name))
+        {
+            if replicated(&partition).is_some_and(|state| state.isr.is_empty()) {
+                report.leaderless.push(reported_log(partition.id(), &partition));
+            }
+        }
+        for log in self.dirs.damaged_logs() {
+            let (topic_id, partition) = (log.topic_id(), log.topic_partition().partition);
+            let hosted = self.get(&TopicIdPartition { topic_id, partition });
+            if log.first_damaged_offset().is_some()
+                && hosted.is_some_and(|hosted| replicated(&hosted).is_some())
+            {
+                report.damaged.push(DamagedReplica { topic_id, partition });
+            }
+        }
+        report
+    }
+}
+
+fn reported_log(id: TopicIdPartition, partition: &Partition) -> ReportedLog {
+    // Read the epoch of the role first, not that of the image: the log can grow until the partition has applied the image.
+    let (leader_epoch, log) = (partition.leader_epoch(), partition.log());
+    let (end_offset, mut entries) = (log.log_end_offset(), log.epoch_entries());
+    // After a crash, the log may start with deleted records again. The leader epochs still start after them.
+    let first_epoch_start = entries.first().map_or(0, |first| first.start_offset);
+    let start_offset = log.log_start_offset().max(first_epoch_start);
+    entries.retain(|entry| entry.start_offset < end_offset || start_offset >= end_offset);
+    let latest = entries.iter().skip(entries.len().saturating_sub(EPOCHS_MAX));
+    let epochs = latest.map(|entry| ReportedEpoch {
+        epoch: entry.epoch,
+        start_offset: entry.start_offset,
+    });
+    ReportedLog {
+        topic_id: id.topic_id,
+        partition: id.partition,
+        leader_epoch,
+        start_offset,
+        end_offset,
+        epochs: epochs.collect(),
+    }
+}

@@ -1,0 +1,406 @@
+//! Traffic counters of a partition on this node, equivalent to Kafka's BrokerTopicMetrics.
+//!
+//! Updating them costs one or two additions per request. Records are not counted at all: their number is calculated
+//! from the offsets when the metrics are read. The average rates are updated after each MiB and when they are read,
+//! so idle partitions cost nothing.
+
+use std::iter::Sum;
+use std::ops::{AddAssign, Range};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+
+use ottla_base::{Clock, ErrorCode};
+use parking_lot::Mutex;
+
+use crate::metrics::traffic_average::{ClientBytes, TrafficAverage, TrafficRates};
+
+/// The average is updated when a counter passes a multiple of this. The exact time of fewer bytes changes it by at most 1 KiB/s.
+const AVERAGE_STEP_BYTES: u64 = 1 << 20;
+const UNKNOWN_OFFSET: i64 = -1;
+
+/// Counters of one partition since it was assigned to this node.
+pub struct TrafficCounters {
+    bytes_in: AtomicU64,
+    bytes_out: AtomicU64,
+    produce_requests: AtomicU64,
+    failed_produce_requests: AtomicU64,
+    fetch_requests: AtomicU64,
+    failed_fetch_requests: AtomicU64,
+    replication_bytes_in: AtomicU64,
+    replication_bytes_out: AtomicU64,
+    /// Bytes that producers have written to other leaders while this node followed them.
+    followed_bytes_in: AtomicU64,
+    /// Highest offset that the current leader is known to have reached.
+    leader_end: AtomicI64,
+    led: Mutex<LeaderTraffic>,
+    /// Locked after `led`.
+    average: Mutex<TrafficAverage>,
+    clock: Arc<dyn Clock>,
+}
+
+/// Number of records received as the leader. Only leaders receive records from producers, so each leadership counts
+/// from the log end offset at its start.
+#[derive(Debug, Default)]
+struct LeaderTraffic {
+    before: u64,
+    since_offset: Option<i64>,
+}
+
+/// Snapshot of [`TrafficCounters`], for one partition or as a total.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TrafficCounts {
+    pub messages_in: u64,
+    pub bytes_in: u64,
+    pub bytes_out: u64,
+    pub produce_requests: u64,
+    pub failed_produce_requests: u64,
+    pub fetch_requests: u64,
+    pub failed_fetch_requests: u64,
+    pub replication_bytes_in: u64,
+    pub replication_bytes_out: u64,
+}
+
+/// Recipient of fetched data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadBy {
+    Consumer,
+    Follower,
+}
+
+fn add(counter: &AtomicU64, more: usize) {
+    counter.fetch_add(more as u64, Ordering::Relaxed);
+}
+
+/// Like [`add`]. Returns whether the average must be updated.
+fn add_averaged(counter: &AtomicU64, more: usize) -> bool {
+    counter.fetch_add(more as u64, Ordering::Relaxed) % AVERAGE_STEP_BYTES + more as u64 >= AVERAGE_STEP_BYTES
+}
+
+impl TrafficCounters {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            bytes_in: AtomicU64::new(0),
+            bytes_out: AtomicU64::new(0),
+            produce_requests: AtomicU64::new(0),
+            failed_produce_requests: AtomicU64::new(0),
+            fetch_requests: AtomicU64::new(0),
+            failed_fetch_requests: AtomicU64::new(0),
+            replication_bytes_in: AtomicU64::new(0),
+            replication_bytes_out: AtomicU64::new(0),
+            followed_bytes_in: AtomicU64::new(0),
+            leader_end: AtomicI64::new(UNKNOWN_OFFSET),
+            led: Mutex::default(),
+            average: Mutex::new(TrafficAverage::new(clock.monotonic_ms())),
+            clock,
+        }
+    }
+
+    /// Starts counting at this offset when the node becomes the leader. Has no effect if it already is the leader.
+    pub(crate) fn lead(&self, log_end: i64) {
+        self.update_average(0, 0);
+        self.led.lock().since_offset.get_or_insert(log_end);
+    }
+
+    /// Stops counting when the node is no longer the leader. Must be called before the log is truncated.
+    pub(crate) fn resign(&self, log_end: i64) {
+        self.update_average(0, 0);
+        let mut led = self.led.lock();
+        led.before = led.count(log_end);
+        led.since_offset = None;
+    }
+
+    /// Forgets the offsets of the previous leader.
+    pub(crate) fn follow(&self) {
+        self.leader_end.store(UNKNOWN_OFFSET, Ordering::Relaxed);
+    }
+
+    pub(crate) fn produced(&self, bytes: usize, error: Option<ErrorCode>) {
+        add(&self.produce_requests, 1);
+        match error {
+            None if add_averaged(&self.bytes_in, bytes) => self.update_average(bytes, 0),
+            None => {}
+            Some(error) => self.record_failure(&self.failed_produce_requests, error),
+        }
+    }
+
+    /// Counts a batch that was rejected before the append.
+    pub fn refused(&self, error: ErrorCode) {
+        self.produced(0, Some(error));
+    }
+
+    /// Counts a fetch response with this number of bytes from the partition.
+    pub fn fetched(&self, by: ReadBy, bytes: usize, error: ErrorCode) {
+        add(&self.fetch_requests, 1);
+        if bytes > 0 {
+            match by {
+                ReadBy::Consumer => self.consumed(bytes),
+                ReadBy::Follower => add(&self.replication_bytes_out, bytes),
+            }
+        }
+        if error != ErrorCode::None {
+            self.record_failure(&self.failed_fetch_requests, error);
+        }
+    }
+
+    /// Counts bytes that were sent to a consumer or a share group member. Kafka has a separate counter for share fetches,
+    /// but counts their bytes together with other fetches.
+    pub fn consumed(&self, bytes: usize) {
+        if add_averaged(&self.bytes_out, bytes) {
+            self.update_average(0, bytes);
+        }
+    }
+
+    /// Counts an append as a follower.
+    ///
+    /// While the follower is catching up, it estimates the writes of producers from the growth of the leader's high watermark
+    /// and the average size of the appended records.
+    pub(crate) fn replicated(&self, bytes: usize, offsets: Range<i64>, high_watermark: i64) {
+        add(&self.replication_bytes_in, bytes);
+        let end = offsets.end.max(high_watermark);
+        let known_end = match self.leader_end.fetch_max(end, Ordering::Relaxed) {
+            UNKNOWN_OFFSET => offsets.start.max(high_watermark),
+            known_end => known_end,
+        };
+        let share =
+            end.saturating_sub(known_end) as f64 / offsets.end.saturating_sub(offsets.start).max(1) as f64;
+        let produced = (bytes as f64 * share).round() as u32 as usize;
+        if add_averaged(&self.followed_bytes_in, produced) {
+            self.update_average(produced, 0);
+        }
+    }
+
+    /// Returns the bytes that producers have written, to this node or to a leader that it followed.
+    fn produced_bytes(&self) -> u64 {
+        let followed = self.followed_bytes_in.load(Ordering::Relaxed);
+        self.bytes_in.load(Ordering::Relaxed).wrapping_add(followed)
+    }
+
+    /// Returns the average traffic of clients.
+    pub fn rates(&self) -> TrafficRates {
+        self.update_average(0, 0);
+        self.average.lock().rates()
+    }
+
+    /// The arguments are the bytes that the current request has added to the counters.
+    #[cold]
+    fn update_average(&self, produced: usize, consumed: usize) {
+        let (led, mut average) = (self.led.lock(), self.average.lock());
+        let totals = ClientBytes {
+            produced: self.produced_bytes(),
+            consumed: self.bytes_out.load(Ordering::Relaxed),
+        };
+        let latest = ClientBytes {
+            produced: produced as u64,
+            consumed: consumed as u64,
+        };
+        average.update(
+            totals,
+            latest,
+            led.since_offset.is_some(),
+            self.clock.monotonic_ms(),
+        );
+    }
+
+    /// Counts a failed request. Errors that are part of normal cluster operation, or that the client detects itself,
+    /// are not failures.
+    fn record_failure(&self, counter: &AtomicU64, error: ErrorCode) {
+        let is_expected = matches!(
+            error,
+            ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::NotLeaderOrFollower
+                | ErrorCode::FencedLeaderEpoch
+                | ErrorCode::UnknownLeaderEpoch
+                | ErrorCode::OffsetOutOfRange
+                | ErrorCode::MessageTooLarge
+                | ErrorCode::RecordListTooLarge
+                | ErrorCode::CorruptMessage
+                | ErrorCode::KafkaStorageError
+        );
+        if !is_expected {
+            add(counter, 1);
+        }
+    }
+
+    pub(crate) fn counts(&self, log_end: i64) -> TrafficCounts {
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        TrafficCounts {
+            messages_in: self.led.lock().count(log_end),
+            bytes_in: read(&self.bytes_in),
+            bytes_out: read(&self.bytes_out),
+            produce_requests: read(&self.produce_requests),
+            failed_produce_requests: read(&self.failed_produce_requests),
+            fetch_requests: read(&self.fetch_requests),
+            failed_fetch_requests: read(&self.failed_fetch_requests),
+            replication_bytes_in: read(&self.replication_bytes_in),
+            replication_bytes_out: read(&self.replication_bytes_out),
+        }
+    }
+}
+
+impl LeaderTraffic {
+    fn count(&self, log_end: i64) -> u64 {
+        let now = self.since_offset.map_or(0, |since| log_end.saturating_sub(since));
+        self.before + u64::try_from(now).unwrap_or(0)
+    }
+}
+
+impl AddAssign for TrafficCounts {
+    fn add_assign(&mut self, more: Self) {
+        self.messages_in += more.messages_in;
+        self.bytes_in += more.bytes_in;
+        self.bytes_out += more.bytes_out;
+        self.produce_requests += more.produce_requests;
+        self.failed_produce_requests += more.failed_produce_requests;
+        self.fetch_requests += more.fetch_requests;
+        self.failed_fetch_requests += more.failed_fetch_requests;
+        self.replication_bytes_in += more.replication_bytes_in;
+        self.replication_bytes_out += more.replication_bytes_out;
+    }
+}
+
+impl Sum for TrafficCounts {
+    fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
+        counts.fold(Self::default(), |mut sum, one| {
+            sum += one;
+            sum
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::path::Path;
+    use std::sync::atomic::AtomicBool;
+
+    use ottla_base::ManualClock;
+    use ottla_metadata::records::PartitionChangeRecord;
+    use ottla_storage::AppendOrigin;
+    use ottla_storage::disk::{Disk, DiskOp, Faults};
+
+    use super::*;
+    use crate::Acks;
+    use crate::test_node::{NODE_ID, TOPIC_ID, TestNode, batch, partition};
+
+    #[test]
+    fn only_records_received_as_leader_are_counted() {
+        let mut node = TestNode::new(1);
+        node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
+        let led = node.partition(0);
+        let append = |records| {
+            let appended = led.append_blocking(batch(records), AppendOrigin::Client, Acks::Leader, 0);
+            appended.map(|_| ()).map_err(|error| error.code())
+        };
+        append(10).unwrap();
+        assert_eq!(led.traffic_counts().messages_in, 10);
+        node.lead_by(2);
+        assert_eq!(append(1), Err(ErrorCode::NotLeaderOrFollower));
+        assert_eq!(led.traffic_counts().messages_in, 10);
+        node.lead_by(NODE_ID);
+        append(5).unwrap();
+        // A new epoch with the same leader does not restart the count.
+        node.change(PartitionChangeRecord {
+            leader: NODE_ID,
+            ..PartitionChangeRecord::default()
+        });
+        append(1).unwrap();
+        let counts = led.traffic_counts();
+        let bytes: usize = [10, 5, 1].map(|records| batch(records).size_bytes()).iter().sum();
+        assert_eq!(
+            counts,
+            TrafficCounts {
+                messages_in: 16,
+                bytes_in: bytes as u64,
+                produce_requests: 4,
+                ..TrafficCounts::default()
+            }
+        );
+        assert_eq!(node.manager.all_and_deleted().1, TrafficCounts::default());
+        node.delete_topic(TOPIC_ID);
+        let (left, deleted) = node.manager.all_and_deleted();
+        assert_eq!((left.len(), deleted), (0, counts));
+    }
+
+    #[test]
+    fn counters_survive_a_failed_disk() {
+        #[derive(Default)]
+        struct Broken(AtomicBool);
+        impl Faults for Broken {
+            fn before(&self, _: DiskOp, _: &Path) -> io::Result<()> {
+                if self.0.load(Ordering::Relaxed) {
+                    Err(io::Error::other("broken"))
+                } else {
+                    Ok(())
+                }
+            }
+        }
+        let faults = Arc::new(Broken::default());
+        let mut node = TestNode::on(1, |path| Disk::with_faults(path, faults.clone()));
+        node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
+        let led = node.partition(0);
+        let append = || led.append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
+        append().unwrap();
+        faults.0.store(true, Ordering::Relaxed);
+        assert!(append().is_err());
+        node.lead_by(2);
+        let (left, deleted) = node.manager.all_and_deleted();
+        let left: TrafficCounts = left.iter().map(|partition| partition.traffic_counts()).sum();
+        assert_eq!(left.messages_in + deleted.messages_in, 10);
+    }
+
+    #[test]
+    fn a_new_leader_knows_the_write_rate_but_does_not_count_the_records_that_it_has_copied() {
+        let clock = Arc::new(ManualClock::default());
+        let traffic = TrafficCounters::new(clock.clone());
+        // Records have 100 bytes. Producers write 1,000 per second, and the follower copies 11,000 until it has caught up.
+        let (mut own_end, mut leader_end) = (0, 1_000_000);
+        traffic.replicated(100, own_end..1, leader_end);
+        for second in 1..=200 {
+            clock.advance(1000);
+            leader_end += 1000;
+            let offsets = own_end..leader_end.min(own_end + 11_000);
+            let high_watermark = if second > 100 { own_end } else { leader_end };
+            own_end = offsets.end;
+            traffic.replicated(100 * offsets.clone().count(), offsets, high_watermark);
+            assert!(
+                traffic.rates().produced_bytes_per_s.abs_diff(100_000) < 100,
+                "{second}"
+            );
+        }
+        traffic.lead(own_end);
+        assert!(traffic.rates().consumed_bytes_per_s.abs_diff(100_000) < 100);
+    }
+
+    #[test]
+    fn old_traffic_decays_although_the_rates_were_never_read() {
+        let clock = Arc::new(ManualClock::default());
+        let traffic = TrafficCounters::new(clock.clone());
+        traffic.lead(0);
+        traffic.produced(1 << 30, None);
+        traffic.consumed(1 << 30);
+        clock.advance(86_400_000);
+        assert_eq!(traffic.rates(), TrafficRates::default());
+    }
+
+    #[test]
+    fn expected_errors_are_not_counted_as_failures() {
+        let traffic = TrafficCounters::new(Arc::new(ManualClock::default()));
+        for error in [ErrorCode::NotLeaderOrFollower, ErrorCode::InvalidRecord] {
+            traffic.refused(error);
+        }
+        traffic.fetched(ReadBy::Consumer, 7, ErrorCode::None);
+        traffic.fetched(ReadBy::Follower, 5, ErrorCode::None);
+        traffic.fetched(ReadBy::Consumer, 0, ErrorCode::OffsetOutOfRange);
+        traffic.fetched(ReadBy::Consumer, 0, ErrorCode::UnknownServerError);
+        let expected = TrafficCounts {
+            produce_requests: 2,
+            failed_produce_requests: 1,
+            bytes_out: 7,
+            replication_bytes_out: 5,
+            fetch_requests: 4,
+            failed_fetch_requests: 1,
+            ..TrafficCounts::default()
+        };
+        assert_eq!(traffic.counts(0), expected);
+    }
+}

@@ -1,0 +1,149 @@
+//! Average client traffic of a partition, for the balancer. The caller passes the time and the byte counters in.
+//!
+//! Followers also measure the write rate, so a partition does not appear idle after a leader change.
+
+/// Bytes lose 63 % of their weight in this time.
+const DECAY_S: f64 = 900.0;
+/// A shorter measurement counts as this long, so that one batch does not result in a huge rate.
+const MEASURED_MIN_S: f64 = 1.0;
+/// Only the leader sees the consumers. For the part of this time that it has not measured yet, it assumes that they read each
+/// record once.
+const CONSUMERS_MEASURED_MIN_S: f64 = 10.0;
+
+/// Client traffic of a partition, averaged over about 15 minutes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TrafficRates {
+    pub produced_bytes_per_s: u64,
+    pub consumed_bytes_per_s: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ClientBytes {
+    pub produced: u64,
+    pub consumed: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct TrafficAverage {
+    updated_ms: i64,
+    /// The counters at `updated_ms`.
+    totals: ClientBytes,
+    produced: Average,
+    consumed: Average,
+}
+
+/// Bytes, and the time during which they were measured. Both decay, so their ratio is correct from the start.
+#[derive(Debug, Default)]
+struct Average {
+    bytes: f64,
+    measured_s: f64,
+}
+
+impl TrafficAverage {
+    pub fn new(now_ms: i64) -> Self {
+        Self {
+            updated_ms: now_ms,
+            totals: ClientBytes::default(),
+            produced: Average::default(),
+            consumed: Average::default(),
+        }
+    }
+
+    /// Adds the growth of the counters. `latest` is the part that was transferred at `now_ms`; the rest is spread over the time
+    /// since the last update. `was_leader` applies to all of that time.
+    pub fn update(&mut self, totals: ClientBytes, latest: ClientBytes, was_leader: bool, now_ms: i64) {
+        let elapsed_s = now_ms.saturating_sub(self.updated_ms).max(0) as f64 / 1000.0;
+        let before = std::mem::replace(&mut self.totals, totals);
+        self.updated_ms = now_ms;
+        let kept = (-elapsed_s / DECAY_S).exp();
+        for average in [&mut self.produced, &mut self.consumed] {
+            average.bytes *= kept;
+            average.measured_s *= kept;
+        }
+        let weighted_s = DECAY_S * (1.0 - kept);
+        let weight = if elapsed_s > 0.0 {
+            weighted_s / elapsed_s
+        } else {
+            1.0
+        };
+        let add = |average: &mut Average, bytes: u64, latest: u64| {
+            let earlier = bytes.saturating_sub(latest);
+            average.bytes += earlier as f64 * weight + (bytes - earlier) as f64;
+            average.measured_s += weighted_s;
+        };
+        add(
+            &mut self.produced,
+            totals.produced.saturating_sub(before.produced),
+            latest.produced,
+        );
+        if was_leader {
+            add(
+                &mut self.consumed,
+                totals.consumed.saturating_sub(before.consumed),
+                latest.consumed,
+            );
+        }
+    }
+
+    /// Returns the rates as of the last update.
+    pub fn rates(&self) -> TrafficRates {
+        let produced = self.produced.bytes / self.produced.measured_s.max(MEASURED_MIN_S);
+        let assumed_s = (CONSUMERS_MEASURED_MIN_S - self.consumed.measured_s).max(0.0);
+        let consumed = (self.consumed.bytes + produced * assumed_s) / (self.consumed.measured_s + assumed_s);
+        TrafficRates {
+            produced_bytes_per_s: produced.round() as u64,
+            consumed_bytes_per_s: consumed.round() as u64,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs for `seconds` at these rates with a single update, and returns the averages.
+    fn run(average: &mut TrafficAverage, seconds: u64, rates: (u64, u64), is_leader: bool) -> (u64, u64) {
+        let totals = ClientBytes {
+            produced: average.totals.produced + seconds * rates.0,
+            consumed: average.totals.consumed + seconds * rates.1,
+        };
+        let now_ms = average.updated_ms + 1000 * seconds as i64;
+        average.update(totals, ClientBytes::default(), is_leader, now_ms);
+        let rates = average.rates();
+        (rates.produced_bytes_per_s, rates.consumed_bytes_per_s)
+    }
+
+    #[test]
+    fn the_average_is_correct_within_seconds_and_decays_over_minutes() {
+        let average = &mut TrafficAverage::new(0);
+        assert_eq!(run(average, 0, (0, 0), true), (0, 0));
+        assert_eq!(run(average, 2, (1000, 3000), true).0, 1000);
+        assert_eq!(run(average, 9, (1000, 3000), true), (1000, 3000));
+        assert_eq!(run(average, 86_400, (1000, 3000), true), (1000, 3000));
+        assert_eq!(run(average, 900, (0, 0), true), (368, 1104));
+        assert_eq!(run(average, 3 * 3600, (0, 0), true), (0, 0));
+    }
+
+    #[test]
+    fn a_new_leader_assumes_one_consumer_until_it_has_measured_them() {
+        let average = &mut TrafficAverage::new(0);
+        assert_eq!(run(average, 3600, (1000, 0), false), (1000, 1000));
+        assert_eq!(run(average, 60, (1000, 5000), true), (1000, 5000));
+        assert_eq!(
+            run(average, 600, (1000, 0), false),
+            (1000, 5000),
+            "an earlier leadership counts"
+        );
+    }
+
+    #[test]
+    fn a_burst_after_a_long_pause_has_its_full_weight() {
+        let mut average = TrafficAverage::new(0);
+        let burst = ClientBytes {
+            produced: 900_000,
+            consumed: 0,
+        };
+        average.update(burst, burst, true, 86_400_000);
+        assert_eq!(average.rates().produced_bytes_per_s, 1000);
+    }
+}

@@ -1,0 +1,536 @@
+//! A partition on this node: its log, its role as leader or follower, and the requests that wait for changes.
+//!
+//! Locks: appends and reads take the read lock of `role`, metadata changes take the write lock. While it is held, only
+//! the locks of the log and of the ISR may be taken, and nothing is awaited. Therefore the leadership cannot change
+//! during an append. Anything that takes the log's lock may wait for the disk, so it goes through the I/O queue of the
+//! log directory ([`crate::log_dirs::dir_io`]).
+//!
+//! The leader's part of replication is in `leading`, the follower's part in `following`, and reads are in `reading`.
+
+mod following;
+pub(crate) mod group_commit;
+pub(crate) mod isr;
+mod leading;
+pub mod purgatory;
+mod reading;
+mod role;
+pub mod verification;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use ottla_base::{ErrorCode, TopicIdPartition, TopicPartition};
+use ottla_metadata::image;
+use ottla_metadata::image::topics::NO_LEADER;
+use ottla_storage::batch::{ValidBatch, ValidationRules};
+use ottla_storage::{
+    AppendInfo, AppendOrigin, Blocking, Log, ProducerSummary, TransactionStart, VerificationGuard,
+};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use self::group_commit::{GroupCommit, Syncers};
+use self::isr::{Isr, LeaderEnd};
+use self::purgatory::{Change, Purgatory, Registration, WaitingReader};
+use self::role::{Leadership, Role, check_epoch};
+use crate::error::ReplicaError;
+use crate::log_dirs::dir_io::{DirIo, Queued, QueuedJobs, SubmittedJob};
+use crate::log_dirs::unwritable::Unwritable;
+use crate::manager::cluster_view::Cluster;
+use crate::metrics::topic_metrics::{TrafficCounters, TrafficCounts};
+use crate::remote::RemoteStats;
+use crate::repair::RepairState;
+use crate::replication::moves::MoveState;
+use crate::replication::throttle::Throttled;
+use crate::sync;
+
+pub use following::{FetchPosition, LeaderData};
+pub use reading::ReadRequest;
+
+/// Leader epoch of requests that do not contain one.
+pub const NO_EPOCH: i32 = -1;
+
+/// Maximum wait for the log's lock. An append that holds it for longer is waiting for its disk.
+const LOCK_WAIT_MAX: Duration = Duration::from_millis(2);
+
+pub struct Partition {
+    id: TopicIdPartition,
+    name: TopicPartition,
+    pub(super) cluster: Arc<Cluster>,
+    /// Replaced when the replica moves to another log directory.
+    log: ArcSwap<Log>,
+    role: RwLock<Role>,
+    /// Held while a response of the leader is applied, after `role`. Two fetchers may have one if the partition has changed fetchers.
+    fetched_changes: Mutex<()>,
+    waiters: Arc<Purgatory>,
+    queued_jobs: QueuedJobs,
+    commits: GroupCommit,
+    threads: DiskThreads,
+    traffic: TrafficCounters,
+    pub(super) throttled: Throttled,
+    pub(super) moving: MoveState,
+    pub(super) unwritable: Unwritable,
+    pub(super) repair: RepairState,
+    pub(super) remote_stats: Mutex<Option<Box<RemoteStats>>>,
+}
+
+/// Threads for operations that may wait for a disk.
+#[derive(Clone)]
+pub(super) struct DiskThreads {
+    pub dir_io: Arc<DirIo>,
+    pub syncers: Arc<Syncers>,
+}
+
+/// Acknowledgements that an append requires. `All` also requires enough in-sync replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acks {
+    Leader,
+    All,
+}
+
+impl Partition {
+    pub(super) fn new(
+        id: TopicIdPartition,
+        cluster: Arc<Cluster>,
+        log: Arc<Log>,
+        threads: DiskThreads,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            id,
+            name: log.topic_partition().clone(),
+            traffic: TrafficCounters::new(cluster.clock.clone()),
+            cluster,
+            log: ArcSwap::new(log),
+            role: RwLock::new(Role::Idle { epoch: NO_EPOCH }),
+            fetched_changes: Mutex::new(()),
+            waiters: Arc::new(Purgatory::default()),
+            queued_jobs: QueuedJobs::default(),
+            commits: GroupCommit::default(),
+            threads,
+            throttled: Throttled::default(),
+            moving: MoveState::default(),
+            unwritable: Unwritable::default(),
+            repair: RepairState::default(),
+            remote_stats: Mutex::new(None),
+        })
+    }
+
+    pub fn id(&self) -> TopicIdPartition {
+        self.id
+    }
+
+    pub fn name(&self) -> &TopicPartition {
+        &self.name
+    }
+
+    pub fn log(&self) -> Arc<Log> {
+        self.log.load_full()
+    }
+
+    /// Returns the traffic counters.
+    pub fn traffic(&self) -> &TrafficCounters {
+        &self.traffic
+    }
+
+    pub fn traffic_counts(&self) -> TrafficCounts {
+        self.traffic.counts(self.log.load().log_end_offset())
+    }
+
+    /// Whether the log directory has failed.
+    pub fn is_offline(&self) -> bool {
+        self.log.load().is_offline()
+    }
+
+    /// Returns the validation rules for batches from clients.
+    pub fn client_rules(&self) -> ValidationRules {
+        self.log.load().client_rules()
+    }
+
+    pub fn leader_epoch(&self) -> i32 {
+        self.read_role().epoch()
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.read_role().leadership().is_ok()
+    }
+
+    /// Applies the partition's state from the metadata. Returns the leader if this node has started to follow it.
+    /// Ignores states with an older leader epoch.
+    pub(super) fn apply(&self, state: &image::Partition) -> Result<Option<i32>, ReplicaError> {
+        let mut role = self.role.write();
+        if state.leader_epoch < role.epoch() {
+            return Ok(None);
+        }
+        let mut follows = None;
+        if state.leader != self.cluster.node_id {
+            self.traffic.resign(self.log.load().log_end_offset());
+        }
+        if state.leader == NO_LEADER {
+            if state.isr.is_empty() && state.replicas.len() > 1 && !state.elr.contains(&self.cluster.node_id)
+            {
+                // The controller may elect a replica by the leader epochs that it reports (decision 31).
+                self.log.load().verify_epochs(i32::MIN, Blocking::Allowed)?;
+            }
+            *role = Role::Idle {
+                epoch: state.leader_epoch,
+            };
+        } else if state.leader == self.cluster.node_id {
+            self.apply_as_leader(&mut role, state)?;
+        } else if !matches!(&*role, Role::Follower { epoch, .. } if *epoch == state.leader_epoch) {
+            self.prepare_to_follow()?;
+            let (epoch, leader) = (state.leader_epoch, state.leader);
+            *role = Role::Follower { epoch, leader };
+            follows = Some(leader);
+        }
+        drop(role);
+        self.waiters.wake();
+        self.repair_if_damaged();
+        Ok(follows)
+    }
+
+    fn apply_as_leader(&self, role: &mut Role, state: &image::Partition) -> Result<(), ReplicaError> {
+        match role {
+            Role::Leader(leadership) if leadership.epoch == state.leader_epoch => {
+                let isr = leadership.isr.get_mut();
+                self.cluster.isr_counts.note(isr.members(), &state.isr);
+                isr.update(state);
+                leadership.is_only_replica = isr.is_only_replica();
+            }
+            Role::Leader(leadership) => {
+                let since = leadership.since;
+                // If an epoch was skipped, another node was the leader in between, and followers may have truncated
+                // their logs.
+                let is_next = state.leader_epoch == leadership.epoch + 1;
+                let next = self.lead(state, is_next.then_some(&*leadership.isr.get_mut()))?;
+                *role = Role::Leader(Leadership { since, ..next });
+            }
+            _ => *role = Role::Leader(self.lead(state, None)?),
+        }
+        if let Role::Leader(leadership) = role {
+            self.raise_high_watermark(leadership);
+        }
+        Ok(())
+    }
+
+    fn lead(&self, state: &image::Partition, before: Option<&Isr>) -> Result<Leadership, ReplicaError> {
+        let log = self.log.load();
+        let epoch_start = log.log_end_offset();
+        if log.replicated_end() < epoch_start {
+            // Flush records that a crash left unsynced. Otherwise they would be invisible until the next append.
+            log.flush()?;
+        }
+        log.try_lower_checkpoints();
+        log.start_leader_epoch(state.leader_epoch)?;
+        let (node_id, now_ms) = (self.cluster.node_id, self.cluster.now_ms());
+        let isr = Isr::new(node_id, state, epoch_start, before, now_ms);
+        self.traffic.lead(epoch_start);
+        Ok(Leadership {
+            epoch: state.leader_epoch,
+            since: state.leader_epoch,
+            epoch_start,
+            is_only_replica: isr.is_only_replica(),
+            isr: Mutex::new(isr),
+        })
+    }
+
+    /// Marks the partition as removed from this node and wakes all waiting requests, which then fail.
+    pub(super) fn retire(&self, is_topic_deleted: bool) {
+        let mut role = self.role.write();
+        *role = Role::Gone { is_topic_deleted };
+        self.traffic.resign(self.log.load().log_end_offset());
+        drop(role);
+        self.waiters.wake();
+    }
+
+    /// Replaces the log with `to` if `exchange` returns true. No append or read runs meanwhile.
+    pub(super) fn replace_log(
+        &self,
+        to: &Arc<Log>,
+        exchange: impl FnOnce() -> Result<bool, ReplicaError>,
+    ) -> Result<bool, ReplicaError> {
+        let _nobody_else = self.role.write();
+        let is_done = exchange()?;
+        if is_done {
+            self.log.store(to.clone());
+        }
+        Ok(is_done)
+    }
+
+    /// Takes the read lock of `role` for a short time. Does not queue behind a pending write lock, because the writer
+    /// may be waiting for an append whose disk hangs, and the caller must not wait for a disk.
+    fn read_role(&self) -> RwLockReadGuard<'_, Role> {
+        self.role.read_recursive()
+    }
+
+    /// Returns an error if this node is not the leader or if the leader epoch of a request does not match.
+    pub fn check_leader(&self, current_leader_epoch: i32) -> Result<(), ReplicaError> {
+        let role = self.read_role();
+        check_epoch(&role, current_leader_epoch)?;
+        role.leadership().map(|_| ())
+    }
+
+    /// Like [`Partition::check_leader`], for requests that any replica may serve.
+    pub fn check_epoch(&self, current_leader_epoch: i32) -> Result<(), ReplicaError> {
+        check_epoch(&self.read_role(), current_leader_epoch)
+    }
+
+    /// Like [`Self::append_blocking`], but appends in the order of the calls, and runs on the current thread only if
+    /// the partition has no queued work and its disk does not hang.
+    pub fn append(
+        self: &Arc<Self>,
+        batch: ValidBatch,
+        origin: AppendOrigin,
+        acks: Acks,
+        now_ms: i64,
+    ) -> SubmittedJob<Result<AppendInfo, ReplicaError>> {
+        let partition = self.clone();
+        self.run_in_dir_queue(move || partition.append_blocking(batch, origin, acks, now_ms))
+    }
+
+    /// Like [`Self::append`], but never runs on the current thread. For tasks that other tasks wait for.
+    pub fn append_queued(
+        self: &Arc<Self>,
+        batch: ValidBatch,
+        origin: AppendOrigin,
+        acks: Acks,
+        now_ms: i64,
+    ) -> impl Future<Output = Result<AppendInfo, ReplicaError>> + Send + use<> {
+        let partition = self.clone();
+        let queued = self.queue(move || partition.append_blocking(batch, origin, acks, now_ms));
+        async move { queued.await.unwrap_or(Err(ReplicaError::Offline)) }
+    }
+
+    /// Appends a batch as the leader. If no other replica is in the ISR, the batch is visible to readers when this
+    /// returns. If [`AppendInfo::flush_due`] is set, the caller must await [`Self::sync_if_required`] before acknowledging
+    /// the append.
+    pub fn append_blocking(
+        &self,
+        batch: ValidBatch,
+        origin: AppendOrigin,
+        acks: Acks,
+        now_ms: i64,
+    ) -> Result<AppendInfo, ReplicaError> {
+        let bytes = batch.size_bytes();
+        let appended = self.try_append(batch, origin, acks, now_ms);
+        let error = appended.as_ref().err().map(ReplicaError::code);
+        self.traffic.produced(bytes, error);
+        appended.inspect_err(|error| self.record_failed_write(error))
+    }
+
+    fn try_append(
+        &self,
+        batch: ValidBatch,
+        origin: AppendOrigin,
+        acks: Acks,
+        now_ms: i64,
+    ) -> Result<AppendInfo, ReplicaError> {
+        let role = self.role.read();
+        let leadership = role.leadership()?;
+        let log = self.log.load();
+        if acks == Acks::All {
+            leadership.check_min_isr(&log)?;
+        }
+        let handed = self.waiters.has_readers().then(|| batch.clone());
+        let info = log.append_as_leader(batch, leadership.epoch, origin, now_ms)?;
+        let has_advanced = self.raise_high_watermark(leadership);
+        let handed = handed.and_then(|batch| self.for_readers(batch, &info, leadership.epoch));
+        drop(role);
+        let change = Change {
+            is_append: true,
+            batch: handed.as_ref(),
+            high_watermark: has_advanced.then(|| log.high_watermark()),
+        };
+        if self.waiters.wake_for(change) {
+            self.threads.dir_io.record_woken(log.dir_id());
+        }
+        Ok(info)
+    }
+
+    /// Returns the guard for the first batch of a producer's transaction in this partition, or `None` if the log
+    /// already contains data of the transaction. Must be called before the coordinator verifies that the transaction
+    /// is open.
+    pub fn start_verification(
+        self: &Arc<Self>,
+        start: TransactionStart,
+        now_ms: i64,
+    ) -> SubmittedJob<Result<Option<VerificationGuard>, ReplicaError>> {
+        let partition = self.clone();
+        self.run_in_dir_queue(move || {
+            let role = partition.role.read();
+            role.leadership()?;
+            Ok(partition.log.load().start_verification(&start, now_ms)?)
+        })
+    }
+
+    /// Makes an append durable if `flush.messages` requires it. Concurrent appends share one sync. The sync is
+    /// requested immediately, even if the future is polled later.
+    pub fn sync_if_required(
+        self: &Arc<Self>,
+        info: &AppendInfo,
+    ) -> impl Future<Output = Result<(), ReplicaError>> + Send + use<> {
+        let end = info.last_offset + 1;
+        let round = info.flush_due.then(|| self.commits.request_round());
+        if round.is_some_and(|round| round.is_first) {
+            self.threads.syncers.submit(self.clone());
+        }
+        let partition = self.clone();
+        async move {
+            let Some(round) = round else { return Ok(()) };
+            partition.commits.wait(round).await;
+            if partition.log.load().recovery_point() >= end {
+                return Ok(());
+            }
+            // The append is still not on disk. Either this node is no longer the leader and the records may have been
+            // truncated, or the sync has failed and the log directory is offline.
+            partition.read_role().leadership()?;
+            Err(ReplicaError::Offline)
+        }
+    }
+
+    /// Runs one sync for all waiting appends and raises the high watermark. Returns true if another sync is requested.
+    /// Blocks.
+    pub(super) fn sync_round(&self) -> bool {
+        self.commits.start_round();
+        let log = self.log();
+        if let Err(error) = log.flush() {
+            tracing::error!(partition = %self.name, %error, "fsync failed; durable writes are not acknowledged");
+        }
+        if let Role::Leader(leadership) = &*self.role.read() {
+            self.raise_high_watermark(leadership);
+        }
+        self.waiters.wake();
+        self.commits.end()
+    }
+
+    /// Raises the high watermark after a configuration change. A new `min.insync.replicas` may permit this, and there
+    /// may be no later append or fetch that would do it.
+    pub(super) fn settings_changed(&self) {
+        let role = self.read_role();
+        let has_moved = role
+            .leadership()
+            .is_ok_and(|leadership| self.raise_high_watermark(leadership));
+        drop(role);
+        if has_moved {
+            self.waiters.wake();
+        }
+    }
+
+    /// Raises the high watermark as far as the ISR and the leader's own log permit. Records that must be durable before
+    /// they are visible count after their sync. Returns true if it has changed.
+    fn raise_high_watermark(&self, leadership: &Leadership) -> bool {
+        let log = self.log.load();
+        if leadership.is_only_replica {
+            return self.lift_high_watermark(&log, log.replicated_end());
+        }
+        let isr = leadership.isr.lock();
+        let own = LeaderEnd {
+            log_end: log.log_end_offset(),
+            settled: log.replicated_end(),
+        };
+        let allowed = isr.high_watermark(own, log.config().min_insync_replicas, &self.cluster.now());
+        allowed.is_some_and(|to| self.lift_high_watermark(&log, to))
+    }
+
+    /// Raises the high watermark without waiting for the disk. The caller may be a runtime thread that handles a
+    /// follower's fetch, while an append whose disk hangs holds the log's lock.
+    fn lift_high_watermark(&self, log: &Arc<Log>, to: i64) -> bool {
+        let before = log.high_watermark();
+        let (after, is_settled) = log.lift_high_watermark(to);
+        if !is_settled && !log.try_advance_last_stable_offset(LOCK_WAIT_MAX) {
+            let (log, waiters) = (log.clone(), self.waiters.clone());
+            let dir_io = &self.threads.dir_io;
+            dir_io.queue_detached(log.dir_id(), &self.queued_jobs, move || {
+                log.advance_last_stable_offset();
+                waiters.wake();
+            });
+        }
+        after > before
+    }
+
+    /// Whether all in-sync replicas have the appended records and everything before them.
+    pub fn is_committed(&self, appended: &AppendInfo) -> Result<bool, ErrorCode> {
+        let role = self.read_role();
+        let leadership = role.leadership().map_err(|error| error.code())?;
+        if appended.leader_epoch < leadership.since {
+            // Another node was the leader in between and may have replaced the records.
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        let log = self.log.load();
+        if log.high_watermark() <= appended.last_offset {
+            return Ok(false);
+        }
+        // The ISR may have shrunk since the append. The records are committed, but on fewer replicas than required.
+        let enough = if leadership.is_only_replica {
+            Ok(())
+        } else {
+            let isr = leadership.isr.lock();
+            isr.check_min_isr_after_append(log.config().min_insync_replicas)
+        };
+        match enough {
+            Ok(()) => Ok(true),
+            Err(_) => Err(ErrorCode::NotEnoughReplicasAfterAppend),
+        }
+    }
+
+    /// Waits until all in-sync replicas have the appended records and everything before them.
+    pub async fn wait_committed(&self, appended: &AppendInfo, deadline: Instant) -> Result<(), ErrorCode> {
+        if self.is_committed(appended)? {
+            return Ok(());
+        }
+        let waiter = Arc::new(Notify::new());
+        let _registration = self.waiters.register_commit(&waiter, appended.last_offset);
+        while !self.is_committed(appended)? {
+            if tokio::time::timeout_at(deadline, waiter.notified())
+                .await
+                .is_err()
+            {
+                return Err(ErrorCode::RequestTimedOut);
+            }
+        }
+        Ok(())
+    }
+
+    /// Wakes `waiter` whenever the log end offset, the high watermark or the leadership changes.
+    pub fn register(&self, waiter: &Arc<Notify>) -> Registration {
+        self.waiters.register(waiter)
+    }
+
+    /// Like [`Self::register`], for readers that send appended records to clients.
+    pub fn register_reader(&self, reader: &Arc<WaitingReader>) -> Registration {
+        self.waiters.register_reader(reader)
+    }
+
+    pub fn active_producers(self: &Arc<Self>) -> SubmittedJob<Vec<ProducerSummary>> {
+        let partition = self.clone();
+        self.run_in_dir_queue(move || partition.log.load().active_producers())
+    }
+
+    /// Runs a lookup in the log on a blocking thread. Lookups that decompress batches are limited in number.
+    pub async fn cold_read<T: Send + 'static>(
+        &self,
+        lookup: impl FnOnce(&Log) -> T + Send + 'static,
+    ) -> Option<T> {
+        let log = self.log();
+        let dir = log.dir_id();
+        self.threads.dir_io.cold_read(dir, move || lookup(&log)).await
+    }
+
+    /// Runs `work` through the I/O queue of the log directory. Required for everything that takes the log's lock,
+    /// because an append may hold that lock while it waits for the disk.
+    pub(super) fn run_in_dir_queue<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> SubmittedJob<T> {
+        let dir = self.log.load().dir_id();
+        self.threads.dir_io.run(dir, &self.queued_jobs, work)
+    }
+
+    /// Like [`Self::run_in_dir_queue`], but never runs on the current thread. For work that always waits for the
+    /// disk, and for tasks that other tasks wait for.
+    pub(crate) fn queue<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Queued<T> {
+        let dir = self.log.load().dir_id();
+        self.threads.dir_io.queue(dir, &self.queued_jobs, work)
+    }
+}

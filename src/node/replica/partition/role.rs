@@ -1,0 +1,81 @@
+//! Role of this node for a partition, and the check of leader epochs.
+
+use ottla_storage::Log;
+use parking_lot::Mutex;
+
+use super::NO_EPOCH;
+use super::isr::Isr;
+use crate::ReplicaError;
+
+/// Role of this node for the partition.
+pub(super) enum Role {
+    /// No metadata received yet, or the partition has no leader.
+    Idle {
+        epoch: i32,
+    },
+    /// The replica was removed from this node, or its topic was deleted.
+    Gone {
+        is_topic_deleted: bool,
+    },
+    Follower {
+        epoch: i32,
+        leader: i32,
+    },
+    Leader(Leadership),
+}
+
+pub(super) struct Leadership {
+    pub epoch: i32,
+    /// First epoch of this node's uninterrupted leadership. All records appended since then are still in the log.
+    pub since: i32,
+    /// Log end offset at the start of the leader epoch.
+    pub epoch_start: i64,
+    /// Whether there are no other replicas, so that `isr` need not be checked.
+    pub is_only_replica: bool,
+    /// This lock is held while the high watermark is raised, so that it never passes a replica that is joining the ISR.
+    pub isr: Mutex<Isr>,
+}
+
+impl Role {
+    pub fn epoch(&self) -> i32 {
+        match self {
+            Self::Idle { epoch } | Self::Follower { epoch, .. } => *epoch,
+            Self::Leader(leadership) => leadership.epoch,
+            Self::Gone { .. } => i32::MAX,
+        }
+    }
+
+    pub fn leadership(&self) -> Result<&Leadership, ReplicaError> {
+        match self {
+            Self::Leader(leadership) => Ok(leadership),
+            Self::Gone {
+                is_topic_deleted: true,
+            } => Err(ReplicaError::UnknownPartition),
+            _ => Err(ReplicaError::NotLeader),
+        }
+    }
+}
+
+impl Leadership {
+    pub fn check_min_isr(&self, log: &Log) -> Result<(), ReplicaError> {
+        if self.is_only_replica {
+            Ok(())
+        } else {
+            self.isr.lock().check_min_isr(log.config().min_insync_replicas)
+        }
+    }
+}
+
+pub(super) fn check_epoch(role: &Role, current_leader_epoch: i32) -> Result<(), ReplicaError> {
+    if matches!(role, Role::Gone { .. }) {
+        return role.leadership().map(drop);
+    }
+    if current_leader_epoch == NO_EPOCH {
+        return Ok(());
+    }
+    match current_leader_epoch.cmp(&role.epoch()) {
+        std::cmp::Ordering::Less => Err(ReplicaError::FencedLeaderEpoch),
+        std::cmp::Ordering::Equal => Ok(()),
+        std::cmp::Ordering::Greater => Err(ReplicaError::UnknownLeaderEpoch),
+    }
+}

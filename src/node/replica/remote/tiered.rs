@@ -1,0 +1,152 @@
+//! Protects tiered topics (KIP-405) on a broker on which tiered storage is not configured.
+//!
+//! Such a broker keeps only the leader epochs of local records. As the leader, it would hide the remote records, and a later leader would
+//! delete them. So it must never open a replica whose first records exist only in remote storage.
+//!
+//! A replica that is open here when its topic becomes tiered, or that starts with an empty partition, has all records and
+//! all epochs. It stays online. The next start cannot distinguish it from other replicas, and is refused.
+
+use ottla_base::TopicPartition;
+use ottla_config::{BrokerConfig, Settings, keys};
+use ottla_metadata::image::{ConfigKind, ConfigResource, Partition};
+use ottla_metadata::{Delta, Image};
+use ottla_storage::StorageError;
+
+use crate::ReplicaError;
+
+const KEY: &str = "remote.storage.enable";
+
+/// Returns whether a topic uses tiered storage although this broker does not.
+fn is_unsupported(config: &BrokerConfig, image: &Image, topic: &str) -> bool {
+    let value = image.configs.value(&ConfigResource::topic(topic), KEY);
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        && !config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
+}
+
+/// Returns the partitions of a topic that are assigned to the broker.
+fn replicas(image: &Image, topic: &str, node_id: i32) -> impl Iterator<Item = i32> {
+    let partitions = image
+        .topics
+        .by_name(topic)
+        .into_iter()
+        .flat_map(|topic| topic.partitions.iter());
+    partitions.filter_map(move |(index, state)| state.replicas.contains(&node_id).then_some(*index))
+}
+
+/// Fails if a log directory of the broker has a replica of a tiered topic. Writes nothing.
+pub fn check_directories(config: &BrokerConfig, image: &Image) -> Result<(), StorageError> {
+    let has_directory = |topic: &&str| {
+        let mut names = replicas(image, topic, config.node_id)
+            .map(|index| TopicPartition::new(*topic, index).to_string());
+        names.any(|name| config.log_dirs.iter().any(|dir| dir.join(&name).exists()))
+    };
+    let topics = image.configs.of_kind(ConfigKind::Topic).map(|(topic, _)| topic);
+    let topics: Vec<&str> = topics
+        .filter(|topic| is_unsupported(config, image, topic))
+        .filter(has_directory)
+        .collect();
+    if topics.is_empty() {
+        return Ok(());
+    }
+    Err(StorageError::Directory(format!(
+        "this node has replicas of topics with {KEY}=true, but tiered storage is not configured: {}. Their remote records would be \
+         lost. Set ottla.tiered.url, or remote.log.storage.system.enable and the rsm.config settings, as on the other brokers",
+        topics.join(", ")
+    )))
+}
+
+/// Fails for a replica of a tiered topic that would have to copy existing records. A replica that is in the ISR in the
+/// first leader epoch belongs to a new partition.
+pub(crate) fn check_new_replica(
+    image: &Image,
+    topic: &str,
+    state: &Partition,
+    config: &BrokerConfig,
+) -> Result<(), ReplicaError> {
+    let is_new = state.leader_epoch == 0 && state.isr.contains(&config.node_id);
+    if !is_new && is_unsupported(config, image, topic) {
+        Err(ReplicaError::Tiered)
+    } else {
+        Ok(())
+    }
+}
+
+/// Logs an error for each tiered topic with replicas on this broker whose configuration has changed.
+pub(crate) fn log_hosted_topics(image: &Image, delta: &Delta, config: &BrokerConfig) {
+    for resource in delta
+        .configs
+        .iter()
+        .filter(|resource| resource.kind == ConfigKind::Topic)
+    {
+        let topic = resource.name.as_str();
+        if is_unsupported(config, image, topic) && replicas(image, topic, config.node_id).next().is_some() {
+            tracing::error!(
+                topic,
+                "topic has {KEY}=true, but tiered storage is not configured on this broker; configure it before the next start"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::records::PartitionChangeRecord;
+
+    use crate::test_node::{NODE_ID, TOPIC_ID, TestNode, partition};
+
+    use super::*;
+
+    #[test]
+    fn a_reassigned_replica_stays_offline_until_tiering_is_disabled() {
+        const OTHER: i32 = NODE_ID + 1;
+        let mut node = TestNode::new(1);
+        node.create_topic("t", TOPIC_ID, vec![partition(&[OTHER], &[OTHER])]);
+        node.set_config("t", KEY, "true");
+        node.change(PartitionChangeRecord {
+            replicas: Some(vec![OTHER, NODE_ID]),
+            ..PartitionChangeRecord::default()
+        });
+        assert!(node.manager.log_dirs().logs().is_empty());
+
+        node.set_config("t", KEY, "false");
+        node.manager
+            .apply(&node.image, &node.manager.partitions_to_retry());
+        assert!(node.manager.by_name("t", 0).is_some());
+    }
+
+    #[test]
+    fn defaults_of_the_broker_delete_no_metadata_of_remote_segments() {
+        let (mut node, other) = TestNode::with_leader();
+        let (name, id) = (
+            ottla_base::ids::REMOTE_LOG_METADATA_TOPIC,
+            ottla_base::Uuid::from_u128(7),
+        );
+        node.create_topic(name, id, vec![partition(&[NODE_ID], &[NODE_ID])]);
+        node.set_broker_config("log.retention.ms", "5");
+        node.set_broker_config("log.retention.bytes", "6");
+        node.set_broker_config("log.cleanup.policy", "compact,delete");
+        let metadata = node.manager.by_name(name, 0).unwrap();
+        let limits = |partition: &crate::Partition| {
+            let config = partition.log().config();
+            (
+                config.retention_ms,
+                config.retention_bytes,
+                config.cleanup_compact,
+            )
+        };
+        assert_eq!(
+            (limits(&metadata), limits(&other)),
+            ((-1, -1, false), (5, 6, true))
+        );
+        node.set_config(name, "retention.ms", "7");
+        assert_eq!(limits(&metadata), (7, -1, false));
+    }
+
+    #[test]
+    fn an_open_replica_stays_online() {
+        let (mut node, _) = TestNode::with_leader();
+        node.set_config("t", KEY, "true");
+        node.lead_by(NODE_ID);
+        assert!(node.manager.by_name("t", 0).is_some());
+    }
+}

@@ -1,0 +1,403 @@
+//! Tests that a repair takes records from another replica, or reports them as lost, only with a proof.
+
+use std::fs;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use ottla_base::ids::DIRECTORY_LOST;
+use ottla_metadata::records::FeatureLevelRecord;
+use ottla_storage::batch::{BatchBuilder, BatchOptions, records};
+use ottla_storage::disk::{Disk, DiskOp, Faults};
+use ottla_storage::names::FileKind;
+use ottla_storage::{Log, LogConfig, ReadBound, ReadOptions};
+
+use crate::repair::tests::sim_tests::read;
+use crate::repair::*;
+use crate::test_node::{TOPIC_ID, TestNode, partition};
+
+/// Two replicas with segments of five batches. Broker 0 repairs its log.
+struct Pair([TestNode; 2]);
+
+/// A disk of 100 GiB with this much free space.
+struct FreeBytes(u64);
+
+impl Faults for FreeBytes {
+    fn before(&self, _: DiskOp, _: &std::path::Path) -> std::io::Result<()> {
+        Ok(())
+    }
+
+    fn free_and_total_bytes(&self) -> Option<(u64, u64)> {
+        Some((self.0, 100 << 30))
+    }
+}
+
+/// Returns a batch with one record for each key.
+fn keyed(base_offset: i64, keys: impl IntoIterator<Item = i64>) -> Bytes {
+    let mut builder = BatchBuilder::new(BatchOptions {
+        base_offset,
+        leader_epoch: 0,
+        ..BatchOptions::default()
+    });
+    for key in keys {
+        builder.append(1_000_000, Some(&key.to_be_bytes()), Some(b"value"), &[]);
+    }
+    builder.build()
+}
+
+impl Pair {
+    fn new(policy: &str) -> Self {
+        Self([0, 1].map(|id| {
+            let mut node = TestNode::of_cluster(id, 1, |path| Disk::new(path));
+            let state = ottla_metadata::records::PartitionRecord {
+                leader: 9,
+                directories: vec![node.dirs[0]; 2],
+                ..partition(&[0, 1], &[0, 1])
+            };
+            let version = FeatureLevelRecord {
+                name: "metadata.version".into(),
+                feature_level: 25,
+            };
+            node.apply(&[version.into()]);
+            node.create_topic("t", TOPIC_ID, vec![state]);
+            node.set_config("t", "cleanup.policy", policy);
+            let log = node.partition(0).log();
+            log.set_config(Arc::new(LogConfig {
+                segment_bytes: 5 * keyed(0, [0]).len() as i32,
+                ..LogConfig::clone(&log.config())
+            }));
+            node
+        }))
+    }
+
+    /// Returns replicas with the same 15 records.
+    fn filled() -> Self {
+        let pair = Self::new("delete");
+        (0..2).for_each(|node| pair.append(node, 0..15));
+        pair
+    }
+
+    fn log(&self, node: usize) -> Arc<Log> {
+        self.0[node].partition(0).log()
+    }
+
+    /// Appends records whose key is their offset.
+    fn append(&self, node: usize, offsets: impl IntoIterator<Item = i64>) {
+        offsets
+            .into_iter()
+            .for_each(|offset| self.append_batch(node, &keyed(offset, [offset])));
+    }
+
+    fn append_batch(&self, node: usize, batch: &[u8]) {
+        self.log(node).append_as_follower(batch, 0, 0).unwrap();
+        self.log(node).raise_high_watermark(i64::MAX);
+    }
+
+    fn file(&self, node: usize, kind: FileKind, base: i64) -> PathBuf {
+        self.log(node).path().join(kind.file_name(base))
+    }
+
+    /// Overwrites the first segment at these positions.
+    fn damage(&self, node: usize, positions: Range<usize>) {
+        let path = self.file(node, FileKind::Log, 0);
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[positions].fill(0);
+        fs::write(path, bytes).unwrap();
+        self.log(node).rescan(0).unwrap();
+    }
+
+    fn remove_segment(&self, node: usize, base: i64) {
+        self.log(node).flush().unwrap();
+        self.log(node).release();
+        FileKind::ALL
+            .into_iter()
+            .for_each(|kind| drop(fs::remove_file(self.file(node, kind, base))));
+    }
+
+    fn restart(&mut self, node: usize, free_bytes: u64) {
+        let image = self.0[node].image.clone();
+        self.0[node].restart_on(image, |path| {
+            Disk::with_faults(path, Arc::new(FreeBytes(free_bytes)))
+        });
+        self.log(node).raise_high_watermark(i64::MAX);
+    }
+
+    /// Runs a round on broker 0, and returns the number of its requests.
+    fn repair(&self) -> usize {
+        self.repair_with(|response| response)
+    }
+
+    /// Like [`Self::repair`], and passes each response through `relay`.
+    fn repair_with(&self, mut relay: impl FnMut(Response) -> Response) -> usize {
+        let (mut state, mut requests) = (image::Partition::from(&partition(&[0, 1], &[0, 1])), 0);
+        state.leader = 0;
+        self.0[0].partition(0).repair_round(&state, &mut |_, offset| {
+            requests += 1;
+            relay(
+                match read(
+                    &self.log(1),
+                    &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd),
+                ) {
+                    Ok((records, _)) => Response::Records {
+                        records,
+                        high_watermark: self.log(1).high_watermark(),
+                    },
+                    Err(error) => Response::Missing {
+                        next_offset: error.next_readable_offset(),
+                    },
+                },
+            )
+        });
+        requests
+    }
+
+    /// Returns whether broker 0 stays out of this ISR.
+    fn is_incomplete(&self, isr: &[i32]) -> bool {
+        self.0[0]
+            .partition(0)
+            .is_incomplete(&image::Partition::from(&partition(&[0, 1], isr)))
+    }
+
+    /// Returns the offsets of the records that broker 0 serves before any damage.
+    fn offsets(&self) -> Vec<i64> {
+        let (log, mut found) = (self.log(0), Vec::new());
+        let mut offset = log.log_start_offset();
+        while let Ok((bytes, _)) = read(&log, &ReadOptions::new(offset, 1, ReadBound::LogEnd))
+            && let Ok(batch) = ottla_storage::batch::AnyBatch::parse(&bytes)
+        {
+            found.extend(
+                records(&bytes, 1 << 20)
+                    .unwrap()
+                    .map(|record| record.unwrap().offset),
+            );
+            offset = batch.next_offset();
+        }
+        found
+    }
+
+    fn lost(&self) -> Vec<(i64, i64)> {
+        let damage = self.0[0].partition(0).damage().into_iter();
+        let lost = damage.filter(|damage| damage.state == DamageState::Lost);
+        lost.map(|lost| (lost.offsets.start, lost.offsets.end)).collect()
+    }
+}
+
+#[test]
+fn one_intact_record_between_two_large_damaged_ranges_is_not_lost() {
+    let pair = Pair::new("delete");
+    let batches = [
+        keyed(0, 0..5001),
+        keyed(5001, [0]),
+        keyed(5002, 0..5000),
+        keyed(10_002, [0]),
+    ];
+    for node in 0..2 {
+        pair.log(node).set_config(Arc::default());
+        batches.iter().for_each(|batch| pair.append_batch(node, batch));
+    }
+    let [first, intact, second, _] = batches.map(|batch| batch.len());
+    pair.damage(0, 0..first + intact + second);
+    pair.damage(1, 0..first);
+    pair.damage(1, first + intact..first + intact + second);
+    assert!(pair.repair() < 10);
+    assert_eq!(pair.lost(), [(0, 5001), (5002, 10_002)]);
+
+    let damaged = fs::read(pair.file(0, FileKind::Log, 0)).unwrap();
+    [0..5001, 5002..10_002]
+        .into_iter()
+        .for_each(|lost| pair.0[0].partition(0).accept_loss(lost));
+    pair.repair();
+    assert_eq!(pair.offsets(), [5001, 10_002]);
+    assert_eq!(
+        fs::read(&pair.log(0).disk().quarantined_files()[0].path).unwrap(),
+        damaged
+    );
+}
+
+#[test]
+fn a_compacted_replica_that_lacks_a_key_does_not_replace_the_log() {
+    // Compaction has removed offset 1 from the other replica, whose key is also at offset 8. It may also have lost offset 6.
+    for (has_lost_key, is_old) in [(false, true), (true, false), (true, true)] {
+        let pair = Pair::new("compact");
+        pair.append(0, 0..8);
+        pair.append(
+            1,
+            (0..8).filter(|offset| *offset != 1 && !(has_lost_key && *offset == 6)),
+        );
+        (0..2).for_each(|node| pair.append_batch(node, &keyed(8, [1])));
+        pair.0[0]
+            .clock
+            .advance(i64::from(is_old) * pair.log(0).config().delete_retention_ms);
+        let size = keyed(0, [0]).len();
+        pair.damage(0, size..3 * size);
+        pair.repair();
+        if has_lost_key && is_old {
+            // A tombstone in the damaged range may have expired on the other replica.
+            assert_eq!(pair.lost(), [(1, 3)]);
+            pair.0[0].partition(0).accept_loss(1..3);
+            pair.repair();
+        }
+        assert_eq!(pair.offsets(), [0, 2, 3, 4, 5, 6, 7, 8]);
+    }
+}
+
+#[test]
+fn a_replica_without_a_segment_leaves_the_isr_until_it_is_repaired() {
+    for (policy, base) in [("delete", 0), ("delete", 10), ("compact", 5)] {
+        let pair = Pair::new(policy);
+        (0..2).for_each(|node| pair.append(node, 0..15));
+        let is_out = || {
+            pair.0[0]
+                .manager
+                .pending_assignments()
+                .iter()
+                .any(|(_, dir)| *dir == DIRECTORY_LOST)
+        };
+        pair.remove_segment(0, base);
+        assert_eq!((pair.offsets(), is_out()), ((0..base).collect(), false));
+        let mut was_out = Vec::new();
+        pair.repair_with(|response| {
+            was_out.push(is_out());
+            response
+        });
+        assert_eq!(was_out[..2], [false, true]);
+        assert_eq!((pair.offsets(), is_out()), ((0..15).collect(), false));
+        assert_eq!(**pair.log(0).disk().quarantined_files(), []);
+    }
+}
+
+#[test]
+fn a_segment_that_all_replicas_lack_is_lost_and_does_not_shrink_the_isr() {
+    let pair = Pair::filled();
+    (0..2).for_each(|node| pair.remove_segment(node, 5));
+    pair.log(0).apply_retention(0).unwrap();
+    pair.repair_with(|response| {
+        assert!(!pair.is_incomplete(&[0, 1]));
+        response
+    });
+    assert_eq!(pair.lost(), [(5, 10)]);
+    assert!(!pair.is_incomplete(&[0, 1]) && !pair.is_incomplete(&[1]));
+}
+
+#[test]
+fn segments_that_were_removed_from_a_stopped_broker_are_fetched() {
+    let cases = ["delete", "compact"].map(|policy| [&[0][..], &[5], &[0, 5]].map(|bases| (policy, bases)));
+    for (policy, bases) in cases.concat() {
+        let mut pair = Pair::new(policy);
+        (0..2).for_each(|node| pair.append(node, 0..15));
+        bases.iter().for_each(|base| pair.remove_segment(0, *base));
+        (0..2).for_each(|_| pair.restart(0, 50 << 30));
+        assert!(pair.is_incomplete(&[1]));
+        pair.repair();
+        assert!(!pair.is_incomplete(&[1]));
+        assert_eq!(pair.offsets(), Vec::from_iter(0..15), "{policy} {bases:?}");
+        assert!(!pair.0[0].partition(0).needs_repair());
+    }
+}
+
+#[test]
+fn the_log_starts_at_the_first_record_that_any_replica_has() {
+    for start in [3, 5, 7] {
+        let mut pair = Pair::filled();
+        pair.log(1).delete_records_before(start).unwrap();
+        pair.remove_segment(0, 0);
+        pair.restart(0, 50 << 30);
+        pair.repair();
+        assert_eq!(pair.offsets(), Vec::from_iter(start.min(5)..15));
+        assert!(!pair.0[0].partition(0).needs_repair());
+    }
+}
+
+#[test]
+fn first_segments_that_were_removed_from_a_full_disk_wait_for_space_or_a_trim() {
+    let mut pair = Pair::filled();
+    pair.remove_segment(0, 0);
+    pair.restart(0, 100);
+    let requests = pair.repair();
+    assert!(pair.repair() < requests, "the size of the records is known");
+    let waiting = Damage {
+        offsets: 0..5,
+        state: DamageState::Waiting,
+    };
+    assert_eq!(
+        (pair.log(0).log_start_offset(), pair.0[0].partition(0).damage()),
+        (0, vec![waiting])
+    );
+    assert!(pair.is_incomplete(&[1]));
+
+    pair.log(0).delete_records_before(5).unwrap();
+    pair.repair();
+    assert_eq!(pair.offsets(), Vec::from_iter(5..15));
+    assert!(!pair.is_incomplete(&[1]) && !pair.0[0].partition(0).needs_repair());
+}
+
+#[test]
+fn the_quarantine_yields_if_the_disk_is_almost_full() {
+    let mut pair = Pair::filled();
+    pair.damage(0, 70..75);
+    pair.repair();
+    for (free_bytes, files) in [(4 << 30, 1), (3 << 30, 0)] {
+        pair.restart(0, free_bytes);
+        let (log, limits) = (
+            pair.log(0),
+            crate::log_maintenance::log_manager::Intervals::default().quarantine,
+        );
+        log.disk().limit_quarantine(limits, 0).unwrap();
+        assert_eq!(log.disk().quarantined_files().len(), files);
+    }
+}
+
+#[test]
+fn an_offset_gap_is_filled_only_if_all_later_ones_are() {
+    let without = |removed: &'static [i64]| (0..20).filter(move |offset| !removed.contains(offset));
+    for (source_lacks, remaining) in [(&[][..], &[][..]), (&[2], &[2]), (&[13], &[2, 13])] {
+        let pair = Pair::new("delete");
+        pair.append(0, without(&[2, 13]));
+        pair.append(1, without(source_lacks));
+        pair.log(0).suspect_offset_gap(2);
+        pair.log(0).suspect_offset_gap(13);
+        pair.repair();
+        assert_eq!(pair.offsets(), Vec::from_iter(without(remaining)));
+        let rewritten = pair.0[0].manager.repair_counts().segments();
+        assert_eq!(
+            (rewritten, pair.log(0).suspected_gaps()),
+            (2 - remaining.len() as u64, None)
+        );
+    }
+}
+
+#[test]
+fn an_offset_gap_before_a_compacted_batch_is_not_filled() {
+    // The batch has lost its second record, which may have been the tombstone for offset 2.
+    for (base, end) in [(3, 5), (12, 14)] {
+        let pair = Pair::new("compact");
+        let options = BatchOptions {
+            base_offset: base,
+            leader_epoch: 0,
+            ..BatchOptions::default()
+        };
+        pair.append(0, (0..base).filter(|offset| *offset != 2));
+        pair.append_batch(0, &BatchBuilder::empty(options, 1));
+        pair.append(0, (end..20).filter(|offset| *offset != 15));
+        pair.append(1, 0..20);
+        [2, 15]
+            .into_iter()
+            .for_each(|offset| pair.log(0).suspect_offset_gap(offset));
+        pair.repair();
+        let expected = (0..20).filter(|offset| *offset != 2 && !(base..end).contains(offset));
+        assert_eq!(pair.offsets(), Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn a_long_search_continues_in_the_next_round_and_reports_no_loss_before_its_end() {
+    let (pair, end) = (Pair::new("delete"), round::SEARCH_STEPS_MAX as i64 * 3 / 2);
+    [keyed(0, 0..end), keyed(end, [0])]
+        .iter()
+        .for_each(|batch| pair.append_batch(0, batch));
+    pair.damage(0, 70..75);
+    for lost in [vec![], vec![(0, end)]] {
+        let requests = pair.repair_with(|_| Response::Missing { next_offset: None });
+        assert!(requests < round::SEARCH_STEPS_MAX + 10);
+        assert_eq!(pair.lost(), lost);
+    }
+}

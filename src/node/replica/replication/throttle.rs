@@ -1,0 +1,251 @@
+//! Replication throttles (KIP-73), so that replicas that catch up leave bandwidth for other traffic.
+//!
+//! The topic configuration lists the throttled replicas, and the broker configuration contains their total rate.
+//! Fetches of in-sync replicas count towards the rate but are never delayed, because the replicas would fall out of the
+//! ISR.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ottla_config::{Key, Settings, keys};
+use ottla_metadata::Image;
+use ottla_metadata::image::ConfigResource;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Periods over which a limit is measured. They correspond to Kafka's sample windows, of which the oldest one is
+/// dropped.
+#[derive(Clone, Copy, Debug)]
+struct Memory {
+    /// Maximum burst after a pause, in seconds at the configured rate: one window.
+    burst_max_s: f64,
+    /// Maximum delay after a burst, in seconds: all windows.
+    delay_max_s: f64,
+}
+
+impl Memory {
+    fn of(config: &impl Settings, windows_key: Key<i32>, window_seconds_key: Key<i32>) -> Self {
+        let burst_max_s = f64::from(config.get(window_seconds_key));
+        Self {
+            burst_max_s,
+            delay_max_s: burst_max_s * f64::from(config.get(windows_key)),
+        }
+    }
+}
+
+/// Replication throttles of a node.
+#[derive(Default)]
+pub(crate) struct Throttles {
+    /// Data sent as the leader.
+    pub sent: Throttle,
+    /// Data fetched as a follower.
+    pub fetched: Throttle,
+    /// Data copied between log directories.
+    pub moved: Throttle,
+}
+
+impl Throttles {
+    pub fn set_limits(&self, broker: &impl Settings) {
+        let replication = Memory::of(
+            broker,
+            keys::REPLICATION_QUOTA_WINDOW_NUM,
+            keys::REPLICATION_QUOTA_WINDOW_SIZE_SECONDS,
+        );
+        let moves = Memory::of(
+            broker,
+            keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_NUM,
+            keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_SIZE_SECONDS,
+        );
+        self.sent
+            .set_limit(broker.get(keys::LEADER_REPLICATION_THROTTLED_RATE), replication);
+        self.fetched
+            .set_limit(broker.get(keys::FOLLOWER_REPLICATION_THROTTLED_RATE), replication);
+        self.moved.set_limit(
+            broker.get(keys::REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND),
+            moves,
+        );
+    }
+}
+
+/// Throttle with a byte rate. `None` if there is no limit.
+#[derive(Default)]
+pub(crate) struct Throttle(Mutex<Option<Budget>>);
+
+struct Budget {
+    /// Bytes per second.
+    limit: i64,
+    memory: Memory,
+    /// Bytes that may be transferred now. Negative if the limit was exceeded.
+    left: f64,
+    at: Instant,
+}
+
+impl Throttle {
+    /// Sets the limit in bytes per second; `i64::MAX` removes it. Bytes in excess of the previous limit still count, so
+    /// frequent changes do not raise the rate.
+    fn set_limit(&self, limit: i64, memory: Memory) {
+        let mut budget = self.0.lock();
+        let left = budget.as_mut().map_or(0.0, |budget| {
+            budget.refill();
+            budget.left
+        });
+        *budget = (limit != i64::MAX).then(|| Budget {
+            limit,
+            memory,
+            left,
+            at: Instant::now(),
+        });
+    }
+
+    /// Counts transferred bytes, even if they exceed the limit.
+    pub fn record(&self, bytes: usize) {
+        if let Some(budget) = &mut *self.0.lock() {
+            budget.refill();
+            budget.left -= bytes as f64;
+            budget.limit_left();
+        }
+    }
+
+    /// Returns the time until which transfers must pause, or `None` if they are permitted now.
+    pub fn closed_until(&self) -> Option<Instant> {
+        let mut budget = self.0.lock();
+        let budget = budget.as_mut()?;
+        budget.refill();
+        (budget.left < 0.0).then(|| budget.at + Duration::from_secs_f64(-budget.left / budget.bytes_for(1.0)))
+    }
+}
+
+impl Budget {
+    /// Returns the number of bytes for a duration in seconds. A limit of 0 is treated as 1 byte per second.
+    fn bytes_for(&self, seconds: f64) -> f64 {
+        self.limit.max(1) as f64 * seconds
+    }
+
+    fn refill(&mut self) {
+        let now = Instant::now();
+        let come = self.bytes_for(now.saturating_duration_since(self.at).as_secs_f64());
+        self.limit_left();
+        self.left += come;
+        self.limit_left();
+        self.at = now;
+    }
+
+    fn limit_left(&mut self) {
+        let Memory {
+            burst_max_s,
+            delay_max_s,
+        } = self.memory;
+        self.left = self
+            .left
+            .min(self.bytes_for(burst_max_s))
+            .max(-self.bytes_for(delay_max_s));
+    }
+}
+
+/// Whether a replica on this node is throttled.
+#[derive(Debug, Default)]
+pub(crate) struct Throttled {
+    as_leader: AtomicBool,
+    as_follower: AtomicBool,
+}
+
+impl Throttled {
+    pub fn update(&self, image: &Image, topic: &str, partition: i32, node_id: i32) {
+        let own = image.configs.get(&ConfigResource::topic(topic));
+        let is_named = |key: &str| own.get(key).is_some_and(|list| names(list, partition, node_id));
+        let as_leader = is_named(keys::topic::LEADER_REPLICATION_THROTTLED_REPLICAS.name());
+        let as_follower = is_named(keys::topic::FOLLOWER_REPLICATION_THROTTLED_REPLICAS.name());
+        self.as_leader.store(as_leader, Ordering::Relaxed);
+        self.as_follower.store(as_follower, Ordering::Relaxed);
+    }
+
+    pub fn as_leader(&self) -> bool {
+        self.as_leader.load(Ordering::Relaxed)
+    }
+
+    pub fn as_follower(&self) -> bool {
+        self.as_follower.load(Ordering::Relaxed)
+    }
+}
+
+/// Whether the list contains the replica. It is `*` or a list of `partition:broker` pairs.
+fn names(list: &str, partition: i32, node_id: i32) -> bool {
+    let is_meant = |item: &str| {
+        let pair = item.split_once(':');
+        let pair = pair.map(|(partition, broker)| (partition.parse(), broker.parse()));
+        item == "*" || pair == Some((Ok(partition), Ok(node_id)))
+    };
+    list.split(',').map(str::trim).any(is_meant)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep_until;
+
+    use super::*;
+
+    const KAFKAS: Memory = Memory {
+        burst_max_s: 1.0,
+        delay_max_s: 11.0,
+    };
+
+    #[tokio::test(start_paused = true)]
+    async fn moves_are_throttled() {
+        let throttle = Throttle::default();
+        throttle.record(1 << 30);
+        assert_eq!(throttle.closed_until(), None);
+        throttle.set_limit(1000, KAFKAS);
+        let (started_at, mut moved) = (Instant::now(), 0);
+        while started_at.elapsed() < Duration::from_secs(60) {
+            if let Some(until) = throttle.closed_until() {
+                sleep_until(until).await;
+            }
+            throttle.record(300);
+            moved += 300;
+        }
+        assert!((60_000..61_000).contains(&moved), "{moved}");
+
+        throttle.record(1 << 30);
+        let held_back = throttle.closed_until().unwrap() - Instant::now();
+        assert_eq!(held_back.as_secs(), 11, "what came at once is forgotten");
+        throttle.set_limit(1 << 20, KAFKAS);
+        sleep_until(Instant::now() + Duration::from_millis(11)).await;
+        assert_eq!(throttle.closed_until(), None);
+        throttle.set_limit(0, KAFKAS);
+        throttle.record(2);
+        assert!(throttle.closed_until().is_some());
+
+        let short = Memory {
+            burst_max_s: 2.0,
+            delay_max_s: 4.0,
+        };
+        throttle.set_limit(1000, short);
+        sleep_until(Instant::now() + Duration::from_secs(60)).await;
+        throttle.record(2000);
+        assert_eq!(throttle.closed_until(), None, "two seconds were saved");
+        throttle.record(1 << 30);
+        let held_back = throttle.closed_until().unwrap() - Instant::now();
+        assert_eq!(held_back.as_secs(), 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn frequent_changes_of_the_rate_do_not_exceed_it() {
+        let (throttle, mut moved) = (Throttle::default(), 0);
+        for second in 0..100 {
+            throttle.set_limit(999 + second % 2, KAFKAS);
+            if throttle.closed_until().is_none() {
+                throttle.record(5000);
+                moved += 5000;
+            }
+            sleep_until(Instant::now() + Duration::from_secs(1)).await;
+        }
+        assert_eq!(moved, 100_000);
+    }
+
+    #[test]
+    fn a_list_names_replicas_of_brokers() {
+        assert!(names("*", 3, 1));
+        assert!(names("0:1, 3:1,3:2", 3, 1));
+        assert!(!names("", 3, 1) && !names("1:3,3:2", 3, 1));
+    }
+}

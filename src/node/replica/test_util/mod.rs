@@ -1,0 +1,4 @@
+//! Temporary nodes and directories for tests, including those of other crates.
+
+pub mod test_dirs;
+pub mod test_node;
