@@ -16,12 +16,11 @@ use super::CommandError;
 use super::connection::Verbs;
 use super::error::fail_if_any;
 use super::output::{Output, count, ids, or_dash};
-use super::times::duration_or_number;
+use super::times::{WAIT_MAX, wait_time};
 use super::{roll, voters};
 
 /// Time between two health checks with `--wait`.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 #[derive(Subcommand)]
 pub enum Verb {
@@ -200,13 +199,6 @@ impl HealthCheck {
 
 fn may_recover(error: &ClientError) -> bool {
     error.is_temporary() || matches!(error, ClientError::TimedOut { .. })
-}
-
-/// Parses a duration such as `90s` or `10m`, or a number of seconds.
-pub fn wait_time(text: &str) -> Result<Duration, &'static str> {
-    duration_or_number(text, "s")
-        .filter(|time| *time <= WAIT_MAX)
-        .ok_or("expected a duration such as 90s or 10m, at most 30d")
 }
 
 async fn info(client: &Client, output: Output) -> Result<(), CommandError> {

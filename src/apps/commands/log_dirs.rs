@@ -96,6 +96,10 @@ pub fn size(bytes: i64) -> String {
     format!("{value:.digits$} {unit}")
 }
 
+pub(super) fn bytes_text(bytes: u64) -> String {
+    size(i64::try_from(bytes).unwrap_or(i64::MAX))
+}
+
 #[cfg(test)]
 mod tests {
     use super::size;

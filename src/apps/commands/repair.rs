@@ -8,8 +8,8 @@ use ottla_client_operations::repairs::{self, DamageReport, DamageRow, Selection,
 
 use super::connection::block_on;
 use super::error::{fail_if_any, permission};
+use super::log_dirs::bytes_text;
 use super::output::{Output, Table, count};
-use super::scrub::bytes_text;
 use super::{CommandError, Confirm, Connection};
 
 #[derive(Args)]

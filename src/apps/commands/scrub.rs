@@ -11,7 +11,7 @@ use ottla_client_operations::replica_comparison::{self, Comparison, DifferenceKi
 
 use super::connection::block_on;
 use super::error::{fail_if_any, permission};
-use super::log_dirs::size;
+use super::log_dirs::{bytes_text, size};
 use super::output::{Output, Table, count, ids};
 use super::repair::{offsets_text, report_unchecked};
 use super::{CommandError, Connection};
@@ -160,8 +160,4 @@ fn print_comparison(comparison: &Comparison) {
          topics without compaction. If a difference remains, decide which replica is right, and replace the others.\n\
          See \"Fix a difference\" in docs/scrubbing.md."
     );
-}
-
-pub(super) fn bytes_text(bytes: u64) -> String {
-    size(i64::try_from(bytes).unwrap_or(i64::MAX))
 }

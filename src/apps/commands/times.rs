@@ -14,6 +14,8 @@ use super::CommandError;
 const SECONDS_MIN: i64 = 1_000_000_000;
 const MILLISECONDS_MIN: i64 = SECONDS_MIN * 1000;
 
+const WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
 /// Parses a time, and returns milliseconds since the epoch. Without a time zone, it is in UTC. `@`
 /// precedes a time in milliseconds.
 pub fn parse_time(text: &str) -> Result<i64, String> {
@@ -90,6 +92,13 @@ fn date_ms(text: &str) -> Option<i64> {
     };
     let time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
     Some(zone.to_timestamp(time).ok()?.as_millisecond())
+}
+
+/// Parses a duration such as `90s` or `10m`, or a number of seconds.
+pub fn wait_time(text: &str) -> Result<Duration, &'static str> {
+    duration_or_number(text, "s")
+        .filter(|time| *time <= WAIT_MAX)
+        .ok_or("expected a duration such as 90s or 10m, at most 30d")
 }
 
 #[cfg(test)]

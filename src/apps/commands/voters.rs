@@ -12,9 +12,9 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::CommandError;
-use super::cluster::wait_time;
 use super::confirm::Confirm;
 use super::output::Output;
+use crate::times::wait_time;
 
 const KRAFT_VERSION: &str = "kraft.version";
 /// Maximum lag of a voter that counts as caught up: the default of `controller.quorum.fetch.timeout.ms`.

@@ -10,6 +10,7 @@ use ottla_base::{ErrorCode, Uuid};
 use ottla_pattern::RE2_PROGRAM_BYTES_MAX;
 
 use crate::config::ManagedConfig;
+pub use crate::consumer::regex::VisibleTopics;
 use crate::consumer::regex::{RegexResolution, ResolvedRegexes};
 use crate::modern_group::topics::Topics;
 
@@ -149,38 +150,6 @@ impl HeartbeatError {
             _ => error.message().to_owned(),
         };
         Self { error, message }
-    }
-}
-
-/// Topics that a member is authorized to see; a regular expression matches only these. Without an authorizer, all
-/// topics are visible.
-#[derive(Clone, Default)]
-pub struct VisibleTopics(Option<Arc<IsVisible>>);
-
-type IsVisible = dyn Fn(&str) -> bool + Send + Sync;
-
-impl VisibleTopics {
-    pub fn filtered(are_visible: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(are_visible)))
-    }
-
-    pub fn contain(&self, topic: &str) -> bool {
-        self.0.as_ref().is_none_or(|is_visible| is_visible(topic))
-    }
-}
-
-impl PartialEq for VisibleTopics {
-    fn eq(&self, other: &Self) -> bool {
-        match (&self.0, &other.0) {
-            (Some(one), Some(other)) => Arc::ptr_eq(one, other),
-            (one, other) => one.is_none() && other.is_none(),
-        }
-    }
-}
-
-impl fmt::Debug for VisibleTopics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "Some" } else { "All" })
     }
 }
 

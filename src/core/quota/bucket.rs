@@ -2,8 +2,7 @@
 //! with a simple rate limit the client would have to wait for minutes. While tokens are available, a client may take
 //! more than the bucket contains, and must then wait until the debt is repaid.
 
-use super::meters::Meter;
-use super::windows::Windows;
+use super::windows::{Meter, Windows};
 
 /// Tokens are added at the rate of the quota. The capacity is the amount that the quota permits in all windows
 /// together.

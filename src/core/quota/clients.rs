@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use super::bucket::TokenBucket;
 use super::limits::{ApplicableQuota, Limits};
-use super::meters::{Meter, Meters};
-use super::windows::{WindowedRate, Windows};
+use super::meters::Meters;
+use super::windows::{Meter, WindowedRate, Windows};
 
 /// User and client id of a request.
 #[derive(Clone, Copy, Debug)]

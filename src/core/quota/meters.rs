@@ -3,12 +3,7 @@
 
 use std::collections::HashMap;
 
-use super::windows::Windows;
-
-/// Measurement that expires. An idle meter is equivalent to a new one, so it can be removed.
-pub trait Meter: Default {
-    fn is_idle(&self, windows: Windows, now_ms: i64) -> bool;
-}
+use super::windows::{Meter, Windows};
 
 /// Maximum number of meters. When all are in use, additional clients share one.
 const METERS_MAX: usize = 1024;

@@ -6,7 +6,10 @@
 
 use std::collections::VecDeque;
 
-use super::meters::Meter;
+/// Measurement that expires. An idle meter is equivalent to a new one, so it can be removed.
+pub trait Meter: Default {
+    fn is_idle(&self, windows: Windows, now_ms: i64) -> bool;
+}
 
 /// Number and length of the windows: `quota.window.num` and `quota.window.size.seconds`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,7 +29,8 @@ use crate::format::manifest::{Description, Manifest, Version, WrappedKey};
 use crate::format::records::{
     MetadataRecord, ObjectName, SegmentEpoch, SegmentId, SegmentPartition, SegmentRecord, State,
 };
-use crate::store::{INDEXES, LOG, MANIFEST, PART_BYTES, PARTS_IN_FLIGHT};
+use crate::store::{INDEXES, LOG, MANIFEST};
+use crate::upload::{PART_BYTES, PARTS_IN_FLIGHT};
 
 /// Bytes between the entries of the remote indexes. Reads need no more precision, because they download larger ranges.
 const INDEX_INTERVAL_BYTES: u64 = 64 << 10;

@@ -77,3 +77,23 @@ impl From<TierError> for ReplicaError {
         }
     }
 }
+
+pub(crate) fn failed(key: &str) -> impl Fn(object_store::Error) -> TierError {
+    move |error| match error {
+        object_store::Error::NotFound { .. } => TierError::NotFound { key: key.to_owned() },
+        error => store_error(key, &error),
+    }
+}
+
+/// The message of the HTTP client lacks the cause, such as a refused connection or an unknown certificate.
+pub(crate) fn store_error(key: &str, error: &(dyn Error + 'static)) -> TierError {
+    let cause = std::iter::successors(Some(error), |error| (*error).source()).last();
+    let (mut why, cause) = (error.to_string(), cause.map(ToString::to_string));
+    if let Some(cause) = cause.filter(|cause| !why.contains(cause)) {
+        why = format!("{why}: {cause}");
+    }
+    TierError::Store {
+        key: key.to_owned(),
+        why: summary(&why),
+    }
+}

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::error::{Result, TierError};
 use crate::format::records::{MetadataRecord, State};
-use crate::segments::PartitionSegments;
+use crate::segments::{PartitionSegments, merged};
 use crate::store::{RemoteStore, SUFFIXES};
 
 /// Length of an id in base64.
@@ -76,18 +76,6 @@ impl Listing {
             .last()
             .map_or(0, |last| last.partition.saturating_add(1))
     }
-}
-
-/// Joins ranges that overlap or touch. They must be sorted by their start.
-pub(crate) fn merged(ranges: impl Iterator<Item = Range<i64>>) -> Vec<Range<i64>> {
-    let mut merged: Vec<Range<i64>> = Vec::new();
-    for range in ranges {
-        match merged.last_mut() {
-            Some(last) if range.start <= last.end => last.end = last.end.max(range.end),
-            _ => merged.push(range),
-        }
-    }
-    merged
 }
 
 /// The replay of `__remote_log_metadata`.

@@ -21,9 +21,9 @@ use crate::format::indexes::decode_epochs;
 use crate::format::manifest::{Description, IndexKind, Manifest};
 use crate::format::records::{MetadataRecord, SegmentRecord, State, UpdateRecord, metadata_partition};
 use crate::inventory::{
-    Catalog, INCOMPLETE, Listing, ObjectSizes, REQUESTS_IN_FLIGHT, SegmentKey, StoredTopic, merged,
+    Catalog, INCOMPLETE, Listing, ObjectSizes, REQUESTS_IN_FLIGHT, SegmentKey, StoredTopic,
 };
-use crate::segments::{Lineage, PartitionSegments, RESTORED_BROKER_ID};
+use crate::segments::{Lineage, PartitionSegments, RESTORED_BROKER_ID, merged};
 use crate::store::{INDEXES, LOG, MANIFEST, RemoteStore, SUFFIXES};
 
 /// The segments of a topic in the store.

@@ -1,6 +1,6 @@
 //! The objects of remote segments. All errors name the key.
 
-use std::error::Error;
+use std::error::{Error, failed, store_error};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::format::manifest::{IndexKind, IndexRanges};
 use crate::format::records::ObjectName;
 use crate::limits::{InFlight, Link, stall_timeout, watch};
 use crate::segments::RemoteSegment;
-use crate::upload::Upload;
+use crate::upload::{PART_BYTES, PARTS_IN_FLIGHT, Upload};
 
 pub const LOG: &str = "log";
 pub const INDEXES: &str = "indexes";
@@ -38,9 +38,6 @@ pub const MANIFEST: &str = "rsm-manifest";
 /// The objects of a segment, in the order of their deletion.
 pub const SUFFIXES: [&str; 3] = [MANIFEST, INDEXES, LOG];
 
-/// Size of the parts of an upload. Smaller objects take one request.
-pub const PART_BYTES: usize = 8 << 20;
-pub const PARTS_IN_FLIGHT: usize = 2;
 pub const DELETES_IN_FLIGHT: usize = 8;
 /// The chunk sizes take up to 10 MiB before they are compressed.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
@@ -495,26 +492,6 @@ fn path(key: &str) -> Result<Path> {
             "{key} is not a valid object key: it must not contain empty or relative path segments"
         ))
     })
-}
-
-pub(crate) fn failed(key: &str) -> impl Fn(object_store::Error) -> TierError {
-    move |error| match error {
-        object_store::Error::NotFound { .. } => TierError::NotFound { key: key.to_owned() },
-        error => store_error(key, &error),
-    }
-}
-
-/// The message of the HTTP client lacks the cause, such as a refused connection or an unknown certificate.
-fn store_error(key: &str, error: &(dyn Error + 'static)) -> TierError {
-    let cause = std::iter::successors(Some(error), |error| (*error).source()).last();
-    let (mut why, cause) = (error.to_string(), cause.map(ToString::to_string));
-    if let Some(cause) = cause.filter(|cause| !why.contains(cause)) {
-        why = format!("{why}: {cause}");
-    }
-    TierError::Store {
-        key: key.to_owned(),
-        why: summary(&why),
-    }
 }
 
 /// Returns one line without the queries of URLs, which can contain a signature.

@@ -8,9 +8,13 @@ use futures::FutureExt as _;
 use object_store::{MultipartUpload, PutPayload, PutResult, UploadPart, WriteMultipart};
 use tokio::time::timeout;
 
-use crate::error::Result;
+use crate::error::{Result, failed};
 use crate::limits::{Link, stall_timeout};
-use crate::store::{PART_BYTES, PARTS_IN_FLIGHT, failed};
+
+/// Size of the parts of an upload. Smaller objects take one request.
+pub const PART_BYTES: usize = 8 << 20;
+
+pub const PARTS_IN_FLIGHT: usize = 2;
 
 /// A multipart upload. It is aborted if it is dropped, because the store would keep its parts.
 pub struct Upload {

@@ -12,9 +12,8 @@ use ottla_client_operations::maintenance::{
 use serde_json::json;
 
 use crate::CommandError;
-use crate::cluster::wait_time;
 use crate::output::Output;
-use crate::times::duration_ms;
+use crate::times::{duration_ms, wait_time};
 
 pub const HELP: &str = "\
 Examples:

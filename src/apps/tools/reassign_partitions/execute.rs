@@ -8,6 +8,7 @@ use ottla_client::partitions::reassignment_plan::{Plan, Replica};
 use ottla_client::{Client, PartitionResults, join, topic_names};
 use tokio::time::{Instant, sleep};
 
+use super::verify::plural;
 use super::{Options, Stop, bail, current_dirs, json, plan, refuse, replicas, topics, verify};
 
 /// Default of `--timeout`.
@@ -205,8 +206,4 @@ fn errors(results: &PartitionResults<()>) -> Option<Vec<String>> {
         Some(format!("{partition}: {error}"))
     });
     Some(errors.collect::<Vec<_>>()).filter(|errors| !errors.is_empty())
-}
-
-pub fn plural(count: usize) -> &'static str {
-    if count == 1 { "" } else { "s" }
 }

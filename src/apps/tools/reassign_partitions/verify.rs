@@ -6,7 +6,6 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::partitions::reassignment_plan::Replica;
 use ottla_client::{Client, join, topic_names};
 
-use super::execute::plural;
 use super::{Options, Stop, plan};
 
 pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
@@ -116,4 +115,8 @@ pub async fn clear_throttles(
         client.clear_topic_throttles(topic).await?;
     }
     Ok(())
+}
+
+pub fn plural(count: usize) -> &'static str {
+    if count == 1 { "" } else { "s" }
 }

@@ -13,7 +13,7 @@ use ottla_storage::batch::{self, Codec};
 use ottla_tasks::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-use super::queue::{Batch, Partition};
+use super::queue::{Batch, Partition, Progress};
 use super::sender::Response;
 use super::transactions::ProducerIdentity;
 use super::{Completed, Core, Destination};
@@ -22,41 +22,6 @@ use crate::{ApiError, ClientError};
 
 /// Number of batches of a producer that a partition leader keeps to detect duplicates.
 const BATCHES_IN_FLIGHT_MAX: usize = 5;
-
-/// Producer id, epoch and next sequence number of a partition.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Progress {
-    producer: ProducerIdentity,
-    next_sequence: i32,
-    /// Last transaction to which the partition was added.
-    transaction: u64,
-}
-
-impl Progress {
-    pub fn new(producer: ProducerIdentity) -> Self {
-        Self {
-            producer,
-            next_sequence: 0,
-            transaction: 0,
-        }
-    }
-
-    /// Updates the state after a batch has failed. The batch may have been written, so the next sequence number is
-    /// unknown, and the partition needs a new producer id.
-    ///
-    /// A transactional producer keeps its id and sequence number. Its transaction only continues if the leader rejected
-    /// the batch as too large, and the next transaction has a new epoch.
-    fn fail(&mut self, is_transactional: bool) {
-        if !is_transactional {
-            self.producer = ProducerIdentity::NONE;
-        }
-    }
-
-    fn advance(&mut self, records: usize) {
-        // Sequence numbers wrap around to 0 after `i32::MAX`.
-        self.next_sequence = ((i64::from(self.next_sequence) + records as i64) & 0x7fff_ffff) as i32;
-    }
-}
 
 /// An encoded batch with its producer id and sequence.
 struct Built<T> {

@@ -8,8 +8,7 @@ use parking_lot::RwLock;
 use tokio::time::sleep;
 
 use super::Core;
-use super::delivery::Progress;
-use super::queue::Partition;
+use super::queue::{Partition, Progress};
 use crate::Topic;
 
 /// Minimum time between two periodic Metadata requests.

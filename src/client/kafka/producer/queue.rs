@@ -8,11 +8,45 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Record;
-use super::delivery::Progress;
 use crate::time::now_ms;
 
 /// Value of [`Partition::leader`] if it must be looked up.
 const NO_LEADER: i32 = -1;
+
+/// Producer id, epoch and next sequence number of a partition.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Progress {
+    pub producer: ProducerIdentity,
+    pub next_sequence: i32,
+    /// Last transaction to which the partition was added.
+    pub transaction: u64,
+}
+
+impl Progress {
+    pub fn new(producer: ProducerIdentity) -> Self {
+        Self {
+            producer,
+            next_sequence: 0,
+            transaction: 0,
+        }
+    }
+
+    /// Updates the state after a batch has failed. The batch may have been written, so the next sequence number is
+    /// unknown, and the partition needs a new producer id.
+    ///
+    /// A transactional producer keeps its id and sequence number. Its transaction only continues if the leader rejected
+    /// the batch as too large, and the next transaction has a new epoch.
+    pub fn fail(&mut self, is_transactional: bool) {
+        if !is_transactional {
+            self.producer = ProducerIdentity::NONE;
+        }
+    }
+
+    pub fn advance(&mut self, records: usize) {
+        // Sequence numbers wrap around to 0 after `i32::MAX`.
+        self.next_sequence = ((i64::from(self.next_sequence) + records as i64) & 0x7fff_ffff) as i32;
+    }
+}
 
 /// Records that are written together.
 pub(super) struct Batch<T> {

@@ -13,7 +13,7 @@ use ottla_config::balancer::Marker;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::observe::check_visible;
+use super::observe::{UNUSED_TOPIC, check_visible};
 use super::probe::{self, POLL_INTERVAL, RESPONSE_WAIT_MAX};
 use super::{Observation, failure};
 
@@ -27,8 +27,6 @@ pub(super) const START_WAIT_MAX: Duration =
     ACTION_WAIT_MAX.saturating_add(Duration::from_millis(MARKER_AGE_MAX_MS));
 /// The controller writes at most 10,000 records for a request.
 const CHANGES_PER_REQUEST_MAX: usize = 2000;
-/// Only a principal that may describe all topics learns that this one does not exist.
-pub(super) const UNUSED_TOPIC: &str = "permission-check-of-the-balancer";
 
 /// Executes actions in order, without retries. Returns the partitions whose change was rejected, with the errors.
 pub(super) async fn execute(

@@ -14,7 +14,6 @@ use ottla_config::balancer::{BalancerSettings, Maintenance, Marker, PREFIX};
 use ottla_tasks::spawn_blocking;
 use tokio::time::sleep;
 
-use super::execute::UNUSED_TOPIC;
 use super::probe::{self, POLL_INTERVAL, Probe, RESPONSE_WAIT_MAX, SLOW_RESPONSE_WAIT_MAX};
 use super::progress::describe_request;
 use super::trust::Enforcement;
@@ -28,6 +27,9 @@ const TOPICS_PER_REQUEST_MAX: usize = 500;
 const ATTEMPTS_MAX: usize = 10;
 /// The level of `metadata.version` 4.3-IV0.
 const CORDON_LEVEL: i16 = 30;
+
+/// Only a principal that may describe all topics learns that this one does not exist.
+pub(super) const UNUSED_TOPIC: &str = "permission-check-of-the-balancer";
 
 type Reassignments = BTreeMap<TopicPartition, Reassignment>;
 

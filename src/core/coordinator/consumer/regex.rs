@@ -11,9 +11,40 @@ use std::sync::Arc;
 
 use ottla_pattern::Re2Pattern;
 
-use crate::command::VisibleTopics;
 use crate::modern_group::topics::Topics;
 use crate::records::{ConsumerGroupRegularExpressionValue, Record, RegularExpressionKey};
+
+/// Topics that a member is authorized to see; a regular expression matches only these. Without an authorizer, all
+/// topics are visible.
+#[derive(Clone, Default)]
+pub struct VisibleTopics(Option<Arc<IsVisible>>);
+
+impl VisibleTopics {
+    pub fn filtered(are_visible: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(are_visible)))
+    }
+
+    pub fn contain(&self, topic: &str) -> bool {
+        self.0.as_ref().is_none_or(|is_visible| is_visible(topic))
+    }
+}
+
+impl PartialEq for VisibleTopics {
+    fn eq(&self, other: &Self) -> bool {
+        match (&self.0, &other.0) {
+            (Some(one), Some(other)) => Arc::ptr_eq(one, other),
+            (one, other) => one.is_none() && other.is_none(),
+        }
+    }
+}
+
+impl fmt::Debug for VisibleTopics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.0.is_some() { "Some" } else { "All" })
+    }
+}
+
+type IsVisible = dyn Fn(&str) -> bool + Send + Sync;
 
 /// Topics that match an expression, as stored in its record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

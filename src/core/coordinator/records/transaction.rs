@@ -4,9 +4,60 @@ use ottla_base::record_schema;
 use ottla_base::schema::{Reader, Schema};
 
 use super::{Encoded, KEY_VERSION, RecordError, decode_value, encode, key_to_json, value_to_json};
-use crate::transaction::state::State;
 
 const TRANSACTION: i16 = 0;
+
+/// State of a transaction, with the numbers used in the record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum State {
+    Empty = 0,
+    Ongoing = 1,
+    PrepareCommit = 2,
+    PrepareAbort = 3,
+    CompleteCommit = 4,
+    CompleteAbort = 5,
+}
+
+impl State {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::Ongoing => "Ongoing",
+            Self::PrepareCommit => "PrepareCommit",
+            Self::PrepareAbort => "PrepareAbort",
+            Self::CompleteCommit => "CompleteCommit",
+            Self::CompleteAbort => "CompleteAbort",
+        }
+    }
+
+    /// Kafka never writes the numbers 6 (Dead) and 7 (PrepareEpochFence). It only uses these states temporarily in
+    /// memory.
+    pub(crate) fn from_number(number: i8) -> Option<Self> {
+        Some(match number {
+            0 => Self::Empty,
+            1 => Self::Ongoing,
+            2 => Self::PrepareCommit,
+            3 => Self::PrepareAbort,
+            4 => Self::CompleteCommit,
+            5 => Self::CompleteAbort,
+            _ => return None,
+        })
+    }
+
+    /// Returns whether the outcome is decided, but not all partitions have received their marker.
+    pub fn is_prepared(self) -> bool {
+        matches!(self, Self::PrepareCommit | Self::PrepareAbort)
+    }
+
+    /// Returns the Prepare state for the given outcome.
+    pub(super) fn prepared(committed: bool) -> Self {
+        if committed {
+            Self::PrepareCommit
+        } else {
+            Self::PrepareAbort
+        }
+    }
+}
 
 record_schema! {
     pub struct TransactionKey: versions 0..=0 {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::records::RecordError;
+pub use crate::records::transaction::State;
 use crate::records::transaction::{TransactionPartitions, TransactionValue};
 
 pub const NO_PRODUCER_ID: i64 = -1;
@@ -14,58 +15,6 @@ const CLIENT_EPOCH_MAX: i16 = i16::MAX - 1;
 
 /// Since this `transaction.version`, the producer epoch is incremented at the end of each transaction (KIP-890).
 pub const EPOCH_BUMP_VERSION: i16 = 2;
-
-/// State of a transaction, with the numbers used in the record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum State {
-    Empty = 0,
-    Ongoing = 1,
-    PrepareCommit = 2,
-    PrepareAbort = 3,
-    CompleteCommit = 4,
-    CompleteAbort = 5,
-}
-
-impl State {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::Ongoing => "Ongoing",
-            Self::PrepareCommit => "PrepareCommit",
-            Self::PrepareAbort => "PrepareAbort",
-            Self::CompleteCommit => "CompleteCommit",
-            Self::CompleteAbort => "CompleteAbort",
-        }
-    }
-
-    /// Kafka never writes the numbers 6 (Dead) and 7 (PrepareEpochFence). It only uses these states temporarily in
-    /// memory.
-    pub(crate) fn from_number(number: i8) -> Option<Self> {
-        Some(match number {
-            0 => Self::Empty,
-            1 => Self::Ongoing,
-            2 => Self::PrepareCommit,
-            3 => Self::PrepareAbort,
-            4 => Self::CompleteCommit,
-            5 => Self::CompleteAbort,
-            _ => return None,
-        })
-    }
-
-    /// Returns whether the outcome is decided, but not all partitions have received their marker.
-    pub fn is_prepared(self) -> bool {
-        matches!(self, Self::PrepareCommit | Self::PrepareAbort)
-    }
-
-    /// Returns the Prepare state for the given outcome.
-    pub(super) fn prepared(committed: bool) -> Self {
-        if committed {
-            Self::PrepareCommit
-        } else {
-            Self::PrepareAbort
-        }
-    }
-}
 
 /// States that are valid filters of ListTransactions but never match, because Kafka only uses them temporarily.
 pub(super) const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];

@@ -11,7 +11,6 @@ use super::messages::{
     self, ApReply, ApRequest, Application, Authenticator, EncApRepPart, EncTicketPart, EncryptedData,
     PrincipalName, Text, Typed,
 };
-use super::replay_cache::Fingerprint;
 use super::{Principal, Refusal};
 
 /// Key usage numbers of the encrypted parts (RFC 4120, section 7.5.1).
@@ -26,6 +25,8 @@ const FLAG_INVALID: usize = 7;
 /// Type of the GSS-API checksum, which contains the client's flags (RFC 4121, section 4.1.1).
 pub(super) const GSS_CHECKSUM_TYPE: i32 = 0x8003;
 pub(super) const GSS_C_MUTUAL_FLAG: u8 = 2;
+
+pub type Fingerprint = [u8; 16];
 
 /// A client with a valid ticket and authenticator.
 pub struct Login {

@@ -5,13 +5,11 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::{Mutex, PoisonError};
 
 use super::Refusal;
-use super::ap_exchange::Login;
+use super::ap_exchange::{Fingerprint, Login};
 
 /// Maximum number of remembered authenticators, about 40 MB. Only authenticators with a valid ticket are stored, so
 /// clients without one cannot evict entries.
 const REMEMBERED_MAX: usize = if cfg!(test) { 1 << 10 } else { 1 << 19 };
-
-pub type Fingerprint = [u8; 16];
 
 /// One cache is shared by all listeners, because they may use the same service key.
 #[derive(Default)]

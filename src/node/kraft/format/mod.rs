@@ -24,9 +24,7 @@ use ottla_storage::disk::Disk;
 use thiserror::Error;
 
 use self::levels::Levels;
-use super::metadata_log::snapshot_file::{self, Head, Quorum, SnapshotError, SnapshotId};
-
-pub const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
+use super::metadata_log::snapshot_file::{self, BOOTSTRAP_FILE, Head, Quorum, SnapshotError, SnapshotId};
 
 /// Options for formatting a node.
 #[derive(Clone, Debug, Default)]

@@ -13,11 +13,10 @@ use ottla_storage::batch::{BatchHeader, HEADER_BYTES, crc_is_valid};
 use ottla_storage::names::FileKind;
 
 use super::batches::{BATCH_BYTES_MAX, decode_first};
-use super::snapshot_file::{self, SnapshotId};
+use super::snapshot_file::{self, BOOTSTRAP_FILE, SnapshotId};
 use super::store::{
     Loaded, MetadataLog, MetadataLogError, apply, apply_entry, image_voter, io_error, list_snapshots,
 };
-use crate::format::BOOTSTRAP_FILE;
 
 /// The metadata on the disk of a node. It may be outdated, and may include uncommitted records.
 pub struct StoredMetadata {

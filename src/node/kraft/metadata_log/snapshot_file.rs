@@ -24,6 +24,8 @@ use super::batches::{BATCH_BYTES_MAX, Entry, MetadataBatchError, data_batch, dec
 const RECORDS_PER_BATCH: usize = 1024;
 const PART_SUFFIX: &str = "part";
 
+pub const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
+
 /// Log position of a snapshot: it contains all records before `end_offset`, and the last of them has the epoch `epoch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {

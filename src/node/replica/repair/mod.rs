@@ -37,9 +37,9 @@ use crate::replication::{Connect, Leader, OffsetQuery};
 use crate::scrub::VerifiedAborts;
 use crate::{NO_EPOCH, Partition, ReplicaError, ReplicaManager};
 use latest_values::LatestValues;
-use round::{Outcome, Progress, Round, offsets_of, overlaps};
+use round::{Outcome, Progress, Round, overlaps};
 pub(crate) use sources::Response;
-use sources::{Source, Sources};
+use sources::{Source, Sources, offsets_of};
 
 /// Replica id of a repair in Fetch requests. Apache Kafka uses it to copy a replica to another log directory.
 pub const REPAIR_REPLICA_ID: i32 = -3;

@@ -18,7 +18,7 @@ use ottla_storage::{Blocking, Log, ReadError};
 
 use super::RepairCounts;
 use super::latest_values::{LatestValues, first_timestamp_ms};
-use super::sources::{Batches, Found, Local, Sources};
+use super::sources::{Batches, Found, Local, Sources, offsets_of};
 
 /// Maximum number of steps of one search for the end of missing offsets. A replica that does not report the end of its damage needs
 /// one for each offset. The next round continues the search.
@@ -488,10 +488,6 @@ impl Round<'_> {
         }
         Ok(copy.next_offset.max(rewrite.next_offset()))
     }
-}
-
-pub(super) fn offsets_of(gap: &DamagedRange) -> Range<i64> {
-    gap.first_offset..gap.next_offset
 }
 
 pub(super) fn overlaps(a: &Range<i64>, b: &Range<i64>) -> bool {

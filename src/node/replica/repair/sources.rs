@@ -9,11 +9,9 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
-use ottla_storage::Log;
 use ottla_storage::batch::{AnyBatch, BatchHeader, HEADER_BYTES};
 use ottla_storage::names::FileKind;
-
-use super::round::offsets_of;
+use ottla_storage::{DamagedRange, Log};
 
 /// Another replica of the partition.
 #[derive(Clone, Copy, Debug)]
@@ -252,4 +250,8 @@ fn split_valid_batch(records: &mut Bytes) -> Option<(AnyBatch, Bytes)> {
     let batch = AnyBatch::parse(records).ok()?;
     let is_valid = batch.crc_is_valid(records.get(..batch.size_bytes())?);
     is_valid.then(|| (batch, records.split_to(batch.size_bytes())))
+}
+
+pub(super) fn offsets_of(gap: &DamagedRange) -> Range<i64> {
+    gap.first_offset..gap.next_offset
 }

@@ -10,6 +10,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{OFlag, PosixFadviseAdvice, posix_fadvise};
+use ottla_base::retry::is_transient;
 
 /// Size of a read. It is small, because ext4 blocks appends to a file during a direct read of that file.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
@@ -102,4 +103,9 @@ fn open_buffered(path: &Path) -> io::Result<File> {
     // `POSIX_FADV_DONTNEED` would also evict the pages that consumers use.
     let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_NOREUSE);
     Ok(file)
+}
+
+/// Returns whether an error shows that a file is unreadable, as opposed to a cancelled scrub or a lack of resources.
+pub(super) fn is_damage(error: &io::Error) -> bool {
+    error.kind() != ErrorKind::Interrupted && !is_transient(error)
 }

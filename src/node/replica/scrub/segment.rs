@@ -5,7 +5,6 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 
 use crc_fast::{CrcAlgorithm, Digest};
-use ottla_base::retry::is_transient;
 use ottla_storage::Log;
 use ottla_storage::batch::control::{self, EndTxn};
 use ottla_storage::batch::{AnyBatch, HEADER_BYTES, header};
@@ -15,15 +14,10 @@ use ottla_storage::names::FileKind;
 
 use super::FindingKind;
 use super::indexes::{Indexes, Transactions};
-use super::reader::{CHUNK_BYTES, DirectReader, Throttle};
+use super::reader::{CHUNK_BYTES, DirectReader, Throttle, is_damage};
 
 /// The findings in a segment. Each range extends from the first to the last affected offset.
 pub(super) type Findings = BTreeMap<FindingKind, Range<i64>>;
-
-/// Returns whether an error shows that a file is unreadable, as opposed to a cancelled scrub or a lack of resources.
-pub(super) fn is_damage(error: &io::Error) -> bool {
-    error.kind() != ErrorKind::Interrupted && !is_transient(error)
-}
 
 /// Reads a segment and its indexes. Stops at the first damaged batch. `appended_to` returns the current end offset of the
 /// segment. The result is meaningless if the segment is replaced or truncated in the meantime. Blocks.

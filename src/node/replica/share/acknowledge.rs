@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 
-use super::dead_letters::Cause;
-use super::offset_ranges::{DeliveryState, OffsetRange, Outcome};
+use super::offset_ranges::{Cause, DeliveryState, OffsetRange, Outcome};
 use super::records::{Records, discarded_state, released_state};
 use super::settings::ShareSettings;
 

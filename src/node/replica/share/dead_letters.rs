@@ -12,25 +12,9 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
-use super::offset_ranges::DeliveryState;
+use super::offset_ranges::{Cause, DeadLetterRange, DeliveryState};
 use super::records::Records;
 use crate::partition::Partition;
-
-/// Reason why a record goes to the dead-letter queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
-    Rejected,
-    DeliveryLimit,
-}
-
-/// Range of records for the dead-letter queue. Both offsets are inclusive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DeadLetterRange {
-    pub first_offset: i64,
-    pub last_offset: i64,
-    pub delivery_count: i16,
-    pub cause: Cause,
-}
 
 /// Records of one share partition for the dead-letter queue.
 pub struct DeadLetters {

@@ -6,7 +6,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::dead_letters::Cause;
+/// Range of records for the dead-letter queue. Both offsets are inclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeadLetterRange {
+    pub first_offset: i64,
+    pub last_offset: i64,
+    pub delivery_count: i16,
+    pub cause: Cause,
+}
+
+/// Reason why a record goes to the dead-letter queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Rejected,
+    DeliveryLimit,
+}
 
 /// Delivery state of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]

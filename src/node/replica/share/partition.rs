@@ -22,7 +22,7 @@ use tokio::time::sleep;
 
 use super::acknowledge::{AcknowledgedBatch, Refusal};
 use super::acquire::{AcquireRequest, AcquiredRecords, LogBatch};
-use super::dead_letters::{DeadLetterQueues, DeadLetterRange, DeadLetters};
+use super::dead_letters::{DeadLetterQueues, DeadLetters};
 use super::partitions::SharePartitions;
 use super::records::{Records, Write};
 use super::settings::ShareSettings;
@@ -30,6 +30,7 @@ use super::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates
 use crate::error::ReplicaError;
 use crate::partition::Partition;
 use crate::partition::purgatory::{Purgatory, Registration};
+use crate::share::offset_ranges::DeadLetterRange;
 
 /// How long a share partition without members waits for its write to the dead-letter queue. Retries can take minutes, and
 /// an administrator may meanwhile delete the group or change its offsets.

@@ -15,8 +15,7 @@
 //! Delivery is implemented in [`super::acquire`], acknowledgement in [`super::acknowledge`], and archiving with a
 //! dead-letter queue in [`super::dead_letters`].
 
-use super::dead_letters::{Cause, DeadLetterRange};
-use super::offset_ranges::{DeliveryState, OffsetRange, OffsetRanges, Outcome};
+use super::offset_ranges::{Cause, DeadLetterRange, DeliveryState, OffsetRange, OffsetRanges, Outcome};
 use super::settings::ShareSettings;
 use super::states::{ShareState, StateBatch};
 

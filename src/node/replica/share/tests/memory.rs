@@ -9,7 +9,8 @@ use ottla_base::ErrorCode;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::share::dead_letters::{DeadLetterQueues, DeadLetterRange, DeadLetters};
+use crate::share::dead_letters::{DeadLetterQueues, DeadLetters};
+use crate::share::offset_ranges::DeadLetterRange;
 use crate::share::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates, StateBatch};
 
 /// Stored state of one partition.

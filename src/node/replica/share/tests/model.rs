@@ -12,7 +12,7 @@ use proptest::prelude::*;
 
 use super::memory::Remembered;
 use super::*;
-use crate::share::dead_letters::DeadLetterRange;
+use crate::share::offset_ranges::DeadLetterRange;
 use crate::share::records::Write;
 use crate::share::states::ShareStateChange;
 
