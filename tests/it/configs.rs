@@ -442,7 +442,7 @@ fn keys_of_the_balancer_are_validated_and_shown_on_request() {
                 "{change:?}"
             );
         }
-        // The balancer would delete this marker at once, because the broker has no cordon.
+        // The balancer would delete this directive at once, because the broker has no cordon.
         assert_eq!(alter(&mut client, BROKER, "1", &[(OWNS, SET, "true")], true).0, 0);
         for name in ["", "1"] {
             assert_eq!(named_rate(&mut client, name), Some(("5".to_owned(), 3)));

@@ -1,4 +1,4 @@
-//! Tests of the throttle for the moves of the balancer. They write its markers and reassignments themselves.
+//! Tests of the throttle for the moves of the balancer. They write its directives and reassignments themselves.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::TopicIdPartition;
-use ottla_config::balancer::{Marker, MoveMarker};
+use ottla_config::balancer::{Directive, MoveDirective};
 
 use crate::cluster::{
     NO_RETENTION, controller_with, create_with, free_address, join_with, until, wait_until_led, write,
@@ -64,7 +64,7 @@ fn reassign(node: &Node, topic: &Topic) {
     );
 }
 
-/// Like [`reassign`], with the marker of the balancer and a throttle on broker 1.
+/// Like [`reassign`], with the directive of the balancer and a throttle on broker 1.
 fn start_move(node: &Node, topic: &Topic, rate: usize) {
     set_config(
         node,
@@ -78,7 +78,7 @@ fn start_move(node: &Node, topic: &Topic, rate: usize) {
         "leader.replication.throttled.replicas",
         "0:1",
     );
-    let marker = Marker::Move(MoveMarker {
+    let directive = Directive::Move(MoveDirective {
         partition: TopicIdPartition {
             topic_id: topic.id,
             partition: 0,
@@ -87,7 +87,7 @@ fn start_move(node: &Node, topic: &Topic, rate: usize) {
         throttled_leaders: Vec::new(),
         throttled_followers: Vec::new(),
     });
-    set_config(node, (BROKER, ""), &marker.to_string(), Marker::VALUE);
+    set_config(node, (BROKER, ""), &directive.to_string(), Directive::VALUE);
     reassign(node, topic);
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::balancer::{BalancerSettings, Marker, PREFIX, needs_confirmation};
+use ottla_config::balancer::{BalancerSettings, Directive, PREFIX, needs_confirmation};
 use ottla_metadata::Image;
 use ottla_metadata::image::{Broker, ConfigKind, ConfigResource, Partition};
 
@@ -23,18 +23,19 @@ pub fn has_work(image: &Image) -> bool {
     resources.any(|(resource, configs)| {
         let own = configs.range(PREFIX.to_owned()..);
         let mut own = own.take_while(|(name, _)| name.starts_with(PREFIX));
-        own.any(|(name, value)| match (Marker::parse(name), resource.parse()) {
+        own.any(|(name, value)| match (Directive::parse(name), resource.parse()) {
             // Only a running broker accepts changes of its configs.
-            (Some(Marker::OwnsRate(..) | Marker::OwnsCordon(_)), id) => {
+            (Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_)), id) => {
                 id.is_ok_and(|id| image.active_broker(id).is_some())
             }
-            (_, Ok(_)) | (Some(Marker::Paused | Marker::Maintenance(_) | Marker::Decommissioned(_)), _) => {
+            (_, Ok(_))
+            | (Some(Directive::Paused | Directive::Maintenance(_) | Directive::Decommissioned(_)), _) => {
                 false
             }
-            // The driver deletes this marker once no key needs a confirmation.
-            (Some(Marker::Unconfirmed), _) => !configs.keys().any(|name| needs_confirmation(name)),
-            // The marker stays until the broker returns or loses the replica.
-            (Some(Marker::DirMove(moved, id)), _) => {
+            // The driver deletes this directive once no key needs a confirmation.
+            (Some(Directive::Unconfirmed), _) => !configs.keys().any(|name| needs_confirmation(name)),
+            // The directive stays until the broker returns or loses the replica.
+            (Some(Directive::DirMove(moved, id)), _) => {
                 let topic = image.topics.by_id(moved.topic_id);
                 let partition = topic.and_then(|topic| topic.partitions.get(&moved.partition));
                 image.active_broker(id).is_some() || partition.is_none_or(|one| !one.replicas.contains(&id))
@@ -75,9 +76,9 @@ impl Triggers {
             .keys()
             .for_each(|id| watch(ConfigResource::broker(*id), &BROKER_KEYS));
         let moved = configs.iter().filter_map(|(name, _)| {
-            let moved = match Marker::parse(name)? {
-                Marker::Move(marker) => marker.partition,
-                Marker::DirMove(partition, _) => partition,
+            let moved = match Directive::parse(name)? {
+                Directive::Move(directive) => directive.partition,
+                Directive::DirMove(partition, _) => partition,
                 _ => return None,
             };
             Some((image.topics.by_id(moved.topic_id)?, moved.partition))
@@ -85,7 +86,7 @@ impl Triggers {
         let mut previous = None;
         for (topic, index) in moved {
             moving.extend(topic.partitions.get(&index).cloned());
-            // The markers are sorted by topic.
+            // The directives are sorted by topic.
             if previous.replace(topic.id) != Some(topic.id) {
                 watch(ConfigResource::topic(&*topic.name), &TOPIC_KEYS);
             }

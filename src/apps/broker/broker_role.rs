@@ -74,7 +74,7 @@ impl Joining {
         ))
     }
 
-    /// Stops replication. Returns the broker epoch for the clean-shutdown marker.
+    /// Stops replication. Returns the broker epoch for the clean-shutdown file.
     pub fn end(self) -> i64 {
         if let Some(replication) = &self.replication {
             replication.stop();

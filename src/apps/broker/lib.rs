@@ -291,7 +291,7 @@ impl Broker {
         }
     }
 
-    /// Stops the node cleanly: drains the client connections, flushes all logs and writes the clean-shutdown markers.
+    /// Stops the node cleanly: drains the client connections, flushes all logs and writes the clean-shutdown files.
     pub async fn close(mut self) {
         self.key_watch.abort();
         if let Some(tier) = &self.tier {

@@ -9,7 +9,7 @@ use tracing::error;
 use super::{Broker, BrokerError};
 
 impl Broker {
-    /// Stops the node as if its process had been killed: no controlled shutdown, no flush and no clean-shutdown marker.
+    /// Stops the node as if its process had been killed: no controlled shutdown, no flush and no clean-shutdown file.
     /// The caller must then drop the runtime, which ends the remaining tasks.
     pub async fn abort(self) {
         drop(self.server);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ottla_client::{Client, ClientError, join};
-use ottla_client_operations::balancer::{self, Marker};
+use ottla_client_operations::balancer::{self, Directive};
 use ottla_client_operations::cluster;
 use ottla_client_operations::groups::duration_text;
 use ottla_client_operations::health::{Health, State};
@@ -237,14 +237,14 @@ async fn info(client: &Client, output: Output) -> Result<(), CommandError> {
 
 async fn brokers(client: &Client, output: Output) -> Result<(), CommandError> {
     let nodes = client.describe_nodes(true).await?;
-    let markers = balancer::read_markers(client).await?;
+    let directives = balancer::read_directives(client).await?;
     let marks = |id| {
         let all = [
-            (Marker::Maintenance(id), "maintenance"),
-            (Marker::Drain(id), "draining"),
+            (Directive::Maintenance(id), "maintenance"),
+            (Directive::Drain(id), "draining"),
         ];
         all.into_iter()
-            .filter_map(|(marker, name)| markers.contains(&marker).then_some(name))
+            .filter_map(|(directive, name)| directives.contains(&directive).then_some(name))
     };
     let brokers = nodes.into_iter().map(|(node, fenced)| Broker {
         marks: marks(node.id).collect(),

@@ -1,6 +1,6 @@
 //! `ottla serve`: runs a node until it receives a signal.
 //!
-//! SIGTERM, SIGINT and SIGHUP start a clean shutdown: the node flushes its logs, writes the clean-shutdown markers and
+//! SIGTERM, SIGINT and SIGHUP start a clean shutdown: the node flushes its logs, writes the clean-shutdown files and
 //! notifies clients. Only a further SIGINT aborts the shutdown, because stop scripts and supervisors send SIGTERM
 //! repeatedly.
 

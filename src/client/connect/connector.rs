@@ -68,14 +68,14 @@ pub enum State {
 pub struct Status {
     /// Effective state: `Failed` if any task has failed, although Connect then reports the connector as running.
     pub state: State,
-    pub connector: Instance,
+    pub connector: InstanceStatus,
     /// Tasks by id.
-    pub tasks: BTreeMap<u32, Instance>,
+    pub tasks: BTreeMap<u32, InstanceStatus>,
 }
 
 /// A connector instance or a task on a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Instance {
+pub struct InstanceStatus {
     pub state: State,
     /// `HOST:PORT` of the worker.
     pub worker: Option<String>,
@@ -178,7 +178,7 @@ fn integer(value: &Value) -> Option<i64> {
 
 impl Status {
     /// Returns the connector instance, which has no id, followed by the tasks.
-    pub fn instances(&self) -> impl Iterator<Item = (Option<u32>, &Instance)> {
+    pub fn instances(&self) -> impl Iterator<Item = (Option<u32>, &InstanceStatus)> {
         let tasks = self.tasks.iter().map(|(id, task)| (Some(*id), task));
         once((None, &self.connector)).chain(tasks)
     }
@@ -191,7 +191,7 @@ impl Status {
         failed.find_map(|(_, instance)| instance.causes.first())
     }
 
-    pub(crate) fn new(connector: Instance) -> Self {
+    pub(crate) fn new(connector: InstanceStatus) -> Self {
         Self {
             state: connector.state,
             connector,
@@ -199,7 +199,7 @@ impl Status {
         }
     }
 
-    pub(crate) fn add_task(&mut self, id: u32, task: Instance) {
+    pub(crate) fn add_task(&mut self, id: u32, task: InstanceStatus) {
         if task.state == State::Failed {
             self.state = State::Failed;
         }
@@ -212,7 +212,7 @@ impl RawConnector {
         let RawInfo { config, kind } = self.info;
         let mut secrets = Secrets::default();
         secrets.add_settings(&config, password_keys);
-        let instance = |raw: RawInstance| Instance {
+        let instance = |raw: RawInstance| InstanceStatus {
             state: raw.state,
             worker: raw.worker_id,
             causes: causes(&secrets.mask(&raw.trace.unwrap_or_default())),

@@ -30,7 +30,7 @@ mod trace;
 use std::collections::BTreeMap;
 
 pub use client::{Action, Connect};
-pub use connector::{Connector, ConnectorType, Instance, Offset, State, Status, names_topics};
+pub use connector::{Connector, ConnectorType, InstanceStatus, Offset, State, Status, names_topics};
 pub use edit::{Change, Field, Validation};
 pub use error::ConnectError;
 pub use plugin::{Definition, Plugin};

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::trace::{Cause, causes};
-use crate::{Instance, State, Status};
+use crate::{InstanceStatus, State, Status};
 
 /// Estimated memory of an entry in addition to its texts.
 const ENTRY_BYTES: usize = 256;
@@ -56,7 +56,7 @@ enum Subject {
 
 struct Entry {
     /// `None` for a topic.
-    instance: Option<Instance>,
+    instance: Option<InstanceStatus>,
     generation: i32,
     size_bytes: usize,
 }
@@ -133,16 +133,16 @@ impl RawValue {
     /// After a rebalance, the previous worker can write `UNASSIGNED` after the new worker has written `RUNNING`.
     fn is_stale(&self, previous: &Entry) -> bool {
         let runs_elsewhere =
-            |instance: &Instance| instance.state == State::Running && instance.worker != self.worker_id;
+            |instance: &InstanceStatus| instance.state == State::Running && instance.worker != self.worker_id;
         self.state == State::Unassigned
             && self.generation <= previous.generation
             && previous.instance.as_ref().is_some_and(runs_elsewhere)
     }
 
-    fn into_instance(self) -> Instance {
+    fn into_instance(self) -> InstanceStatus {
         let mut causes = causes(&self.trace.unwrap_or_default());
         causes.iter_mut().for_each(Cause::remove_messages);
-        Instance {
+        InstanceStatus {
             state: self.state,
             worker: self.worker_id,
             causes,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 pub use ottla_activity::{
-    Application, Cause, Hint, HintKind, Instance, Metric, Query, Range, Reads, Rebalance, Refusal, Report,
-    Series, SeriesName, Telemetry, Writes,
+    Application, Cause, ClientInstance, Hint, HintKind, Metric, Query, Range, Reads, Rebalance, Refusal,
+    Report, Series, SeriesName, Telemetry, Writes,
 };
 use ottla_activity::{GroupProgress, Subject, hints};
 use ottla_base::ErrorCode;

@@ -60,7 +60,7 @@ enum Target {
     Property,
 }
 
-fn target(keyword: &str) -> Option<Target> {
+fn subschema_target(keyword: &str) -> Option<Target> {
     Some(match keyword {
         "allOf" | "anyOf" | "oneOf" | "not" | "if" | "then" | "else" | "dependencies"
         | "dependentSchemas" => Target::Value,
@@ -142,7 +142,9 @@ impl JsonSchema {
         }
         let members = || value.as_object().into_iter().flatten();
         for (keyword, argument) in keywords() {
-            let Some(target) = target(keyword) else { continue };
+            let Some(target) = subschema_target(keyword) else {
+                continue;
+            };
             let subschemas: Vec<(&str, &Value)> = match (target, argument) {
                 // Iterate over the members, because a schema can list far more properties than the value has.
                 (Target::Property, _) => members()
@@ -268,7 +270,9 @@ impl Linker<'_> {
                     }
                     Value::Object(schemas)
                 }
-                (keyword, _) if target(keyword).is_some() => self.link(argument, document, depth + 1)?,
+                (keyword, _) if subschema_target(keyword).is_some() => {
+                    self.link(argument, document, depth + 1)?
+                }
                 _ => argument.clone(),
             };
             linked.insert(keyword.clone(), argument);

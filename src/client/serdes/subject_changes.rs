@@ -112,7 +112,7 @@ struct Verdict {
 }
 
 #[derive(Deserialize)]
-struct Refusal {
+struct ErrorBody {
     message: String,
 }
 
@@ -185,7 +185,7 @@ impl Registry {
             .send_once(method, path, json.unwrap_or_default().into())
             .await;
         let (status, body) = response.map_err(unavailable)?;
-        let message = || match serde_json::from_slice::<Refusal>(&body) {
+        let message = || match serde_json::from_slice::<ErrorBody>(&body) {
             Ok(refusal) => refusal.message,
             Err(_) => status.to_string(),
         };

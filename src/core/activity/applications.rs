@@ -25,7 +25,7 @@ pub struct Application {
     pub first_seen_ms: i64,
     pub last_seen_ms: i64,
     /// The connected instances and the latest others, at most 100.
-    pub instances: Vec<Instance>,
+    pub instances: Vec<ClientInstance>,
     pub open_connections: u64,
     /// Number of connections, including closed ones.
     pub connections: u64,
@@ -51,7 +51,7 @@ pub struct Application {
 
 /// One client of an application.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Instance {
+pub struct ClientInstance {
     /// The client id with its trailing number or UUID.
     pub client_id: String,
     pub host: IpAddr,

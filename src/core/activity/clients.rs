@@ -14,7 +14,7 @@ use self::table::Table;
 use crate::applications::{INSTANCES_MAX, application_id};
 use crate::counters::Counts;
 use crate::usage::UsageTable;
-use crate::{Application, ConnectionCounters, Instance, PrincipalUsage, shorten, shortened};
+use crate::{Application, ClientInstance, ConnectionCounters, PrincipalUsage, shorten, shortened};
 
 /// Maximum number of groups in [`Traffic`].
 const ACTIVE_GROUPS_MAX: usize = 10_000;
@@ -36,7 +36,7 @@ pub struct Clients {
 struct Connection {
     principal: String,
     application_id: String,
-    instance: Instance,
+    instance: ClientInstance,
     counters: Arc<ConnectionCounters>,
 }
 
@@ -64,7 +64,7 @@ impl Clients {
     pub fn open(
         &mut self,
         principal: &str,
-        mut instance: Instance,
+        mut instance: ClientInstance,
         now_ms: i64,
     ) -> (u64, Arc<ConnectionCounters>) {
         shorten(&mut instance.client_id);

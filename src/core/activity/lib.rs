@@ -21,7 +21,7 @@ mod report;
 mod telemetry;
 mod usage;
 
-pub use applications::{Application, Instance, Reads, Writes, application_id};
+pub use applications::{Application, ClientInstance, Reads, Writes, application_id};
 pub use clients::{Clients, Totals, Traffic};
 pub use counters::{ClientFlags, ConnectionCounters};
 pub use hints::{Hint, HintKind, hints};

@@ -1,7 +1,7 @@
 //! The balancer's output: requests of the Admin API.
 
 use ottla_base::TopicPartition;
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 
 /// One step of a round. The driver executes the actions in order, and abandons the round when one fails. An error of a single
 /// partition is not a failure of the action.
@@ -63,8 +63,8 @@ impl ConfigChange {
         }
     }
 
-    pub(crate) fn mark(marker: &Marker) -> Self {
-        Self::set(marker, Marker::VALUE)
+    pub(crate) fn mark(directive: &Directive) -> Self {
+        Self::set(directive, Directive::VALUE)
     }
 
     pub(crate) fn delete(name: impl ToString) -> Self {

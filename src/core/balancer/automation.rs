@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ottla_config::balancer::{Automation, Marker};
+use ottla_config::balancer::{Automation, Directive};
 
 use crate::planner::model::{LEADER_GOALS, Model, Node, REPLICA_GOALS, REPLICAS};
 use crate::planner::obstacles::Obstacle;
@@ -103,7 +103,7 @@ impl Triggers {
     }
 
     /// Returns the requests that are due. They outlast their triggers, so balancing continues down to the tolerance.
-    pub fn requests(&self, model: &Model<'_>) -> Vec<Marker> {
+    pub fn requests(&self, model: &Model<'_>) -> Vec<Directive> {
         let settings = &model.cluster.settings;
         let is_due = |kind, condition, delay_ms| {
             settings.auto.contains(&kind) && self.duration_ms(condition) >= Some(delay_ms)
@@ -115,29 +115,29 @@ impl Triggers {
             .clone()
             .any(|id| is_due(Automation::NewBrokers, Condition::Empty(id), FILL_DELAY_MS))
         {
-            requests.extend(empty.map(Marker::Fill));
+            requests.extend(empty.map(Directive::Fill));
         }
         // A peak of a few hours is not worth a copy. The delay also keeps the cooldown of an earlier driver.
         if is_due(Automation::Load, Condition::UnevenReplicas, settings.cooldown_ms) {
-            requests.push(Marker::Rebalance);
+            requests.push(Directive::Balance);
         }
         if is_due(Automation::Leaders, Condition::UnevenLeaders, LEADERS_DELAY_MS) {
-            requests.push(Marker::RebalanceLeaders);
+            requests.push(Directive::BalanceLeaders);
         }
-        requests.retain(|marker| !model.cluster.markers.contains(marker));
+        requests.retain(|directive| !model.cluster.directives.contains(directive));
         requests
     }
 
     /// Returns why racks, load and leaders have to wait for a broker.
     pub fn reason_to_wait(&self, model: &Model<'_>) -> Option<Obstacle> {
-        let markers = &model.cluster.markers;
-        let in_maintenance = markers.iter().find_map(|marker| match marker {
-            Marker::Maintenance(id) => Some(format!("Node {id} is in maintenance.")),
+        let directives = &model.cluster.directives;
+        let in_maintenance = directives.iter().find_map(|directive| match directive {
+            Directive::Maintenance(id) => Some(format!("Node {id} is in maintenance.")),
             _ => None,
         });
         let may_return = |node: &&Node<'_>| {
             node.is_fenced()
-                && (node.has_replicas || markers.contains(&Marker::Fill(node.id)))
+                && (node.has_replicas || directives.contains(&Directive::Fill(node.id)))
                 && self.fenced_ms(node.id) < model.cluster.settings.repair_delay_ms
         };
         let offline = model.nodes.iter().find(may_return).map(|node| {

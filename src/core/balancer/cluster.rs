@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::Uuid;
-use ottla_config::balancer::{BalancerSettings, Marker};
+use ottla_config::balancer::{BalancerSettings, Directive};
 
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
@@ -11,8 +11,8 @@ pub struct Cluster {
     pub brokers: BTreeMap<i32, Broker>,
     /// All topics, including internal ones.
     pub topics: Vec<Topic>,
-    /// The markers among the cluster-wide defaults, without maintenance that has expired.
-    pub markers: BTreeSet<Marker>,
+    /// The directives among the cluster-wide defaults, without maintenance that has expired.
+    pub directives: BTreeSet<Directive>,
     pub settings: BalancerSettings,
     /// The other cluster-wide dynamic defaults. The balancer does not override a throttle rate among them.
     pub defaults: BTreeMap<String, String>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 
 use crate::{Broker, Cluster, ConfigChange};
 
@@ -14,8 +14,8 @@ pub(crate) fn changes(cluster: &Cluster, id: i32, broker: &Broker, is_lifted: bo
     let Some(configs) = &broker.configs else {
         return Vec::new();
     };
-    let owned = configs.keys().filter_map(|name| match Marker::parse(name)? {
-        Marker::OwnsCordon(path) => Some(path),
+    let owned = configs.keys().filter_map(|name| match Directive::parse(name)? {
+        Directive::OwnsCordon(path) => Some(path),
         _ => None,
     });
     let owned: BTreeSet<String> = owned.collect();
@@ -33,15 +33,15 @@ pub(crate) fn changes(cluster: &Cluster, id: i32, broker: &Broker, is_lifted: bo
     if (wanted == owned && is_complete) || broker.dirs.is_empty() {
         return Vec::new();
     }
-    let marker = |path: &String| Marker::OwnsCordon(path.clone());
+    let directive = |path: &String| Directive::OwnsCordon(path.clone());
     let mut changes: Vec<_> = owned
         .difference(&wanted)
-        .map(|path| ConfigChange::delete(marker(path)))
+        .map(|path| ConfigChange::delete(directive(path)))
         .collect();
     changes.extend(
         wanted
             .difference(&owned)
-            .map(|path| ConfigChange::mark(&marker(path))),
+            .map(|path| ConfigChange::mark(&directive(path))),
     );
     let paths: Vec<&str> = foreign
         .into_iter()
@@ -57,7 +57,7 @@ pub(crate) fn changes(cluster: &Cluster, id: i32, broker: &Broker, is_lifted: bo
 
 /// Returns the entries that the balancer adds to the `foreign` ones.
 fn wanted(cluster: &Cluster, id: i32, broker: &Broker, foreign: &[&str], is_unset: bool) -> BTreeSet<String> {
-    let drains_broker = cluster.markers.contains(&Marker::Drain(id));
+    let drains_broker = cluster.directives.contains(&Directive::Drain(id));
     if !cluster.supports_cordon || foreign.contains(&ALL) {
         return BTreeSet::new();
     }
@@ -69,8 +69,12 @@ fn wanted(cluster: &Cluster, id: i32, broker: &Broker, foreign: &[&str], is_unse
         return BTreeSet::new();
     }
     let dirs = broker.dirs.iter();
-    let draining =
-        dirs.filter(|dir| drains_broker || cluster.markers.contains(&Marker::DrainDir(id, dir.path.clone())));
+    let draining = dirs.filter(|dir| {
+        drains_broker
+            || cluster
+                .directives
+                .contains(&Directive::DrainDir(id, dir.path.clone()))
+    });
     draining
         .map(|dir| dir.cordon_path().to_owned())
         .filter(|path| !foreign.contains(&path.as_str()))

@@ -9,8 +9,8 @@
 //!                          |  ownership, throttles, cordons: the configs around them
 //! ```
 //!
-//! The balancer stores no plan. Requests and the changes that it owns are markers in the cluster's configs
-//! ([`ottla_config::balancer::Marker`]), so any process can continue the work of another one.
+//! The balancer stores no plan. Requests and the changes that it owns are directives in the cluster's configs
+//! ([`ottla_config::balancer::Directive`]), so any process can continue the work of another one.
 //!
 //! Reading order: `cluster`, `action` and `status` (input and output), `round`, `automation`, `planner`, `admission`, `running`,
 //! `ownership`, `throttles`, `cordons`, `history` and `growth`. `sim_tests` lists the invariants.

@@ -1,16 +1,16 @@
-//! The moves that the balancer has started, according to its markers. It changes no others.
+//! The moves that the balancer has started, according to its directives. It changes no others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::TopicIdPartition;
-use ottla_config::balancer::{Marker, MoveMarker};
+use ottla_config::balancer::{Directive, MoveDirective};
 
 use crate::Cluster;
 use crate::planner::model::{Model, Part};
 
 pub(crate) struct Ownership<'a> {
-    all: &'a BTreeSet<Marker>,
-    reassignments: BTreeMap<TopicIdPartition, Vec<&'a MoveMarker>>,
+    all: &'a BTreeSet<Directive>,
+    reassignments: BTreeMap<TopicIdPartition, Vec<&'a MoveDirective>>,
     /// Brokers on which a partition moves between log directories.
     dir_moves: BTreeMap<TopicIdPartition, Vec<i32>>,
 }
@@ -18,18 +18,18 @@ pub(crate) struct Ownership<'a> {
 impl<'a> Ownership<'a> {
     pub fn of(cluster: &'a Cluster) -> Self {
         let mut ownership = Self {
-            all: &cluster.markers,
+            all: &cluster.directives,
             reassignments: BTreeMap::new(),
             dir_moves: BTreeMap::new(),
         };
-        for marker in &cluster.markers {
-            match marker {
-                Marker::Move(marker) => ownership
+        for directive in &cluster.directives {
+            match directive {
+                Directive::Move(directive) => ownership
                     .reassignments
-                    .entry(marker.partition)
+                    .entry(directive.partition)
                     .or_default()
-                    .push(marker),
-                Marker::DirMove(partition, broker) => {
+                    .push(directive),
+                Directive::DirMove(partition, broker) => {
                     ownership.dir_moves.entry(*partition).or_default().push(*broker)
                 }
                 _ => {}
@@ -42,12 +42,12 @@ impl<'a> Ownership<'a> {
         !self.reassignments.is_empty() || !self.dir_moves.is_empty()
     }
 
-    /// Returns whether a marker names the partition, even if its move has ended.
+    /// Returns whether a directive names the partition, even if its move has ended.
     fn is_marked(&self, partition: TopicIdPartition) -> bool {
         self.reassignments.contains_key(&partition) || self.dir_moves.contains_key(&partition)
     }
 
-    /// Returns whether the markers of an earlier move have to be deleted first. An observation without them includes the
+    /// Returns whether the directives of an earlier move have to be deleted first. An observation without them includes the
     /// outcome of that move. A move on an offline broker must not delay a repair.
     pub fn awaits_cleanup(&self, part: &Part<'_>) -> bool {
         let mut brokers = self.dir_moves.get(&part.id()).into_iter().flatten();
@@ -55,14 +55,14 @@ impl<'a> Ownership<'a> {
             || brokers.any(|broker| part.replica(*broker).is_none_or(|replica| !replica.is_offline))
     }
 
-    pub fn markers(&self, partition: TopicIdPartition) -> &[&'a MoveMarker] {
+    pub fn directives(&self, partition: TopicIdPartition) -> &[&'a MoveDirective] {
         self.reassignments.get(&partition).map_or(&[], Vec::as_slice)
     }
 
     /// A reassignment whose target another tool has replaced is no longer the balancer's.
     pub fn owns_reassignment(&self, part: &Part<'_>) -> bool {
-        let mut markers = self.markers(part.id()).iter();
-        part.current.is_reassigning() && markers.any(|marker| marker.target == part.current.target())
+        let mut directives = self.directives(part.id()).iter();
+        part.current.is_reassigning() && directives.any(|directive| directive.target == part.current.target())
     }
 
     pub fn owns_dir_move(&self, part: &Part<'_>, broker: i32) -> bool {
@@ -80,10 +80,10 @@ impl<'a> Ownership<'a> {
             && dir_moves.all(|replica| self.owns_dir_move(part, replica.broker))
     }
 
-    /// Returns the markers whose moves have ended or never started.
+    /// Returns the directives whose moves have ended or never started.
     ///
-    /// The marker of a replaced reassignment stays until that one ends, because its tool may rely on the same throttled replicas.
-    pub fn ended(&self, model: &Model<'_>) -> BTreeSet<&'a Marker> {
+    /// The directive of a replaced reassignment stays until that one ends, because its tool may rely on the same throttled replicas.
+    pub fn ended(&self, model: &Model<'_>) -> BTreeSet<&'a Directive> {
         let (mut reassigning, mut dir_moves) = (BTreeSet::new(), BTreeSet::new());
         let parts = model
             .parts
@@ -100,9 +100,9 @@ impl<'a> Ownership<'a> {
                 );
             }
         }
-        let has_ended = |marker: &&Marker| match marker {
-            Marker::Move(marker) => !reassigning.contains(&marker.partition),
-            Marker::DirMove(partition, broker) => !dir_moves.contains(&(*partition, *broker)),
+        let has_ended = |directive: &&Directive| match directive {
+            Directive::Move(directive) => !reassigning.contains(&directive.partition),
+            Directive::DirMove(partition, broker) => !dir_moves.contains(&(*partition, *broker)),
             _ => false,
         };
         self.all.iter().filter(has_ended).collect()

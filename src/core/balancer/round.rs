@@ -1,11 +1,11 @@
 //! One round of the balancer: from an observation of the cluster to the next actions.
 //!
-//! The order of the actions makes a round safe to interrupt: a marker is written before the changes that it records, and
+//! The order of the actions makes a round safe to interrupt: a directive is written before the changes that it records, and
 //! deleted after they have been undone.
 
 use std::collections::BTreeSet;
 
-use ottla_config::balancer::{Automation, Marker, PREFIX, needs_confirmation};
+use ottla_config::balancer::{Automation, Directive, PREFIX, needs_confirmation};
 
 use crate::admission::admit;
 use crate::automation::Triggers;
@@ -29,7 +29,7 @@ pub struct Balancer {
     history: History,
 }
 
-/// Result of one observation of the cluster.
+/// The actions that the balancer has decided on in one round, and its status.
 #[derive(Clone, Debug, Default)]
 pub struct Round {
     pub actions: Vec<Action>,
@@ -50,12 +50,12 @@ enum Mode {
 struct Decisions {
     cancellations: Cancellations,
     started: Vec<(usize, Move)>,
-    new_requests: Vec<Marker>,
+    new_requests: Vec<Directive>,
     /// Names of configs.
     finished_requests: Vec<String>,
 }
 
-/// Plans the requests in [`Cluster::markers`], regardless of pauses and of `auto`. For a preview, the caller adds the markers
+/// Plans the requests in [`Cluster::directives`], regardless of pauses and of `auto`. For a preview, the caller adds the directives
 /// that it is about to write, and any hypothetical brokers.
 pub fn plan(cluster: &Cluster) -> Plan {
     let ownership = Ownership::of(cluster);
@@ -123,7 +123,7 @@ impl Balancer {
             decisions.finished_requests = all_requests(cluster);
         } else {
             (moves, decisions.new_requests) = self.plan_round(&mut planner, &ownership, &running);
-            if !cluster.markers.contains(&Marker::Paused) {
+            if !cluster.directives.contains(&Directive::Paused) {
                 decisions.started = admit(&mut planner, &moves, &running, &ownership, &self.history);
             } else if let Some((_, first)) = moves.first() {
                 let message = "The balancer is paused. `ottla balance resume` continues.";
@@ -176,7 +176,7 @@ impl Balancer {
         planner: &mut Planner<'_>,
         ownership: &Ownership<'_>,
         running: &Running,
-    ) -> (Vec<(usize, Move)>, Vec<Marker>) {
+    ) -> (Vec<(usize, Move)>, Vec<Directive>) {
         let cluster = planner.model.cluster;
         let mut scope = Scope::requested(cluster);
         let has_request = scope.has_optional_work();
@@ -232,14 +232,14 @@ fn actions(
 ) -> Vec<Action> {
     let (model, cluster) = (&planner.model, planner.model.cluster);
     let ended = ownership.ended(model);
-    let (markers, starts) = start(model, &decisions.started);
+    let (directives, starts) = start(model, &decisions.started);
     let mut defaults: Vec<_> = ended.iter().map(ConfigChange::delete).collect();
     defaults.extend(decisions.finished_requests.iter().map(ConfigChange::delete));
     defaults.extend(
         decisions
             .new_requests
             .iter()
-            .chain(&markers)
+            .chain(&directives)
             .map(ConfigChange::mark),
     );
     // Kafka's tool clears the lists of a topic when its own reassignment is verified.
@@ -247,8 +247,10 @@ fn actions(
         .parts
         .iter()
         .filter(|part| ownership.has_moves() && ownership.owns_reassignment(part));
-    let running = own.flat_map(|part| ownership.markers(part.id()));
-    let running: Vec<Marker> = running.map(|marker| Marker::Move((*marker).clone())).collect();
+    let running = own.flat_map(|part| ownership.directives(part.id()));
+    let running: Vec<Directive> = running
+        .map(|directive| Directive::Move((*directive).clone()))
+        .collect();
     let alter_rates = |id: &i32| Action::AlterBroker(*id, rates.changes(cluster, *id));
     let (involved, others): (Vec<i32>, Vec<i32>) =
         cluster.brokers.keys().partition(|id| rates.involves(**id));
@@ -257,7 +259,7 @@ fn actions(
         Action::MoveToDirs(decisions.cancellations.dir_moves),
         throttles::remove_entries(cluster, ended.iter().copied()),
         Action::AlterDefaults(defaults),
-        throttles::add_entries(cluster, markers.iter().chain(&running)),
+        throttles::add_entries(cluster, directives.iter().chain(&running)),
     ];
     actions.extend(involved.iter().map(alter_rates));
     actions.extend(starts);
@@ -266,11 +268,11 @@ fn actions(
     let has_stopped = |id: &i32| {
         let is_kept = decisions
             .finished_requests
-            .contains(&Marker::Drain(*id).to_string())
-            || cluster.markers.contains(&Marker::Maintenance(*id));
+            .contains(&Directive::Drain(*id).to_string())
+            || cluster.directives.contains(&Directive::Maintenance(*id));
         !is_kept && cluster.brokers.get(id).is_some_and(|broker| broker.is_fenced)
     };
-    // The marker is not deleted here: the broker may have returned by then. Ottla's controller deletes it when it unregisters the broker.
+    // The directive is not deleted here: the broker may have returned by then. Ottla's controller deletes it when it unregisters the broker.
     actions.extend(drained_brokers(model).filter(has_stopped).map(Action::Unregister));
     for (id, broker) in &cluster.brokers {
         let changes = cordons::changes(cluster, *id, broker, planner.uncordoned.contains(id));
@@ -280,20 +282,20 @@ fn actions(
     actions
 }
 
-/// Returns the markers of the moves, and the actions that start them.
-fn start(model: &Model<'_>, started: &[(usize, Move)]) -> (Vec<Marker>, [Action; 3]) {
-    let (mut markers, mut dirs, mut reassignments, mut elections) =
+/// Returns the directives of the moves, and the actions that start them.
+fn start(model: &Model<'_>, started: &[(usize, Move)]) -> (Vec<Directive>, [Action; 3]) {
+    let (mut directives, mut dirs, mut reassignments, mut elections) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for (part, change) in started {
         let part = &model.parts[*part];
-        markers.extend(
+        directives.extend(
             change
                 .dir_moves()
-                .map(|broker| Marker::DirMove(part.id(), broker)),
+                .map(|broker| Directive::DirMove(part.id(), broker)),
         );
         // A new order of the same replicas takes effect at once.
         if change.added().next().is_some() || change.to.len() < change.from.len() {
-            markers.push(Marker::Move(throttles::marker(part, change)));
+            directives.push(Directive::Move(throttles::directive(part, change)));
         }
         dirs.extend(change.dirs.iter().map(|(broker, path)| DirChange {
             partition: part.name(),
@@ -316,65 +318,70 @@ fn start(model: &Model<'_>, started: &[(usize, Move)]) -> (Vec<Marker>, [Action;
         Action::Reassign(reassignments),
         Action::Elect(elections),
     ];
-    (markers, actions)
+    (directives, actions)
 }
 
-/// Returns the names of the markers whose work is done. `is_quiet` is true if no move is planned or running.
+/// Returns the names of the directives whose work is done. `is_quiet` is true if no move is planned or running.
 fn finished_requests(planner: &Planner<'_>, is_quiet: bool) -> Vec<String> {
     let model = &planner.model;
-    let markers = &model.cluster.markers;
+    let directives = &model.cluster.directives;
     let is_finished =
-        |marker: &&Marker| match marker {
-            Marker::Rebalance | Marker::RebalanceLeaders | Marker::Fill(_) => {
+        |directive: &&Directive| match directive {
+            Directive::Balance | Directive::BalanceLeaders | Directive::Fill(_) => {
                 is_quiet && !planner.obstacles.blocks_this_or_lower(Cause::Racks)
             }
-            Marker::Limit(_) => is_quiet && planner.obstacles.is_empty(),
-            Marker::Unconfirmed => !model.cluster.defaults.keys().any(|name| needs_confirmation(name)),
-            Marker::Drain(id) => model.node(*id).is_none(),
+            Directive::Limit(_) => is_quiet && planner.obstacles.is_empty(),
+            Directive::Unconfirmed => !model.cluster.defaults.keys().any(|name| needs_confirmation(name)),
+            Directive::Drain(id) => model.node(*id).is_none(),
             // The operator has removed the directory from log.dirs, or the whole broker.
-            Marker::DrainDir(id, path) => model.cluster.brokers.get(id).is_none_or(|broker| {
+            Directive::DrainDir(id, path) => model.cluster.brokers.get(id).is_none_or(|broker| {
                 !broker.dirs.is_empty() && broker.dirs.iter().all(|dir| dir.path != *path)
             }),
-            Marker::RelaxRacks(id) => !markers
+            Directive::RelaxRacks(id) => !directives
                 .iter()
-                .any(|other| matches!(other, Marker::Drain(of) | Marker::DrainDir(of, _) if of == id)),
-            Marker::Replicas(topic, factor) => {
+                .any(|other| matches!(other, Directive::Drain(of) | Directive::DrainDir(of, _) if of == id)),
+            Directive::Replicas(topic, factor) => {
                 let topics = model.cluster.topics.iter().filter(|found| found.id == *topic);
                 let mut partitions = topics.flat_map(|topic| &topic.partitions);
                 partitions.all(|partition| partition.replicas.len() == *factor && !partition.is_reassigning())
             }
             _ => false,
         };
-    markers
+    directives
         .iter()
         .filter(is_finished)
-        .map(Marker::to_string)
+        .map(Directive::to_string)
         .collect()
 }
 
 /// Returns the names of all configs that make the balancer start moves, or that modify these requests.
 fn all_requests(cluster: &Cluster) -> Vec<String> {
-    let is_request = |marker: &&Marker| {
-        match marker {
-            Marker::Move(_) | Marker::DirMove(..) | Marker::Maintenance(_) | Marker::Decommissioned(_) => {
-                false
-            }
-            // Deleting this marker before the other keys would let the built-in driver execute them.
-            Marker::Unconfirmed => !cluster.defaults.keys().any(|name| needs_confirmation(name)),
+    let is_request = |directive: &&Directive| {
+        match directive {
+            Directive::Move(_)
+            | Directive::DirMove(..)
+            | Directive::Maintenance(_)
+            | Directive::Decommissioned(_) => false,
+            // Deleting this directive before the other keys would let the built-in driver execute them.
+            Directive::Unconfirmed => !cluster.defaults.keys().any(|name| needs_confirmation(name)),
             _ => true,
         }
     };
     let auto = format!("{PREFIX}auto");
     let is_enabled = !cluster.settings.auto.is_empty() || cluster.defaults.contains_key(&auto);
-    let markers = cluster.markers.iter().filter(is_request).map(Marker::to_string);
-    markers.chain(is_enabled.then_some(auto)).collect()
+    let directives = cluster
+        .directives
+        .iter()
+        .filter(is_request)
+        .map(Directive::to_string);
+    directives.chain(is_enabled.then_some(auto)).collect()
 }
 
 /// Reports the drained brokers that have stopped, but stay registered because they may be restarting.
 fn report_maintenance_of_drained(planner: &mut Planner<'_>) {
     let Planner { model, obstacles, .. } = planner;
     let is_kept = |id: &i32| {
-        model.cluster.markers.contains(&Marker::Maintenance(*id))
+        model.cluster.directives.contains(&Directive::Maintenance(*id))
             && model
                 .cluster
                 .brokers

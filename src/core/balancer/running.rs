@@ -152,7 +152,7 @@ fn is_full(model: &Model<'_>, broker: i32, log: Option<Log>) -> bool {
     dir.is_some_and(|dir| dir.is_full || !dir.is_below(DiskLimits::of(model.cluster).cancel, 0))
 }
 
-/// Derives the cause of a running reassignment, which its marker does not record.
+/// Derives the cause of a running reassignment, which its directive does not record.
 pub(crate) fn likely_cause(model: &Model<'_>, part: &Part<'_>) -> Cause {
     let removing = part.current.replicas.iter().filter(|replica| replica.is_removing);
     let causes = removing.map(|replica| match model.node(replica.broker) {

@@ -11,9 +11,9 @@ pub struct Status {
     pub plan: Plan,
     /// All reassignments and moves between log directories that are in progress.
     pub running: Vec<RunningMove>,
-    /// Brokers with a `drain` marker that have no replicas. The balancer unregisters them once they are fenced.
+    /// Brokers with a `drain` directive that have no replicas. The balancer unregisters them once they are fenced.
     pub drained_brokers: Vec<i32>,
-    /// Log directories with a `drain` marker that have no replicas, with their brokers.
+    /// Log directories with a `drain` directive that have no replicas, with their brokers.
     pub drained_dirs: Vec<(i32, String)>,
     /// Whether nothing is planned, blocked, moving or left to clean up. Drained brokers may still wait to be stopped.
     pub is_idle: bool,

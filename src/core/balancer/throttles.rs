@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::{TopicIdPartition, Uuid};
-use ottla_config::balancer::{Marker, MoveMarker};
+use ottla_config::balancer::{Directive, MoveDirective};
 
 use crate::ownership::Ownership;
 use crate::planner::Planner;
@@ -25,22 +25,22 @@ const TOPICS_NAMED_MAX: usize = 10;
 
 /// Returns the rate at which a broker copies at most.
 pub(crate) fn ceiling_bytes_per_s(cluster: &Cluster) -> u64 {
-    let limit = cluster.markers.iter().find_map(|marker| match marker {
-        Marker::Limit(rate) => Some(*rate),
+    let limit = cluster.directives.iter().find_map(|directive| match directive {
+        Directive::Limit(rate) => Some(*rate),
         _ => None,
     });
     limit.unwrap_or(cluster.settings.rate)
 }
 
-/// Returns the marker of a reassignment, with the entries that the lists of its topic lack.
-pub(crate) fn marker(part: &Part<'_>, change: &Move) -> MoveMarker {
+/// Returns the directive of a reassignment, with the entries that the lists of its topic lack.
+pub(crate) fn directive(part: &Part<'_>, change: &Move) -> MoveDirective {
     let [leaders, followers] = lists(part.topic);
     let is_copy = change.added().next().is_some();
     let lacks = |list: &str, broker: i32| {
         let entry = entry(change.partition, broker);
         is_copy && !entries(list).any(|listed| listed == "*" || listed == entry)
     };
-    MoveMarker {
+    MoveDirective {
         partition: part.id(),
         target: change.to.clone(),
         // Any current replica may become the leader.
@@ -57,9 +57,9 @@ pub(crate) fn marker(part: &Part<'_>, change: &Move) -> MoveMarker {
     }
 }
 
-/// Adds the entries of these markers that the lists of their topics lack.
-pub(crate) fn add_entries<'a>(cluster: &Cluster, markers: impl Iterator<Item = &'a Marker>) -> Action {
-    alter_lists(cluster, markers, |list, own| {
+/// Adds the entries of these directives that the lists of their topics lack.
+pub(crate) fn add_entries<'a>(cluster: &Cluster, directives: impl Iterator<Item = &'a Directive>) -> Action {
+    alter_lists(cluster, directives, |list, own| {
         let listed: BTreeSet<&str> = entries(list).collect();
         let missing: Vec<&str> = own
             .iter()
@@ -70,8 +70,11 @@ pub(crate) fn add_entries<'a>(cluster: &Cluster, markers: impl Iterator<Item = &
     })
 }
 
-pub(crate) fn remove_entries<'a>(cluster: &Cluster, markers: impl Iterator<Item = &'a Marker>) -> Action {
-    alter_lists(cluster, markers, |list, own| {
+pub(crate) fn remove_entries<'a>(
+    cluster: &Cluster,
+    directives: impl Iterator<Item = &'a Directive>,
+) -> Action {
+    alter_lists(cluster, directives, |list, own| {
         let (own, others): (Vec<&str>, Vec<&str>) = entries(list).partition(|entry| own.contains(*entry));
         match (own.is_empty(), others.is_empty()) {
             (true, _) => None,
@@ -81,13 +84,13 @@ pub(crate) fn remove_entries<'a>(cluster: &Cluster, markers: impl Iterator<Item 
     })
 }
 
-/// `operation` receives the value of a list and the markers' entries for it.
+/// `operation` receives the value of a list and the directives' entries for it.
 fn alter_lists<'a>(
     cluster: &Cluster,
-    markers: impl Iterator<Item = &'a Marker>,
+    directives: impl Iterator<Item = &'a Directive>,
     operation: impl Fn(&str, &BTreeSet<String>) -> Option<ConfigOperation>,
 ) -> Action {
-    let own = own_entries(markers);
+    let own = own_entries(directives);
     let topics = cluster.topics.iter().filter_map(|topic| {
         let lists = LISTS.into_iter().zip(lists(topic)).zip(own.get(&topic.id)?);
         let changes = lists.filter_map(|((name, list), own)| {
@@ -102,12 +105,12 @@ fn alter_lists<'a>(
     Action::AlterTopics(topics.collect())
 }
 
-fn own_entries<'a>(markers: impl Iterator<Item = &'a Marker>) -> BTreeMap<Uuid, [BTreeSet<String>; 2]> {
+fn own_entries<'a>(directives: impl Iterator<Item = &'a Directive>) -> BTreeMap<Uuid, [BTreeSet<String>; 2]> {
     let mut own: BTreeMap<Uuid, [BTreeSet<String>; 2]> = BTreeMap::new();
-    for marker in markers {
-        if let Marker::Move(marker) = marker {
-            let TopicIdPartition { topic_id, partition } = marker.partition;
-            let brokers = [&marker.throttled_leaders, &marker.throttled_followers];
+    for directive in directives {
+        if let Directive::Move(directive) = directive {
+            let TopicIdPartition { topic_id, partition } = directive.partition;
+            let brokers = [&directive.throttled_leaders, &directive.throttled_followers];
             for (list, brokers) in own.entry(topic_id).or_default().iter_mut().zip(brokers) {
                 list.extend(brokers.iter().map(|broker| entry(partition, *broker)));
             }
@@ -118,7 +121,7 @@ fn own_entries<'a>(markers: impl Iterator<Item = &'a Marker>) -> BTreeMap<Uuid, 
 
 /// Names the topics with throttled replicas that are not the balancer's, because its rates apply to them too.
 pub(crate) fn warning(cluster: &Cluster) -> Option<String> {
-    let own = own_entries(cluster.markers.iter());
+    let own = own_entries(cluster.directives.iter());
     let is_foreign = |topic: &&Topic| {
         let is_own = |list: usize, entry| own.get(&topic.id).is_some_and(|own| own[list].contains(entry));
         let mut lists = lists(topic).into_iter().enumerate();
@@ -141,7 +144,7 @@ pub(crate) fn warning(cluster: &Cluster) -> Option<String> {
     })
 }
 
-/// Describes the effects of a new [`Marker::Limit`] that the operator may not expect. Each of `moves` has the replicas before
+/// Describes the effects of a new [`Directive::Limit`] that the operator may not expect. Each of `moves` has the replicas before
 /// and after it.
 pub fn rate_warnings<'a>(
     cluster: &Cluster,
@@ -155,8 +158,8 @@ pub fn rate_warnings<'a>(
             needed.extend(from.iter().map(|id| (*id, LEADER_RATE)));
         }
     }
-    let replaced = cluster.markers.iter().filter_map(|marker| match marker {
-        Marker::Limit(old) if *old != rate_bytes_per_s => Some(format!(
+    let replaced = cluster.directives.iter().filter_map(|directive| match directive {
+        Directive::Limit(old) if *old != rate_bytes_per_s => Some(format!(
             "The rate of {rate_bytes_per_s} bytes per second replaces that of {old} for all moves of the balancer, including running ones."
         )),
         _ => None,
@@ -274,7 +277,7 @@ impl Rates {
             return Vec::new();
         };
         // The next move may need a rate again, and Apache Kafka logs its whole configuration after each change.
-        let keeps_unused = !self.0.is_empty() && !cluster.markers.contains(&Marker::Drain(broker));
+        let keeps_unused = !self.0.is_empty() && !cluster.directives.contains(&Directive::Drain(broker));
         let mut changes = Vec::new();
         for key in [LEADER_RATE, FOLLOWER_RATE, DIR_RATE] {
             let own = own_rate(configs, key);
@@ -292,14 +295,14 @@ impl Rates {
                     )
                 }
             };
-            let marker = |rate| Marker::OwnsRate(key.to_owned(), rate);
-            let markers = configs.keys().filter_map(|name| Marker::parse(name));
-            let is_stale = |found: &Marker| matches!(found, Marker::OwnsRate(name, rate) if name == key && Some(*rate) != wanted);
-            changes.extend(markers.filter(is_stale).map(ConfigChange::delete));
+            let directive = |rate| Directive::OwnsRate(key.to_owned(), rate);
+            let directives = configs.keys().filter_map(|name| Directive::parse(name));
+            let is_stale = |found: &Directive| matches!(found, Directive::OwnsRate(name, rate) if name == key && Some(*rate) != wanted);
+            changes.extend(directives.filter(is_stale).map(ConfigChange::delete));
             match wanted {
                 _ if wanted == own => {}
                 Some(rate) => {
-                    changes.extend([ConfigChange::set(key, rate), ConfigChange::mark(&marker(rate))])
+                    changes.extend([ConfigChange::set(key, rate), ConfigChange::mark(&directive(rate))])
                 }
                 None => changes.push(ConfigChange::delete(key)),
             }
@@ -334,7 +337,7 @@ impl Rates {
 fn own_rate(configs: &BTreeMap<String, String>, key: &str) -> Option<u64> {
     let rate = configs.get(key)?.trim().parse().ok()?;
     configs
-        .contains_key(&Marker::OwnsRate(key.to_owned(), rate).to_string())
+        .contains_key(&Directive::OwnsRate(key.to_owned(), rate).to_string())
         .then_some(rate)
 }
 

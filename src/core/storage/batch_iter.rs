@@ -91,7 +91,7 @@ pub struct BatchIter<'a> {
     chunk: Vec<u8>,
     chunk_position: u64,
     chunk_bytes: usize,
-    gaps: Vec<DamagedRange>,
+    damaged_ranges: Vec<DamagedRange>,
     blocking: Blocking,
     tolerates_read_errors: bool,
 }
@@ -125,15 +125,15 @@ impl<'a> BatchIter<'a> {
             chunk: Vec::new(),
             chunk_position: position,
             chunk_bytes,
-            gaps: Vec::new(),
+            damaged_ranges: Vec::new(),
             blocking: Blocking::Allowed,
             tolerates_read_errors: false,
         }
     }
 
     /// Skips damaged ranges.
-    pub fn skipping_gaps(mut self, gaps: Vec<DamagedRange>) -> Self {
-        self.gaps = gaps;
+    pub fn skipping_damage(mut self, damaged_ranges: Vec<DamagedRange>) -> Self {
+        self.damaged_ranges = damaged_ranges;
         self
     }
 
@@ -175,7 +175,7 @@ impl<'a> BatchIter<'a> {
 
     /// Returns the next header. The complete batch ends at or before `end`.
     pub fn next_header(&mut self) -> Option<Result<PositionedBatch, BatchIterError>> {
-        self.jump_gap();
+        self.skip_damage();
         (self.position < self.end).then(|| {
             let positioned = self.parse()?;
             if positioned.end() > self.end {
@@ -188,7 +188,7 @@ impl<'a> BatchIter<'a> {
 
     /// Returns the next complete batch with a verified checksum.
     pub fn next_complete(&mut self) -> Option<Result<(PositionedBatch, &[u8]), BatchIterError>> {
-        self.jump_gap();
+        self.skip_damage();
         (self.position < self.end).then(|| self.read_complete())
     }
 
@@ -241,9 +241,13 @@ impl<'a> BatchIter<'a> {
         Ok(digest.finalize() == u64::from(crc))
     }
 
-    fn jump_gap(&mut self) {
-        if let Some(gap) = self.gaps.iter().find(|gap| gap.position == self.position) {
-            self.position = gap.end;
+    fn skip_damage(&mut self) {
+        if let Some(range) = self
+            .damaged_ranges
+            .iter()
+            .find(|range| range.position == self.position)
+        {
+            self.position = range.end;
         }
     }
 

@@ -63,7 +63,7 @@ pub struct Disk {
     offline: AtomicBool,
     faults: Option<Arc<dyn Faults>>,
     /// Callback that closes idle files when the file descriptor limit is reached.
-    give_back: OnceLock<Hook>,
+    release_files: OnceLock<Hook>,
     on_offline: OnceLock<Hook>,
     on_damage: OnceLock<Hook>,
     pub(crate) log_changes: LogChanges,
@@ -78,7 +78,7 @@ impl Disk {
             root: root.into(),
             offline: AtomicBool::new(false),
             faults: None,
-            give_back: OnceLock::new(),
+            release_files: OnceLock::new(),
             on_offline: OnceLock::new(),
             on_damage: OnceLock::new(),
             log_changes: LogChanges::default(),
@@ -94,14 +94,14 @@ impl Disk {
     }
 
     /// Sets the callback that closes idle files when the file descriptor limit is reached.
-    pub(crate) fn on_exhausted(&self, give_back: impl Fn() + Send + Sync + 'static) {
+    pub(crate) fn on_exhausted(&self, release_files: impl Fn() + Send + Sync + 'static) {
         // Only the first callback is used.
-        let _ = self.give_back.set(Box::new(give_back));
+        let _ = self.release_files.set(Box::new(release_files));
     }
 
     /// Sets the callback for the directory going offline. Only the first one is used.
-    pub(crate) fn on_offline(&self, tell: impl Fn() + Send + Sync + 'static) {
-        let _ = self.on_offline.set(Box::new(tell));
+    pub(crate) fn on_offline(&self, callback: impl Fn() + Send + Sync + 'static) {
+        let _ = self.on_offline.set(Box::new(callback));
     }
 
     /// Sets the callback for segments that need a repair. Only the first one is used.
@@ -154,7 +154,7 @@ impl Disk {
 
     /// Frees file descriptors: see [`LogDirs::close_idle_files`](crate::LogDirs::close_idle_files).
     pub fn close_idle_files(&self) {
-        self.give_back.get().inspect(|give_back| give_back());
+        self.release_files.get().inspect(|release_files| release_files());
     }
 
     /// Writes all of `parts` at `position`. `path` is only evaluated for error messages.
@@ -361,8 +361,8 @@ impl Disk {
     pub fn go_offline(&self, cause: &StorageError) {
         if !self.offline.swap(true, Ordering::AcqRel) {
             tracing::error!(log_dir = %self.root.display(), %cause, "log directory failed and is offline");
-            if let Some(tell) = self.on_offline.get() {
-                tell();
+            if let Some(callback) = self.on_offline.get() {
+                callback();
             }
         }
     }

@@ -189,7 +189,12 @@ impl Segment {
     }
 
     /// Reverts a failed append at `start`, which may have left a partial batch or an index entry.
-    pub(crate) fn undo_append(&self, start: u64, first_offset: i64, gaps: &[DamagedRange]) -> Result<()> {
+    pub(crate) fn undo_append(
+        &self,
+        start: u64,
+        first_offset: i64,
+        damaged_ranges: &[DamagedRange],
+    ) -> Result<()> {
         // The append has not changed files that are closed. Opening them could fail for the same reason as the append:
         // there may be no file descriptors.
         if !self.log.is_open() {
@@ -207,7 +212,7 @@ impl Segment {
             self.txn_index.truncate_to(first_offset)?;
         }
         if has_new_tail {
-            self.measure_tail(gaps)
+            self.measure_tail(damaged_ranges)
         } else {
             Ok(())
         }
@@ -380,10 +385,12 @@ impl Segment {
         file: &'a File,
         position: u64,
         end: u64,
-        gaps: &[DamagedRange],
+        damaged_ranges: &[DamagedRange],
     ) -> BatchIter<'a> {
-        let here = gaps.iter().filter(|gap| gap.segment_base == self.base_offset);
-        BatchIter::headers(file, position, end).skipping_gaps(here.copied().collect())
+        let in_segment = damaged_ranges
+            .iter()
+            .filter(|range| range.segment_base == self.base_offset);
+        BatchIter::headers(file, position, end).skipping_damage(in_segment.copied().collect())
     }
 
     pub(crate) fn walk_failed(&self, error: BatchIterError) -> StorageError {
@@ -438,14 +445,19 @@ impl Segment {
 
     /// Removes the batches that contain `offset` or later ones, and their index entries. Returns the first removed
     /// offset, which is less than `offset` if that is inside a batch or a damaged range.
-    pub(crate) fn truncate_to(&self, offset: i64, gaps: &[DamagedRange]) -> Result<i64> {
-        let here = gaps.iter().filter(|gap| gap.segment_base == self.base_offset);
-        let gap = here
-            .filter(|gap| gap.next_offset > offset)
-            .min_by_key(|gap| gap.first_offset);
-        let offset = gap.map_or(offset, |gap| gap.first_offset.min(offset));
-        let first_cut = self.find(offset, self.size_bytes(), gaps, Blocking::Allowed)?;
-        let positions = [gap.map(|gap| gap.position), first_cut.map(|batch| batch.position)];
+    pub(crate) fn truncate_to(&self, offset: i64, damaged_ranges: &[DamagedRange]) -> Result<i64> {
+        let in_segment = damaged_ranges
+            .iter()
+            .filter(|range| range.segment_base == self.base_offset);
+        let range = in_segment
+            .filter(|range| range.next_offset > offset)
+            .min_by_key(|range| range.first_offset);
+        let offset = range.map_or(offset, |range| range.first_offset.min(offset));
+        let first_cut = self.find(offset, self.size_bytes(), damaged_ranges, Blocking::Allowed)?;
+        let positions = [
+            range.map(|range| range.position),
+            first_cut.map(|batch| batch.position),
+        ];
         let Some(position) = positions.into_iter().flatten().min() else {
             return Ok(offset);
         };
@@ -459,16 +471,16 @@ impl Segment {
             truncated => truncated?,
         }
         self.cut_at(position)?;
-        self.measure_tail(gaps)?;
+        self.measure_tail(damaged_ranges)?;
         Ok(offset)
     }
 
     /// Determines the maximum timestamp of the batches after the last index entry.
-    fn measure_tail(&self, gaps: &[DamagedRange]) -> Result<()> {
+    fn measure_tail(&self, damaged_ranges: &[DamagedRange]) -> Result<()> {
         let mut largest = self.time_index.last()?;
         let file = self.open_log()?;
         let start = u64::from(self.offset_index.last()?.position);
-        let mut walk = self.walk_headers(&file, start, self.size_bytes(), gaps);
+        let mut walk = self.walk_headers(&file, start, self.size_bytes(), damaged_ranges);
         while let Some(positioned) = walk.next_header() {
             largest.raise_to(&positioned.map_err(|error| self.walk_failed(error))?.batch);
         }

@@ -135,7 +135,9 @@ impl Dispatch {
             response = request.complete(response);
         }
         Ok(match started {
-            Some(started) => request_metrics::time(&self.node, row, version, connection, started, response),
+            Some(started) => {
+                request_metrics::record_when_ready(&self.node, row, version, connection, started, response)
+            }
             None => response,
         })
     }
@@ -218,7 +220,7 @@ fn handle_blocking(row: &'static Row, handler: Handler, ctx: &Ctx, body: Bytes) 
     };
     let (node, ctx) = (ctx.node.clone(), ctx.clone());
     MaybeReady::exclusive(async move {
-        let work = move || ctx.time(|| handler(&ctx, body));
+        let work = move || ctx.run_timed(|| handler(&ctx, body));
         match node.cpu_permits.run_in(pool, work).await {
             // The controller's response to an admin request can be very large, so the response is also processed
             // without blocking other tasks.

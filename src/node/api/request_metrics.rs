@@ -208,7 +208,7 @@ fn is_for_replica(row: &Row, connection: &ConnectionInfo) -> bool {
 }
 
 /// Records the duration of a request when its response is ready, and the errors that its handler has not counted.
-pub(super) fn time(
+pub(super) fn record_when_ready(
     node: &Arc<Node>,
     row: &'static Row,
     version: i16,

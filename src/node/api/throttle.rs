@@ -47,7 +47,7 @@ impl Usage {
     }
 
     /// Runs a part of the request and records its thread time.
-    fn time<R>(&self, work: impl FnOnce() -> R) -> R {
+    fn run_timed<R>(&self, work: impl FnOnce() -> R) -> R {
         self.stopwatch.lock().running_since = Some(Instant::now());
         let result = work();
         let mut stopwatch = self.stopwatch.lock();
@@ -85,14 +85,14 @@ pub fn metered(
     }
     let usage = Arc::new(Usage::new(request_bytes));
     ctx.usage = Some(usage.clone());
-    match usage.time(|| start(&ctx)) {
+    match usage.run_timed(|| start(&ctx)) {
         MaybeReady::Now(response) => MaybeReady::Now(throttle_response(row, &ctx, &usage, response)),
         MaybeReady::Later {
             mut future,
             is_exclusive,
         } => MaybeReady::Later {
             future: poll_fn(move |context| {
-                let polled = usage.time(|| future.poll_unpin(context));
+                let polled = usage.run_timed(|| future.poll_unpin(context));
                 polled.map(|response| throttle_response(row, &ctx, &usage, response))
             })
             .boxed(),
@@ -140,7 +140,7 @@ impl Ctx {
 
     /// Runs a part of the request in a different task than the one that waits for the response, and records its thread
     /// time.
-    pub(super) fn time<R>(&self, work: impl FnOnce() -> R) -> R {
+    pub(super) fn run_timed<R>(&self, work: impl FnOnce() -> R) -> R {
         let Some(usage) = &self.usage else {
             return work();
         };

@@ -126,7 +126,7 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Returns the epoch of the last registration, which the clean-shutdown marker must contain.
+    /// Returns the epoch of the last registration, which the clean-shutdown file must contain.
     pub fn epoch(&self) -> i64 {
         self.epoch.load(Ordering::Acquire)
     }

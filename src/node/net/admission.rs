@@ -108,7 +108,7 @@ pub struct IpRates {
 
 /// Reason for rejecting a connection.
 #[derive(Debug, PartialEq)]
-pub enum Refusal {
+pub enum AdmissionError {
     /// A connection limit is reached; the text describes which one.
     TooMany(String),
     /// The address exceeds its rate. Close the connection after this delay.
@@ -281,7 +281,7 @@ impl ConnectionCount {
         self: &Arc<Self>,
         listener: &Arc<Listener>,
         ip: IpAddr,
-    ) -> Result<ConnectionPermit, Refusal> {
+    ) -> Result<ConnectionPermit, AdmissionError> {
         let ip = ip.to_canonical();
         let wait = self.record_new(&listener.name);
         if !wait.is_zero() {
@@ -336,7 +336,7 @@ impl ConnectionCount {
         &self,
         listener: &str,
         ip: IpAddr,
-    ) -> Option<Result<Arc<ConnectionActivity>, Refusal>> {
+    ) -> Option<Result<Arc<ConnectionActivity>, AdmissionError>> {
         let admission = self.admission.load();
         let mut open = self.open.lock();
         let of_listener = open.by_listener.get(listener).copied().unwrap_or(0);
@@ -351,7 +351,7 @@ impl ConnectionCount {
         let (of_ip, of_ip_max) = (open.by_ip.get(&ip).copied().unwrap_or(0), admission.of_ip(ip));
         if of_ip >= of_ip_max {
             let why = format!("max.connections.per.ip is {of_ip_max}");
-            return Some(Err(Refusal::TooMany(why)));
+            return Some(Err(AdmissionError::TooMany(why)));
         }
         open.total += 1;
         open.by_ip.insert(ip, of_ip + 1);
@@ -365,7 +365,7 @@ impl ConnectionCount {
         admission: &Admission,
         listener: &str,
         ip: IpAddr,
-    ) -> Option<Refusal> {
+    ) -> Option<AdmissionError> {
         let rates = self.ip_rates.load();
         let limit = rates.by_ip.get(&ip).copied().or(rates.others)?;
         let (windows, now_ms) = (admission.windows, self.now_ms());
@@ -381,7 +381,7 @@ impl ConnectionCount {
         if !admission.protects(listener) {
             open.new.record(windows, -1.0, now_ms);
         }
-        Some(Refusal::TooOften(within_a_window(windows, wait_ms)))
+        Some(AdmissionError::TooOften(within_a_window(windows, wait_ms)))
     }
 }
 

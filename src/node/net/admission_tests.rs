@@ -31,7 +31,11 @@ fn count(admission: Admission) -> Arc<ConnectionCount> {
 }
 
 /// The immediate result, or `None` if the connection has to wait.
-fn now(count: &Arc<ConnectionCount>, name: &str, ip: IpAddr) -> Option<Result<ConnectionPermit, Refusal>> {
+fn now(
+    count: &Arc<ConnectionCount>,
+    name: &str,
+    ip: IpAddr,
+) -> Option<Result<ConnectionPermit, AdmissionError>> {
     count.admit(&listener(name), ip).now_or_never()
 }
 
@@ -44,7 +48,10 @@ async fn a_full_listener_waits_and_a_full_address_is_refused() {
     });
     let first = now(&count, "A", ONE).unwrap().unwrap();
     let _second = now(&count, "A", ONE).unwrap().unwrap();
-    assert!(matches!(now(&count, "A", ONE), Some(Err(Refusal::TooMany(_)))));
+    assert!(matches!(
+        now(&count, "A", ONE),
+        Some(Err(AdmissionError::TooMany(_)))
+    ));
     let _third = now(&count, "A", TWO).unwrap().unwrap();
     assert!(now(&count, "A", TWO).is_none());
     let waiting = tokio::spawn({
@@ -131,7 +138,7 @@ async fn connection_rates_are_limited_per_listener_and_address() {
         others: Some(1.0),
     }));
     assert!(now(&count, "A", ONE).unwrap().is_ok());
-    let Some(Err(Refusal::TooOften(wait))) = now(&count, "A", ONE) else {
+    let Some(Err(AdmissionError::TooOften(wait))) = now(&count, "A", ONE) else {
         panic!("the second one in a second");
     };
     assert!(wait > Duration::from_millis(500) && wait <= Duration::from_secs(1));

@@ -57,7 +57,7 @@ impl BufferPool {
     }
 
     /// Returns a buffer to the pool. If a frame still refers to its memory, the buffer is handed back to the caller.
-    pub fn give_back(&self, mut buffer: BytesMut) -> Option<BytesMut> {
+    pub fn recycle(&self, mut buffer: BytesMut) -> Option<BytesMut> {
         buffer.clear();
         if buffer.capacity() > 0 {
             // Consume one byte, so that `try_reclaim` always has space to recover at the front.
@@ -95,7 +95,7 @@ mod tests {
         buffer.extend_from_slice(&[7; 1000]);
         let memory = buffer.as_ptr();
         drop(buffer.split_to(600));
-        assert!(pool.give_back(buffer).is_none());
+        assert!(pool.recycle(buffer).is_none());
         assert_eq!(free_bytes(&pool), BUFFER_BYTES);
         let again = pool.take();
         assert_eq!(
@@ -110,7 +110,7 @@ mod tests {
         let pool = BufferPool::default();
         let mut buffer = BytesMut::zeroed(1 << 20);
         drop(buffer.split_to(800 << 10));
-        assert!(pool.give_back(buffer).is_none());
+        assert!(pool.recycle(buffer).is_none());
         assert_eq!(free_bytes(&pool), 1 << 20);
     }
 
@@ -120,11 +120,11 @@ mod tests {
         let mut buffer = pool.take();
         buffer.extend_from_slice(&[7; 1000]);
         let frame = buffer.split_to(600).freeze();
-        let buffer = pool.give_back(buffer).unwrap();
+        let buffer = pool.recycle(buffer).unwrap();
         assert_eq!(free_bytes(&pool), 0);
         assert_eq!(frame, vec![7; 600]);
         drop(frame);
-        assert!(pool.give_back(buffer).is_none());
+        assert!(pool.recycle(buffer).is_none());
         assert_eq!(free_bytes(&pool), BUFFER_BYTES);
     }
 
@@ -133,10 +133,10 @@ mod tests {
         let pool = BufferPool::default();
         let mut large = BytesMut::zeroed(BUFFER_BYTES_MAX + 1);
         drop(large.split_to(1000));
-        assert!(pool.give_back(large).is_none());
+        assert!(pool.recycle(large).is_none());
         assert_eq!(free_bytes(&pool), 0);
         for _ in 0..100 {
-            assert!(pool.give_back(BytesMut::with_capacity(BUFFER_BYTES)).is_none());
+            assert!(pool.recycle(BytesMut::with_capacity(BUFFER_BYTES)).is_none());
         }
         assert_eq!(free_bytes(&pool), FREE_BYTES_MAX);
     }

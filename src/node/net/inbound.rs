@@ -157,7 +157,7 @@ impl Inbound {
     /// Returns an unused buffer to the pool.
     pub fn release_when_empty(&mut self) {
         if self.buffer.is_empty() && self.buffer.capacity() > 0 {
-            let in_use = self.pool.give_back(std::mem::take(&mut self.buffer));
+            let in_use = self.pool.recycle(std::mem::take(&mut self.buffer));
             self.buffer = in_use.unwrap_or_default();
         }
     }

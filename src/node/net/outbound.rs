@@ -216,12 +216,12 @@ impl Outbound {
                 };
                 buffer.reserve(piece.len);
                 if !page_residency::read_resident(&piece, &mut buffer) {
-                    buffers.give_back(buffer);
+                    buffers.recycle(buffer);
                     self.cold = Some(page_residency::piece(range));
                     return Ok(0);
                 }
                 let taken = sink(&[IoSlice::new(&buffer)]);
-                buffers.give_back(buffer);
+                buffers.recycle(buffer);
                 taken?
             }
         };

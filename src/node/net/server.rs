@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, warn};
 
-use super::admission::{ConnectionCount, ConnectionCounts, ConnectionPermit, Refusal};
+use super::admission::{AdmissionError, ConnectionCount, ConnectionCounts, ConnectionPermit};
 use super::buffers::BufferPool;
 use super::connection::{self, Closed};
 use super::connection_eviction::ConnectionActivity;
@@ -224,9 +224,15 @@ impl Acceptor {
         while connections.join_next().await.is_some() {}
     }
 
-    fn refuse(&self, stream: TcpStream, peer: SocketAddr, refusal: Refusal, connections: &mut JoinSet<()>) {
+    fn refuse(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        refusal: AdmissionError,
+        connections: &mut JoinSet<()>,
+    ) {
         match refusal {
-            Refusal::TooMany(limit) => {
+            AdmissionError::TooMany(limit) => {
                 self.report(
                     peer,
                     Cause::ConnectionLimit {
@@ -236,7 +242,7 @@ impl Acceptor {
                 self.disconnect_log
                     .log(&self.listener.name, peer, &Closed::Refused(limit));
             }
-            Refusal::TooOften(wait) => {
+            AdmissionError::TooOften(wait) => {
                 let reason = "the address exceeds its connection_creation_rate quota".to_owned();
                 self.report(peer, Cause::ConnectionLimit { reason });
                 let mut stop = self.stop.clone();

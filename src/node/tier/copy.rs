@@ -122,12 +122,12 @@ impl Tier {
         attempt: &mut Option<Attempt>,
     ) -> Result<u64> {
         let _permit = self.uploads.acquire().await;
-        let (id, tier, here) = (partition.id(), self.clone(), partition.clone());
+        let (id, tier, replica) = (partition.id(), self.clone(), partition.clone());
         let (source, new) = spawn_blocking(move || -> Result<_> {
-            let source = Source::verified(&here, base_offset)?;
+            let source = Source::verified(&replica, base_offset)?;
             let key_id = tier.store.settings.encryption_key_id.as_ref();
             let new = Attempt {
-                record: tier.segment_record(&here, &source),
+                record: tier.segment_record(&replica, &source),
                 key: key_id
                     .map(|id| tier.store.keys.generate(id))
                     .transpose()
@@ -372,7 +372,7 @@ impl Source {
         if scanned
             .as_ref()
             .ok()
-            .is_none_or(|source| source.has_offset_gaps && log.is_gapless())
+            .is_none_or(|source| source.has_offset_gaps && log.is_uncompacted())
         {
             log.rescan(base_offset)?;
             partition.verify_for_copy(offsets)?;

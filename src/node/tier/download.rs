@@ -219,7 +219,7 @@ impl Tier {
             if schedule.read_ahead(key, cost, window, now) {
                 drop(schedule);
                 self.start(self.new_download(partition, layout, number));
-            } else if !schedule.has(key) {
+            } else if !schedule.contains(key) {
                 return false;
             }
         }

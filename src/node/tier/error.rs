@@ -1,5 +1,6 @@
 //! Errors of tiered storage. They can be cloned, because all readers of a download receive its error.
 
+use std::error::Error;
 use std::ops::Range;
 
 use ottla_replica::ReplicaError;
@@ -96,4 +97,18 @@ pub(crate) fn store_error(key: &str, error: &(dyn Error + 'static)) -> TierError
         key: key.to_owned(),
         why: summary(&why),
     }
+}
+
+/// Returns one line without the queries of URLs, which can contain a signature.
+fn summary(message: &str) -> String {
+    let words = message.split_whitespace().map(|word| match word.split_once('?') {
+        Some((url, _)) if url.contains("://") => url,
+        _ => word,
+    });
+    words
+        .collect::<Vec<_>>()
+        .join(" ")
+        .chars()
+        .take(MESSAGE_CHARS_MAX)
+        .collect()
 }

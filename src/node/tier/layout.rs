@@ -23,7 +23,7 @@ pub const EXTENT_BYTES: u64 = 1 << 20;
 /// Size of an extent with large chunks, unless one chunk is larger.
 const CHUNKED_EXTENT_BYTES_MAX: u64 = 16 << 20;
 /// Where the entries of the offset index are farther apart, the batches are downloaded once to find their boundaries.
-const INDEX_GAP_BYTES_MAX: u64 = 16 << 20;
+const INDEX_DISTANCE_BYTES_MAX: u64 = 16 << 20;
 
 pub struct Layout {
     pub segment: Arc<RemoteSegment>,
@@ -166,7 +166,7 @@ impl Tier {
         let (indexed, layout, mut entries) = (indexed.await?, Arc::new(layout), Vec::new());
         for (start, next) in indexed.iter().zip(indexed.iter().skip(1).chain([&end])) {
             entries.push(*start);
-            if next.1 - start.1 > INDEX_GAP_BYTES_MAX.max(2 * extent_bytes) {
+            if next.1 - start.1 > INDEX_DISTANCE_BYTES_MAX.max(2 * extent_bytes) {
                 entries.extend(self.scan_starts(&layout, start.1..next.1).await?);
             }
         }

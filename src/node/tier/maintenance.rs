@@ -64,8 +64,8 @@ impl Tier {
         let mut deletion = Ok(true);
         loop {
             // The lag is also reported while the metadata is not available.
-            let (tier, here) = (self.clone(), partition.clone());
-            let next = spawn_blocking(move || tier.update_tiered_end(&here)).await??;
+            let (tier, replica) = (self.clone(), partition.clone());
+            let next = spawn_blocking(move || tier.update_tiered_end(&replica)).await??;
             self.track_transaction(partition, next.as_ref(), progress);
             let next = next.filter(|next| next.is_stable);
             let wait = next
@@ -241,10 +241,10 @@ impl Tier {
 
     /// Applies total retention, and deletes some of the obsolete segments. Returns whether it has deleted any.
     async fn expire(self: &Arc<Self>, partition: &Arc<Partition>) -> Result<bool> {
-        let (id, tier, here) = (partition.id(), self.clone(), partition.clone());
+        let (id, tier, replica) = (partition.id(), self.clone(), partition.clone());
         let obsolete = spawn_blocking(move || -> Result<_> {
-            tier.advance_log_start(&here)?;
-            let (log, leader_epoch) = (here.log(), here.leader_epoch());
+            tier.advance_log_start(&replica)?;
+            let (log, leader_epoch) = (replica.log(), replica.leader_epoch());
             let log_start = log.log_start_offset();
             let (lineage, oldest_timestamp_ms) = (Lineage::of(&log), tier.oldest_timestamp_ms(&log.config()));
             // The log start offset may never pass the records that an unclean election has discarded.

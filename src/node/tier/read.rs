@@ -356,9 +356,9 @@ impl Tier {
             } else {
                 let (local, upper) = (log.clone(), offsets.end);
                 if log
-                    .gaps()
+                    .damaged_ranges()
                     .iter()
-                    .any(|gap| gap.first_undecided_offset < upper && gap.next_offset > offset)
+                    .any(|range| range.first_undecided_offset < upper && range.next_offset > offset)
                 {
                     return Err(TierError::local(
                         "the outcome of a transaction is unknown until the damaged local records are repaired",

@@ -176,14 +176,14 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     }
 
     /// Returns whether an extent is in memory, or its download is queued or in progress.
-    pub fn has(&self, key: K) -> bool {
+    pub fn contains(&self, key: K) -> bool {
         self.slots.contains_key(&key)
     }
 
     /// Returns whether the caller must start the download of an extent that no reader needs yet. It leaves half of the limit for the bytes
     /// in flight, and a quarter of the memory, to other downloads.
     pub fn read_ahead(&mut self, key: K, cost: Cost, window: usize, now: Instant) -> bool {
-        if self.has(key)
+        if self.contains(key)
             || self.failures.contains(&key)
             || !self.queue.is_empty()
             || !self.in_flight.has_spare_room()

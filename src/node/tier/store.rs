@@ -46,7 +46,7 @@ const MESSAGE_CHARS_MAX: usize = 600;
 /// Smaller uploads do not wait for the parts of other segments.
 const LINK_BYTES_MIN: u64 = 1 << 20;
 /// An empty directory in the root of a file system, which shows that it is mounted after its last object is deleted.
-const MOUNT_MARKER: &str = "ottla-mounted";
+const MOUNT_SENTINEL: &str = "ottla-mounted";
 /// Each request to a file system occupies a thread of the blocking pool, which the logs also need.
 const FILE_REQUESTS_MAX: usize = 32;
 
@@ -161,7 +161,7 @@ impl RemoteStore {
         }
         // Deletions must also work on a full file system, so an error is ignored.
         let _ = self
-            .on_file_system(0, tokio::fs::create_dir(root.join(MOUNT_MARKER)))
+            .on_file_system(0, tokio::fs::create_dir(root.join(MOUNT_SENTINEL)))
             .await;
         Ok(())
     }
@@ -462,7 +462,8 @@ impl RemoteStore {
     /// Returns false if the store reports that the object does not exist.
     pub(crate) async fn remove(&self, key: &str) -> Result<bool> {
         if let Backend::FileSystem { root, .. } = &self.settings.backend {
-            // A crash during an upload leaves a temporary file. The client numbers them, and can neither list nor delete them.
+            // A crash during an upload leaves a temporary file. The crate `object_store` appends a number to its name, and can
+            // neither list nor delete such files.
             let file = root.join(key).display().to_string();
             let removed = self.on_file_system(0, async move {
                 for number in 0.. {
@@ -492,20 +493,6 @@ fn path(key: &str) -> Result<Path> {
             "{key} is not a valid object key: it must not contain empty or relative path segments"
         ))
     })
-}
-
-/// Returns one line without the queries of URLs, which can contain a signature.
-fn summary(message: &str) -> String {
-    let words = message.split_whitespace().map(|word| match word.split_once('?') {
-        Some((url, _)) if url.contains("://") => url,
-        _ => word,
-    });
-    words
-        .collect::<Vec<_>>()
-        .join(" ")
-        .chars()
-        .take(MESSAGE_CHARS_MAX)
-        .collect()
 }
 
 /// Reads the key pairs. Checks that the one for new segments decrypts its own data keys, because the segments would be lost otherwise.

@@ -92,7 +92,7 @@ impl Cluster {
                 configs.insert(format!("{resource} {}", words[0]), words[1].to_owned());
             }
         }
-        // The controller keeps these markers after a decommission.
+        // The controller keeps these directives after a decommission.
         configs.retain(|name, _| !name.contains("ottla.balancer.decommissioned."));
         configs
     }
@@ -361,16 +361,16 @@ fn a_move_between_the_directories_of_a_dead_broker_delays_no_command() {
     cluster.create("u", &[2]);
     cluster.nodes[2].close();
     cluster.wait_for_status("fenced");
-    let marker = format!(
+    let directive = format!(
         "ottla.balancer.dir.move.{}.0.3",
         ottla_base::ids::uuid_to_string(topic.id)
     );
     cluster
         .ottla
-        .ok(&format!("config set broker/default {marker}=true"));
+        .ok(&format!("config set broker/default {directive}=true"));
     cluster.ottla.ok("topic alter u -r 2 --yes");
     cluster.ottla.ok("balance stop --yes");
-    assert!(cluster.ottla.ok("config get broker/default").contains(&marker));
+    assert!(cluster.ottla.ok("config get broker/default").contains(&directive));
 }
 
 #[test]

@@ -90,7 +90,7 @@ fn maintenance_is_a_lock_and_moves_the_leaders() {
     );
     commands.ok("broker maintenance end 1");
     wait_for_all(&nodes, &topic, 1, &[1, 2, 3]);
-    // The controller accepts the second node only after it has deleted the expired marker of the first.
+    // The controller accepts the second node only after it has deleted the expired directive of the first.
     commands.ok("broker maintenance begin 1 --for 10s --wait");
     commands.ok("broker maintenance begin 2 --wait");
     wait_for_all(&nodes, &topic, 1, &[1, 2, 3]);
@@ -184,7 +184,7 @@ fn a_roll_stops_at_a_failure_and_another_one_continues() {
     wait_until(|| has_expiry("9000000000001"));
     commands.ok("broker maintenance end 2");
     wait_for_no_maintenance(&commands);
-    // A killed roll leaves its marker, so the next one must begin with that node.
+    // A killed roll leaves its directive, so the next one must begin with that node.
     let killed = roll(&commands, &dir, "--nodes 3");
     assert_eq!(requested(&dir, 1), [3]);
     drop(killed);

@@ -18,7 +18,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The command fails if an obstacle that needs the operator persists for this time.
 const OBSTACLE_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The balancer deletes a marker shortly before the last step of its request.
+/// The balancer deletes a directive shortly before the last step of its request.
 const CANCELLATION_WAIT_MAX: Duration = Duration::from_secs(3);
 /// `balance stop` fails after this time even without a known obstacle. A built-in driver may need several rounds.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -150,7 +150,7 @@ impl Follower {
             let start = Instant::now();
             match self.driver.step(client).await {
                 Ok(progress) => {
-                    // Another of Apache Kafka's brokers may show the new markers later than the one that has received them.
+                    // Another of Apache Kafka's brokers may show the new directives later than the one that has received them.
                     let is_current = self.is_driving.is_some() || progress.driver.is_some();
                     let stage = stage(&progress);
                     if stage == Stage::Complete && is_current {

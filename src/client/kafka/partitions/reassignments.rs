@@ -26,7 +26,7 @@ pub struct Reassignment {
 /// A partition, its expected replicas, and its target.
 pub type ConditionalReassignment = (TopicPartition, Vec<i32>, Option<Vec<i32>>);
 
-fn target(partition: &TopicPartition, replicas: Option<&[i32]>) -> ReassignablePartition {
+fn reassignable(partition: &TopicPartition, replicas: Option<&[i32]>) -> ReassignablePartition {
     ReassignablePartition::default()
         .with_partition_index(partition.partition)
         .with_replicas(replicas.map(broker_ids))
@@ -64,7 +64,7 @@ impl Client {
     ) -> Result<PartitionResults<()>, ClientError> {
         let targets = targets
             .iter()
-            .map(|(partition, replicas)| (partition, target(partition, replicas.as_deref())));
+            .map(|(partition, replicas)| (partition, reassignable(partition, replicas.as_deref())));
         self.alter_reassignments(targets.collect(), allow_replication_factor_change)
             .await
     }
@@ -79,7 +79,7 @@ impl Client {
         changes: &[ConditionalReassignment],
     ) -> Result<PartitionResults<()>, ClientError> {
         let targets = changes.iter().map(|(partition, expected, replicas)| {
-            let target = target(partition, replicas.as_deref());
+            let target = reassignable(partition, replicas.as_deref());
             (
                 partition,
                 target.with_unknown_tagged_field(TAG, encode_replicas(expected)),

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Record;
+use super::transactions::ProducerIdentity;
 use crate::time::now_ms;
 
 /// Value of [`Partition::leader`] if it must be looked up.

@@ -1,4 +1,4 @@
-//! Distinguishes the completion of a request to even out the brokers from its cancellation. Both only delete its marker.
+//! Distinguishes the completion of a request to even out the brokers from its cancellation. Both only delete its directive.
 
 use std::collections::BTreeSet;
 

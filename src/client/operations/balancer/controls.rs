@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_client::{Client, ClientError, join};
-use ottla_config::balancer::{Automation, Marker, PREFIX};
+use ottla_config::balancer::{Automation, Directive, PREFIX};
 use ottla_tasks::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -18,16 +18,16 @@ const CANCELLATION_INTERVAL: Duration = Duration::from_millis(250);
 /// While the balancer is paused, no move starts. Running moves continue.
 pub async fn set_paused(client: &Client, is_paused: bool) -> Result<(), ClientError> {
     let change = if is_paused {
-        set(Marker::Paused, Marker::VALUE)
+        set(Directive::Paused, Directive::VALUE)
     } else {
-        delete(Marker::Paused)
+        delete(Directive::Paused)
     };
     alter_defaults(client, &[change]).await
 }
 
 /// Lets the built-in driver execute the requests that Apache Kafka's controller may have stored.
 pub async fn confirm(client: &Client) -> Result<(), ClientError> {
-    alter_defaults(client, &[delete(Marker::Unconfirmed)]).await
+    alter_defaults(client, &[delete(Directive::Unconfirmed)]).await
 }
 
 /// Replaces the kinds of work that start without a command.
@@ -41,17 +41,17 @@ pub async fn set_automation(client: &Client, kinds: &BTreeSet<Automation>) -> Re
     alter_defaults(client, &[change]).await
 }
 
-/// Deletes the markers of drains, and cancels the moves off their brokers as far as that is safe. A driver then removes the
+/// Deletes the directives of drains, and cancels the moves off their brokers as far as that is safe. A driver then removes the
 /// cordons. Replicas that have already moved do not return.
 pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) -> Result<(), ClientError> {
-    let mut markers = BTreeSet::new();
+    let mut directives = BTreeSet::new();
     for goal in goals {
-        markers.extend(goal.marker(cluster));
+        directives.extend(goal.directive(cluster));
         if let Goal::Drain(id) = goal {
-            markers.insert(Marker::RelaxRacks(*id));
+            directives.insert(Directive::RelaxRacks(*id));
         }
     }
-    alter_defaults(client, &markers.iter().map(delete).collect::<Vec<_>>()).await?;
+    alter_defaults(client, &directives.iter().map(delete).collect::<Vec<_>>()).await?;
     let brokers = goals.iter().filter_map(|goal| match goal {
         Goal::Drain(id) => Some(*id),
         _ => None,
@@ -76,7 +76,7 @@ pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) ->
     Ok(())
 }
 
-/// Deletes all cluster-wide settings and markers of the balancer. The balancer must have been stopped,
+/// Deletes all cluster-wide settings and directives of the balancer. The balancer must have been stopped,
 /// because its throttles would otherwise lose their owner.
 pub async fn purge(client: &Client, observation: &Observation) -> Result<(), ClientError> {
     alter_defaults(client, &observation.own_configs().map(delete).collect::<Vec<_>>()).await

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_balancer::{Action, Balancer, Cause, Cluster, Move, Reason, Round, Status};
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{Client, ClientError, join};
-use ottla_config::balancer::{Marker, MoveMarker};
+use ottla_config::balancer::{Directive, MoveDirective};
 use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -37,14 +37,14 @@ pub enum Role {
 /// Runs the balancer. Its memory only improves the decisions: a new driver continues the work of the previous one.
 pub struct Driver {
     role: Role,
-    /// The markers that the user of a command has seen.
-    confirmed: BTreeSet<Marker>,
+    /// The directives that the user of a command has seen.
+    confirmed: BTreeSet<Directive>,
     balancer: Arc<Mutex<Balancer>>,
     start: Instant,
     /// Whether each broker was an Ottla broker when it last responded.
     is_ottla: BTreeMap<i32, bool>,
-    /// The time at which this driver first saw each marker of a move; `None` if it has written the marker.
-    move_markers: BTreeMap<MoveMarker, Option<Instant>>,
+    /// The time at which this driver first saw each directive of a move; `None` if it has written the directive.
+    move_directives: BTreeMap<MoveDirective, Option<Instant>>,
     next_round: Instant,
     logged: BTreeSet<(Cause, Reason)>,
 }
@@ -57,7 +57,7 @@ impl Driver {
             balancer: Arc::default(),
             start: Instant::now(),
             is_ottla: BTreeMap::new(),
-            move_markers: BTreeMap::new(),
+            move_directives: BTreeMap::new(),
             next_round: Instant::now(),
             logged: BTreeSet::new(),
         }
@@ -65,9 +65,15 @@ impl Driver {
 
     /// Returns the driver of a command whose user has confirmed the requests of `observation` and those of the command. If requests
     /// may lack authorization, it executes no others.
-    pub fn for_command(observation: &Observation, added: &[Marker]) -> Self {
+    pub fn for_command(observation: &Observation, added: &[Directive]) -> Self {
         Self {
-            confirmed: observation.cluster.markers.iter().chain(added).cloned().collect(),
+            confirmed: observation
+                .cluster
+                .directives
+                .iter()
+                .chain(added)
+                .cloned()
+                .collect(),
             ..Self::new(Role::Command)
         }
     }
@@ -153,8 +159,8 @@ impl Driver {
         }
         let cluster = Arc::make_mut(&mut observation.cluster);
         cluster.settings.auto.clear();
-        let mut added = cluster.markers.difference(&self.confirmed);
-        match added.find_map(|marker| describe_request(cluster, marker)) {
+        let mut added = cluster.directives.difference(&self.confirmed);
+        match added.find_map(|directive| describe_request(cluster, directive)) {
             Some(request) => refuse(&format!("the new request \"{request}\" needs a confirmation")),
             None => Ok(()),
         }
@@ -192,29 +198,29 @@ impl Driver {
         }
     }
 
-    /// Returns whether another process, such as the previous driver, may be between the marker of a move and its reassignment.
-    /// A round would then delete the marker, and the move would have neither an owner nor a throttle.
+    /// Returns whether another process, such as the previous driver, may be between the directive of a move and its reassignment.
+    /// A round would then delete the directive, and the move would have neither an owner nor a throttle.
     fn is_move_starting(&mut self, cluster: &Cluster) -> bool {
-        let markers = cluster.markers.iter().filter_map(|marker| match marker {
-            Marker::Move(marker) => Some(marker),
+        let directives = cluster.directives.iter().filter_map(|directive| match directive {
+            Directive::Move(directive) => Some(directive),
             _ => None,
         });
-        let first_seen = |marker| {
-            self.move_markers
-                .get(marker)
+        let first_seen = |directive| {
+            self.move_directives
+                .get(directive)
                 .copied()
                 .unwrap_or(Some(Instant::now()))
         };
-        self.move_markers = markers
-            .map(|marker| (marker.clone(), first_seen(marker)))
+        self.move_directives = directives
+            .map(|directive| (directive.clone(), first_seen(directive)))
             .collect();
         let topics: BTreeMap<_, _> = cluster.topics.iter().map(|topic| (topic.id, topic)).collect();
         let mut is_starting = false;
-        for (marker, first_seen) in &mut self.move_markers {
-            let index = usize::try_from(marker.partition.partition).unwrap_or(0);
+        for (directive, first_seen) in &mut self.move_directives {
+            let index = usize::try_from(directive.partition.partition).unwrap_or(0);
             let partition =
-                (topics.get(&marker.partition.topic_id)).and_then(|topic| topic.partitions.get(index));
-            let has_started = partition.is_none_or(|partition| partition.target() == marker.target);
+                (topics.get(&directive.partition.topic_id)).and_then(|topic| topic.partitions.get(index));
+            let has_started = partition.is_none_or(|partition| partition.target() == directive.target);
             *first_seen = first_seen.filter(|time| !has_started && time.elapsed() < START_WAIT_MAX);
             is_starting |= first_seen.is_some();
         }
@@ -228,8 +234,8 @@ impl Driver {
             let affects_java = match action {
                 Action::AlterDefaults(changes) => {
                     for change in changes {
-                        if let Some(Marker::Move(marker)) = Marker::parse(&change.name) {
-                            self.move_markers.insert(marker, None);
+                        if let Some(Directive::Move(directive)) = Directive::parse(&change.name) {
+                            self.move_directives.insert(directive, None);
                         }
                     }
                     cluster.brokers.keys().any(is_java)
@@ -257,7 +263,7 @@ impl Driver {
 
 /// Reduces an action to cancellations and the deletion of requests, and returns whether anything is left.
 ///
-/// A working built-in driver does the cleanup itself. Otherwise it could restore throttled replicas whose marker is already deleted.
+/// A working built-in driver does the cleanup itself. Otherwise it could restore throttled replicas whose directive is already deleted.
 fn without_cleanup(action: &mut Action) -> bool {
     match action {
         Action::Reassign(_) | Action::MoveToDirs(_) => true,

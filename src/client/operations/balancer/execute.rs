@@ -9,7 +9,7 @@ use ottla_client::configs::{AlterOperation, Alteration, ConfigResource, Resource
 use ottla_client::partitions::reassignment_plan::Replica;
 use ottla_client::time::now_ms;
 use ottla_client::{ApiError, Client, ClientError, Election};
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -20,11 +20,11 @@ use super::{Observation, failure};
 /// No action starts later after its observation, for example because the process was suspended.
 const OBSERVATION_AGE_MAX_MS: u64 = 30_000;
 const ACTION_WAIT_MAX: Duration = Duration::from_secs(10);
-/// No move is throttled or started later after the request that writes its marker.
-const MARKER_AGE_MAX_MS: u64 = 15_000;
-/// The time within which a move starts after its marker, if it starts at all.
+/// No move is throttled or started later after the request that writes its directive.
+const DIRECTIVE_AGE_MAX_MS: u64 = 15_000;
+/// The time within which a move starts after its directive, if it starts at all.
 pub(super) const START_WAIT_MAX: Duration =
-    ACTION_WAIT_MAX.saturating_add(Duration::from_millis(MARKER_AGE_MAX_MS));
+    ACTION_WAIT_MAX.saturating_add(Duration::from_millis(DIRECTIVE_AGE_MAX_MS));
 /// The controller writes at most 10,000 records for a request.
 const CHANGES_PER_REQUEST_MAX: usize = 2000;
 
@@ -63,20 +63,20 @@ pub(super) async fn execute(
 /// The times that limit the duration of a round.
 struct Times {
     observed_ms: i64,
-    /// When the round has sent the markers of its moves.
+    /// When the round has sent the directives of its moves.
     marked_ms: Option<i64>,
 }
 
 impl Times {
-    /// Fails if it is too late for the action. Another driver may have deleted the markers of moves that have not started.
+    /// Fails if it is too late for the action. Another driver may have deleted the directives of moves that have not started.
     fn begin(&mut self, action: &Action, now_ms: i64) -> Result<(), ClientError> {
-        let needs_markers = matches!(
+        let needs_directives = matches!(
             action,
             Action::AlterTopics(_) | Action::MoveToDirs(_) | Action::Reassign(_)
         );
-        let marked_ms = self.marked_ms.filter(|_| needs_markers);
+        let marked_ms = self.marked_ms.filter(|_| needs_directives);
         if now_ms.abs_diff(self.observed_ms) > OBSERVATION_AGE_MAX_MS
-            || marked_ms.is_some_and(|marked_ms| now_ms.abs_diff(marked_ms) > MARKER_AGE_MAX_MS)
+            || marked_ms.is_some_and(|marked_ms| now_ms.abs_diff(marked_ms) > DIRECTIVE_AGE_MAX_MS)
         {
             let why = "the round was abandoned, because it has taken too long";
             return Err(failure(ErrorCode::RequestTimedOut, why));
@@ -90,11 +90,11 @@ impl Times {
     }
 }
 
-/// Returns whether the change writes or deletes the marker of a move.
+/// Returns whether the change writes or deletes the directive of a move.
 pub(super) fn is_about_move(change: &ConfigChange) -> bool {
     matches!(
-        Marker::parse(&change.name),
-        Some(Marker::Move(_) | Marker::DirMove(..))
+        Directive::parse(&change.name),
+        Some(Directive::Move(_) | Directive::DirMove(..))
     )
 }
 
@@ -250,16 +250,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_move_starts_long_after_its_marker() {
+    fn no_move_starts_long_after_its_directive() {
         let mut times = Times {
             observed_ms: 0,
             marked_ms: None,
         };
-        let marker = set(
+        let directive = set(
             "ottla.balancer.move.AAAAAAAAAAAAAAAAAAA-_w.0.2.1.2",
-            Marker::VALUE,
+            Directive::VALUE,
         );
-        times.begin(&Action::AlterDefaults(vec![marker]), 1000).unwrap();
+        times
+            .begin(&Action::AlterDefaults(vec![directive]), 1000)
+            .unwrap();
         let start = Action::Reassign(Vec::new());
         assert!(times.begin(&start, 16_000).is_ok());
         assert!(times.begin(&start, 16_001).is_err());

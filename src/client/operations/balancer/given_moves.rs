@@ -1,4 +1,4 @@
-//! Throttled moves to replicas that the operator has chosen. They get the markers of the balancer's own moves, so any driver
+//! Throttled moves to replicas that the operator has chosen. They get the directives of the balancer's own moves, so any driver
 //! maintains their throttles and removes them afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use ottla_balancer::{
 };
 use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_client::{Client, count, join};
-use ottla_config::balancer::{Marker, MoveMarker};
+use ottla_config::balancer::{Directive, MoveDirective};
 use ottla_tasks::spawn_blocking;
 
 use super::execute::{delete, execute, set};
@@ -21,7 +21,7 @@ pub type Targets = BTreeMap<TopicPartition, Vec<i32>>;
 
 /// Starts moves at no more than `rate_bytes_per_s` for each broker. Fails if another move of a partition is running.
 ///
-/// After a failure, some moves may have started, and markers may be left for a driver to delete.
+/// After a failure, some moves may have started, and directives may be left for a driver to delete.
 pub async fn start_throttled(
     client: &Client,
     targets: &Targets,
@@ -87,16 +87,16 @@ pub fn check_moved(targets: &Targets, cluster: &Cluster) -> Result<(), Operation
     }
 }
 
-/// Returns the actions in the order of a round: markers, lists of throttled replicas, rates, reassignments.
+/// Returns the actions in the order of a round: directives, lists of throttled replicas, rates, reassignments.
 fn actions(
     mut cluster: Cluster,
     targets: &Targets,
     rate_bytes_per_s: u64,
 ) -> Result<Vec<Action>, OperationError> {
-    let (mut markers, mut lists, mut reassignments) =
-        (vec![Marker::Limit(rate_bytes_per_s)], Vec::new(), Vec::new());
-    let owned = cluster.markers.iter().filter_map(|marker| match marker {
-        Marker::Move(marker) => Some((marker.partition, &marker.target)),
+    let (mut directives, mut lists, mut reassignments) =
+        (vec![Directive::Limit(rate_bytes_per_s)], Vec::new(), Vec::new());
+    let owned = cluster.directives.iter().filter_map(|directive| match directive {
+        Directive::Move(directive) => Some((directive.partition, &directive.target)),
         _ => None,
     });
     let owned: BTreeSet<_> = owned.collect();
@@ -129,7 +129,7 @@ fn actions(
                 .filter(|id| !current.contains(id))
                 .collect();
             if !added.is_empty() {
-                markers.push(Marker::Move(MoveMarker {
+                directives.push(Directive::Move(MoveDirective {
                     partition: id,
                     target: target.clone(),
                     throttled_leaders: leaders.add(partition.index, &current),
@@ -153,24 +153,33 @@ fn actions(
     if reassignments.is_empty() {
         return Ok(Vec::new());
     }
-    let mut actions = prepare(cluster, markers, lists);
+    let mut actions = prepare(cluster, directives, lists);
     actions.push(Action::Reassign(reassignments));
     Ok(actions)
 }
 
-/// Returns the actions that write the markers, the lists and the rates. In `cluster`, the moves are already running.
+/// Returns the actions that write the directives, the lists and the rates. In `cluster`, the moves are already running.
 fn prepare(
     mut cluster: Cluster,
-    markers: Vec<Marker>,
+    directives: Vec<Directive>,
     lists: Vec<(String, Vec<ConfigChange>)>,
 ) -> Vec<Action> {
-    let is_old_limit = |marker: &Marker| matches!(marker, Marker::Limit(_)) && !markers.contains(marker);
-    let mut defaults: Vec<_> = cluster.markers.extract_if(.., is_old_limit).map(delete).collect();
-    defaults.extend(markers.iter().map(|marker| set(marker, Marker::VALUE)));
+    let is_old_limit =
+        |directive: &Directive| matches!(directive, Directive::Limit(_)) && !directives.contains(directive);
+    let mut defaults: Vec<_> = cluster
+        .directives
+        .extract_if(.., is_old_limit)
+        .map(delete)
+        .collect();
+    defaults.extend(
+        directives
+            .iter()
+            .map(|directive| set(directive, Directive::VALUE)),
+    );
     // The balancer calculates the rates. The pause excludes its other moves.
     cluster
-        .markers
-        .extend(markers.into_iter().chain([Marker::Paused]));
+        .directives
+        .extend(directives.into_iter().chain([Directive::Paused]));
     let rates = Balancer::default().round(&cluster, 0).actions.into_iter();
     let mut actions = vec![Action::AlterDefaults(defaults), Action::AlterTopics(lists)];
     actions.extend(rates.filter(|action| matches!(action, Action::AlterBroker(..))));

@@ -1,7 +1,7 @@
 //! Drives the state machine of [`ottla_balancer`] through the Admin API of any Kafka cluster (decision 30).
 //!
 //! ```text
-//! Request::preview -> Preview::submit -> markers in the broker configs
+//! Request::preview -> Preview::submit -> directives in the broker configs
 //!                                           |
 //!                    Driver::step:  observe -> Balancer::round -> execute -> Progress
 //! ```
@@ -27,11 +27,11 @@ pub use controls::{cancel_drain, confirm, purge, set_automation, set_paused};
 pub use drain::Drain;
 pub use driver::{Driver, Role};
 pub use given_moves::{Targets, check_moved, start_throttled, throttle_warnings, throttled_stage};
-pub use observe::{Observation, markers, read_markers};
+pub use observe::{Observation, directives, read_directives};
 pub use ottla_balancer::{
     Blocked, BrokerBalance, BrokerState, Cause, Cluster, Load, Move, Plan, Reason, RunningMove, Status,
 };
-pub use ottla_config::balancer::{Automation, Marker};
+pub use ottla_config::balancer::{Automation, Directive};
 pub use progress::{Progress, describe_blocked};
 pub use request::{Goal, Preview, Request, Stage, with_new_brokers};
 pub use topic_plan::plan_topics;

@@ -10,7 +10,7 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::repairs::RemoteWait;
 use ottla_client::time::now_ms;
 use ottla_client::{Client, ClientError, Node, Reassignment, join};
-use ottla_config::balancer::{BalancerSettings, Maintenance, Marker, PREFIX};
+use ottla_config::balancer::{BalancerSettings, Directive, Maintenance, PREFIX};
 use ottla_tasks::spawn_blocking;
 use tokio::time::sleep;
 
@@ -121,7 +121,7 @@ impl Observation {
                 .map(|(node, is_fenced)| probes.broker(node, *is_fenced)))
             .collect(),
             topics,
-            markers: markers(&defaults, time_ms),
+            directives: directives(&defaults, time_ms),
             settings: BalancerSettings::from_configs(settings),
             supports_cordon: features.get("metadata.version") >= Some(&CORDON_LEVEL),
             defaults,
@@ -166,9 +166,9 @@ impl Observation {
 
     /// Names the open requests if they may lack authorization. A command shows this before it executes them with its principal.
     pub fn request_warning(&self) -> Option<String> {
-        let (why, markers) = (self.distrust()?, self.cluster.markers.iter());
+        let (why, directives) = (self.distrust()?, self.cluster.directives.iter());
         let requests = join(
-            markers.filter_map(|marker| describe_request(&self.cluster, marker)),
+            directives.filter_map(|directive| describe_request(&self.cluster, directive)),
             "; ",
         );
         (!requests.is_empty()).then(|| {
@@ -193,11 +193,11 @@ impl Observation {
 
     /// Returns the names of the settings that are set but have no effect, because Apache Kafka's brokers hide their values.
     pub fn hidden_settings(&self) -> Vec<&str> {
-        let settings = self.own_configs().filter(|name| Marker::parse(name).is_none());
+        let settings = self.own_configs().filter(|name| Directive::parse(name).is_none());
         settings.filter(|_| self.first_ottla_broker().is_none()).collect()
     }
 
-    /// Returns the names of the balancer's cluster-wide settings and markers.
+    /// Returns the names of the balancer's cluster-wide settings and directives.
     pub(super) fn own_configs(&self) -> impl Iterator<Item = &str> {
         let names = self.cluster.defaults.keys().map(String::as_str);
         names.filter(|name| name.starts_with(PREFIX))
@@ -367,23 +367,23 @@ fn unsigned(bytes: i64) -> u64 {
     u64::try_from(bytes).unwrap_or(0)
 }
 
-/// Returns the cluster-wide markers, or none if the principal may not read them.
-pub async fn read_markers(client: &Client) -> Result<BTreeSet<Marker>, ClientError> {
+/// Returns the cluster-wide directives, or none if the principal may not read them.
+pub async fn read_directives(client: &Client) -> Result<BTreeSet<Directive>, ClientError> {
     match probe::dynamic_configs(client, None).await {
         Err(error) if error.is_denied() => Ok(BTreeSet::new()),
-        defaults => Ok(markers(&defaults?, now_ms())),
+        defaults => Ok(directives(&defaults?, now_ms())),
     }
 }
 
-/// Returns the markers among the cluster-wide defaults, without maintenance that has expired. A hidden expiry time never passes.
-pub fn markers(defaults: &BTreeMap<String, String>, now_ms: i64) -> BTreeSet<Marker> {
-    let markers = defaults.iter().filter_map(|(name, value)| {
-        let marker = Marker::parse(name)?;
-        let has_expired = matches!(marker, Marker::Maintenance(_))
+/// Returns the directives among the cluster-wide defaults, without maintenance that has expired. A hidden expiry time never passes.
+pub fn directives(defaults: &BTreeMap<String, String>, now_ms: i64) -> BTreeSet<Directive> {
+    let directives = defaults.iter().filter_map(|(name, value)| {
+        let directive = Directive::parse(name)?;
+        let has_expired = matches!(directive, Directive::Maintenance(_))
             && Maintenance::parse(value).is_some_and(|maintenance| maintenance.expiry_ms <= now_ms);
-        (!has_expired).then_some(marker)
+        (!has_expired).then_some(directive)
     });
-    markers.collect()
+    directives.collect()
 }
 
 /// Reads the topics with their reassignments. The metadata must already include the `earlier` reassignments.
@@ -551,8 +551,8 @@ mod tests {
     #[test]
     fn maintenance_expires_only_if_its_time_is_visible() {
         let values = [(1, "1000"), (2, "1001"), (3, "")];
-        let defaults = values.map(|(id, value)| (Marker::Maintenance(id).to_string(), value.to_owned()));
-        let remaining = [2, 3].map(Marker::Maintenance);
-        assert_eq!(markers(&defaults.into(), 1000), remaining.into());
+        let defaults = values.map(|(id, value)| (Directive::Maintenance(id).to_string(), value.to_owned()));
+        let remaining = [2, 3].map(Directive::Maintenance);
+        assert_eq!(directives(&defaults.into(), 1000), remaining.into());
     }
 }

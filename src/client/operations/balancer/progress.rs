@@ -7,7 +7,7 @@ use ottla_activity::BalancerActivity;
 use ottla_balancer::{Blocked, BrokerState, Cluster, Reason, Status};
 use ottla_client::repairs::RemoteWait;
 use ottla_client::{count, join};
-use ottla_config::balancer::{Marker, is_key};
+use ottla_config::balancer::{Directive, is_key};
 use serde::Serialize;
 
 use super::Observation;
@@ -66,12 +66,12 @@ impl Progress {
         Self {
             driver: observation.driver(),
             driver_error: activity.error,
-            is_paused: cluster.markers.contains(&Marker::Paused),
+            is_paused: cluster.directives.contains(&Directive::Paused),
             automation: cluster.settings.auto.iter().map(|kind| kind.name()).collect(),
             requests: (cluster
-                .markers
+                .directives
                 .iter()
-                .filter_map(|marker| describe_request(cluster, marker)))
+                .filter_map(|directive| describe_request(cluster, directive)))
             .collect(),
             driver_obstacles: activity.waiting,
             throttles: throttles.collect(),
@@ -146,8 +146,8 @@ impl Progress {
         let moves = (moves > 0).then(|| format!("supervise {}", count(moves, "running move")));
         let is_setting = |name: &str| {
             matches!(
-                Marker::parse(name),
-                None | Some(Marker::Limit(_) | Marker::Decommissioned(_))
+                Directive::parse(name),
+                None | Some(Directive::Limit(_) | Directive::Decommissioned(_))
             )
         };
         let settings = self
@@ -209,15 +209,15 @@ pub fn describe_blocked(blocked: &Blocked) -> String {
     }
 }
 
-pub(super) fn describe_request(cluster: &Cluster, marker: &Marker) -> Option<String> {
-    Some(match marker {
-        Marker::Rebalance => "even out the brokers".to_owned(),
-        Marker::RebalanceLeaders => "even out the leaders".to_owned(),
-        Marker::Fill(id) => format!("fill broker {id}"),
-        Marker::Drain(id) => format!("decommission broker {id}"),
-        Marker::DrainDir(id, path) => format!("decommission {path} of broker {id}"),
-        Marker::RelaxRacks(id) => format!("let the replicas of broker {id} share racks"),
-        Marker::Replicas(id, factor) => {
+pub(super) fn describe_request(cluster: &Cluster, directive: &Directive) -> Option<String> {
+    Some(match directive {
+        Directive::Balance => "even out the brokers".to_owned(),
+        Directive::BalanceLeaders => "even out the leaders".to_owned(),
+        Directive::Fill(id) => format!("fill broker {id}"),
+        Directive::Drain(id) => format!("decommission broker {id}"),
+        Directive::DrainDir(id, path) => format!("decommission {path} of broker {id}"),
+        Directive::RelaxRacks(id) => format!("let the replicas of broker {id} share racks"),
+        Directive::Replicas(id, factor) => {
             let topic = cluster.topics.iter().find(|topic| topic.id == *id)?;
             format!("change the replication factor of {} to {factor}", topic.name)
         }

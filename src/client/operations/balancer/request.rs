@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_balancer::{Blocked, Broker, Cause, Cluster, LogDir, Plan, Topic};
 use ottla_client::{Client, join};
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 use ottla_config::nearest_key;
 use ottla_tasks::spawn_blocking;
 
@@ -47,9 +47,9 @@ pub struct Preview {
     pub refusals: Vec<Blocked>,
     /// Whether the goals are already reached, and nothing is left to clean up.
     pub is_needless: bool,
-    /// The markers that [`Self::submit`] writes.
-    pub added: Vec<Marker>,
-    replaced: Vec<Marker>,
+    /// The directives that [`Self::submit`] writes.
+    pub added: Vec<Directive>,
+    replaced: Vec<Directive>,
 }
 
 /// How far a submitted request is.
@@ -60,7 +60,7 @@ pub enum Stage {
     Complete,
     /// Nothing moves, and waiting does not help. The field describes the obstacles.
     Blocked(String),
-    /// Its markers were deleted before its goals were reached.
+    /// Its directives were deleted before its goals were reached.
     Cancelled,
 }
 
@@ -77,14 +77,14 @@ impl Request {
         let mut added = Vec::new();
         for goal in &self.goals {
             goal.check(cluster)?;
-            added.extend(goal.marker(cluster));
+            added.extend(goal.directive(cluster));
             if let (Goal::Drain(id) | Goal::DrainDir(id, _), true) = (goal, self.relaxes_racks) {
-                added.push(Marker::RelaxRacks(*id));
+                added.push(Directive::RelaxRacks(*id));
             }
         }
-        added.extend(self.rate_bytes_per_s.map(Marker::Limit));
-        let is_replaced = |old: &&Marker| added.iter().any(|new| replaces(new, old));
-        let replaced: Vec<Marker> = cluster.markers.iter().filter(is_replaced).cloned().collect();
+        added.extend(self.rate_bytes_per_s.map(Directive::Limit));
+        let is_replaced = |old: &&Directive| added.iter().any(|new| replaces(new, old));
+        let replaced: Vec<Directive> = cluster.directives.iter().filter(is_replaced).cloned().collect();
         let warnings: Vec<String> = self
             .goals
             .iter()
@@ -98,16 +98,18 @@ impl Request {
             _ => goal.is_requested(cluster),
         };
         let is_idle =
-            replaced.is_empty() && !has_move_markers(cluster) && !self.goals.iter().any(has_own_work);
+            replaced.is_empty() && !has_move_directives(cluster) && !self.goals.iter().any(has_own_work);
         let (mut cluster, rate) = (cluster.clone(), self.rate_bytes_per_s);
         let preview = spawn_blocking(move || {
             let before = refused_partitions(&ottla_balancer::plan(&cluster));
-            cluster.markers.retain(|marker| !replaced.contains(marker));
-            cluster.markers.extend(added.iter().cloned());
+            cluster
+                .directives
+                .retain(|directive| !replaced.contains(directive));
+            cluster.directives.extend(added.iter().cloned());
             let mut plan = ottla_balancer::plan(&cluster);
             plan.warnings.extend(warnings);
             if let Some(rate) = rate {
-                cluster.markers.extend(replaced.iter().cloned());
+                cluster.directives.extend(replaced.iter().cloned());
                 let moves = plan.moves.iter().map(|one| (&one.from[..], &one.to[..]));
                 plan.warnings
                     .extend(ottla_balancer::rate_warnings(&cluster, moves, rate));
@@ -139,7 +141,7 @@ impl Request {
         if open.is_empty() && has_plan && progress.driver.is_some() {
             return Stage::Complete;
         }
-        if has_plan || has_move_markers(cluster) {
+        if has_plan || has_move_directives(cluster) {
             return Stage::Running;
         }
         if open.is_empty() {
@@ -166,31 +168,32 @@ fn refused_partitions(plan: &Plan) -> BTreeMap<Cause, usize> {
     counts
 }
 
-fn replaces(new: &Marker, old: &Marker) -> bool {
+fn replaces(new: &Directive, old: &Directive) -> bool {
     match (new, old) {
-        (Marker::Limit(_), Marker::Limit(_)) => new != old,
-        (Marker::Replicas(topic, _), Marker::Replicas(other, _)) => topic == other && new != old,
-        (Marker::Drain(broker), Marker::Fill(other)) => broker == other,
+        (Directive::Limit(_), Directive::Limit(_)) => new != old,
+        (Directive::Replicas(topic, _), Directive::Replicas(other, _)) => topic == other && new != old,
+        (Directive::Drain(broker), Directive::Fill(other)) => broker == other,
         _ => false,
     }
 }
 
-/// Returns whether moves of the balancer are running, or their markers and throttles still exist.
-fn has_move_markers(cluster: &Cluster) -> bool {
+/// Returns whether moves of the balancer are running, or their directives and throttles still exist.
+fn has_move_directives(cluster: &Cluster) -> bool {
     let configs = cluster
         .brokers
         .values()
         .filter_map(|broker| broker.configs.as_ref());
     let mut owned = configs
         .flat_map(BTreeMap::keys)
-        .filter_map(|name| Marker::parse(name));
-    let is_active = |marker: &Marker| match marker {
-        Marker::Move(_) => true,
-        // The marker of a fenced broker stays until the broker returns.
-        Marker::DirMove(_, id) => cluster.brokers.get(id).is_some_and(|broker| !broker.is_fenced),
+        .filter_map(|name| Directive::parse(name));
+    let is_active = |directive: &Directive| match directive {
+        Directive::Move(_) => true,
+        // The directive of a fenced broker stays until the broker returns.
+        Directive::DirMove(_, id) => cluster.brokers.get(id).is_some_and(|broker| !broker.is_fenced),
         _ => false,
     };
-    cluster.markers.iter().any(is_active) || owned.any(|marker| matches!(marker, Marker::OwnsRate(..)))
+    cluster.directives.iter().any(is_active)
+        || owned.any(|directive| matches!(directive, Directive::OwnsRate(..)))
 }
 
 impl Preview {
@@ -209,7 +212,11 @@ impl Preview {
     pub async fn submit(&self, client: &Client) -> Result<(), OperationError> {
         self.check()?;
         let mut changes: Vec<_> = self.replaced.iter().map(delete).collect();
-        changes.extend(self.added.iter().map(|marker| set(marker, Marker::VALUE)));
+        changes.extend(
+            self.added
+                .iter()
+                .map(|directive| set(directive, Directive::VALUE)),
+        );
         changes.sort_by(|a, b| a.name.cmp(&b.name));
         changes.dedup();
         Ok(alter_defaults(client, &changes).await?)
@@ -218,22 +225,22 @@ impl Preview {
 
 impl Goal {
     /// Returns `None` if the topic does not exist.
-    pub(super) fn marker(&self, cluster: &Cluster) -> Option<Marker> {
+    pub(super) fn directive(&self, cluster: &Cluster) -> Option<Directive> {
         Some(match self {
-            Self::Balance => Marker::Rebalance,
-            Self::BalanceLeaders => Marker::RebalanceLeaders,
-            Self::Fill(id) => Marker::Fill(*id),
-            Self::Drain(id) => Marker::Drain(*id),
-            Self::DrainDir(id, path) => Marker::DrainDir(*id, path.clone()),
+            Self::Balance => Directive::Balance,
+            Self::BalanceLeaders => Directive::BalanceLeaders,
+            Self::Fill(id) => Directive::Fill(*id),
+            Self::Drain(id) => Directive::Drain(*id),
+            Self::DrainDir(id, path) => Directive::DrainDir(*id, path.clone()),
             Self::ReplicationFactor { topic, factor } => {
-                Marker::Replicas(find_topic(cluster, topic).ok()?.id, *factor)
+                Directive::Replicas(find_topic(cluster, topic).ok()?.id, *factor)
             }
         })
     }
 
-    /// Returns whether the cluster has the marker of this goal.
+    /// Returns whether the cluster has the directive of this goal.
     pub fn is_requested(&self, cluster: &Cluster) -> bool {
-        (self.marker(cluster)).is_some_and(|marker| cluster.markers.contains(&marker))
+        (self.directive(cluster)).is_some_and(|directive| cluster.directives.contains(&directive))
     }
 
     /// Returns whether a running broker still has the cordon that the balancer has set for this drain.
@@ -255,7 +262,8 @@ impl Goal {
             _ => return false,
         };
         let configs = cluster.brokers.get(id).and_then(|broker| broker.configs.as_ref());
-        configs.is_some_and(|configs| configs.contains_key(&Marker::OwnsCordon(path.to_owned()).to_string()))
+        configs
+            .is_some_and(|configs| configs.contains_key(&Directive::OwnsCordon(path.to_owned()).to_string()))
     }
 
     /// Returns the cause of the moves, if the goal is only reached when all of them are complete.
@@ -280,7 +288,7 @@ impl Goal {
         let invalid = |why: String| Err(OperationError::Invalid(why));
         match self {
             Self::Balance | Self::BalanceLeaders => Ok(()),
-            Self::Fill(id) if cluster.markers.contains(&Marker::Drain(*id)) => {
+            Self::Fill(id) if cluster.directives.contains(&Directive::Drain(*id)) => {
                 invalid(format!("broker {id} is being decommissioned"))
             }
             Self::Fill(id) => running_broker(cluster, *id).map(drop),

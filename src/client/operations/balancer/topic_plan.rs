@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_client::Client;
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 
 use super::request::{find_topic, running_broker};
 use super::{Cluster, Goal, Observation, Plan, Request};
@@ -32,18 +32,18 @@ pub async fn plan_topics(
     let mut omitted: BTreeSet<i32> = partitions.flat_map(|partition| partition.brokers()).collect();
     omitted.extend(cluster.brokers.keys());
     omitted.retain(|id| match to {
-        [] => running_broker(&cluster, *id).is_err() || cluster.markers.contains(&Marker::Drain(*id)),
+        [] => running_broker(&cluster, *id).is_err() || cluster.directives.contains(&Directive::Drain(*id)),
         _ => !to.contains(id),
     });
     cluster
-        .markers
-        .retain(|marker| matches!(marker, Marker::Maintenance(_)));
+        .directives
+        .retain(|directive| matches!(directive, Directive::Maintenance(_)));
     let goals: Vec<Goal> = match factor {
         Some(factor) => {
             // A broker in maintenance keeps its replicas, but receives no new ones.
             cluster
-                .markers
-                .extend(omitted.into_iter().map(Marker::Maintenance));
+                .directives
+                .extend(omitted.into_iter().map(Directive::Maintenance));
             (names
                 .iter()
                 .cloned()

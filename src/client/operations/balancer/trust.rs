@@ -7,7 +7,7 @@ use ottla_balancer::Cluster;
 use ottla_base::ErrorCode;
 use ottla_client::acls::{AclFilter, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use ottla_client::{Client, ClientError};
-use ottla_config::balancer::{Marker, needs_confirmation};
+use ottla_config::balancer::{Directive, needs_confirmation};
 
 use crate::maintenance::is_enforced;
 
@@ -69,7 +69,7 @@ impl Enforcement {
 
 /// Returns whether Ottla's controller has found requests or automation that Apache Kafka's controller may have stored.
 pub fn is_unconfirmed(cluster: &Cluster) -> bool {
-    cluster.markers.contains(&Marker::Unconfirmed)
+    cluster.directives.contains(&Directive::Unconfirmed)
         && cluster.defaults.keys().any(|name| needs_confirmation(name))
 }
 

@@ -13,12 +13,12 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::quorum::{Quorum, QuorumReplica};
 use ottla_client::repairs::Status;
 use ottla_client::{Client, ClientError, Partition, Reassignment, Topic, count, join};
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 use serde::{Serialize, Serializer};
 use tokio::time::{sleep, timeout};
 
 pub use self::repairs::RepairSummary;
-use super::balancer::read_markers;
+use super::balancer::read_directives;
 use super::controller_addresses;
 
 const MIN_INSYNC: &str = "min.insync.replicas";
@@ -131,7 +131,7 @@ pub struct State {
     /// The replicas in these directories, with their brokers.
     pub unwritable_replicas: BTreeSet<(i32, TopicPartition)>,
     /// Maintenance and decommissions. Empty if the user may not describe the configs of the cluster.
-    pub markers: BTreeSet<Marker>,
+    pub directives: BTreeSet<Directive>,
     /// `None` if it is unknown. ZooKeeper-based clusters have no quorum.
     pub quorum: Option<Quorum>,
     /// Whether the brokers cannot reach an active controller.
@@ -155,20 +155,20 @@ impl State {
             Some((topic, min_insync.parse().ok()?))
         });
         let min_insync = min_insync.collect();
-        let markers = match read_markers(client).await {
+        let directives = match read_directives(client).await {
             // Some hosted clusters do not describe their brokers.
             Err(ClientError::Api(_)) => BTreeSet::new(),
-            markers => markers?,
+            directives => directives?,
         };
         Ok(Self {
             topics,
             min_insync,
-            markers,
+            directives,
             ..Self::read_nodes(client).await?
         })
     }
 
-    /// Reads everything except `topics`, `min_insync` and `markers`, for a caller that has the metadata.
+    /// Reads everything except `topics`, `min_insync` and `directives`, for a caller that has the metadata.
     pub async fn read_nodes(client: &Client) -> Result<Self, ClientError> {
         let nodes = client.describe_nodes(true).await?;
         let with_state = |is_fenced: bool| -> Vec<i32> {

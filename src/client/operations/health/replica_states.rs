@@ -6,7 +6,7 @@ use futures::future::join_all;
 use ottla_base::TopicPartition;
 use ottla_client::partitions::log_dirs::DescribeLogDirsResult;
 use ottla_client::{Client, count};
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 use ottla_metadata::controller::{Impairment, PartitionState, StopCheck};
 use tokio::time::timeout;
 
@@ -70,8 +70,8 @@ impl State {
     }
 
     pub(super) fn in_maintenance(&self) -> impl Iterator<Item = i32> {
-        self.markers.iter().filter_map(|marker| match marker {
-            Marker::Maintenance(id) => Some(*id),
+        self.directives.iter().filter_map(|directive| match directive {
+            Directive::Maintenance(id) => Some(*id),
             _ => None,
         })
     }
@@ -91,19 +91,19 @@ pub(super) fn hanging_dirs(state: &State) -> impl Iterator<Item = Problem> {
 
 /// Returns the states that an operator has chosen, or that only affect new replicas.
 pub(super) fn warnings(state: &State) -> impl Iterator<Item = Problem> {
-    let marked = state.markers.iter().filter_map(|marker| {
-        let (kind, id, message) = match marker {
-            Marker::Maintenance(id) => (
+    let marked = state.directives.iter().filter_map(|directive| {
+        let (kind, id, message) = match directive {
+            Directive::Maintenance(id) => (
                 ProblemKind::Maintenance,
                 id,
                 format!("Node {id} is in maintenance, and may stop at any time. Show its expiry with: ottla broker maintenance list"),
             ),
-            Marker::Drain(id) => (
+            Directive::Drain(id) => (
                 ProblemKind::Decommissioning,
                 id,
                 format!("Broker {id} is being decommissioned, and gets no new replicas. Show the progress with: ottla balance status"),
             ),
-            Marker::DrainDir(id, path) => (
+            Directive::DrainDir(id, path) => (
                 ProblemKind::Decommissioning,
                 id,
                 format!("The log directory {path} of broker {id} is being decommissioned. Show the progress with: ottla balance status"),

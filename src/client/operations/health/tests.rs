@@ -276,7 +276,7 @@ fn a_broker_is_required_while_the_other_replica_has_a_fault() {
 #[test]
 fn a_node_in_maintenance_is_a_warning_and_replaces_no_other() {
     let health = Health::of(&State {
-        markers: [Marker::Maintenance(2)].into(),
+        directives: [Directive::Maintenance(2)].into(),
         quorum: Some(quorum(&[90_000, 90_000, 90_000])),
         ..pair()
     });
@@ -291,7 +291,7 @@ fn a_node_in_maintenance_is_a_warning_and_replaces_no_other() {
 #[test]
 fn a_decommission_and_a_replica_limit_are_warnings() {
     let mut state = pair();
-    state.markers.insert(Marker::Drain(1));
+    state.directives.insert(Directive::Drain(1));
     for (id, replicas_max) in [(1, 2), (2, 1)] {
         let status = state.repairs.entry(id).or_default();
         (status.replicas, status.replicas_max) = (1, Some(replicas_max));

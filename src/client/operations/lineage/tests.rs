@@ -1,12 +1,12 @@
 //! Tests of the rules that join clients to applications, and of the limits of the graph.
 
 use super::*;
-use crate::clients::{Instance, Reads, Writes};
+use crate::clients::{ClientInstance, Reads, Writes};
 
 fn application(client_id: &str, reads: &[&str], writes: &[&str], groups: &[&str]) -> Application {
     Application {
         client_id: Some(client_id.to_owned()),
-        instances: vec![Instance {
+        instances: vec![ClientInstance {
             client_id: format!("{client_id}-0"),
             host: [127, 0, 0, 1].into(),
             listener: String::new(),

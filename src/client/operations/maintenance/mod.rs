@@ -1,7 +1,7 @@
 //! Maintenance of nodes, and rolling restarts (decision 32).
 //!
-//! Ottla's controller checks a maintenance marker atomically, moves the leaders away and returns them. Apache Kafka's controller
-//! only stores the marker. These operations therefore run the same check first, and elect the leaders if the controller does not.
+//! Ottla's controller checks a maintenance directive atomically, moves the leaders away and returns them. Apache Kafka's controller
+//! only stores the directive. These operations therefore run the same check first, and elect the leaders if the controller does not.
 
 mod restart;
 pub mod roll;
@@ -15,7 +15,7 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::configs::{ConfigResource, ResourceKind};
 use ottla_client::time::now_ms;
 use ottla_client::{Client, ClientError, Election, Partition, Topic, count, join};
-use ottla_config::balancer::{Maintenance, Marker};
+use ottla_config::balancer::{Directive, Maintenance};
 use ottla_metadata::controller::Obstacle;
 use serde::Serialize;
 use thiserror::Error;
@@ -63,7 +63,7 @@ pub struct Waiting<'a> {
 /// The conditions of a maintenance.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
-    /// The marker expires after this time.
+    /// The directive expires after this time.
     pub duration: Duration,
     /// Accepts the interruption of partitions, and of a quorum, that have too few members to survive any restart.
     pub allows_unavailable: bool,
@@ -77,11 +77,11 @@ pub struct InMaintenance {
     pub expiry_ms: Option<i64>,
 }
 
-/// Returns the nodes whose marker is not known to have expired.
+/// Returns the nodes whose directive is not known to have expired.
 pub async fn list(client: &Client) -> Result<Vec<InMaintenance>, ClientError> {
     let configs = client.describe_configs(&defaults()).await?;
     let nodes = configs.into_iter().filter_map(|config| {
-        let Some(Marker::Maintenance(id)) = Marker::parse(&config.name) else {
+        let Some(Directive::Maintenance(id)) = Directive::parse(&config.name) else {
             return None;
         };
         let expiry_ms = match config.value {
@@ -118,10 +118,10 @@ pub async fn check(client: &Client, nodes: &[i32], terms: Terms) -> Result<(), M
     view.check(nodes, terms.allows_unavailable)
 }
 
-/// Deletes the markers of these nodes. Ottla's controller returns their leaders when they are back in all ISRs.
+/// Deletes the directives of these nodes. Ottla's controller returns their leaders when they are back in all ISRs.
 pub async fn end(client: &Client, nodes: &[i32]) -> Result<(), ClientError> {
     client
-        .alter_configs(&defaults(), &markers(nodes, None), false)
+        .alter_configs(&defaults(), &directives(nodes, None), false)
         .await
 }
 
@@ -140,10 +140,10 @@ pub async fn end_when_in_sync(
     finish(client, nodes, &brokers, waiting).await
 }
 
-/// Returns whether the active controller checks maintenance markers. Only then does it reject the marker of an unknown node.
+/// Returns whether the active controller checks maintenance directives. Only then does it reject the directive of an unknown node.
 pub async fn is_enforced(client: &Client) -> Result<bool, ClientError> {
-    let marker = markers(&[i32::MAX], Some(i64::MAX.to_string()));
-    match client.alter_configs(&defaults(), &marker, true).await {
+    let directive = directives(&[i32::MAX], Some(i64::MAX.to_string()));
+    match client.alter_configs(&defaults(), &directive, true).await {
         Err(error) if error.code() == Some(ErrorCode::BrokerIdNotRegistered) => Ok(true),
         result => result.map(|()| false),
     }
@@ -167,7 +167,7 @@ async fn finish(
     futures::future::try_join_all(returns).await.map(drop)
 }
 
-/// Writes the markers without a check of its own. No marker expires before its time in `kept_ms`.
+/// Writes the directives without a check of its own. No directive expires before its time in `kept_ms`.
 async fn lock(
     client: &Client,
     nodes: &[i32],
@@ -182,7 +182,7 @@ async fn lock(
         // The controller checks only values that change.
         let kept_ms = kept_ms.get(id).map_or(0, |kept_ms| kept_ms.saturating_add(1));
         let expiry_ms = value.expiry_ms.max(kept_ms);
-        markers(&[*id], Some(Maintenance { expiry_ms, ..value }.to_string()))
+        directives(&[*id], Some(Maintenance { expiry_ms, ..value }.to_string()))
     });
     let changes: Vec<_> = changes.collect();
     match client.alter_configs(&defaults(), &changes, false).await {
@@ -216,9 +216,9 @@ fn defaults() -> ConfigResource {
     ConfigResource::new(ResourceKind::Broker, "")
 }
 
-fn markers(nodes: &[i32], value: Option<String>) -> Vec<(String, Option<String>)> {
-    let marker = |id: &i32| (Marker::Maintenance(*id).to_string(), value.clone());
-    nodes.iter().map(marker).collect()
+fn directives(nodes: &[i32], value: Option<String>) -> Vec<(String, Option<String>)> {
+    let directive = |id: &i32| (Directive::Maintenance(*id).to_string(), value.clone());
+    nodes.iter().map(directive).collect()
 }
 
 /// Returns the partitions that a broker selects from its own metadata. Other brokers may not have applied its restart yet.

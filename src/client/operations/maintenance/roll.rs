@@ -4,7 +4,7 @@
 //! Roll::plan -> while nodes are pending: Roll::begin_step -> restart, and Step::restarted -> Roll::end_step
 //! ```
 //!
-//! The only state in the cluster is the maintenance marker of the current step. A new roll begins with the nodes that have one.
+//! The only state in the cluster is the maintenance directive of the current step. A new roll begins with the nodes that have one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub struct Roll {
     pub pending: Vec<RollNode>,
     /// Fenced brokers without replicas or a vote. They were probably removed, so they are restarted only if they are named.
     pub skipped: Vec<i32>,
-    /// Nodes whose marker this roll may have written, and that had none before.
+    /// Nodes whose directive this roll may have written, and that had none before.
     locked: Vec<i32>,
 }
 

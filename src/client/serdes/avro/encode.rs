@@ -175,7 +175,7 @@ pub(super) fn write_scalar(schema: &Schema, json: &Json<'_>, out: &mut Vec<u8>) 
             write_zigzag(index.ok_or_else(unknown)? as i64, out);
         }
         _ if is_binary(schema) => write_binary(schema, &bytes(schema, json)?, out)?,
-        _ if is_time(schema) => write_zigzag(time(schema, json)?, out),
+        _ if is_time(schema) => write_zigzag(parse_time(schema, json)?, out),
         _ => return Err(json.mismatch(branch_name(schema))),
     }
     Ok(())
@@ -270,7 +270,7 @@ pub(super) fn is_time(schema: &Schema) -> bool {
 }
 
 /// Reads a date or time, as text or as the number that Avro stores. Fails instead of rounding.
-fn time(schema: &Schema, json: &Json<'_>) -> Result<i64, EncodeError> {
+fn parse_time(schema: &Schema, json: &Json<'_>) -> Result<i64, EncodeError> {
     let (unit_nanos, example) = time_format(schema).unwrap_or((1, ""));
     let number = match json {
         Json::String(text) => nanos(schema, text)

@@ -11,7 +11,7 @@ use ottla_base::Uuid;
 use super::Connection;
 use crate::counters::{Counts, TopicCounts};
 use crate::telemetry::{PushedMetrics, TELEMETRY_INSTANCES_MAX};
-use crate::{Application, ClientFlags, DAY_MS, Instance, Reads, SAMPLE_INTERVAL_MS, Telemetry, Writes};
+use crate::{Application, ClientFlags, ClientInstance, DAY_MS, Reads, SAMPLE_INTERVAL_MS, Telemetry, Writes};
 
 pub(super) const ROWS_MAX: usize = 10_000;
 pub(super) const PRINCIPAL_ROWS_MAX: usize = 1_000;
@@ -47,7 +47,7 @@ struct RowCounts {
 struct Row {
     /// Only the times and the counts are set.
     application: Application,
-    instances: VecDeque<Instance>,
+    instances: VecDeque<ClientInstance>,
     versions: BTreeMap<i16, i16>,
     /// Group ids with the time of their last request.
     groups: BTreeMap<String, i64>,

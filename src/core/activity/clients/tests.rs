@@ -16,7 +16,7 @@ fn name(id: Uuid) -> Option<Arc<str>> {
 }
 
 fn open(clients: &mut Clients, principal: &str, client_id: &str) -> (u64, Arc<ConnectionCounters>) {
-    let instance = Instance {
+    let instance = ClientInstance {
         client_id: client_id.to_owned(),
         host: Ipv4Addr::LOCALHOST.into(),
         listener: "PLAINTEXT".to_owned(),

@@ -17,7 +17,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use ottla_base::TopicIdPartition;
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 use ottla_pattern::{JavaPattern, Limits};
 
 use self::model::{CLIENT, GOAL_NAMES, LEADERS, Model, Nodes, REPLICAS, SIZE, Vector, WRITTEN};
@@ -26,7 +26,7 @@ use self::shares::Shares;
 use crate::ownership::Ownership;
 use crate::{BrokerBalance, Cause, Cluster, Load, Move, Plan, throttles};
 
-/// The work to plan, in addition to the drains and replication factors in the markers.
+/// The work to plan, in addition to the drains and replication factors in the directives.
 #[derive(Clone, Default)]
 pub(crate) struct Scope {
     /// Brokers whose offline replicas are replaced.
@@ -45,16 +45,16 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
-    /// Adds the work that a marker requests.
-    pub fn add(&mut self, cluster: &Cluster, marker: &Marker) {
-        match marker {
-            Marker::Rebalance => {
+    /// Adds the work that a directive requests.
+    pub fn add(&mut self, cluster: &Cluster, directive: &Directive) {
+        match directive {
+            Directive::Balance => {
                 self.repairs_racks = true;
                 self.replica_destinations.extend(cluster.brokers.keys());
                 self.leader_destinations.extend(cluster.brokers.keys());
             }
-            Marker::RebalanceLeaders => self.leader_destinations.extend(cluster.brokers.keys()),
-            Marker::Fill(broker) => {
+            Directive::BalanceLeaders => self.leader_destinations.extend(cluster.brokers.keys()),
+            Directive::Fill(broker) => {
                 self.replica_destinations.insert(*broker);
                 self.leader_destinations.insert(*broker);
             }
@@ -64,8 +64,8 @@ impl Scope {
 
     pub fn requested(cluster: &Cluster) -> Self {
         let mut scope = Self::default();
-        for marker in &cluster.markers {
-            scope.add(cluster, marker);
+        for directive in &cluster.directives {
+            scope.add(cluster, directive);
         }
         scope
     }

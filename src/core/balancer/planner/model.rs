@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ottla_base::{TopicIdPartition, TopicPartition};
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 use smallvec::SmallVec;
 
 use crate::{Broker, BrokerState, Cluster, Partition, Replica, Topic, Traffic};
@@ -195,9 +195,9 @@ fn nodes(cluster: &Cluster) -> (Vec<Node<'_>>, usize) {
 
 impl<'a> Node<'a> {
     fn new(cluster: &Cluster, id: i32, broker: Option<&'a Broker>, rack: usize) -> Self {
-        let has = |marker| cluster.markers.contains(&marker);
+        let has = |directive| cluster.directives.contains(&directive);
         let dirs = broker.iter().flat_map(|broker| &broker.dirs).map(|dir| {
-            let is_draining = has(Marker::DrainDir(id, dir.path.clone()));
+            let is_draining = has(Directive::DrainDir(id, dir.path.clone()));
             Dir {
                 total_bytes: dir.total_bytes,
                 used_bytes: dir.total_bytes.saturating_sub(dir.usable_bytes),
@@ -208,9 +208,9 @@ impl<'a> Node<'a> {
             }
         });
         let dirs: Vec<Dir> = dirs.collect();
-        let state = if has(Marker::Drain(id)) {
+        let state = if has(Directive::Drain(id)) {
             BrokerState::Draining
-        } else if has(Marker::Maintenance(id)) {
+        } else if has(Directive::Maintenance(id)) {
             BrokerState::Maintenance
         } else if broker.is_none_or(|broker| broker.is_fenced) {
             BrokerState::Fenced

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 
 use super::model::{Model, Node, Nodes, REPLICA_GOALS};
 use super::obstacles::{self, Obstacle};
@@ -31,8 +31,8 @@ struct Task {
 impl Planner<'_> {
     /// Plans repairs, drains and replication factors.
     pub(super) fn replace_replicas(&mut self, scope: &Scope) {
-        for marker in &self.model.cluster.markers {
-            if let Marker::DrainDir(id, path) = marker
+        for directive in &self.model.cluster.directives {
+            if let Directive::DrainDir(id, path) = directive
                 && self.model.node(*id).is_some_and(|node| node.dirs.is_empty())
             {
                 let message = format!("Broker {id} has to run and respond while {path} is drained.");
@@ -65,9 +65,9 @@ impl Planner<'_> {
     }
 
     fn tasks(&self, scope: &Scope) -> Vec<Task> {
-        let markers = self.model.cluster.markers.iter();
-        let factors = markers.filter_map(|marker| match marker {
-            Marker::Replicas(topic, factor) => Some((*topic, *factor)),
+        let directives = self.model.cluster.directives.iter();
+        let factors = directives.filter_map(|directive| match directive {
+            Directive::Replicas(topic, factor) => Some((*topic, *factor)),
             _ => None,
         });
         let factors: HashMap<_, _> = factors.collect();
@@ -236,8 +236,8 @@ impl Planner<'_> {
         let is_relaxed = self
             .model
             .cluster
-            .markers
-            .contains(&Marker::RelaxRacks(source.id));
+            .directives
+            .contains(&Directive::RelaxRacks(source.id));
         let in_rack_max = if is_relaxed || source.broker.is_none() {
             usize::MAX
         } else {
@@ -404,7 +404,13 @@ impl Planner<'_> {
             // A new replica gets a directory with room.
             let has_fault =
                 part.replica(**id).is_some() && self.model.node(**id).is_some_and(Node::has_disk_fault);
-            is_in_sync && !has_fault && !self.model.cluster.markers.contains(&Marker::Maintenance(**id))
+            is_in_sync
+                && !has_fault
+                && !self
+                    .model
+                    .cluster
+                    .directives
+                    .contains(&Directive::Maintenance(**id))
         };
         let available = |ids: &[i32]| ids.iter().filter(is_available).count().min(part.topic.min_isr);
         if available(&target) < available(&part.current.brokers()) {

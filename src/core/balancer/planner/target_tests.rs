@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 
 use crate::test_clusters::{MIB, for_each_seed};
 use crate::{Cluster, Partition, plan};
@@ -14,9 +14,9 @@ use crate::{Cluster, Partition, plan};
 pub(crate) fn balanced(random: &mut Rng, brokers: usize, partitions: usize, sigma: f64) -> Cluster {
     let mut cluster = Cluster::with_racks(&racks(0, brokers), 0);
     cluster.add_workload(random, partitions, sigma);
-    cluster.markers.insert(Marker::Rebalance);
+    cluster.directives.insert(Directive::Balance);
     cluster.apply(&plan(&cluster));
-    cluster.markers.clear();
+    cluster.directives.clear();
     cluster
 }
 
@@ -128,7 +128,7 @@ fn new_brokers_are_filled_with_few_bytes() {
         );
         let before = unevenness(&cluster);
         grow(&mut cluster, added);
-        cluster.markers.insert(Marker::Rebalance);
+        cluster.directives.insert(Directive::Balance);
         let (plan, bound) = (plan(&cluster), lower_bound_bytes(&cluster));
         assert!((plan.lower_bound_bytes as f64 / bound.min(plan.copied_bytes as f64) - 1.0).abs() < 1e-6);
         cluster.apply(&plan);
@@ -141,7 +141,7 @@ fn new_brokers_are_filled_with_few_bytes() {
 fn a_drain_copies_only_the_replicas_of_its_broker() {
     for_each_seed(6, |seed| {
         let mut cluster = balanced(&mut Rng::with_seed(seed), 9, 1800, 1.5);
-        cluster.markers.insert(Marker::Drain(4));
+        cluster.directives.insert(Directive::Drain(4));
         let plan = plan(&cluster);
         assert_eq!(plan.copied_bytes, cluster.bytes_on(4), "seed {seed}");
         cluster.apply(&plan);
@@ -172,7 +172,7 @@ fn cost_of_a_large_cluster() {
     assert!(crate::Balancer::default().round(&cluster, 0).status.is_idle);
     println!("round without work: {:.0} ms", 1000.0 * (cpu_s() - start_s));
     grow(&mut cluster, 20);
-    cluster.markers.insert(Marker::Rebalance);
+    cluster.directives.insert(Directive::Balance);
     let start_s = cpu_s();
     let plan = plan(&cluster);
     let (time_s, ratio) = (

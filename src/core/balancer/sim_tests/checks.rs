@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::TopicPartition;
-use ottla_config::balancer::{Automation, Marker};
+use ottla_config::balancer::{Automation, Directive};
 
 use super::world::{CORDONED, FOLLOWER_RATE, LEADER_RATE, World, in_sync};
 use crate::{Action, Cause, Cluster, Move, Partition, Reason, Reassignment, Replica, Round};
@@ -23,7 +23,7 @@ pub struct Checks {
 impl Checks {
     pub fn new(world: &World) -> Self {
         Self {
-            has_command: !world.cluster.markers.is_empty(),
+            has_command: !world.cluster.directives.is_empty(),
             foreign_configs: BTreeMap::new(),
             foreign_lists: BTreeMap::new(),
             fenced_since_ms: BTreeMap::new(),
@@ -83,29 +83,29 @@ impl Checks {
         };
         let is_draining = |id: i32| {
             cluster
-                .markers
+                .directives
                 .iter()
-                .any(|it| matches!(it, Marker::Drain(of) | Marker::DrainDir(of, _) if *of == id))
+                .any(|it| matches!(it, Directive::Drain(of) | Directive::DrainDir(of, _) if *of == id))
         };
         let has_factor = cluster
-            .markers
+            .directives
             .iter()
-            .any(|marker| matches!(marker, Marker::Replicas(..)));
+            .any(|directive| matches!(directive, Directive::Replicas(..)));
         let mut removed = change.from.iter().filter(|id| !change.to.contains(id));
         assert!(
             has_factor || removed.all(|id| has_waited(id) || is_draining(*id)),
             "repaired too early: {change:?}"
         );
         assert!(
-            !cluster.markers.contains(&Marker::Paused),
+            !cluster.directives.contains(&Directive::Paused),
             "started while paused: {change:?}"
         );
         if change.cause >= Cause::Racks {
             let listed: BTreeSet<i32> = cluster.partitions().flat_map(Partition::brokers).collect();
             let in_maintenance = cluster
-                .markers
+                .directives
                 .iter()
-                .any(|marker| matches!(marker, Marker::Maintenance(_)));
+                .any(|directive| matches!(directive, Directive::Maintenance(_)));
             let reassignments = cluster
                 .partitions()
                 .filter(|partition| partition.is_reassigning());
@@ -194,7 +194,7 @@ impl Checks {
         }
     }
 
-    /// The operator's configs are intact, and a marker records each entry of the balancer.
+    /// The operator's configs are intact, and a directive records each entry of the balancer.
     pub fn after_action(&self, world: &World) {
         for ((id, key), value) in &self.foreign_configs {
             let found = world.cluster.brokers[id].configs.as_ref().unwrap().get(key);
@@ -221,15 +221,20 @@ impl Checks {
                         topic.name
                     );
                 }
-                for marker in &world.cluster.markers {
-                    let Marker::Move(marker) = marker else { continue };
-                    let brokers = if is_leaders {
-                        &marker.throttled_leaders
-                    } else {
-                        &marker.throttled_followers
+                for directive in &world.cluster.directives {
+                    let Directive::Move(directive) = directive else {
+                        continue;
                     };
-                    for broker in brokers.iter().filter(|_| marker.partition.topic_id == topic.id) {
-                        entries.remove(format!("{}:{broker}", marker.partition.partition).as_str());
+                    let brokers = if is_leaders {
+                        &directive.throttled_leaders
+                    } else {
+                        &directive.throttled_followers
+                    };
+                    for broker in brokers
+                        .iter()
+                        .filter(|_| directive.partition.topic_id == topic.id)
+                    {
+                        entries.remove(format!("{}:{broker}", directive.partition.partition).as_str());
                     }
                 }
                 assert!(entries.is_empty(), "invariant 5: {entries:?} of {}", topic.name);
@@ -238,16 +243,16 @@ impl Checks {
     }
 
     pub fn after_round(&self, world: &World, observed: &Cluster) {
-        for marker in observed.markers.intersection(&world.cluster.markers) {
-            if let Marker::Move(marker) = marker {
+        for directive in observed.directives.intersection(&world.cluster.directives) {
+            if let Directive::Move(directive) = directive {
                 let topic = observed
                     .topics
                     .iter()
-                    .find(|topic| topic.id == marker.partition.topic_id);
-                let partition = topic.map(|topic| &topic.partitions[marker.partition.partition as usize]);
+                    .find(|topic| topic.id == directive.partition.topic_id);
+                let partition = topic.map(|topic| &topic.partitions[directive.partition.partition as usize]);
                 assert!(
                     partition.is_some_and(Partition::is_reassigning),
-                    "invariant 5: {marker:?}"
+                    "invariant 5: {directive:?}"
                 );
             }
         }
@@ -296,7 +301,7 @@ fn check_racks(world: &World, change: &Move) {
     let is_relaxed = change
         .from
         .iter()
-        .any(|id| world.cluster.markers.contains(&Marker::RelaxRacks(*id)));
+        .any(|id| world.cluster.directives.contains(&Directive::RelaxRacks(*id)));
     let is_resized = change.to.len() != change.from.len();
     assert!(
         is_relaxed || is_resized || pairs(&change.to) <= pairs(&change.from),
@@ -324,14 +329,14 @@ fn check_space(
             .enumerate()
             .find(|(_, dir)| dir.path == path)
             .unwrap();
-        let markers = [
-            Marker::Drain(id),
-            Marker::DrainDir(id, path.to_owned()),
-            Marker::Maintenance(id),
+        let directives = [
+            Directive::Drain(id),
+            Directive::DrainDir(id, path.to_owned()),
+            Directive::Maintenance(id),
         ];
-        let is_excluded = markers
+        let is_excluded = directives
             .iter()
-            .any(|marker| world.cluster.markers.contains(marker));
+            .any(|directive| world.cluster.directives.contains(directive));
         assert!(
             !broker.is_fenced && !dir.is_cordoned && !dir.is_offline && !is_excluded,
             "bad destination: {change:?}"
@@ -442,15 +447,15 @@ fn check_required_work(cluster: &Cluster, round: &Round, moving: &BTreeSet<(&Str
                     .log
                     .zip(dirs)
                     .map_or(String::new(), |(log, dirs)| dirs[log.dir].path.clone());
-                let has = |marker| cluster.markers.contains(&marker);
-                has(Marker::Drain(replica.broker))
-                    || has(Marker::DrainDir(replica.broker, path))
-                    || (repairs && replica.is_offline && !has(Marker::Maintenance(replica.broker)))
+                let has = |directive| cluster.directives.contains(&directive);
+                has(Directive::Drain(replica.broker))
+                    || has(Directive::DrainDir(replica.broker, path))
+                    || (repairs && replica.is_offline && !has(Directive::Maintenance(replica.broker)))
             };
-            let is_resized = |marker: &Marker| matches!(marker, Marker::Replicas(of, n) if *of == topic.id && *n != partition.target().len());
+            let is_resized = |directive: &Directive| matches!(directive, Directive::Replicas(of, n) if *of == topic.id && *n != partition.target().len());
             let mut remaining = partition.replicas.iter().filter(|replica| !replica.is_removing);
             let has_work =
-                remaining.any(|replica| must_leave(&replica)) || cluster.markers.iter().any(is_resized);
+                remaining.any(|replica| must_leave(&replica)) || cluster.directives.iter().any(is_resized);
             let is_moving = moving.contains(&(&topic.name, partition.index));
             if has_work && !is_moving {
                 assert!(explained > 0, "invariant 8: {} {partition:?}", topic.name);

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 use ottla_base::TopicPartition;
-use ottla_config::balancer::{Automation, Marker, PREFIX};
+use ottla_config::balancer::{Automation, Directive, PREFIX};
 
 use super::Simulation;
 use super::world::{CORDONED, FOLLOWER_RATE, LEADER_RATE, World};
@@ -95,7 +95,7 @@ pub fn recovery(world: &mut World, random: &mut Rng) {
         .choice(fenced.map(|(id, _)| *id).collect::<Vec<_>>())
         .filter(|_| random.bool())
     {
-        world.withdraw(&Marker::Maintenance(id));
+        world.withdraw(&Directive::Maintenance(id));
         world.set_fenced(id, false);
     }
 }
@@ -104,7 +104,7 @@ pub fn recovery(world: &mut World, random: &mut Rng) {
 pub fn heal(simulation: &mut Simulation) {
     let world = &mut simulation.world;
     for id in world.cluster.brokers.keys().copied().collect::<Vec<_>>() {
-        world.withdraw(&Marker::Maintenance(id));
+        world.withdraw(&Directive::Maintenance(id));
         let broker = world.cluster.brokers.get_mut(&id).unwrap();
         broker.is_fenced = false;
         broker.dirs.iter_mut().for_each(|dir| dir.is_offline = false);
@@ -114,9 +114,9 @@ pub fn heal(simulation: &mut Simulation) {
         .partitions_mut()
         .flat_map(|partition| &mut partition.replicas);
     replicas.for_each(|replica| replica.is_damaged = false);
-    world.withdraw(&Marker::Paused);
+    world.withdraw(&Directive::Paused);
     world.unresponsive = None;
-    // An operator's rate that equals the one in a marker would count as the balancer's.
+    // An operator's rate that equals the one in a directive would count as the balancer's.
     for (id, key) in simulation.checks.foreign_rates() {
         set_broker_config(simulation, id, &key, (50 * MIB + 1).to_string());
     }
@@ -169,9 +169,8 @@ pub fn operator(simulation: &mut Simulation, random: &mut Rng) {
         6 => {
             let topic = random.choice(&mut world.cluster.topics).unwrap();
             // If both add the same entry, the balancer takes it for its own.
-            let is_marked =
-                |marker: &Marker| matches!(marker, Marker::Move(it) if it.partition.topic_id == topic.id);
-            if !world.cluster.markers.iter().any(is_marked) {
+            let is_marked = |directive: &Directive| matches!(directive, Directive::Move(it) if it.partition.topic_id == topic.id);
+            if !world.cluster.directives.iter().any(is_marked) {
                 let list = if random.bool() {
                     "*".to_owned()
                 } else {
@@ -200,12 +199,13 @@ pub fn competing_reassignment(world: &mut World, round: &Round, random: &mut Rng
     }
 }
 
-/// Replaces the last replica of a partition, unless a marker of the balancer has that target.
+/// Replaces the last replica of a partition, unless a directive of the balancer has that target.
 fn reassign(world: &mut World, partition: TopicPartition, broker: i32) {
     let expected = world.partition(&partition).unwrap().brokers();
     let target = [&expected[..expected.len() - 1], &[broker]].concat();
-    let is_marked = |marker: &Marker| matches!(marker, Marker::Move(marker) if marker.target == target);
-    if !expected.contains(&broker) && !world.cluster.markers.iter().any(is_marked) {
+    let is_marked =
+        |directive: &Directive| matches!(directive, Directive::Move(directive) if directive.target == target);
+    if !expected.contains(&broker) && !world.cluster.directives.iter().any(is_marked) {
         let target = Some(target);
         world.reassign(&Reassignment {
             partition,
@@ -223,22 +223,22 @@ pub fn command(simulation: &mut Simulation, random: &mut Rng) {
     let topic = random.choice(&world.cluster.topics).unwrap().id;
     let has_factor = world
         .cluster
-        .markers
+        .directives
         .iter()
-        .any(|it| matches!(it, Marker::Replicas(of, _) if *of == topic));
-    let marker = match random.u8(..14) {
-        0 => Marker::Drain(id),
-        1 => Marker::DrainDir(id, "/data/0".to_owned()),
-        2 if world.cluster.markers.contains(&Marker::Drain(id)) => Marker::RelaxRacks(id),
-        3 if !has_factor => Marker::Replicas(topic, random.usize(1..=4)),
-        4 => Marker::Rebalance,
-        5 => Marker::RebalanceLeaders,
-        6 => Marker::Fill(id),
-        7 => Marker::Limit(random.u64(20..100) * MIB),
-        8 if random.bool() => Marker::Paused,
+        .any(|it| matches!(it, Directive::Replicas(of, _) if *of == topic));
+    let directive = match random.u8(..14) {
+        0 => Directive::Drain(id),
+        1 => Directive::DrainDir(id, "/data/0".to_owned()),
+        2 if world.cluster.directives.contains(&Directive::Drain(id)) => Directive::RelaxRacks(id),
+        3 if !has_factor => Directive::Replicas(topic, random.usize(1..=4)),
+        4 => Directive::Balance,
+        5 => Directive::BalanceLeaders,
+        6 => Directive::Fill(id),
+        7 => Directive::Limit(random.u64(20..100) * MIB),
+        8 if random.bool() => Directive::Paused,
         9 if world.cluster.brokers.contains_key(&id) => {
             world.set_fenced(id, true);
-            Marker::Maintenance(id)
+            Directive::Maintenance(id)
         }
         10 | 11 => {
             let kinds = Automation::ALL.into_iter().filter(|_| random.u8(..4) > 0);
@@ -246,14 +246,24 @@ pub fn command(simulation: &mut Simulation, random: &mut Rng) {
             return world.set_default(format!("{PREFIX}auto"), kinds.join(","));
         }
         _ => {
-            let is_request =
-                |marker: &&Marker| matches!(marker, Marker::Paused | Marker::Drain(_) | Marker::DrainDir(..));
-            let requests: Vec<Marker> = world.cluster.markers.iter().filter(is_request).cloned().collect();
+            let is_request = |directive: &&Directive| {
+                matches!(
+                    directive,
+                    Directive::Paused | Directive::Drain(_) | Directive::DrainDir(..)
+                )
+            };
+            let requests: Vec<Directive> = world
+                .cluster
+                .directives
+                .iter()
+                .filter(is_request)
+                .cloned()
+                .collect();
             return random
                 .choice(&requests)
                 .into_iter()
-                .for_each(|marker| world.withdraw(marker));
+                .for_each(|directive| world.withdraw(directive));
         }
     };
-    world.request(&marker);
+    world.request(&directive);
 }

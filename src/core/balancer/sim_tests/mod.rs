@@ -4,7 +4,7 @@
 //! 2. It never shrinks an ISR below its size and `min.insync.replicas`, and does not touch partitions without a leader.
 //! 3. It never changes a reassignment, throttle or cordon that it does not own, and never replaces a running move.
 //! 4. A move starts only if its destination stays below 80 % (90 % for repairs), and is cancelled at 95 %.
-//! 5. A marker or throttle entry without a reassignment is removed within one round.
+//! 5. A directive or throttle entry without a reassignment is removed within one round.
 //! 6. Racks, load and leaders wait for maintenance and for fenced brokers, and skip under-replicated partitions. One driver
 //!    copies a partition for load at most once in 6 hours.
 //! 7. It unregisters only a fenced broker that no partition lists.

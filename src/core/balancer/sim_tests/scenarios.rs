@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use fastrand::Rng;
 use ottla_base::{TopicIdPartition, TopicPartition};
-use ottla_config::balancer::{Marker, MoveMarker, PREFIX};
+use ottla_config::balancer::{Directive, MoveDirective, PREFIX};
 
 use super::Simulation;
 use super::world::{CORDONED, FOLLOWER_RATE, World};
@@ -21,9 +21,9 @@ impl Simulation {
         self.world.set_default(format!("{PREFIX}auto"), kinds);
     }
 
-    fn request(&mut self, marker: &Marker) {
+    fn request(&mut self, directive: &Directive) {
         self.checks.has_command = true;
-        self.world.request(marker);
+        self.world.request(directive);
     }
 
     /// Makes terabytes move within a few rounds.
@@ -61,7 +61,7 @@ fn draining_directory() -> Simulation {
     let mut simulation = small_cluster("---");
     let brokers = &mut simulation.world.cluster.brokers;
     brokers.insert(1, broker(None, &[TIB, TIB]));
-    simulation.request(&Marker::DrainDir(1, "/data/0".to_owned()));
+    simulation.request(&Directive::DrainDir(1, "/data/0".to_owned()));
     simulation
 }
 
@@ -79,9 +79,9 @@ fn executed_plans_copy_few_bytes() {
         grow(&mut cluster, added);
         let bound = lower_bound_bytes(&cluster);
         let mut simulation = Simulation::with_fast_copies(cluster);
-        simulation.request(&Marker::Rebalance);
+        simulation.request(&Directive::Balance);
         assert!(simulation.run_until_quiet(HOUR_S, false).status.is_idle);
-        assert!(simulation.world.cluster.markers.is_empty());
+        assert!(simulation.world.cluster.directives.is_empty());
         (
             simulation.world.copied_bytes as f64 / bound,
             unevenness(&simulation.world.cluster),
@@ -169,18 +169,18 @@ fn a_repair_waits_and_copies_only_the_lost_bytes() {
     );
 }
 
-/// `ottla reassign apply --throttle` starts any number of moves with the markers of the balancer.
+/// `ottla reassign apply --throttle` starts any number of moves with the directives of the balancer.
 #[test]
 fn other_moves_do_not_delay_a_repair() {
     for count in [4, 500] {
         let mut cluster = Cluster::with_racks("---", 10 * TIB);
         cluster.add_assignment(&[&[1, 3]], GIB);
         let topic = cluster.add_assignment(&[&[2, 1][..]].repeat(count), GIB);
-        let (topic_id, mut markers) = (topic.id, vec![Marker::Drain(3)]);
+        let (topic_id, mut directives) = (topic.id, vec![Directive::Drain(3)]);
         for moving in &mut topic.partitions {
             moving.leader = Some(1);
             (moving.replicas[0].is_adding, moving.replicas[0].is_in_sync) = (true, false);
-            markers.push(Marker::Move(MoveMarker {
+            directives.push(Directive::Move(MoveDirective {
                 partition: TopicIdPartition {
                     topic_id,
                     partition: moving.index,
@@ -190,7 +190,7 @@ fn other_moves_do_not_delay_a_repair() {
                 throttled_followers: Vec::new(),
             }));
         }
-        cluster.markers.extend(markers);
+        cluster.directives.extend(directives);
         let mut world = World::new(cluster);
         world.set_fenced(3, true);
         let started = Balancer::default().round(&world.observe(), 0).started;
@@ -205,7 +205,7 @@ fn other_moves_do_not_delay_a_repair() {
 #[test]
 fn a_repair_needs_no_figures() {
     let mut simulation = small_cluster("----");
-    simulation.request(&Marker::Drain(3));
+    simulation.request(&Directive::Drain(3));
     simulation.world.set_fenced(3, true);
     let mut observed = simulation.world.observe();
     observed
@@ -249,7 +249,7 @@ fn an_outage_of_a_zone_moves_no_bytes() {
 fn a_drained_broker_is_unregistered_after_it_has_stopped() {
     let mut simulation = small_cluster("-----");
     for id in [1, 2] {
-        simulation.request(&Marker::Drain(id));
+        simulation.request(&Directive::Drain(id));
     }
     let last = simulation.run_until_quiet(60, false);
     assert_eq!(
@@ -261,8 +261,8 @@ fn a_drained_broker_is_unregistered_after_it_has_stopped() {
     simulation.world.set_fenced(1, true);
     simulation.run_until_quiet(60, false);
     assert_eq!(
-        simulation.world.cluster.markers,
-        BTreeSet::from([Marker::Drain(2)])
+        simulation.world.cluster.directives,
+        BTreeSet::from([Directive::Drain(2)])
     );
     assert!(!simulation.world.cluster.brokers.contains_key(&1));
 
@@ -284,7 +284,7 @@ fn a_drained_broker_is_unregistered_after_it_has_stopped() {
 #[test]
 fn a_move_to_a_dead_destination_gets_another_one() {
     let mut simulation = small_cluster("-----");
-    simulation.request(&Marker::Drain(3));
+    simulation.request(&Directive::Drain(3));
     let first = simulation.step(1, false).started.remove(0);
     let dead = first.added().next().unwrap();
     simulation.world.set_fenced(dead, true);
@@ -304,7 +304,7 @@ fn a_move_to_a_dead_destination_gets_another_one() {
 #[test]
 fn a_move_to_a_hanging_disk_gets_another_destination_after_a_minute() {
     let mut simulation = small_cluster("-----");
-    simulation.request(&Marker::Drain(3));
+    simulation.request(&Directive::Drain(3));
     let first = simulation.step(1, false).started.remove(0);
     let (mut cluster, mut balancer) = (simulation.world.cluster.clone(), crate::Balancer::default());
     let destination = first.added().next().unwrap();
@@ -365,7 +365,7 @@ fn growing_partitions_do_not_fill_a_small_destination() {
     cluster.add_topic(partitions.collect());
     let mut simulation = Simulation::new(cluster);
     simulation.world.grows = true;
-    simulation.request(&Marker::Drain(3));
+    simulation.request(&Directive::Drain(3));
     assert_eq!(simulation.run_until_quiet(10, false).status.drained_brokers, [3]);
     assert!((1..80).contains(&simulation.usage_percent(4, 0)));
 }
@@ -388,8 +388,8 @@ fn the_rate_includes_the_writes_unless_an_operator_has_set_it() {
         let mut cluster = Cluster::with_racks("--", TIB);
         cluster.add_topic(vec![crate::test_clusters::partition(0, &[1], GIB, 20 * MIB)]);
         let mut simulation = Simulation::new(cluster);
-        simulation.request(&Marker::Drain(1));
-        simulation.request(&Marker::Limit(10 * MIB));
+        simulation.request(&Directive::Drain(1));
+        simulation.request(&Directive::Limit(10 * MIB));
         simulation
     };
     assert_eq!(busy().run_until_quiet(10, false).status.drained_brokers, [1]);
@@ -403,7 +403,7 @@ fn the_rate_includes_the_writes_unless_an_operator_has_set_it() {
 #[test]
 fn a_move_without_effect_is_reported_and_retried() {
     let mut simulation = small_cluster("----");
-    simulation.request(&Marker::Drain(3));
+    simulation.request(&Directive::Drain(3));
     let observed = simulation.world.observe();
     let mut round = |seconds: u64| simulation.balancer.round(&observed, seconds * 1000);
     let started = [0, 10, 20].map(|seconds| round(seconds).started);
@@ -415,7 +415,7 @@ fn a_move_without_effect_is_reported_and_retried() {
 #[test]
 fn failed_rounds_do_not_delay_a_move() {
     let mut simulation = small_cluster("----");
-    simulation.request(&Marker::Drain(3));
+    simulation.request(&Directive::Drain(3));
     let observed = simulation.world.observe();
     for seconds in 0..5 {
         assert!(
@@ -434,10 +434,10 @@ fn a_second_request_waits_for_the_cooldown() {
     let mut cluster = Cluster::with_racks("--", TIB);
     cluster.add_assignment(&[&[1][..]; 12], 10 * GIB);
     let mut simulation = Simulation::new(cluster);
-    simulation.request(&Marker::Rebalance);
+    simulation.request(&Directive::Balance);
     assert!(simulation.run_until_quiet(60, false).status.is_idle);
     simulation.world.cluster.add_brokers("-", TIB);
-    simulation.request(&Marker::Rebalance);
+    simulation.request(&Directive::Balance);
     assert_eq!(reasons(&simulation.run_until_quiet(60, false)), [Reason::Waiting]);
     simulation.world.advance(6 * HOUR_S);
     assert!(simulation.run_until_quiet(60, false).status.is_idle);
@@ -450,7 +450,7 @@ fn a_second_request_waits_for_the_cooldown() {
 #[test]
 fn a_fill_stays_open_while_it_is_held_up() {
     let mut simulation = small_cluster("----");
-    simulation.request(&Marker::Fill(4));
+    simulation.request(&Directive::Fill(4));
     let mut observed = simulation.world.observe();
     observed
         .partitions_mut()
@@ -474,9 +474,9 @@ fn a_fill_stays_open_while_it_is_held_up() {
 #[test]
 fn the_cordon_of_a_stuck_drain_does_not_block_a_repair() {
     let mut simulation = small_cluster("abcb");
-    simulation.request(&Marker::Drain(1));
+    simulation.request(&Directive::Drain(1));
     assert_eq!(reasons(&simulation.run_until_quiet(10, false)), [Reason::Racks]);
-    simulation.request(&Marker::Drain(2));
+    simulation.request(&Directive::Drain(2));
     simulation.world.set_fenced(2, true);
     simulation.run_until_quiet(60, false);
     assert_eq!(simulation.world.cluster.bytes_on(4), 120 * GIB);
@@ -500,7 +500,7 @@ fn a_move_out_of_a_cordoned_directory_is_cancelled_when_its_destination_is_full(
 #[test]
 fn cleared_throttle_lists_are_restored() {
     let mut simulation = small_cluster("----");
-    simulation.request(&Marker::Drain(3));
+    simulation.request(&Directive::Drain(3));
     simulation.step(1, false);
     let list = std::mem::take(&mut simulation.world.cluster.topics[0].throttled_followers);
     simulation.step(1, false);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::TopicPartition;
-use ottla_config::balancer::{BalancerSettings, Marker};
+use ottla_config::balancer::{BalancerSettings, Directive};
 
 use crate::test_clusters::MIB;
 use crate::{
@@ -92,12 +92,12 @@ impl World {
         self.execute(&Action::AlterDefaults(vec![ConfigChange::set(name, value)]));
     }
 
-    pub fn request(&mut self, marker: &Marker) {
-        self.set_default(marker, Marker::VALUE);
+    pub fn request(&mut self, directive: &Directive) {
+        self.set_default(directive, Directive::VALUE);
     }
 
-    pub fn withdraw(&mut self, marker: &Marker) {
-        self.execute(&Action::AlterDefaults(vec![ConfigChange::delete(marker)]));
+    pub fn withdraw(&mut self, directive: &Directive) {
+        self.execute(&Action::AlterDefaults(vec![ConfigChange::delete(directive)]));
     }
 
     pub fn set_fenced(&mut self, broker: i32, is_fenced: bool) {
@@ -113,10 +113,10 @@ impl World {
             Action::AlterDefaults(changes) => {
                 let cluster = &mut self.cluster;
                 alter(&mut cluster.defaults, changes);
-                cluster.markers = cluster
+                cluster.directives = cluster
                     .defaults
                     .keys()
-                    .filter_map(|name| Marker::parse(name))
+                    .filter_map(|name| Directive::parse(name))
                     .collect();
                 let defaults = cluster
                     .defaults

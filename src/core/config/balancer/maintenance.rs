@@ -1,4 +1,4 @@
-//! Value of a maintenance marker (decision 32).
+//! Value of a maintenance directive (decision 32).
 
 use std::fmt;
 

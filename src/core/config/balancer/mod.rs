@@ -4,13 +4,13 @@
 //! Tools that manage configs must not touch them. DescribeConfigs therefore lists them only on request, and only
 //! IncrementalAlterConfigs changes them (decision 42).
 
+mod directives;
 mod maintenance;
-mod markers;
 mod settings;
 mod validation;
 
+pub use directives::{Directive, MoveDirective};
 pub use maintenance::Maintenance;
-pub use markers::{Marker, MoveMarker};
 pub use settings::{Automation, BalancerSettings};
 
 pub use validation::validate;
@@ -22,12 +22,12 @@ pub fn is_key(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
-/// Returns whether the cluster-wide default with this name influences which moves start or are cancelled. See [`Marker::Unconfirmed`].
+/// Returns whether the cluster-wide default with this name influences which moves start or are cancelled. See [`Directive::Unconfirmed`].
 pub fn needs_confirmation(name: &str) -> bool {
-    let marker = Marker::parse(name);
+    let directive = Directive::parse(name);
     is_key(name)
         && !matches!(
-            marker,
-            Some(Marker::Paused | Marker::Unconfirmed | Marker::Maintenance(_))
+            directive,
+            Some(Directive::Paused | Directive::Unconfirmed | Directive::Maintenance(_))
         )
 }

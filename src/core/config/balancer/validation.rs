@@ -2,23 +2,28 @@
 
 use ottla_pattern::{JavaPattern, Limits};
 
-use super::{BalancerSettings, Maintenance, Marker};
+use super::{BalancerSettings, Directive, Maintenance};
 use crate::error::ConfigError;
 
 /// Validates a value that a request sets for one broker or for the cluster-wide default. The error is INVALID_CONFIG.
 ///
 /// Stored values are never validated, because Apache Kafka's controller accepts any.
 pub fn validate(name: &str, value: &str, is_per_broker: bool) -> Result<(), ConfigError> {
-    let marker = Marker::parse(name);
-    let checked = match &marker {
-        Some(Marker::Maintenance(_)) if Maintenance::parse(value).is_some() => Ok(()),
-        Some(Marker::Maintenance(_)) => Err("expected the expiry time in milliseconds since 1970".to_owned()),
-        Some(_) if value == Marker::VALUE => Ok(()),
+    let directive = Directive::parse(name);
+    let checked = match &directive {
+        Some(Directive::Maintenance(_)) if Maintenance::parse(value).is_some() => Ok(()),
+        Some(Directive::Maintenance(_)) => {
+            Err("expected the expiry time in milliseconds since 1970".to_owned())
+        }
+        Some(_) if value == Directive::VALUE => Ok(()),
         Some(_) => Err("expected true; delete the key to remove its effect".to_owned()),
         None => setting(name, value),
     };
     checked.map_err(|why| ConfigError::invalid_value(name, value, &why))?;
-    let belongs_to_broker = matches!(marker, Some(Marker::OwnsRate(..) | Marker::OwnsCordon(_)));
+    let belongs_to_broker = matches!(
+        directive,
+        Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_))
+    );
     let resource = match (belongs_to_broker, is_per_broker) {
         (true, false) => "for a single broker",
         (false, true) => "as the default of all brokers",

@@ -56,7 +56,7 @@ impl ConsumerGroup {
             topic_names: member.topics.iter().cloned().collect(),
             topic_regex: member.details.regex.clone(),
             assignment: named(current, topics),
-            target_assignment: named(self.target(&member.id), topics),
+            target_assignment: named(self.target_assignment(&member.id), topics),
             is_classic: member.details.classic.is_some(),
         }
     }

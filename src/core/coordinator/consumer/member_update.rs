@@ -181,7 +181,7 @@ impl MemberUpdate<'_> {
             let mut members: Members = group
                 .other_members(updated)
                 .map(|member| {
-                    let spec = subscriptions.spec(member, group.target(&member.id));
+                    let spec = subscriptions.spec(member, group.target_assignment(&member.id));
                     (member.id.clone(), spec)
                 })
                 .collect();

@@ -146,7 +146,7 @@ impl<T: GroupType> ModernGroup<T> {
         }
     }
 
-    pub fn target(&self, member: &str) -> T::Target {
+    pub fn target_assignment(&self, member: &str) -> T::Target {
         self.targets.get(member).cloned().unwrap_or_default()
     }
 

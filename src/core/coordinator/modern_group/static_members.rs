@@ -63,7 +63,7 @@ impl<T: GroupType> ModernGroup<T> {
     pub fn inherited_target(&self, member: &Member<T>) -> T::Target {
         let instance_id = member.instance_id.as_deref();
         let replaced = instance_id.and_then(|id| self.static_member(id));
-        self.target(&replaced.unwrap_or(member).id)
+        self.target_assignment(&replaced.unwrap_or(member).id)
     }
 
     /// Returns the records that replace the static member `old` by `new`, given the metadata record and the current
@@ -76,7 +76,11 @@ impl<T: GroupType> ModernGroup<T> {
         current: Record,
     ) -> Vec<Record> {
         let mut records = self.member_tombstones(old).to_vec();
-        records.extend([metadata, self.target_record(new, &self.target(old)), current]);
+        records.extend([
+            metadata,
+            self.target_record(new, &self.target_assignment(old)),
+            current,
+        ]);
         records
     }
 }

@@ -52,7 +52,7 @@ impl MemberUpdate<'_> {
         } else {
             self.epoch(has_new_subscription, &member)
         };
-        let (target_epoch, target) = self.target(epoch, &member);
+        let (target_epoch, target) = self.target_assignment(epoch, &member);
         self.reconcile(&mut member, target_epoch, target, epoch != group.epoch);
         let new_states = if was_settled {
             None
@@ -113,15 +113,15 @@ impl MemberUpdate<'_> {
 
     /// Returns the target assignment of the member and its epoch. Recomputes it if the group epoch has advanced and the
     /// assignment interval has passed.
-    fn target(&mut self, epoch: i32, updated: &Member) -> (i32, Partitions) {
+    fn target_assignment(&mut self, epoch: i32, updated: &Member) -> (i32, Partitions) {
         let group = self.group;
         let is_too_early = group.is_assignment_recent(self.now_ms, self.config.assignment_interval_ms);
         if group.assignment_epoch >= epoch || is_too_early {
-            return (group.assignment_epoch, group.target(&updated.id));
+            return (group.assignment_epoch, group.target_assignment(&updated.id));
         }
         let spec = |member: &Member| MemberSpec {
             subscribed: self.topics.ids(member.topics.iter().map(String::as_str)),
-            target: group.target(&member.id),
+            target: group.target_assignment(&member.id),
         };
         let assignable = group.details.states.as_ref().map(|states| states.assignable());
         let assignable = assignable.unwrap_or_default();

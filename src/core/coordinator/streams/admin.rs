@@ -60,7 +60,7 @@ impl StreamsGroup {
                 .cloned()
                 .unwrap_or_default(),
             assignment: member.assigned.sets(),
-            target_assignment: self.target(&member.id),
+            target_assignment: self.target_assignment(&member.id),
         }
     }
 }

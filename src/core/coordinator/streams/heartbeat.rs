@@ -76,7 +76,7 @@ impl MemberUpdate<'_> {
         self.offsets = self.group.offsets_after(request)?;
         let has_member_changed = self.needs_rebalance(request, &stored, &member);
         let epoch = self.epoch(has_member_changed, hash, &topology, &configured);
-        let target = self.target(epoch, &member, &topology, &configured);
+        let target = self.target_assignment(epoch, &member, &topology, &configured);
         let reconciled = self.reconcile(&mut member, target, request)?;
         if request.shutdown_application {
             memory
@@ -311,7 +311,7 @@ impl MemberUpdate<'_> {
 
     /// Returns the target assignment of the member and its epoch. Recomputes it if the group epoch has advanced and the
     /// assignment interval has passed.
-    fn target(
+    fn target_assignment(
         &mut self,
         epoch: i32,
         member: &Member,

@@ -52,7 +52,7 @@ impl ModernGroups<Streams> {
                 self.replay_target_metadata(&key, value);
             }
             Record::StreamsGroupTargetAssignmentMember(key, value) => {
-                self.replay_target(&key, value.map(target));
+                self.replay_target(&key, value.map(target_assignment));
             }
             Record::StreamsGroupMemberMetadata(key, value) => {
                 let update = value.map(|value| |member: &mut Member| member.replay_metadata(value));
@@ -77,7 +77,7 @@ impl ModernGroups<Streams> {
     }
 }
 
-fn target(value: StreamsGroupTargetAssignmentMemberValue) -> TaskSets {
+fn target_assignment(value: StreamsGroupTargetAssignmentMemberValue) -> TaskSets {
     TaskSets {
         active: tasks::from_record(value.active_tasks),
         standby: tasks::from_record(value.standby_tasks),

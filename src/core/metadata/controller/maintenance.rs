@@ -1,7 +1,7 @@
 //! Maintenance of nodes (decision 32).
 //!
-//! The marker `ottla.balancer.maintenance.<node>` is a lock: the controller accepts it only if the cluster stays available
-//! without all nodes that have one. The leaders move off these nodes, and return gradually after the marker has been deleted or
+//! The directive `ottla.balancer.maintenance.<node>` is a lock: the controller accepts it only if the cluster stays available
+//! without all nodes that have one. The leaders move off these nodes, and return gradually after the directive has been deleted or
 //! has expired. The order of the replicas does not change.
 
 #[cfg(test)]
@@ -10,14 +10,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::{ErrorCode, TopicIdPartition};
-use ottla_config::balancer::{Maintenance, Marker};
+use ottla_config::balancer::{Directive, Maintenance};
 
 use super::configs::{AlterOptions, config_record, is_node};
 use super::{Controller, Draft, Election, Outcome, PartitionState, Problem, StopCheck};
 use crate::image::{ConfigKind, ConfigResource, Image, Partition};
 use crate::records::Record;
 
-const MARKER_PREFIX: &str = "ottla.balancer.maintenance.";
+const DIRECTIVE_PREFIX: &str = "ottla.balancer.maintenance.";
 /// Maximum number of leaders that return to a broker in one pass.
 const RETURNED_PER_PASS_MAX: usize = 50;
 /// After this many passes in which a running broker is missing from an ISR, its leaders are left to
@@ -25,40 +25,40 @@ const RETURNED_PER_PASS_MAX: usize = 50;
 const WAITING_PASSES_MAX: u32 = 600;
 
 pub(super) fn is_in_maintenance(image: &Image, id: i32) -> bool {
-    image.configs.has_marker(&Marker::Maintenance(id))
+    image.configs.has_directive(&Directive::Maintenance(id))
 }
 
 /// Returns the nodes in maintenance.
 pub(super) fn nodes(image: &Image) -> impl Iterator<Item = i32> {
-    markers(image).map(|(id, _)| id)
+    directives(image).map(|(id, _)| id)
 }
 
 /// Returns each node with its value, which is `None` if it is invalid.
-fn markers(image: &Image) -> impl Iterator<Item = (i32, Option<Maintenance>)> {
+fn directives(image: &Image) -> impl Iterator<Item = (i32, Option<Maintenance>)> {
     let configs = image
         .configs
-        .with_prefix(&ConfigResource::cluster_default(), MARKER_PREFIX);
-    configs.filter_map(|(name, value)| marker(name, value))
+        .with_prefix(&ConfigResource::cluster_default(), DIRECTIVE_PREFIX);
+    configs.filter_map(|(name, value)| directive(name, value))
 }
 
-fn marker(name: &str, value: &str) -> Option<(i32, Option<Maintenance>)> {
-    match Marker::parse(name)? {
-        Marker::Maintenance(id) => Some((id, Maintenance::parse(value))),
+fn directive(name: &str, value: &str) -> Option<(i32, Option<Maintenance>)> {
+    match Directive::parse(name)? {
+        Directive::Maintenance(id) => Some((id, Maintenance::parse(value))),
         _ => None,
     }
 }
 
-/// Returns the markers that these records set.
+/// Returns the directives that these records set.
 fn written(records: &[Record]) -> Vec<(i32, Option<Maintenance>)> {
-    let markers = records.iter().filter_map(|record| match record {
+    let directives = records.iter().filter_map(|record| match record {
         Record::Config(config)
             if config.resource_type == ConfigKind::Broker.code() && config.resource_name.is_empty() =>
         {
-            marker(&config.name, config.value.as_deref()?)
+            directive(&config.name, config.value.as_deref()?)
         }
         _ => None,
     });
-    markers.collect()
+    directives.collect()
 }
 
 impl Controller {
@@ -128,7 +128,7 @@ impl Controller {
         checked.map_err(|obstacle| Problem::new(ErrorCode::PolicyViolation, obstacle.reason))
     }
 
-    /// If the records set maintenance markers, adds the records that move the leaders off these nodes.
+    /// If the records set maintenance directives, adds the records that move the leaders off these nodes.
     pub(super) fn begin_maintenance(&mut self, image: &Image, records: &mut Vec<Record>) {
         let begun = written(records);
         if begun.is_empty() {
@@ -142,16 +142,16 @@ impl Controller {
         }
     }
 
-    /// Deletes expired markers, and moves leaders off the nodes in maintenance. After a maintenance, completes the reassignments that
-    /// have waited for it, and returns some leaders. Call it once per second. The response lists the nodes whose marker has expired.
+    /// Deletes expired directives, and moves leaders off the nodes in maintenance. After a maintenance, completes the reassignments that
+    /// have waited for it, and returns some leaders. Call it once per second. The response lists the nodes whose directive has expired.
     pub fn run_maintenance(&mut self, image: &Image, now_ms: i64) -> Outcome<Vec<i32>> {
         let has_expired = |value: &Option<Maintenance>| value.is_none_or(|value| value.expiry_ms <= now_ms);
-        let expired = markers(image).filter(|(_, value)| has_expired(value));
+        let expired = directives(image).filter(|(_, value)| has_expired(value));
         let expired: Vec<i32> = expired.map(|(id, _)| id).collect();
         let delete = |id: &i32| {
             config_record(
                 &ConfigResource::cluster_default(),
-                Marker::Maintenance(*id).to_string(),
+                Directive::Maintenance(*id).to_string(),
                 None,
             )
         };

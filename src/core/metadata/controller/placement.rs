@@ -15,12 +15,12 @@ use std::sync::Arc;
 
 use ottla_base::ids::DIRECTORY_MIGRATING;
 use ottla_base::{ErrorCode, Uuid};
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 
 use super::{Controller, Impairment, Problem, Random};
 use crate::image::{Broker, ConfigResource, Image};
 
-const DRAIN_MARKER_PREFIX: &str = "ottla.balancer.drain.";
+const DRAIN_DIRECTIVE_PREFIX: &str = "ottla.balancer.drain.";
 
 /// Returns the log directory recorded for a new replica until the broker reports the actual one.
 pub fn directory_for(image: &Image, broker_id: i32) -> Uuid {
@@ -66,16 +66,16 @@ fn place(
     rank: impl Fn(i32) -> Rank,
     random: &mut Random,
 ) -> Result<Vec<Vec<i32>>, Problem> {
-    let markers = image
+    let directives = image
         .configs
-        .with_prefix(&ConfigResource::cluster_default(), DRAIN_MARKER_PREFIX);
-    let markers = Vec::from_iter(markers.filter_map(|(name, _)| Marker::parse(name)));
+        .with_prefix(&ConfigResource::cluster_default(), DRAIN_DIRECTIVE_PREFIX);
+    let directives = Vec::from_iter(directives.filter_map(|(name, _)| Directive::parse(name)));
     // A broker is fenced when its controlled shutdown ends, but keeps the flag until it registers again.
     let (draining, usable): (Vec<_>, Vec<_>) = image
         .brokers
         .values()
         .filter(|broker| (broker.fenced || !broker.in_controlled_shutdown) && !broker.is_cordoned())
-        .partition(|broker| markers.contains(&Marker::Drain(broker.id)));
+        .partition(|broker| directives.contains(&Directive::Drain(broker.id)));
     let refuse = |mut message: String| {
         if let Some(broker) = draining.first() {
             message += &format!(" Broker {} is being decommissioned.", broker.id);

@@ -1,7 +1,7 @@
 //! Registers and unregisters brokers.
 
 use ottla_base::{ErrorCode, Uuid};
-use ottla_config::balancer::{Marker, PREFIX};
+use ottla_config::balancer::{Directive, PREFIX};
 use ottla_config::{Settings as _, keys};
 
 use super::configs::config_record;
@@ -137,7 +137,7 @@ impl Controller {
     }
 }
 
-/// Deletes the `Owns…` markers of a broker, and the throttles and cordons that they own. After the unregistration, no request
+/// Deletes the `Owns…` directives of a broker, and the throttles and cordons that they own. After the unregistration, no request
 /// can change them, and a new broker with the same id would inherit them.
 fn delete_balancer_configs(image: &Image, broker_id: i32) -> Vec<Record> {
     let resource = ConfigResource::broker(broker_id);
@@ -147,11 +147,11 @@ fn delete_balancer_configs(image: &Image, broker_id: i32) -> Vec<Record> {
     let cordoned_before = cordoned.len();
     let mut records = Vec::new();
     for (name, _) in image.configs.with_prefix(&resource, PREFIX) {
-        match Marker::parse(name) {
-            Some(Marker::OwnsRate(key, rate)) if value(&key) == Some(&rate.to_string()) => {
+        match Directive::parse(name) {
+            Some(Directive::OwnsRate(key, rate)) if value(&key) == Some(&rate.to_string()) => {
                 records.push(config_record(&resource, key, None));
             }
-            Some(Marker::OwnsCordon(path)) => cordoned.retain(|dir| *dir != path),
+            Some(Directive::OwnsCordon(path)) => cordoned.retain(|dir| *dir != path),
             _ => {}
         }
         records.push(config_record(&resource, name.to_owned(), None));

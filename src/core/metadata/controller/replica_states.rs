@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use ottla_base::{TopicIdPartition, Uuid};
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 
 use super::Controller;
 use super::maintenance::is_in_maintenance;
@@ -90,7 +90,7 @@ impl ReplicaStates {
             Some(Impairment::Damaged)
         } else if is_in_maintenance(image, broker_id) {
             Some(Impairment::Maintenance)
-        } else if image.configs.has_marker(&Marker::Drain(broker_id)) {
+        } else if image.configs.has_directive(&Directive::Drain(broker_id)) {
             Some(Impairment::Decommissioning)
         } else {
             None

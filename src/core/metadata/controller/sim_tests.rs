@@ -4,7 +4,7 @@
 
 use ottla_base::{TopicPartition, Uuid};
 use ottla_config::alter::{Change, Op};
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -151,7 +151,7 @@ impl SimulatedCluster {
 
     fn maintenance(&mut self, id: i32, begins: bool) {
         let change = Change {
-            key: Marker::Maintenance(id).to_string(),
+            key: Directive::Maintenance(id).to_string(),
             op: if begins { Op::Set } else { Op::Delete },
             value: Some(format!("{},allow-unavailable", self.now_ms + 20_000)),
         };

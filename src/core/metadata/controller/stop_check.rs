@@ -1,7 +1,7 @@
 //! Decides whether nodes can be stopped without making partitions or the quorum unavailable (decision 32).
 //!
-//! The controller runs this check before it accepts a maintenance marker. Commands run it too, because Apache Kafka's
-//! controller accepts every marker.
+//! The controller runs this check before it accepts a maintenance directive. Commands run it too, because Apache Kafka's
+//! controller accepts every directive.
 
 use std::collections::BTreeSet;
 

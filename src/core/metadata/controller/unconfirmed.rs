@@ -4,7 +4,7 @@
 //! that succeeds it therefore holds them until an operator confirms them.
 
 use ottla_base::ids::is_ottla_incarnation;
-use ottla_config::balancer::{Marker, PREFIX, needs_confirmation};
+use ottla_config::balancer::{Directive, PREFIX, needs_confirmation};
 use ottla_config::{Settings as _, keys};
 
 use super::configs::config_record;
@@ -12,7 +12,7 @@ use super::{Controller, Outcome, maintenance};
 use crate::image::{ConfigResource, Image};
 
 impl Controller {
-    /// Sets [`Marker::Unconfirmed`] and ends any maintenance, if one of the `predecessors` may be Apache Kafka.
+    /// Sets [`Directive::Unconfirmed`] and ends any maintenance, if one of the `predecessors` may be Apache Kafka.
     /// Call it when the controller becomes active, before it registers itself.
     ///
     /// `predecessors` are the ids of all nodes that can have been the previous active controller.
@@ -27,14 +27,18 @@ impl Controller {
             return Outcome::nothing(());
         }
         let defaults = ConfigResource::cluster_default();
-        let end = |id| config_record(&defaults, Marker::Maintenance(id).to_string(), None);
+        let end = |id| config_record(&defaults, Directive::Maintenance(id).to_string(), None);
         let mut records: Vec<_> = maintenance::nodes(image).map(end).collect();
         let mut configs = image.configs.with_prefix(&defaults, PREFIX);
         let is_new = configs.any(|(name, _)| needs_confirmation(name))
-            && !image.configs.has_marker(&Marker::Unconfirmed);
+            && !image.configs.has_directive(&Directive::Unconfirmed);
         if is_new {
-            let value = Some(Marker::VALUE.to_owned());
-            records.push(config_record(&defaults, Marker::Unconfirmed.to_string(), value));
+            let value = Some(Directive::VALUE.to_owned());
+            records.push(config_record(
+                &defaults,
+                Directive::Unconfirmed.to_string(),
+                value,
+            ));
         }
         Outcome {
             records,

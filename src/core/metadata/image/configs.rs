@@ -2,7 +2,7 @@
 
 use imbl::OrdMap;
 use ottla_config::Scope;
-use ottla_config::balancer::{self, Marker};
+use ottla_config::balancer::{self, Directive};
 
 use super::ImageError;
 use crate::delta::Delta;
@@ -86,10 +86,10 @@ impl Configs {
         self.get(resource).get(name).map(String::as_str)
     }
 
-    /// Returns whether the cluster-wide default has this marker of the balancer.
-    pub fn has_marker(&self, marker: &Marker) -> bool {
+    /// Returns whether the cluster-wide default has this directive of the balancer.
+    pub fn has_directive(&self, directive: &Directive) -> bool {
         self.get(&ConfigResource::cluster_default())
-            .contains_key(&marker.to_string())
+            .contains_key(&directive.to_string())
     }
 
     /// Returns the configs of a resource whose names start with `prefix`, without reading the others.

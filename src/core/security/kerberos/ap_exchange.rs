@@ -11,7 +11,7 @@ use super::messages::{
     self, ApReply, ApRequest, Application, Authenticator, EncApRepPart, EncTicketPart, EncryptedData,
     PrincipalName, Text, Typed,
 };
-use super::{Principal, Refusal};
+use super::{AcceptError, Principal};
 
 /// Key usage numbers of the encrypted parts (RFC 4120, section 7.5.1).
 const KEY_USAGE_TICKET: u32 = 2;
@@ -51,13 +51,13 @@ pub struct ApReplyRandom {
     pub sequence: u32,
 }
 
-fn malformed(what: &'static str) -> impl Fn(der::Error) -> Refusal {
-    move |_| Refusal::Message(what)
+fn malformed(what: &'static str) -> impl Fn(der::Error) -> AcceptError {
+    move |_| AcceptError::Message(what)
 }
 
 impl Login {
     /// Reads and validates an AP-REQ. Clocks may differ by `skew_ms`.
-    pub fn read(message: &[u8], keytab: &Keytab, now_ms: i64, skew_ms: i64) -> Result<Self, Refusal> {
+    pub fn read(message: &[u8], keytab: &Keytab, now_ms: i64, skew_ms: i64) -> Result<Self, AcceptError> {
         let request = Application::<14, ApRequest>::from_der(message).map_err(malformed("the request"))?;
         let ApRequest {
             version,
@@ -68,7 +68,7 @@ impl Login {
         } = request.0;
         let is_ours = [version, ticket.version] == [messages::VERSION; 2] && kind == KRB_AP_REQ;
         if !is_ours || has_bit(options.raw_bytes(), OPTION_USE_SESSION_KEY) {
-            return Err(Refusal::Message("unexpected message type"));
+            return Err(AcceptError::Message("unexpected message type"));
         }
         let service = principal(&ticket.service, &ticket.realm)?;
         let part = decrypt_ticket(&ticket.enc_part, keytab, service)?;
@@ -79,17 +79,17 @@ impl Login {
         let session_key = key(&part.key, "the ticket's session")?;
 
         let authenticator = session_key.decrypt(KEY_USAGE_AUTHENTICATOR, encrypted.message.as_bytes());
-        let authenticator = authenticator.ok_or_else(|| Refusal::Owner(client.clone()))?;
+        let authenticator = authenticator.ok_or_else(|| AcceptError::Owner(client.clone()))?;
         let authenticator = Application::<2, Authenticator>::from_der(&authenticator)
             .map_err(malformed("the authenticator"))?
             .0;
         if principal(&authenticator.client, &authenticator.realm)? != client {
-            return Err(Refusal::Owner(client));
+            return Err(AcceptError::Owner(client));
         }
         let client_time_ms = unix_ms(&authenticator.time) + i64::from(authenticator.microseconds / 1000);
         check_times(&client, &part, client_time_ms, now_ms, skew_ms)?;
         if part.addresses.is_some() {
-            return Err(Refusal::Addresses(client));
+            return Err(AcceptError::Addresses(client));
         }
         let subkey = authenticator
             .subkey
@@ -115,7 +115,7 @@ impl Login {
     }
 
     /// Returns the AP-REP, which proves that this service can decrypt the ticket, and the key that the AP-REP contains.
-    pub fn reply(&self, fresh: &ApReplyRandom) -> Result<(Vec<u8>, Key), Refusal> {
+    pub fn reply(&self, fresh: &ApReplyRandom) -> Result<(Vec<u8>, Key), AcceptError> {
         self.try_reply(fresh).map_err(malformed("the reply"))
     }
 
@@ -155,15 +155,15 @@ fn decrypt_ticket(
     enc_part: &EncryptedData<'_>,
     keytab: &Keytab,
     service: Principal,
-) -> Result<Vec<u8>, Refusal> {
+) -> Result<Vec<u8>, AcceptError> {
     let name = cipher::name(enc_part.cipher);
-    let cipher = Cipher::from_number(enc_part.cipher).ok_or_else(|| Refusal::Cipher {
+    let cipher = Cipher::from_number(enc_part.cipher).ok_or_else(|| AcceptError::Cipher {
         what: "the ticket",
         cipher: name.clone(),
     })?;
     let mut keys = keytab.keys(cipher, enc_part.key_version);
     let plaintext = keys.find_map(|key| key.decrypt(KEY_USAGE_TICKET, enc_part.message.as_bytes()));
-    plaintext.ok_or_else(|| Refusal::Key {
+    plaintext.ok_or_else(|| AcceptError::Key {
         service,
         cipher: name,
         version: enc_part.key_version.unwrap_or(0),
@@ -176,49 +176,49 @@ fn check_times(
     client_time_ms: i64,
     now_ms: i64,
     skew_ms: i64,
-) -> Result<(), Refusal> {
+) -> Result<(), AcceptError> {
     let clock_skew_ms = now_ms.saturating_sub(client_time_ms);
     if clock_skew_ms.saturating_abs() > skew_ms {
-        return Err(Refusal::Clock {
+        return Err(AcceptError::Clock {
             client: client.clone(),
             seconds: clock_skew_ms / 1000,
         });
     }
     let starts_ms = unix_ms(part.start_time.as_ref().unwrap_or(&part.auth_time));
     if starts_ms > now_ms.saturating_add(skew_ms) || has_bit(part.flags.raw_bytes(), FLAG_INVALID) {
-        return Err(Refusal::NotYet(client.clone()));
+        return Err(AcceptError::NotYet(client.clone()));
     }
     if now_ms > unix_ms(&part.end_time).saturating_add(skew_ms) {
-        return Err(Refusal::Expired(client.clone()));
+        return Err(AcceptError::Expired(client.clone()));
     }
     Ok(())
 }
 
 /// Returns whether the client requests mutual authentication. The GSS-API checksum consists of a length, 16 bytes for
 /// channel bindings (ignored), and the flags in little-endian order.
-fn requires_reply(checksum: Option<&Typed<'_>>) -> Result<bool, Refusal> {
+fn requires_reply(checksum: Option<&Typed<'_>>) -> Result<bool, AcceptError> {
     let checksum = checksum.filter(|checksum| checksum.kind == GSS_CHECKSUM_TYPE);
     let flags = checksum.and_then(|checksum| checksum.bytes.as_bytes().get(20..24)?.first());
     flags
         .map(|flags| flags & GSS_C_MUTUAL_FLAG != 0)
-        .ok_or(Refusal::Message("not a GSS-API authenticator"))
+        .ok_or(AcceptError::Message("not a GSS-API authenticator"))
 }
 
-fn principal(name: &PrincipalName<'_>, realm: &Text<'_>) -> Result<Principal, Refusal> {
+fn principal(name: &PrincipalName<'_>, realm: &Text<'_>) -> Result<Principal, AcceptError> {
     let text = |text: &Text<'_>| str::from_utf8(text.0).ok().map(str::to_owned);
     let parts: Option<Vec<String>> = name.parts.iter().map(text).collect();
     let principal = parts
         .zip(text(realm))
         .map(|(parts, realm)| Principal { parts, realm });
-    principal.ok_or(Refusal::Message("a name that is no text"))
+    principal.ok_or(AcceptError::Message("a name that is no text"))
 }
 
-fn key(typed: &Typed<'_>, what: &'static str) -> Result<Key, Refusal> {
-    let cipher = Cipher::from_number(typed.kind).ok_or_else(|| Refusal::Cipher {
+fn key(typed: &Typed<'_>, what: &'static str) -> Result<Key, AcceptError> {
+    let cipher = Cipher::from_number(typed.kind).ok_or_else(|| AcceptError::Cipher {
         what,
         cipher: cipher::name(typed.kind),
     })?;
-    Key::new(cipher, typed.bytes.as_bytes()).ok_or(Refusal::Message("the length of a key"))
+    Key::new(cipher, typed.bytes.as_bytes()).ok_or(AcceptError::Message("the length of a key"))
 }
 
 pub(super) fn unix_ms(time: &GeneralizedTime) -> i64 {

@@ -84,7 +84,7 @@ impl TicketRequest {
     ) -> Result<(Self, Vec<u8>), TicketError> {
         let keys = keytab.newest();
         let key = *keys.first().ok_or(TicketError::Key)?;
-        let (time, microseconds) = time(now_ms)?;
+        let (time, microseconds) = split_time(now_ms)?;
         let stamp = TimeStamp { time, microseconds }.to_der()?;
         let stamp = key.encrypt(KEY_USAGE_PA_ENC_TIMESTAMP, confounder, &stamp);
         let enc_timestamp = EncryptedData {
@@ -153,7 +153,7 @@ impl ClientTicket {
         sequence: u32,
         confounder: &[u8; BLOCK_BYTES],
     ) -> Result<(PendingAuthentication, Vec<u8>), TicketError> {
-        let (time, microseconds) = time(now_ms)?;
+        let (time, microseconds) = split_time(now_ms)?;
         // No channel bindings.
         let mut checksum = [0; 24];
         checksum[0] = 16;
@@ -220,7 +220,7 @@ impl PendingAuthentication {
 }
 
 /// Splits the time into seconds and microseconds.
-fn time(now_ms: i64) -> der::Result<(GeneralizedTime, i32)> {
+fn split_time(now_ms: i64) -> der::Result<(GeneralizedTime, i32)> {
     let microseconds = i32::try_from(now_ms.rem_euclid(1000) * 1000).unwrap_or(0);
     Ok((time_of(now_ms)?, microseconds))
 }

@@ -29,7 +29,7 @@ pub struct Principal {
 
 /// Reason for rejecting a client. It is logged, but not sent to the client.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Refusal {
+pub enum AcceptError {
     #[error("invalid Kerberos message ({0})")]
     Message(&'static str),
     #[error("{what} is encrypted with {cipher}; only AES is supported")]
@@ -60,7 +60,7 @@ pub enum Refusal {
     RuleAborted(Principal, ottla_pattern::MatchError),
 }
 
-impl Refusal {
+impl AcceptError {
     /// Returns whether the connection is closed without an error response. Kafka maps names after the authentication,
     /// so a client whose name matches no rule gets no error response. All other failures have the same response.
     pub fn is_silent(&self) -> bool {

@@ -4,7 +4,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::sync::{Mutex, PoisonError};
 
-use super::Refusal;
+use super::AcceptError;
 use super::ap_exchange::{Fingerprint, Login};
 
 /// Maximum number of remembered authenticators, about 40 MB. Only authenticators with a valid ticket are stored, so
@@ -24,12 +24,12 @@ struct CachedAuthenticator {
 
 impl ReplayCache {
     /// Accepts an authenticator if it was not used before.
-    pub fn check(&self, login: &Login, now_ms: i64) -> Result<(), Refusal> {
+    pub fn check(&self, login: &Login, now_ms: i64) -> Result<(), AcceptError> {
         let mut remembered = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if remembered.is_new(login.fingerprint, login.authenticator_expiry_ms, now_ms) {
             Ok(())
         } else {
-            Err(Refusal::Replay(login.client.clone()))
+            Err(AcceptError::Replay(login.client.clone()))
         }
     }
 }

@@ -9,7 +9,7 @@
 
 use ottla_pattern::{JavaPattern, MatchError};
 
-use super::{Principal, Refusal};
+use super::{AcceptError, Principal};
 use crate::mapping_rules::{Case, MissingGroup, Replacement, RuleError, RuleProblem, compile_full_match};
 
 pub struct Rules {
@@ -51,8 +51,8 @@ impl Rules {
         })
     }
 
-    pub fn short_name(&self, principal: &Principal) -> Result<String, Refusal> {
-        let nobody = || Refusal::NoName(principal.clone());
+    pub fn short_name(&self, principal: &Principal) -> Result<String, AcceptError> {
+        let nobody = || AcceptError::NoName(principal.clone());
         let is_simple = |text: &String| !text.contains(['/', '@']);
         let names = principal.parts.iter().chain([&principal.realm]);
         // Like Kafka, accept only principals with one or two name components.
@@ -71,7 +71,7 @@ impl Rules {
         });
         // An aborted match ends the search, because a later rule could grant other permissions.
         let short = results.find_map(Result::transpose).transpose();
-        let short = short.map_err(|error| Refusal::RuleAborted(principal.clone(), error))?;
+        let short = short.map_err(|error| AcceptError::RuleAborted(principal.clone(), error))?;
         let short = short.filter(|(name, _)| is_simple(name));
         short.map(|(name, case)| Case::of(case, name)).ok_or_else(nobody)
     }

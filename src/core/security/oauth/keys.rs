@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use thiserror::Error;
 
-use super::{BASE64, Refusal};
+use super::{BASE64, BearerError};
 
 /// Maximum number of keys that are tried for a token without a key id.
 const TRIED_MAX: usize = 16;
@@ -81,17 +81,17 @@ impl KeySet {
         id: Option<&str>,
         message: &[u8],
         signature: &[u8],
-    ) -> Result<(), Refusal> {
-        let verifier = verifier(algorithm).ok_or_else(|| Refusal::Algorithm(shortened(algorithm)))?;
+    ) -> Result<(), BearerError> {
+        let verifier = verifier(algorithm).ok_or_else(|| BearerError::Algorithm(shortened(algorithm)))?;
         let fits = |key: &&Key| (id.is_none() || key.id.as_deref() == id) && key.is_for(&verifier);
         let mut fitting = self.0.iter().filter(fits).take(TRIED_MAX).peekable();
         if fitting.peek().is_none() {
-            return Err(Refusal::UnknownKey(id.map(shortened)));
+            return Err(BearerError::UnknownKey(id.map(shortened)));
         }
         if fitting.any(|key| key.verifies(&verifier, message, signature)) {
             Ok(())
         } else {
-            Err(Refusal::Signature)
+            Err(BearerError::Signature)
         }
     }
 }

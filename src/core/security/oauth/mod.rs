@@ -24,7 +24,7 @@ pub struct Bearer {
 
 /// Reason for rejecting a token, for the log.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Refusal {
+pub enum BearerError {
     #[error("malformed token: {0}")]
     Malformed(&'static str),
     #[error("unsupported signature algorithm {0:?}")]
@@ -39,7 +39,7 @@ pub enum Refusal {
     Scope(String),
 }
 
-impl Refusal {
+impl BearerError {
     /// Error response for the client, with Kafka's wording (RFC 7628, section 3.2.2).
     pub fn error_response(&self) -> String {
         match self {
@@ -52,20 +52,20 @@ impl Refusal {
 }
 
 /// Decodes one of the three parts of a token.
-fn part<T: DeserializeOwned>(text: &str) -> Result<T, Refusal> {
+fn part<T: DeserializeOwned>(text: &str) -> Result<T, BearerError> {
     let json = BASE64
         .decode(text)
-        .map_err(|_| Refusal::Malformed("not in base64url"))?;
-    serde_json::from_slice(&json).map_err(|_| Refusal::Malformed("invalid JSON"))
+        .map_err(|_| BearerError::Malformed("not in base64url"))?;
+    serde_json::from_slice(&json).map_err(|_| BearerError::Malformed("invalid JSON"))
 }
 
 /// Claims of a token.
 struct Claims(Map<String, Value>);
 
 impl Claims {
-    fn wrong(claim: &str, why: &'static str) -> Refusal {
+    fn wrong(claim: &str, why: &'static str) -> BearerError {
         let claim = claim.chars().take(100).collect();
-        Refusal::Claim { claim, why }
+        BearerError::Claim { claim, why }
     }
 
     /// A claim with the value null counts as missing.
@@ -73,7 +73,7 @@ impl Claims {
         self.0.get(claim).filter(|value| !value.is_null())
     }
 
-    fn text(&self, claim: &str) -> Result<Option<&str>, Refusal> {
+    fn text(&self, claim: &str) -> Result<Option<&str>, BearerError> {
         let text = |value: &'_ Value| value.is_string();
         match self.get(claim) {
             Some(value) if !text(value) => Err(Self::wrong(claim, "not a string")),
@@ -81,7 +81,7 @@ impl Claims {
         }
     }
 
-    fn number(&self, claim: &str) -> Result<Option<f64>, Refusal> {
+    fn number(&self, claim: &str) -> Result<Option<f64>, BearerError> {
         match self.get(claim).map(Value::as_f64) {
             Some(None) => Err(Self::wrong(claim, "not a number")),
             number => Ok(number.flatten()),
@@ -89,7 +89,7 @@ impl Claims {
     }
 
     /// A string or a list of strings.
-    fn texts(&self, claim: &str) -> Result<Option<Vec<&str>>, Refusal> {
+    fn texts(&self, claim: &str) -> Result<Option<Vec<&str>>, BearerError> {
         match self.get(claim) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(vec![text])),

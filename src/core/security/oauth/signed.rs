@@ -4,7 +4,7 @@ use ottla_config::sasl::oauth::SignedRules;
 use serde::Deserialize;
 
 use super::keys::KeySet;
-use super::{BASE64, Bearer, Claims, Refusal, part};
+use super::{BASE64, Bearer, BearerError, Claims, part};
 use base64::Engine as _;
 
 /// Relevant fields of the token header (RFC 7515).
@@ -16,34 +16,34 @@ struct Header {
     crit: Option<serde::de::IgnoredAny>,
 }
 
-pub fn check(token: &str, keys: &KeySet, rules: &SignedRules, now_ms: i64) -> Result<Bearer, Refusal> {
+pub fn check(token: &str, keys: &KeySet, rules: &SignedRules, now_ms: i64) -> Result<Bearer, BearerError> {
     check_claims(&verified_claims(token, keys)?, rules, now_ms / 1000)
 }
 
 /// Verifies the signature of a token, and returns its claims.
-pub(super) fn verified_claims(token: &str, keys: &KeySet) -> Result<Claims, Refusal> {
+pub(super) fn verified_claims(token: &str, keys: &KeySet) -> Result<Claims, BearerError> {
     let mut parts = token.split('.');
     let (Some(header), Some(claims), Some(signature), None) =
         (parts.next(), parts.next(), parts.next(), parts.next())
     else {
-        return Err(Refusal::Malformed("expected three parts"));
+        return Err(BearerError::Malformed("expected three parts"));
     };
     let Header { alg, kid, crit } = part(header)?;
     if crit.is_some() {
-        return Err(Refusal::Malformed("unsupported critical extensions"));
+        return Err(BearerError::Malformed("unsupported critical extensions"));
     }
     let signed = token.get(..header.len() + 1 + claims.len()).unwrap_or_default();
     let signature = BASE64
         .decode(signature)
-        .map_err(|_| Refusal::Malformed("signature is not base64url"))?;
+        .map_err(|_| BearerError::Malformed("signature is not base64url"))?;
     keys.verify(&alg, kid.as_deref(), signed.as_bytes(), &signature)?;
     Ok(Claims(part(claims)?))
 }
 
-fn check_claims(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bearer, Refusal> {
-    let needed = |claim: &str| time(claims, claim)?.ok_or(Claims::wrong(claim, "it is missing"));
+fn check_claims(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bearer, BearerError> {
+    let needed = |claim: &str| claim_seconds(claims, claim)?.ok_or(Claims::wrong(claim, "it is missing"));
     let (ends_s, issued_s) = (needed("exp")?, needed("iat")?);
-    let begins_s = time(claims, "nbf")?;
+    let begins_s = claim_seconds(claims, "nbf")?;
     if now_s.saturating_sub(rules.clock_skew_s) >= ends_s {
         return Err(Claims::wrong("exp", "the token has expired"));
     }
@@ -78,7 +78,7 @@ fn check_claims(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bear
 }
 
 /// Reads a time in whole seconds.
-pub(super) fn time(claims: &Claims, claim: &str) -> Result<Option<i64>, Refusal> {
+pub(super) fn claim_seconds(claims: &Claims, claim: &str) -> Result<Option<i64>, BearerError> {
     if let Some(time) = claims.get(claim).and_then(serde_json::Value::as_i64) {
         return Ok(Some(time));
     }
@@ -91,7 +91,7 @@ pub(super) fn time(claims: &Claims, claim: &str) -> Result<Option<i64>, Refusal>
     }
 }
 
-fn audience(claims: &Claims, expected: &[String]) -> Result<(), Refusal> {
+fn audience(claims: &Claims, expected: &[String]) -> Result<(), BearerError> {
     let is_expected = |audience: &&str| expected.iter().any(|expected| expected == audience);
     match claims.texts("aud")? {
         None if expected.is_empty() => Ok(()),
@@ -104,7 +104,7 @@ fn audience(claims: &Claims, expected: &[String]) -> Result<(), Refusal> {
     }
 }
 
-fn issuer(claims: &Claims, rules: &SignedRules) -> Result<(), Refusal> {
+fn issuer(claims: &Claims, rules: &SignedRules) -> Result<(), BearerError> {
     let issuer = claims.text("iss")?;
     match &rules.issuer {
         Some(expected) if issuer != Some(expected) => Err(Claims::wrong(
@@ -116,7 +116,7 @@ fn issuer(claims: &Claims, rules: &SignedRules) -> Result<(), Refusal> {
 }
 
 /// Checks the scopes. Kafka does not use them, but requires them to be non-empty and unique.
-fn scopes(claims: &Claims, claim: &str) -> Result<(), Refusal> {
+fn scopes(claims: &Claims, claim: &str) -> Result<(), BearerError> {
     if !claims
         .get(claim)
         .is_some_and(|value| value.is_string() || value.is_array())

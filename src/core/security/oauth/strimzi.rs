@@ -4,12 +4,12 @@ use ottla_config::sasl::oauth::strimzi::{StrimziRules, UsernameClaim};
 use serde_json::Value;
 
 use super::keys::KeySet;
-use super::signed::{time, verified_claims};
-use super::{Bearer, Claims, Refusal};
+use super::signed::{claim_seconds, verified_claims};
+use super::{Bearer, BearerError, Claims};
 
-pub fn check(token: &str, keys: &KeySet, rules: &StrimziRules, now_ms: i64) -> Result<Bearer, Refusal> {
+pub fn check(token: &str, keys: &KeySet, rules: &StrimziRules, now_ms: i64) -> Result<Bearer, BearerError> {
     let claims = verified_claims(token, keys)?;
-    let ends_s = time(&claims, "exp")?.ok_or(Claims::wrong("exp", "it is missing"))?;
+    let ends_s = claim_seconds(&claims, "exp")?.ok_or(Claims::wrong("exp", "it is missing"))?;
     let ends_ms = ends_s
         .checked_mul(1000)
         .ok_or(Claims::wrong("exp", "out of range"))?;

@@ -56,7 +56,7 @@ fn only_supported_algorithms_are_accepted() {
         }
         assert!(matches!(
             signed::check(token, &KeySet::default(), &rules(), NOW_MS),
-            Err(Refusal::UnknownKey(Some(_)))
+            Err(BearerError::UnknownKey(Some(_)))
         ));
     }
     // Tokens that are signed with a shared secret, unsigned, or signed with a key that is too short, has another use,
@@ -78,7 +78,7 @@ fn tokens_are_checked_for_lifetime_and_audience() {
     let check = |rules: &SignedRules, now_s: i64| {
         let refused = signed::check(token, &keys, rules, now_s * 1000).err();
         refused.map(|refusal| match refusal {
-            Refusal::Claim { claim, .. } => claim,
+            BearerError::Claim { claim, .. } => claim,
             other => panic!("{other}"),
         })
     };
@@ -137,7 +137,7 @@ fn unsigned_tokens_are_validated_as_in_kafka() {
         let mut claims = good.clone();
         claims[claim] = value;
         assert!(
-            matches!(check(claims.clone()), Err(Refusal::Claim { .. })),
+            matches!(check(claims.clone()), Err(BearerError::Claim { .. })),
             "{claims}"
         );
     }

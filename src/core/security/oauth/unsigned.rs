@@ -6,19 +6,20 @@ use ottla_config::sasl::oauth::client_tokens::Claim;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{BASE64, Bearer, Claims, Refusal, part};
+use super::{BASE64, Bearer, BearerError, Claims, part};
 
 #[derive(Deserialize)]
 struct Header {
     alg: String,
 }
 
-pub fn check(token: &str, rules: &UnsignedRules, now_ms: i64) -> Result<Bearer, Refusal> {
+pub fn check(token: &str, rules: &UnsignedRules, now_ms: i64) -> Result<Bearer, BearerError> {
     let unsigned = token.strip_suffix('.').and_then(|parts| parts.split_once('.'));
-    let (header, claims) = unsigned.ok_or(Refusal::Malformed("expected two parts without a signature"))?;
+    let (header, claims) =
+        unsigned.ok_or(BearerError::Malformed("expected two parts without a signature"))?;
     let Header { alg } = part(header)?;
     if alg != "none" {
-        return Err(Refusal::Algorithm(alg.chars().take(100).collect()));
+        return Err(BearerError::Algorithm(alg.chars().take(100).collect()));
     }
     let claims = Claims(part(claims)?);
     let ends_s = claims
@@ -42,7 +43,7 @@ pub fn check(token: &str, rules: &UnsignedRules, now_ms: i64) -> Result<Bearer, 
     let scopes = claims.texts(&rules.scope_claim)?.unwrap_or_default();
     let has = |required: &String| scopes.iter().any(|scope| scope.trim() == required);
     if !rules.required_scopes.iter().all(has) {
-        return Err(Refusal::Scope(rules.required_scopes.join(", ")));
+        return Err(BearerError::Scope(rules.required_scopes.join(", ")));
     }
     let claim = &rules.principal_claim;
     let principal = claims

@@ -11,7 +11,7 @@ pub mod scram;
 
 use thiserror::Error;
 
-use crate::kerberos::Refusal;
+use crate::kerberos::AcceptError;
 
 /// Reason for a failed authentication. Where Kafka defines an error message for the client, the text is the same. No
 /// text reveals whether a user exists.
@@ -46,7 +46,7 @@ pub enum Failure {
     },
     /// The ticket was rejected. The reason is only logged.
     #[error("{0}")]
-    Kerberos(#[from] Refusal),
+    Kerberos(#[from] AcceptError),
     /// Retriable, because the client did not cause the error.
     #[error("token verification keys are not loaded yet")]
     Undecided,

@@ -14,7 +14,7 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::certificate::EncodedCertificate;
 use super::legacy_rsa::ShortKey;
-use super::profile::{self, Refusal};
+use super::profile::{self, UnusableCertificate};
 use super::store::{KeyEntry, Store, StoreError};
 use super::trust::Trust;
 use super::{cryptography, ec};
@@ -58,7 +58,7 @@ fn certified_one(entry: &KeyEntry) -> Result<Arc<CertifiedKey>, SettingError> {
     let der = entry.chain.first().ok_or_else(|| fail("it has no certificate"))?;
     let certificate = EncodedCertificate::read(der).map_err(|_| fail("its certificate is damaged"))?;
     profile::check_key(&certificate)
-        .map_err(|reason| fail(&Refusal::of(&certificate, reason).to_string()))?;
+        .map_err(|reason| fail(&UnusableCertificate::of(&certificate, reason).to_string()))?;
     let key = any_supported_type(&entry.key)
         .ok()
         .or_else(|| any_supported_type(&ec::completed(&entry.key, der)?).ok())

@@ -50,27 +50,27 @@ pub enum Side {
 /// A certificate that cannot be used.
 #[derive(Clone, thiserror::Error)]
 #[error("the certificate of {subject:?} {reason}")]
-pub struct Refusal {
+pub struct UnusableCertificate {
     subject: String,
     pub reason: Reason,
 }
 
 /// rustls prints the errors of a verifier with `Debug`.
-impl fmt::Debug for Refusal {
+impl fmt::Debug for UnusableCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl Refusal {
+impl UnusableCertificate {
     pub fn of(certificate: &EncodedCertificate<'_>, reason: Reason) -> Self {
         let subject = distinguished_name(certificate.subject).unwrap_or_default();
         Self { subject, reason }
     }
 }
 
-impl From<Refusal> for rustls::Error {
-    fn from(refusal: Refusal) -> Self {
+impl From<UnusableCertificate> for rustls::Error {
+    fn from(refusal: UnusableCertificate) -> Self {
         CertificateError::Other(OtherError(Arc::new(refusal))).into()
     }
 }

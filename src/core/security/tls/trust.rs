@@ -14,7 +14,7 @@ use rustls::{
 use super::asn1::{Element, InvalidDer, SEQUENCE};
 use super::certificate::{EncodedCertificate, common_name_matches};
 use super::normalize::{self, Algorithm, canonical_name};
-use super::profile::{self, Reason, Refusal, Side};
+use super::profile::{self, Reason, Side, UnusableCertificate};
 use super::store::Store;
 use super::{cryptography, legacy_rsa};
 
@@ -36,7 +36,7 @@ pub struct Trust {
     /// Trusted certificates that may sign others, with canonical names.
     roots: RootCertStore,
     /// Trusted certificates that may not sign others, with their canonical names and the reasons.
-    unusable_roots: Vec<(Vec<u8>, Refusal)>,
+    unusable_roots: Vec<(Vec<u8>, UnusableCertificate)>,
     /// Certificates in the trust store. They are accepted without further checks, even if expired.
     own: Vec<CertificateDer<'static>>,
     /// The subjects of `own`, from which clients select their certificate.
@@ -98,10 +98,11 @@ impl Trust {
     }
 
     /// Returns the certificates of the trust store whose keys are too weak or not supported.
-    pub fn unusable_keys(&self) -> impl Iterator<Item = &Refusal> {
+    pub fn unusable_keys(&self) -> impl Iterator<Item = &UnusableCertificate> {
         let refusals = self.unusable_roots.iter().map(|(_, refusal)| refusal);
-        let is_key =
-            |refusal: &&Refusal| matches!(refusal.reason, Reason::ShortKey(_) | Reason::UnsupportedKey);
+        let is_key = |refusal: &&UnusableCertificate| {
+            matches!(refusal.reason, Reason::ShortKey(_) | Reason::UnsupportedKey)
+        };
         refusals.filter(is_key).filter(|_| !self.own.is_empty())
     }
 
@@ -124,7 +125,7 @@ impl Trust {
             )));
         }
         let certificate = EncodedCertificate::read(end_entity).map_err(bad_encoding)?;
-        let refuse = |reason| Error::from(Refusal::of(&certificate, reason));
+        let refuse = |reason| Error::from(UnusableCertificate::of(&certificate, reason));
         if self.own.contains(end_entity) {
             return profile::check_key(&certificate).map_err(refuse);
         }
@@ -185,7 +186,7 @@ impl Trust {
 fn usable<T>(
     certificates: &[CertificateDer<'_>],
     check: impl Fn(&EncodedCertificate<'_>) -> Result<T, Reason>,
-) -> (Vec<T>, Vec<(Vec<u8>, Refusal)>) {
+) -> (Vec<T>, Vec<(Vec<u8>, UnusableCertificate)>) {
     let (mut usable, mut unusable) = (Vec::new(), Vec::new());
     for certificate in certificates
         .iter()
@@ -195,7 +196,7 @@ fn usable<T>(
             Ok(converted) => usable.push(converted),
             Err(reason) => {
                 let name = canonical_name(certificate.subject).unwrap_or_default();
-                unusable.push((name, Refusal::of(&certificate, reason)));
+                unusable.push((name, UnusableCertificate::of(&certificate, reason)));
             }
         }
     }

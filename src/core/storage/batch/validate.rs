@@ -124,7 +124,7 @@ pub fn validate(
     let source = original
         .codec()
         .map_err(|_| ValidationError::UnsupportedCompression)?;
-    let target = rules.compression.target(source);
+    let target = rules.compression.stored_as(source);
     let mut body = batch;
     body.advance(HEADER_BYTES);
     let found = check_records(&original, source, &body, rules, now_ms, budget)?;

@@ -110,7 +110,7 @@ pub fn next_log(dirs: &LogDirs, now_ms: i64) -> Found {
         if !config.cleanup_compact || log.is_closed() || log.is_offline() || !log.cleaning().is_idle() {
             continue;
         }
-        let awaits_repair = !log.gaps().is_empty() || log.missing_segment().is_some();
+        let awaits_repair = !log.damaged_ranges().is_empty() || log.missing_segment().is_some();
         if dirs.future_log(log.topic_partition()).is_some() || awaits_repair {
             continue;
         }
@@ -157,7 +157,7 @@ impl Job {
                 Some(cleaned)
             }
             Err(CleanError::Aborted | CleanError::Storage(StorageError::WrongTxnIndex)) => None,
-            Err(_) if !self.log.gaps().is_empty() => None,
+            Err(_) if !self.log.damaged_ranges().is_empty() => None,
             Err(error) if self.log.is_closed() => {
                 tracing::debug!(partition = %self.log.topic_partition(), %error, "log closed during compaction");
                 None
@@ -192,8 +192,15 @@ impl Log {
         rewrite: impl FnOnce() -> Result<T, CleanError>,
     ) -> Result<T, CleanError> {
         self.check_segments(0..end)?;
-        if let Some(gap) = self.gaps().iter().find(|gap| gap.first_offset < end) {
-            let what = format!("offsets {} to {} are damaged", gap.first_offset, gap.next_offset);
+        if let Some(range) = self
+            .damaged_ranges()
+            .iter()
+            .find(|range| range.first_offset < end)
+        {
+            let what = format!(
+                "offsets {} to {} are damaged",
+                range.first_offset, range.next_offset
+            );
             return Err(StorageError::corrupt(&self.path(), what).into());
         }
         // Flush first. Otherwise, a power failure could lose the new value of a key after compaction has removed the old
@@ -229,7 +236,8 @@ impl Log {
 
     /// Returns whether the log is excluded from compaction: until the next start after a failure, or until it is repaired.
     pub fn is_uncleanable(&self) -> bool {
-        self.cleaning().is_uncleanable() || (self.config().cleanup_compact && !self.gaps().is_empty())
+        self.cleaning().is_uncleanable()
+            || (self.config().cleanup_compact && !self.damaged_ranges().is_empty())
     }
 }
 

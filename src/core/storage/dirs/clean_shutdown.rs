@@ -49,14 +49,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_epoch_is_read_from_kafkas_marker() {
+    fn the_epoch_is_read_from_kafkas_file() {
         assert_eq!(parse("{\"version\":0,\"brokerEpoch\":362}"), Some(362));
         assert_eq!(parse("{ \"brokerEpoch\" : -1 }"), Some(-1));
         assert_eq!(parse("garbage"), None);
     }
 
     #[test]
-    fn an_empty_marker_is_a_promise_too() {
+    fn an_empty_file_is_a_promise_too() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(read(dir.path()).unwrap(), None);
         std::fs::write(dir.path().join(FILE_NAME), "").unwrap();

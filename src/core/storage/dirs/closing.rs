@@ -11,8 +11,8 @@ use crate::error::Result;
 const CLOSE_THREADS: usize = 4;
 
 impl LogDirs {
-    /// Flushes and closes all logs, writes checkpoints and clean-shutdown markers, and releases the locks. A directory
-    /// with an error gets no marker and will be recovered.
+    /// Flushes and closes all logs, writes checkpoints and clean-shutdown files, and releases the locks. A directory
+    /// with an error gets no such file and will be recovered.
     pub fn close_cleanly(&self, broker_epoch: i64) -> Result<()> {
         let mut first_error = None;
         for dir in &self.dirs {

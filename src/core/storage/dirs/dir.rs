@@ -91,7 +91,7 @@ impl LogDir {
 
     /// Returns whether the process can continue without this directory after `error`, which is only possible after disk
     /// errors.
-    pub(super) fn may_fail_by(&self, error: &StorageError) -> bool {
+    pub(super) fn can_go_offline_after(&self, error: &StorageError) -> bool {
         !self.is_needed && matches!(error, StorageError::Io { .. } | StorageError::Offline(_))
     }
 

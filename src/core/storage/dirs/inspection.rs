@@ -45,7 +45,7 @@ impl Inspection {
         let mut replicas = HashMap::new();
         for dir in &self.dirs {
             match check_dir(dir, options, &mut replicas) {
-                Err(error) if dir.may_fail_by(&error) => {}
+                Err(error) if dir.can_go_offline_after(&error) => {}
                 checked => checked?,
             }
         }

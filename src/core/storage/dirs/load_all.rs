@@ -50,11 +50,11 @@ struct Known {
 }
 
 impl LogDirs {
-    /// Removes the clean-shutdown markers and loads the logs of all directories.
+    /// Removes the clean-shutdown files and loads the logs of all directories.
     pub fn load_all(&self, options: &LoadOptions<'_>) -> Result<()> {
         let failure = Mutex::new(None);
         let load = |dir: &Arc<LogDir>| match self.load_dir(dir, options) {
-            Err(error) if dir.may_fail_by(&error) => {
+            Err(error) if dir.can_go_offline_after(&error) => {
                 dir.disk().go_offline(&error);
                 *failure.lock() = Some(error);
                 Ok(())

@@ -8,7 +8,7 @@
 //!   __quarantine-0.ottla-stray/ see quarantine.rs
 //! ```
 //! [`LogDirs::open`] locks the directories and reads their identity. [`LogDirs::load_all`] removes the clean-shutdown
-//! markers and loads all logs. [`LogDirs::close_cleanly`] leaves everything in the state that Apache Kafka expects.
+//! files and loads all logs. [`LogDirs::close_cleanly`] leaves everything in the state that Apache Kafka expects.
 
 mod checkpointing;
 mod clean_shutdown;
@@ -120,9 +120,9 @@ impl LogDirs {
     }
 
     /// Registers a callback for failing directories. Only the first registered callback is used.
-    pub fn on_failure(&self, tell: impl Fn() + Clone + Send + Sync + 'static) {
+    pub fn on_failure(&self, callback: impl Fn() + Clone + Send + Sync + 'static) {
         for dir in &self.dirs {
-            dir.disk().on_offline(tell.clone());
+            dir.disk().on_offline(callback.clone());
         }
     }
 

@@ -36,7 +36,7 @@ impl LogDirs {
 
     /// Returns the logs with damaged ranges, which may be below the log start offset.
     pub fn damaged_logs(&self) -> Vec<Arc<Log>> {
-        self.select(&self.subsets.damaged, |log| !log.gaps().is_empty())
+        self.select(&self.subsets.damaged, |log| !log.damaged_ranges().is_empty())
     }
 
     /// `is_member` must depend only on state whose changes increment the revision of the log directory.

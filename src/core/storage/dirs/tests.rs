@@ -144,8 +144,8 @@ fn logs_survive_a_clean_stop_and_a_kill() {
         .count();
     assert_eq!(in_a, 3, "logs are spread evenly");
     dirs.close_cleanly(362).unwrap();
-    let marker = std::fs::read_to_string(node.paths[0].join(".kafka_cleanshutdown")).unwrap();
-    assert_eq!(marker, "{\"version\":0,\"brokerEpoch\":362}");
+    let file = std::fs::read_to_string(node.paths[0].join(".kafka_cleanshutdown")).unwrap();
+    assert_eq!(file, "{\"version\":0,\"brokerEpoch\":362}");
     assert!(!node.paths[0].join(".lock").exists());
     assert!(
         !node.paths[0].join("log-start-offset-checkpoint").exists()
@@ -217,9 +217,9 @@ fn a_deleted_partition_leaves_nothing_to_its_successor() {
         .create_log(&partition(0), Uuid::from_u128(78), None, Arc::default(), 0)
         .unwrap();
     append(&successor, 2);
-    let marker_of = |name: &str| std::fs::read_to_string(node.paths[0].join(name)).unwrap();
-    assert_eq!(marker_of("recovery-point-offset-checkpoint"), "0\n0\n");
-    assert_eq!(marker_of("log-start-offset-checkpoint"), "0\n0\n");
+    let content_of = |name: &str| std::fs::read_to_string(node.paths[0].join(name)).unwrap();
+    assert_eq!(content_of("recovery-point-offset-checkpoint"), "0\n0\n");
+    assert_eq!(content_of("log-start-offset-checkpoint"), "0\n0\n");
     let count = || files(&node.paths[0], "-delete").len();
     assert_eq!(count(), 1);
     let disk = dirs.dirs()[0].disk();

@@ -251,7 +251,7 @@ impl Log {
             .append(parts, headers.iter().copied().map(AnyBatch::Current), limits)
             .and_then(|()| aborted.map_or(Ok(()), |txn| segment.txn_index().append(&txn)));
         if let Err(error) = written {
-            if let Err(also) = segment.undo_append(start, first.base_offset, &self.gaps.load()) {
+            if let Err(also) = segment.undo_append(start, first.base_offset, &self.damaged_ranges.load()) {
                 self.disk().go_offline(&also);
             }
             return Err(error);

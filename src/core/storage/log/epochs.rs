@@ -26,15 +26,15 @@ type Located = (Arc<Segment>, PositionedBatch);
 
 /// Returns the start offset for an epoch that is not in the cache, and whose first intact batch is at `offset`. It includes the damaged
 /// batches before that one. With the previous epoch, they could be replaced by the records of a diverged replica.
-pub(super) fn epoch_start(gaps: &[DamagedRange], offset: i64) -> i64 {
-    let extend = |start, gap: &DamagedRange| {
-        if gap.next_offset == start {
-            gap.first_offset
+pub(super) fn epoch_start(damaged_ranges: &[DamagedRange], offset: i64) -> i64 {
+    let extend = |start, range: &DamagedRange| {
+        if range.next_offset == start {
+            range.first_offset
         } else {
             start
         }
     };
-    gaps.iter().rev().fold(offset, extend)
+    damaged_ranges.iter().rev().fold(offset, extend)
 }
 
 impl Log {
@@ -83,9 +83,11 @@ impl Log {
     /// Returns the first batch from `offset` on, or `None` if the offset is outside the log or the segment is damaged.
     fn batch_from(&self, offset: i64) -> Result<Option<Located>> {
         let find = || {
-            let (segments, gaps) = (self.segments.load(), self.gaps.load());
+            let (segments, damaged_ranges) = (self.segments.load(), self.damaged_ranges.load());
             for segment in segments.iter().skip(index_of(&segments, offset)) {
-                if let Some(found) = segment.find(offset, segment.size_bytes(), &gaps, Blocking::Allowed)? {
+                if let Some(found) =
+                    segment.find(offset, segment.size_bytes(), &damaged_ranges, Blocking::Allowed)?
+                {
                     return Ok(Some((Arc::clone(segment), found)));
                 }
             }
@@ -124,7 +126,7 @@ impl Log {
         let mut pending = None;
         for segment in self.segments().iter().filter(|segment| segment.size_bytes() > 0) {
             let file = segment.open_log()?;
-            let mut walk = segment.walk_headers(&file, 0, segment.size_bytes(), &self.gaps.load());
+            let mut walk = segment.walk_headers(&file, 0, segment.size_bytes(), &self.damaged_ranges.load());
             while let Some(next) = walk.next_header() {
                 let next = next.map_err(|error| segment.walk_failed(error))?;
                 if next.batch.leader_epoch() >= 0
@@ -137,17 +139,18 @@ impl Log {
         }
         pending.into_iter().for_each(|last| add(last, i32::MAX));
         // Without the epochs of damaged batches, followers would truncate their intact copies.
-        let gaps = self.gaps();
+        let damaged_ranges = self.damaged_ranges();
         let is_damaged = |offset| {
-            gaps.iter()
-                .any(|gap| (gap.first_offset..gap.next_offset).contains(&offset))
+            damaged_ranges
+                .iter()
+                .any(|range| (range.first_offset..range.next_offset).contains(&offset))
         };
         let old = self.epoch_entries();
         for new in found
             .iter_mut()
             .filter(|new| old.iter().all(|old| old.epoch != new.epoch))
         {
-            new.start_offset = epoch_start(&gaps, new.start_offset);
+            new.start_offset = epoch_start(&damaged_ranges, new.start_offset);
         }
         let remote = self.log_start_offset()..self.local_start_offset();
         let is_unreadable = |offset| is_damaged(offset) || remote.contains(&offset);

@@ -45,7 +45,7 @@ enum Outcome {
 }
 
 impl Log {
-    /// Checks the batches that a read of `max_bytes` from `offset` returns, and adds any damage to [`Log::gaps`].
+    /// Checks the batches that a read of `max_bytes` from `offset` returns, and adds any damage to [`Log::damaged_ranges`].
     pub(super) fn check_before_read(&self, offset: i64, max_bytes: usize, blocking: Blocking) -> Result<()> {
         if offset >= self.unchecked_end.load(Ordering::Acquire) {
             return Ok(());
@@ -78,7 +78,7 @@ impl Log {
         }
     }
 
-    /// Checks all batches of the segments that contain `offsets`, and adds any damage to [`Log::gaps`]. Truncation and
+    /// Checks all batches of the segments that contain `offsets`, and adds any damage to [`Log::damaged_ranges`]. Truncation and
     /// compaction need this, because they rely on the offsets of the batches. Blocks, and takes the lock of the log.
     pub(crate) fn check_segments(&self, offsets: Range<i64>) -> Result<()> {
         let segments = self.segments.load_full();
@@ -110,7 +110,12 @@ impl Log {
         if !recheck && !integrity.has_unchecked_batches() {
             let is_in_segment = offset < integrity.checked_end_offset()
                 || segment
-                    .find(offset, segment.size_bytes(), &self.gaps.load(), blocking)?
+                    .find(
+                        offset,
+                        segment.size_bytes(),
+                        &self.damaged_ranges.load(),
+                        blocking,
+                    )?
                     .is_some();
             return Ok(if is_in_segment {
                 Outcome::Checked
@@ -141,8 +146,8 @@ impl Log {
         let Some((size, end_offset)) = self.extent_of(segment) else {
             return Ok(Outcome::Retry);
         };
-        let (file, gaps) = (segment.open_log_with(blocking)?, self.gaps_in(segment));
-        let headers = segment.batches_after(&file, offset - 1, size, &gaps, blocking)?;
+        let (file, damaged_ranges) = (segment.open_log_with(blocking)?, self.damage_in(segment));
+        let headers = segment.batches_after(&file, offset - 1, size, &damaged_ranges, blocking)?;
         let start = headers.position();
         if !recheck && let Some(outcome) = previous_outcome(segment, headers, offset, max_bytes)? {
             return Ok(outcome);
@@ -151,11 +156,11 @@ impl Log {
         blocking.check()?;
         let wanted = max_bytes.min(size.saturating_sub(start));
         let chunk_bytes = usize::try_from(wanted.min(CHUNK_BYTES_MAX)).unwrap_or(0) + HEADER_CHUNK_BYTES;
-        let is_end_damaged = gaps.iter().any(|gap| gap.next_offset >= end_offset);
-        let mut walk = BatchIter::batches_by(&file, start, size, chunk_bytes).skipping_gaps(gaps);
+        let is_end_damaged = damaged_ranges.iter().any(|range| range.next_offset >= end_offset);
+        let mut walk = BatchIter::batches_by(&file, start, size, chunk_bytes).skipping_damage(damaged_ranges);
         let damaged = |what: &str| StorageError::corrupt(&segment.log().path(), what);
         // Only a scan shows whether the batch after an offset gap is in order. One scan covers all gaps.
-        let suspects_gaps = || self.is_gapless() && segment.integrity().suspects_offset_gap();
+        let suspects_gaps = || self.is_uncompacted() && segment.integrity().suspects_offset_gap();
         let (mut next_offset, mut read_end) = (segment.base_offset(), None);
         loop {
             let position = walk.position();
@@ -200,16 +205,16 @@ impl Log {
         Ok(read_end.map_or(Outcome::NotInSegment, |_| Outcome::Checked))
     }
 
-    pub(super) fn gaps_in(&self, segment: &Segment) -> Vec<DamagedRange> {
-        let gaps = self.gaps.load();
-        let here = gaps
+    pub(super) fn damage_in(&self, segment: &Segment) -> Vec<DamagedRange> {
+        let damaged_ranges = self.damaged_ranges.load();
+        let in_segment = damaged_ranges
             .iter()
-            .filter(|gap| gap.segment_base == segment.base_offset());
-        here.copied().collect()
+            .filter(|range| range.segment_base == segment.base_offset());
+        in_segment.copied().collect()
     }
 
     /// Returns whether this replica was never compacted.
-    pub fn is_gapless(&self) -> bool {
+    pub fn is_uncompacted(&self) -> bool {
         !self.config.load().cleanup_compact && self.cleaned_to().is_none()
     }
 
@@ -247,11 +252,11 @@ impl Log {
             return Ok(false);
         };
         blocking.check()?;
-        let known = self.gaps();
+        let known = self.damaged_ranges();
         if kind == FileKind::Log {
             self.rescan(base)?;
         }
-        if self.gaps() != known {
+        if self.damaged_ranges() != known {
             return Ok(true);
         }
         // The batches are intact, so an index has led the lookup to a wrong position.
@@ -267,7 +272,7 @@ impl Log {
         self.record_damaged_ranges(segment, true)
     }
 
-    /// Scans a segment and replaces its ranges in [`Log::gaps`]. Does nothing if the segment is removed or
+    /// Scans a segment and replaces its ranges in [`Log::damaged_ranges`]. Does nothing if the segment is removed or
     /// the log is truncated in the meantime. Blocks.
     pub(super) fn record_damaged_ranges(&self, segment: &Segment, recheck: bool) -> Result<()> {
         let _search = segment.integrity().lock_search();
@@ -281,14 +286,14 @@ impl Log {
         let Some((size, end_offset)) = extent else {
             return Ok(());
         };
-        let found = find_damage(segment, size, end_offset, self.is_gapless());
+        let found = find_damage(segment, size, end_offset, self.is_uncompacted());
         let _writer = self.lock_writer();
         if self.extent_of(segment).is_none() || self.truncations() != truncations {
             return Ok(());
         }
-        let mut gaps = self.gaps.load().to_vec();
-        merge(&mut gaps, segment, found?);
-        self.set_gaps(gaps);
+        let mut damaged_ranges = self.damaged_ranges.load().to_vec();
+        merge(&mut damaged_ranges, segment, found?);
+        self.set_damaged_ranges(damaged_ranges);
         segment.integrity().add_checked(0..u64::MAX);
         Ok(())
     }
@@ -305,9 +310,9 @@ impl Log {
     }
 
     /// Publishes the damaged ranges, and requests their repair. Requires the lock of the log.
-    pub(super) fn set_gaps(&self, gaps: Vec<DamagedRange>) {
-        if **self.gaps.load() != gaps {
-            self.gaps.store(Arc::new(gaps));
+    pub(super) fn set_damaged_ranges(&self, damaged_ranges: Vec<DamagedRange>) {
+        if **self.damaged_ranges.load() != damaged_ranges {
+            self.damaged_ranges.store(Arc::new(damaged_ranges));
             self.disk().log_changes.increment_revision();
             self.try_mark_damaged_segments();
             self.disk().report_damage();
@@ -332,7 +337,12 @@ impl Log {
         if self.is_deleted() {
             return Ok(());
         }
-        let bases: BTreeSet<i64> = self.gaps.load().iter().map(|gap| gap.segment_base).collect();
+        let bases: BTreeSet<i64> = self
+            .damaged_ranges
+            .load()
+            .iter()
+            .map(|range| range.segment_base)
+            .collect();
         let mut lines: Vec<String> = bases.iter().map(|base| format!("{base}\n")).collect();
         if !lines.is_empty() && self.has_skipped_damage() {
             lines.push(format!("{SKIPPED_DAMAGE_LINE}\n"));
@@ -348,8 +358,8 @@ impl Log {
 }
 
 /// Replaces the ranges of a segment by the result of a scan. A lost end is kept, because a scan cannot always detect it.
-pub(super) fn merge(gaps: &mut Vec<DamagedRange>, segment: &Segment, mut found: Vec<DamagedRange>) {
-    for old in gaps.extract_if(.., |gap| gap.segment_base == segment.base_offset()) {
+pub(super) fn merge(damaged_ranges: &mut Vec<DamagedRange>, segment: &Segment, mut found: Vec<DamagedRange>) {
+    for old in damaged_ranges.extract_if(.., |range| range.segment_base == segment.base_offset()) {
         match found
             .iter_mut()
             .find(|new| new.position <= old.end && old.position <= new.end)
@@ -364,8 +374,8 @@ pub(super) fn merge(gaps: &mut Vec<DamagedRange>, segment: &Segment, mut found: 
     if !found.is_empty() {
         segment.integrity().distrust_index();
     }
-    gaps.append(&mut found);
-    gaps.sort_by_key(|gap| (gap.segment_base, gap.position));
+    damaged_ranges.append(&mut found);
+    damaged_ranges.sort_by_key(|range| (range.segment_base, range.position));
 }
 
 /// Returns the outcome for a read whose batches are all checked already, otherwise `None`. `headers` starts at the index

@@ -68,8 +68,8 @@ impl Checkpointed {
         segments_hash: None,
     };
 
-    /// See [`Log::is_gapless`].
-    pub(super) fn is_gapless(&self, config: &LogConfig) -> bool {
+    /// See [`Log::is_uncompacted`].
+    pub(super) fn is_uncompacted(&self, config: &LogConfig) -> bool {
         !config.cleanup_compact && self.cleaned_to.is_none()
     }
 }
@@ -151,19 +151,19 @@ impl UnrecoveredLog {
         let mut recovery = Recovery::new(&self.dir, quarantine, &self.config, &mut epochs, known);
         recovery.has_skipped_damage = has_skipped_damage;
         let mut segments = recovery.run(self.segments.clone(), &marked)?;
-        let (mut gaps, mut end_offset) = (recovery.gaps, recovery.end_offset);
+        let (mut damaged_ranges, mut end_offset) = (recovery.damaged_ranges, recovery.end_offset);
         let (mut is_as_found, has_skipped_damage) = (!recovery.may_have_removed, recovery.has_skipped_damage);
         self.warn_of_short_log(end_offset, &known);
         if end_offset < known.log_start {
             self.remove_all(std::mem::take(&mut segments))?;
-            gaps.clear();
+            damaged_ranges.clear();
             is_as_found = false;
         }
         if segments.is_empty() {
             end_offset = known.log_start;
         }
         segments.extend(
-            self.new_active_segment(&segments, &gaps, end_offset, now_ms)?
+            self.new_active_segment(&segments, &damaged_ranges, end_offset, now_ms)?
                 .map(Arc::new),
         );
         let first_base = segments.first().map_or(0, |first| first.base_offset());
@@ -172,8 +172,8 @@ impl UnrecoveredLog {
         let removed_epoch = epochs.confine(log_start, end_offset);
         let recovered = Recovered {
             segments,
-            has_skipped_damage: has_skipped_damage && !gaps.is_empty(),
-            gaps,
+            has_skipped_damage: has_skipped_damage && !damaged_ranges.is_empty(),
+            damaged_ranges,
             epochs,
             removed_epoch,
             log_start,
@@ -194,7 +194,7 @@ impl UnrecoveredLog {
             log.rebuild_epochs()?;
         }
         log.record_gaps_between_segments(missing);
-        if !log.gaps().is_empty() || !marked.is_empty() {
+        if !log.damaged_ranges().is_empty() || !marked.is_empty() {
             log.try_mark_damaged_segments();
         }
         log.release();
@@ -241,7 +241,7 @@ impl UnrecoveredLog {
             dir: &self.dir,
             quarantine: quarantine_of(&self.dir, &self.identity),
             limits: limits_of(&self.config),
-            is_gapless: known.is_gapless(&self.config),
+            is_uncompacted: known.is_uncompacted(&self.config),
             now_ms,
         };
         overlaps.resolve(&mut self.segments)
@@ -337,14 +337,14 @@ impl UnrecoveredLog {
     fn new_active_segment(
         &self,
         segments: &Segments,
-        gaps: &[DamagedRange],
+        damaged_ranges: &[DamagedRange],
         end_offset: i64,
         now_ms: i64,
     ) -> Result<Option<Segment>> {
         let limits = limits_of(&self.config);
         if segments.is_empty() && end_offset == 0 {
             Ok(Some(Segment::unwritten(&self.dir, limits, now_ms)))
-        } else if segments.is_empty() || ends_with_damage(segments, gaps, end_offset) {
+        } else if segments.is_empty() || ends_with_damage(segments, damaged_ranges, end_offset) {
             Segment::create(&self.dir, end_offset, limits, now_ms).map(Some)
         } else {
             Ok(None)
@@ -418,7 +418,7 @@ impl UnrecoveredLog {
             flush_messages: AtomicI64::new(self.config.flush_messages),
             config: ArcSwap::new(self.config),
             segments: ArcSwap::from_pointee(parts.segments),
-            gaps: ArcSwap::from_pointee(parts.gaps),
+            damaged_ranges: ArcSwap::from_pointee(parts.damaged_ranges),
             has_skipped_damage: AtomicBool::new(parts.has_skipped_damage),
             end: LogEnd::new(end),
             log_start: AtomicI64::new(parts.log_start),
@@ -456,7 +456,7 @@ impl UnrecoveredLog {
 /// Result of the recovery.
 struct Recovered {
     segments: Segments,
-    gaps: Vec<DamagedRange>,
+    damaged_ranges: Vec<DamagedRange>,
     has_skipped_damage: bool,
     epochs: EpochCache,
     /// See [`EpochCache::confine`].
@@ -484,10 +484,10 @@ fn quarantine_of<'a>(dir: &'a PartitionDir, identity: &'a LogIdentity) -> Quaran
     }
 }
 
-fn ends_with_damage(segments: &Segments, gaps: &[DamagedRange], end_offset: i64) -> bool {
-    let last = segments.last().zip(gaps.last());
-    last.is_some_and(|(segment, gap)| {
-        gap.segment_base == segment.base_offset() && gap.next_offset == end_offset
+fn ends_with_damage(segments: &Segments, damaged_ranges: &[DamagedRange], end_offset: i64) -> bool {
+    let last = segments.last().zip(damaged_ranges.last());
+    last.is_some_and(|(segment, range)| {
+        range.segment_base == segment.base_offset() && range.next_offset == end_offset
     })
 }
 

@@ -92,11 +92,11 @@ impl Log {
                 segment.date_like(next)?;
             }
             if let Some((_, end_offset)) = self.extent_of(segment).filter(|_| size > 0) {
-                let mut gaps = self.gaps.load().to_vec();
-                gaps.retain(|gap| gap.segment_base != segment.base_offset());
+                let mut damaged_ranges = self.damaged_ranges.load().to_vec();
+                damaged_ranges.retain(|range| range.segment_base != segment.base_offset());
                 let lost = damaged(segment, 0..size, segment.base_offset()..end_offset);
-                merge(&mut gaps, segment, vec![lost]);
-                self.set_gaps(gaps);
+                merge(&mut damaged_ranges, segment, vec![lost]);
+                self.set_damaged_ranges(damaged_ranges);
             }
         }
         segment.replace_missing_indexes()
@@ -117,29 +117,33 @@ impl Log {
     /// Returns the offsets of the first segment whose records are all damaged or missing. Without damage, returns the first offset of
     /// a gap that startup has found between two segments, until the repair has examined it.
     pub fn missing_segment(&self) -> Option<Range<i64>> {
-        let (gaps, segments, start) = (self.gaps.load(), self.segments.load(), self.local_start_offset());
-        if gaps.is_empty() && self.has_gap_between_segments.load(Ordering::Acquire) {
+        let (damaged_ranges, segments, start) = (
+            self.damaged_ranges.load(),
+            self.segments.load(),
+            self.local_start_offset(),
+        );
+        if damaged_ranges.is_empty() && self.has_gap_between_segments.load(Ordering::Acquire) {
             let first = start.max(*self.suspected_gaps()?.start());
             return Some(first..first + 1);
         }
-        let whole = gaps.iter().find(|gap| {
-            let segment = segments.get(index_of(&segments, gap.segment_base));
-            gap.position == 0
-                && gap.next_offset > start
-                && segment.is_some_and(|segment| segment.size_bytes() == gap.end)
+        let whole = damaged_ranges.iter().find(|range| {
+            let segment = segments.get(index_of(&segments, range.segment_base));
+            range.position == 0
+                && range.next_offset > start
+                && segment.is_some_and(|segment| segment.size_bytes() == range.end)
         });
-        whole.map(|gap| gap.first_offset.max(start)..gap.next_offset)
+        whole.map(|range| range.first_offset.max(start)..range.next_offset)
     }
 
     /// Returns the damaged offsets at the start of the log, if only the leader epochs show that it had them. Their segments were
     /// removed with the indexes while the broker was stopped, possibly on purpose.
     pub fn missing_start(&self) -> Option<Range<i64>> {
-        let (segments, gaps) = (self.segments.load(), self.gaps.load());
+        let (segments, damaged_ranges) = (self.segments.load(), self.damaged_ranges.load());
         let first = segments.first().filter(|first| first.is_placeholder())?;
-        let gap = gaps
+        let range = damaged_ranges
             .first()
-            .filter(|gap| gap.segment_base == first.base_offset())?;
-        Some(gap.first_offset.max(self.local_start_offset())..gap.next_offset)
+            .filter(|range| range.segment_base == first.base_offset())?;
+        Some(range.first_offset.max(self.local_start_offset())..range.next_offset)
     }
 
     /// Advances the log start offset to `offset`, at most to the end of [`Log::missing_start`]. Blocks.
@@ -179,12 +183,19 @@ impl Log {
 
     /// Suspects the offsets that startup has found `missing` between segments, unless compaction or known damage explains them.
     pub(super) fn suspect_missing_segments(&self, missing: &[Range<i64>]) {
-        let (gaps, offsets) = (self.gaps(), self.local_start_offset()..self.log_end_offset());
+        let (damaged_ranges, offsets) = (
+            self.damaged_ranges(),
+            self.local_start_offset()..self.log_end_offset(),
+        );
         for missing in missing
             .iter()
             .filter(|missing| Some(missing.start) >= self.cleaned_to())
         {
-            if offsets.contains(&(missing.end - 1)) && gaps.iter().all(|gap| gap.next_offset != missing.end) {
+            if offsets.contains(&(missing.end - 1))
+                && damaged_ranges
+                    .iter()
+                    .all(|range| range.next_offset != missing.end)
+            {
                 tracing::warn!(partition = %self.topic_partition, offsets = ?missing, "log has an offset gap between two segments");
                 self.has_gap_between_segments.store(true, Ordering::Release);
                 self.suspect_offset_gap(missing.start.max(offsets.start));

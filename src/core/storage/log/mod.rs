@@ -86,7 +86,7 @@ pub struct Log {
     flush_messages: AtomicI64,
     segments: ArcSwap<Segments>,
     /// Damaged ranges found by recovery or by reads; usually empty.
-    gaps: ArcSwap<Vec<DamagedRange>>,
+    damaged_ranges: ArcSwap<Vec<DamagedRange>>,
     /// See [`Log::has_skipped_damage`].
     has_skipped_damage: AtomicBool,
     /// See [`Log::suspected_gaps`].
@@ -414,20 +414,20 @@ impl Log {
     }
 
     /// Returns the known damaged ranges, in the order of their offsets.
-    pub fn gaps(&self) -> Arc<Vec<DamagedRange>> {
-        self.gaps.load_full()
+    pub fn damaged_ranges(&self) -> Arc<Vec<DamagedRange>> {
+        self.damaged_ranges.load_full()
     }
 
     /// Forgets the damaged ranges of removed records. Requires the lock of the log.
-    fn retain_gaps(&self, is_retained: impl Fn(&DamagedRange) -> bool) {
-        let mut gaps = self.gaps.load().to_vec();
-        gaps.retain(is_retained);
-        self.set_gaps(gaps);
+    fn retain_damaged_ranges(&self, is_retained: impl Fn(&DamagedRange) -> bool) {
+        let mut damaged_ranges = self.damaged_ranges.load().to_vec();
+        damaged_ranges.retain(is_retained);
+        self.set_damaged_ranges(damaged_ranges);
     }
 
     /// Returns the first offset from the log start offset on that is known to be damaged.
     pub fn first_damaged_offset(&self) -> Option<i64> {
-        first_damaged_offset(self.gaps.load().iter(), self.local_start_offset())
+        first_damaged_offset(self.damaged_ranges.load().iter(), self.local_start_offset())
     }
 
     pub(crate) fn partition_dir(&self) -> &Arc<PartitionDir> {
@@ -464,8 +464,11 @@ impl Log {
     }
 }
 
-fn first_damaged_offset<'a>(gaps: impl Iterator<Item = &'a DamagedRange>, log_start: i64) -> Option<i64> {
-    let offsets = gaps.map(|gap| gap.first_offset.max(log_start)..gap.next_offset);
+fn first_damaged_offset<'a>(
+    damaged_ranges: impl Iterator<Item = &'a DamagedRange>,
+    log_start: i64,
+) -> Option<i64> {
+    let offsets = damaged_ranges.map(|range| range.first_offset.max(log_start)..range.next_offset);
     offsets
         .filter(|offsets| !offsets.is_empty())
         .map(|offsets| offsets.start)

@@ -34,7 +34,7 @@ impl Log {
     /// list, it need not read the segments to search for overlaps and gaps.
     pub(crate) fn segments_hash(&self) -> Option<i64> {
         let segments = self.segments();
-        let is_intact = self.gaps().is_empty()
+        let is_intact = self.damaged_ranges().is_empty()
             && self.suspected_gaps().is_none()
             && self.uncompared_gaps.lock().is_empty();
         (is_intact && segments.len() > 1).then(|| hash_of(self.topic_id, &segments))
@@ -56,7 +56,7 @@ pub(super) struct Overlaps<'a> {
     pub quarantine: Quarantine<'a>,
     pub limits: SegmentLimits,
     /// Whether the log is not known to be compacted.
-    pub is_gapless: bool,
+    pub is_uncompacted: bool,
     pub now_ms: i64,
 }
 
@@ -120,7 +120,7 @@ impl Overlaps<'_> {
             end = positioned.batch.next_offset();
         }
         let is_confirmed = match unconfirmed {
-            Some(last) => !self.is_gapless && has_original(later, &last)?,
+            Some(last) => !self.is_uncompacted && has_original(later, &last)?,
             None => true,
         };
         Ok(is_confirmed.then_some(end))
@@ -219,10 +219,10 @@ fn first_intact(segment: &Segment, offset: i64) -> Result<Option<PositionedBatch
         segment,
         size: segment.size_bytes(),
         end_offset: None,
-        is_gapless: false,
+        is_uncompacted: false,
     };
     let (scanned, file) = (scan.run()?, segment.open_log()?);
-    let mut walk = BatchIter::headers(&file, 0, scanned.end.0).skipping_gaps(scanned.gaps);
+    let mut walk = BatchIter::headers(&file, 0, scanned.end.0).skipping_damage(scanned.damaged_ranges);
     while let Some(next) = walk.next_header() {
         let next = next.map_err(|error| segment.walk_failed(error))?;
         if next.first_offset() >= offset {

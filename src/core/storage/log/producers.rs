@@ -25,7 +25,7 @@ pub(super) struct Source<'a> {
     pub dir: &'a PartitionDir,
     pub segments: &'a [Arc<Segment>],
     /// The replay adds the damage that it finds.
-    pub gaps: &'a mut Vec<DamagedRange>,
+    pub damaged_ranges: &'a mut Vec<DamagedRange>,
     pub log_start: i64,
     /// Offsets of the snapshots on disk.
     pub snapshots: &'a mut BTreeSet<i64>,
@@ -72,25 +72,36 @@ impl Source<'_> {
         producers: &mut ProducerState,
     ) -> Result<()> {
         let size = segment.size_bytes();
-        let mut replay_rest = |gaps: &[DamagedRange]| {
+        let mut replay_rest = |damaged_ranges: &[DamagedRange]| {
             let from = producers.end_offset();
-            let first = segment.find(from, size, gaps, Blocking::Allowed)?;
+            let first = segment.find(from, size, damaged_ranges, Blocking::Allowed)?;
             let start = first
                 .filter(|_| from > segment.base_offset())
                 .map_or(0, |first| first.position);
             first.map_or(Ok(()), |_| {
-                replay_around(segment, start..size, until, gaps, producers, &mut Vec::new())
+                replay_around(
+                    segment,
+                    start..size,
+                    until,
+                    damaged_ranges,
+                    producers,
+                    &mut Vec::new(),
+                )
             })
         };
         if !segment.integrity().has_unchecked_batches() {
-            match replay_rest(self.gaps) {
+            match replay_rest(self.damaged_ranges) {
                 Err(error) if error.is_damage() => {}
                 replayed => return replayed,
             }
         }
-        merge(self.gaps, segment, find_damage(segment, size, end_offset, false)?);
+        merge(
+            self.damaged_ranges,
+            segment,
+            find_damage(segment, size, end_offset, false)?,
+        );
         segment.integrity().add_checked(0..u64::MAX);
-        replay_rest(self.gaps)
+        replay_rest(self.damaged_ranges)
     }
 }
 
@@ -168,11 +179,11 @@ impl Log {
     }
 
     fn build_producers(&self, writer: &mut Writer, snapshots: &mut BTreeSet<i64>, offset: i64) -> Result<()> {
-        let mut gaps = self.gaps.load().to_vec();
+        let mut damaged_ranges = self.damaged_ranges.load().to_vec();
         let mut source = Source {
             dir: &self.dir,
             segments: &self.segments.load(),
-            gaps: &mut gaps,
+            damaged_ranges: &mut damaged_ranges,
             log_start: self.log_start_offset(),
             snapshots: &mut *snapshots,
         };
@@ -184,7 +195,7 @@ impl Log {
         writer.snapshot_offset = newest
             .or_else(|| snapshots.range(..=offset).next_back().copied())
             .unwrap_or(0);
-        self.set_gaps(gaps);
+        self.set_damaged_ranges(damaged_ranges);
         if producers.has_skipped_damage {
             self.record_skipped_damage();
         }
@@ -247,19 +258,20 @@ pub(super) fn replay_around(
     segment: &Segment,
     mut positions: Range<u64>,
     until: i64,
-    gaps: &[DamagedRange],
+    damaged_ranges: &[DamagedRange],
     producers: &mut ProducerState,
     aborts: &mut Vec<AbortedTxn>,
 ) -> Result<()> {
     let start = positions.start;
-    let is_ahead = |gap: &&DamagedRange| gap.segment_base == segment.base_offset() && gap.position >= start;
-    for gap in gaps.iter().filter(is_ahead) {
-        let intact = positions.start..gap.position;
+    let is_ahead =
+        |range: &&DamagedRange| range.segment_base == segment.base_offset() && range.position >= start;
+    for range in damaged_ranges.iter().filter(is_ahead) {
+        let intact = positions.start..range.position;
         replay(segment, intact, until, producers, aborts, |_| Ok(()))?;
-        if gap.first_offset >= until {
+        if range.first_offset >= until {
             return Ok(());
         }
-        (positions.start, producers.has_skipped_damage) = (gap.end, true);
+        (positions.start, producers.has_skipped_damage) = (range.end, true);
     }
     replay(segment, positions, until, producers, aborts, |_| Ok(()))
 }
@@ -326,7 +338,7 @@ fn remove_stray_snapshots(
 pub(super) fn at_last_segment(
     partition_dir: &PartitionDir,
     segments: &[Arc<Segment>],
-    gaps: &mut Vec<DamagedRange>,
+    damaged_ranges: &mut Vec<DamagedRange>,
     is_synced: bool,
     tiered_start: Option<i64>,
 ) -> Result<ProducerState> {
@@ -336,7 +348,7 @@ pub(super) fn at_last_segment(
     let mut source = Source {
         dir: partition_dir,
         segments,
-        gaps,
+        damaged_ranges,
         log_start: base_of(segments.first()).min(tiered_start.unwrap_or(i64::MAX)),
         snapshots: &mut snapshots,
     };

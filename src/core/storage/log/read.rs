@@ -201,7 +201,7 @@ impl Log {
     fn suspects_gap(&self, offset: i64) -> bool {
         let segments = self.segments.load();
         let segment = segments.get(index_of(&segments, offset));
-        segment.is_some_and(|segment| segment.integrity().distrust_index()) || self.is_gapless()
+        segment.is_some_and(|segment| segment.integrity().distrust_index()) || self.is_uncompacted()
     }
 
     fn try_read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
@@ -268,13 +268,13 @@ impl Log {
         }
         // The position of the bound is looked up as well.
         self.check_before_read(bound_offset, 0, blocking)?;
-        let gaps = self.gaps.load();
-        let damage = first_unreadable(&gaps, options).filter(|damage| damage.start < bound_offset);
+        let damaged_ranges = self.damaged_ranges.load();
+        let damage = first_unreadable(&damaged_ranges, options).filter(|damage| damage.start < bound_offset);
         let limit = damage.as_ref().map_or(bound_offset, |damage| damage.start);
         let segments = self.segments.load();
         let mut found = None;
         if offset < limit {
-            found = locate(&segments, options, limit, end, &gaps)?;
+            found = locate(&segments, options, limit, end, &damaged_ranges)?;
         }
         // Retention may have removed the segment during the lookup. It advances the log start offset before it removes
         // files, so checking the offset again detects this.
@@ -331,17 +331,18 @@ impl Log {
 
 /// Returns the first offsets at or after the start of a read that damage makes unreadable. With `read_committed`, they include
 /// the transactions whose outcome is unknown.
-fn first_unreadable(gaps: &[DamagedRange], options: &ReadOptions<'_>) -> Option<Range<i64>> {
+fn first_unreadable(damaged_ranges: &[DamagedRange], options: &ReadOptions<'_>) -> Option<Range<i64>> {
     let is_read_committed = options.bound == ReadBound::LastStable;
-    gaps.iter()
-        .filter(|gap| gap.first_offset.max(options.offset) < gap.next_offset)
-        .map(|gap| {
+    damaged_ranges
+        .iter()
+        .filter(|range| range.first_offset.max(options.offset) < range.next_offset)
+        .map(|range| {
             let first = if is_read_committed {
-                gap.first_undecided_offset
+                range.first_undecided_offset
             } else {
-                gap.first_offset
+                range.first_offset
             };
-            first..gap.next_offset
+            first..range.next_offset
         })
         .min_by_key(|offsets| offsets.start)
 }
@@ -370,7 +371,7 @@ fn locate(
     options: &ReadOptions<'_>,
     bound_offset: i64,
     log_end: &End,
-    gaps: &[DamagedRange],
+    damaged_ranges: &[DamagedRange],
 ) -> Result<Option<Found>, StorageError> {
     let (offset, blocking) = (options.offset, options.blocking);
     // Compaction may have removed the end of a segment, so the batch may be in a later one.
@@ -378,25 +379,25 @@ fn locate(
         if segment.base_offset() >= bound_offset {
             return Ok(None);
         }
-        let end = bound_position(segments, index, bound_offset, log_end, gaps, blocking)?;
+        let end = bound_position(segments, index, bound_offset, log_end, damaged_ranges, blocking)?;
         let first = match last_batch(segment, options, end, log_end)? {
-            None => segment.find_next_read(offset, end, gaps, blocking)?,
+            None => segment.find_next_read(offset, end, damaged_ranges, blocking)?,
             last => last,
         };
         let Some(first) = first else {
             continue;
         };
         // The position of the bound may be after a damaged range.
-        let gap = gaps
+        let range = damaged_ranges
             .iter()
-            .filter(|gap| gap.segment_base == segment.base_offset() && gap.position >= first.end())
-            .map(|gap| gap.position)
+            .filter(|range| range.segment_base == segment.base_offset() && range.position >= first.end())
+            .map(|range| range.position)
             .min();
         return Ok(Some(Found {
             index,
             segment: Arc::clone(segment),
             first,
-            end: gap.map_or(end, |gap| gap.min(end)),
+            end: range.map_or(end, |range| range.min(end)),
         }));
     }
     Ok(None)
@@ -430,7 +431,7 @@ fn bound_position(
     index: usize,
     bound_offset: i64,
     log_end: &End,
-    gaps: &[DamagedRange],
+    damaged_ranges: &[DamagedRange],
     blocking: Blocking,
 ) -> Result<u64, StorageError> {
     let Some(segment) = segments.get(index) else {
@@ -445,7 +446,7 @@ fn bound_position(
         return Ok(log_end.position);
     }
     let size = segment.size_bytes();
-    let bound = segment.find(bound_offset, size, gaps, blocking)?;
+    let bound = segment.find(bound_offset, size, damaged_ranges, blocking)?;
     Ok(bound.map_or(size, |batch| batch.position))
 }
 

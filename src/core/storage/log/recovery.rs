@@ -38,7 +38,7 @@ pub(super) struct Recovery<'a> {
     /// Producer state at the current position, needed to rebuild the transaction indexes.
     producers: ProducerState,
     /// Whether this replica is not known to be compacted. It may still be the copy of a compacted log.
-    is_gapless: bool,
+    is_uncompacted: bool,
     /// Whether the high watermark covers only synced records.
     syncs_each_batch: bool,
     known: Checkpointed,
@@ -48,7 +48,7 @@ pub(super) struct Recovery<'a> {
     unclean_from: i64,
     /// Whether segments or producer snapshots may have been removed.
     pub may_have_removed: bool,
-    pub gaps: Vec<DamagedRange>,
+    pub damaged_ranges: Vec<DamagedRange>,
     /// See [`Log::has_skipped_damage`](super::Log::has_skipped_damage).
     pub has_skipped_damage: bool,
     /// End offset of the last processed segment.
@@ -68,20 +68,20 @@ impl<'a> Recovery<'a> {
             quarantine,
             limits: limits_of(config),
             epochs,
-            is_gapless: known.is_gapless(config),
+            is_uncompacted: known.is_uncompacted(config),
             syncs_each_batch: config.flush_messages == 1,
             known,
             tiered_start: config.remote.map(|_| known.log_start),
             unclean_from: i64::MAX,
             producers: ProducerState::default(),
             may_have_removed: false,
-            gaps: Vec::new(),
+            damaged_ranges: Vec::new(),
             has_skipped_damage: false,
             end_offset: 0,
         }
     }
 
-    /// Recovers the segments and returns the remaining ones. Afterwards, `end_offset` is the log end offset and `gaps`
+    /// Recovers the segments and returns the remaining ones. Afterwards, `end_offset` is the log end offset and `damaged_ranges`
     /// contains the damaged ranges. `marked` are the base offsets of segments with known damage.
     pub fn run(&mut self, mut segments: Segments, marked: &BTreeSet<i64>) -> Result<Segments> {
         let trusted = trusted_count(&segments, &self.known);
@@ -116,7 +116,7 @@ impl<'a> Recovery<'a> {
                 self.producers = producers::at_last_segment(
                     self.dir,
                     before,
-                    &mut self.gaps,
+                    &mut self.damaged_ranges,
                     is_synced,
                     self.tiered_start,
                 )?;
@@ -144,7 +144,7 @@ impl<'a> Recovery<'a> {
         {
             kept -= 1;
             let (position, offset) = self.scan(previous, Some(last.base_offset()))?.end;
-            if offset < last.base_offset() && (self.is_gapless || position < previous.size_bytes()) {
+            if offset < last.base_offset() && (self.is_uncompacted || position < previous.size_bytes()) {
                 self.may_have_removed = true;
                 segments
                     .drain(kept..)
@@ -160,7 +160,7 @@ impl<'a> Recovery<'a> {
             segment,
             size: segment.size_bytes(),
             end_offset,
-            is_gapless: self.is_gapless,
+            is_uncompacted: self.is_uncompacted,
         };
         let scanned = scan.run()?;
         // Recovery may truncate the bytes after the last intact batch. They must be readable, because a read error is not a torn write.
@@ -178,19 +178,19 @@ impl<'a> Recovery<'a> {
         let (size, is_synced) = (segment.size_bytes(), segment.base_offset() < self.unclean_from);
         let known_end = next_base.map_or_else(|| self.end_at_shutdown(segment), |base| Ok(Some(base)))?;
         let Scanned {
-            mut gaps,
+            mut damaged_ranges,
             end,
             has_valid_tail,
         } = self.scan(segment, known_end)?;
         self.end_offset = end.1;
         if let Some(end_offset) = known_end.or_else(|| self.end_of_synced_records(end.1, end.0 < size)) {
             // A gap in the offsets proves nothing, unless a checkpoint shows that a crash could have removed the batches.
-            let may_be_torn = self.is_gapless && !is_synced && self.known.recovery_point > 0;
+            let may_be_torn = self.is_uncompacted && !is_synced && self.known.recovery_point > 0;
             let may_be_lost = may_be_torn || is_marked || next_base.is_none();
             if end.0 < size
                 || (end.1 < end_offset && (may_be_lost || segment.indexes_refer_to(end.1, end_offset)?))
             {
-                gaps.push(damaged(segment, end.0..size, end.1..end_offset));
+                damaged_ranges.push(damaged(segment, end.0..size, end.1..end_offset));
             }
             self.end_offset = end_offset;
         } else if end.0 < size {
@@ -201,7 +201,7 @@ impl<'a> Recovery<'a> {
             }
             segment.cut_at(end.0)?;
         }
-        let aborts = self.rebuild(segment, gaps)?;
+        let aborts = self.rebuild(segment, damaged_ranges)?;
         // Do not create missing index files of the last segment: with thousands of small logs, this would take most of
         // the recovery time. The next roll or clean shutdown creates them.
         // A placeholder for missing segments never gets them.
@@ -244,7 +244,7 @@ impl<'a> Recovery<'a> {
 
     /// Applies the intact batches to the indexes, the leader epochs and the producer state. Returns the entries of the
     /// transaction index.
-    fn rebuild(&mut self, segment: &Segment, gaps: Vec<DamagedRange>) -> Result<Vec<AbortedTxn>> {
+    fn rebuild(&mut self, segment: &Segment, damaged_ranges: Vec<DamagedRange>) -> Result<Vec<AbortedTxn>> {
         let index = segment.txn_index();
         let old_aborts = index.sanity_check().and_then(|()| index.entries());
         // A synced index has the entries of the damaged markers, too.
@@ -255,8 +255,8 @@ impl<'a> Recovery<'a> {
         let mut old_aborts = old_aborts.unwrap_or_default();
         segment.start_rebuild();
         let (mut aborts, mut position) = (Vec::new(), 0);
-        for gap in gaps.into_iter().map(Some).chain([None]) {
-            let positions = position..gap.map_or(segment.size_bytes(), |gap| gap.position);
+        for range in damaged_ranges.into_iter().map(Some).chain([None]) {
+            let positions = position..range.map_or(segment.size_bytes(), |range| range.position);
             replay(
                 segment,
                 positions,
@@ -266,21 +266,27 @@ impl<'a> Recovery<'a> {
                 |positioned| {
                     let epoch = positioned.batch.leader_epoch();
                     if self.epochs.latest().is_none_or(|latest| epoch > latest.epoch) {
-                        self.epochs
-                            .assign(epoch, epoch_start(&self.gaps, positioned.first_offset()));
+                        self.epochs.assign(
+                            epoch,
+                            epoch_start(&self.damaged_ranges, positioned.first_offset()),
+                        );
                     }
                     segment.reindex(positioned, self.limits)
                 },
             )?;
-            if let Some(gap) = gap {
-                let undecided = self.first_undecided_offset(&old_aborts, &gap);
-                let first_undecided_offset = if is_complete { gap.first_offset } else { undecided };
-                self.gaps.push(DamagedRange {
+            if let Some(range) = range {
+                let undecided = self.first_undecided_offset(&old_aborts, &range);
+                let first_undecided_offset = if is_complete {
+                    range.first_offset
+                } else {
+                    undecided
+                };
+                self.damaged_ranges.push(DamagedRange {
                     first_undecided_offset,
-                    ..gap
+                    ..range
                 });
                 self.producers.has_skipped_damage = true;
-                position = gap.end;
+                position = range.end;
             }
         }
         if !self.producers.has_skipped_damage && !self.has_skipped_damage {
@@ -297,23 +303,23 @@ impl<'a> Recovery<'a> {
 
     /// Returns [`DamagedRange::first_undecided_offset`] for damage that starts at the current position.
     /// The absence of a transaction from `old_aborts` proves nothing, because a crash may have lost its entry.
-    fn first_undecided_offset(&self, old_aborts: &[AbortedTxn], gap: &DamagedRange) -> i64 {
+    fn first_undecided_offset(&self, old_aborts: &[AbortedTxn], range: &DamagedRange) -> i64 {
         // An entry that was written without the damaged markers may include a committed transaction.
         let end = if self.has_skipped_damage {
-            gap.next_offset
+            range.next_offset
         } else {
             i64::MAX
         };
         let later_aborts = old_aborts
             .iter()
-            .filter(|txn| (gap.first_offset..end).contains(&txn.last_offset));
+            .filter(|txn| (range.first_offset..end).contains(&txn.last_offset));
         let undecided = self.producers.entries().filter_map(|entry| {
             let first = entry.txn_first_offset?;
             let is_same =
                 |txn: &AbortedTxn| txn.producer_id == entry.producer_id && txn.first_offset <= first;
             (!later_aborts.clone().any(is_same)).then_some(first)
         });
-        undecided.fold(gap.first_offset, i64::min)
+        undecided.fold(range.first_offset, i64::min)
     }
 }
 

@@ -37,7 +37,7 @@ pub struct Rewrite<'a> {
     log: &'a Log,
     old: Segments,
     offsets: Range<i64>,
-    gaps: Vec<DamagedRange>,
+    damaged_ranges: Vec<DamagedRange>,
     truncations: u64,
     /// Base offsets of the new segments. `output` is the last one.
     bases: Vec<i64>,
@@ -84,24 +84,29 @@ impl Log {
         self.disk()
             .check_free_space(old.iter().map(|segment| segment.size_bytes()).sum())?;
         self.check_segments(offsets.clone())?;
-        let (mut gaps, up_to_first) = (
-            self.gaps.load().to_vec(),
+        let (mut damaged_ranges, up_to_first) = (
+            self.damaged_ranges.load().to_vec(),
             segments.get(..=first).unwrap_or_default(),
         );
-        let known = gaps.clone();
-        let producers =
-            producers::at_last_segment(&self.dir, up_to_first, &mut gaps, true, self.tiered_start())?;
-        let mut found = gaps.iter().filter(|gap| !known.contains(gap));
+        let known = damaged_ranges.clone();
+        let producers = producers::at_last_segment(
+            &self.dir,
+            up_to_first,
+            &mut damaged_ranges,
+            true,
+            self.tiered_start(),
+        )?;
+        let mut found = damaged_ranges.iter().filter(|range| !known.contains(range));
         found.try_for_each(|found| self.rescan(found.segment_base))?;
         if producers.has_skipped_damage {
             self.record_skipped_damage();
         }
-        gaps.retain(|gap| offsets.contains(&gap.segment_base));
+        damaged_ranges.retain(|range| offsets.contains(&range.segment_base));
         Ok(Rewrite {
             log: self,
             old: old.to_vec(),
             offsets,
-            gaps,
+            damaged_ranges,
             copied: None,
             truncations,
             bases: Vec::new(),
@@ -129,10 +134,10 @@ impl Log {
 
     /// Returns the offsets of the segments that are damaged or marked by [`Log::request_rewrite`], with the requested offsets.
     pub fn segments_to_repair(&self) -> Vec<(Range<i64>, Option<Range<i64>>)> {
-        let (segments, gaps) = (self.segments.load(), self.gaps.load());
+        let (segments, damaged_ranges) = (self.segments.load(), self.damaged_ranges.load());
         let damaged = segments.iter().filter_map(|segment| {
             let (base, requested) = (segment.base_offset(), segment.integrity().requested_rewrite());
-            if requested.is_none() && gaps.iter().all(|gap| gap.segment_base != base) {
+            if requested.is_none() && damaged_ranges.iter().all(|range| range.segment_base != base) {
                 return None;
             }
             Some((base..self.extent_of(segment)?.1, requested))
@@ -146,7 +151,7 @@ impl Log {
             .unwrap_or(header::NO_LEADER_EPOCH)
     }
 
-    /// Scans the segment that contains `offset` again, and updates [`Log::gaps`]. Blocks.
+    /// Scans the segment that contains `offset` again, and updates [`Log::damaged_ranges`]. Blocks.
     pub fn rescan(&self, offset: i64) -> crate::error::Result<()> {
         self.replace_missing_files()?;
         let segments = self.segments.load_full();
@@ -167,8 +172,8 @@ impl Rewrite<'_> {
     }
 
     /// Returns the damaged ranges of the old segments.
-    pub fn gaps(&self) -> &[DamagedRange] {
-        &self.gaps
+    pub fn damaged_ranges(&self) -> &[DamagedRange] {
+        &self.damaged_ranges
     }
 
     /// Appends the batches of the log that start in `offsets`, which must not be damaged. With `is_single_batch`, only the first
@@ -182,8 +187,12 @@ impl Rewrite<'_> {
         let (size, end_offset) = self.log.extent_of(&segment).ok_or(CleanError::Aborted)?;
         let (base, file) = (segment.base_offset(), segment.open_log()?);
         let (position, mut expected) = self.copied.filter(|(_, next)| *next > base).unwrap_or((0, base));
-        let gaps = self.gaps.iter().filter(|gap| gap.segment_base == base);
-        let mut walk = BatchIter::batches(&file, position, size).skipping_gaps(gaps.copied().collect());
+        let damaged_ranges = self
+            .damaged_ranges
+            .iter()
+            .filter(|range| range.segment_base == base);
+        let mut walk =
+            BatchIter::batches(&file, position, size).skipping_damage(damaged_ranges.copied().collect());
         while let Some(next) = walk.next_complete() {
             let (positioned, bytes) = next.map_err(|error| segment.walk_failed(error))?;
             if positioned.first_offset() < expected || positioned.batch.next_offset() > end_offset {
@@ -427,7 +436,7 @@ impl Rewrite<'_> {
                     segment,
                     position..size,
                     i64::MAX,
-                    &log.gaps_in(segment),
+                    &log.damage_in(segment),
                     producers,
                     &mut aborts,
                 )?;
@@ -438,11 +447,14 @@ impl Rewrite<'_> {
             replay_from(position, &mut producers)?;
             if replaces_state {
                 // The new state lacks the markers in the damaged ranges, so a later abort could include committed records.
-                let mut gaps = log.gaps().to_vec();
-                for gap in gaps.iter_mut().filter(|gap| gap.segment_base == base) {
-                    gap.first_undecided_offset = gap.first_undecided_offset.min(first_open);
+                let mut damaged_ranges = log.damaged_ranges().to_vec();
+                for range in damaged_ranges
+                    .iter_mut()
+                    .filter(|range| range.segment_base == base)
+                {
+                    range.first_undecided_offset = range.first_undecided_offset.min(first_open);
                 }
-                log.set_gaps(gaps);
+                log.set_damaged_ranges(damaged_ranges);
             }
             let old = segment.txn_index().entries().unwrap_or_default();
             if producers.has_skipped_damage {
@@ -476,11 +488,11 @@ impl Rewrite<'_> {
                 log.disk().remove(&log.dir.file(FileKind::Snapshot, *offset))?;
             }
         }
-        let has_other_gaps = log
-            .gaps()
+        let has_other_damage = log
+            .damaged_ranges()
             .iter()
-            .any(|gap| !self.offsets.contains(&gap.segment_base));
-        log.has_skipped_damage.store(has_other_gaps, Ordering::Release);
+            .any(|range| !self.offsets.contains(&range.segment_base));
+        log.has_skipped_damage.store(has_other_damage, Ordering::Release);
         writer.snapshot_offset = writer.snapshot_offset.min(log.end.load().segment_base);
         writer.producers = producers;
         log.settle(writer);

@@ -169,7 +169,7 @@ impl Log {
             self.raise_log_start(writer, first_kept.base_offset())?;
         }
         self.segments.store(Arc::new(kept.to_vec()));
-        self.retain_gaps(|gap| gap.segment_base >= first_kept.base_offset());
+        self.retain_damaged_ranges(|range| range.segment_base >= first_kept.base_offset());
         self.discard(deletable, now_ms)
     }
 

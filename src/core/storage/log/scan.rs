@@ -45,13 +45,13 @@ pub(super) struct Scan<'a> {
     /// Offset that no batch exceeds, if it is known. The segment was then synced or completed, so its end is not torn.
     pub end_offset: Option<i64>,
     /// Whether the log was never compacted.
-    pub is_gapless: bool,
+    pub is_uncompacted: bool,
 }
 
 /// Result of a [`Scan`].
 pub(super) struct Scanned {
     /// Damaged ranges before the last intact batch.
-    pub gaps: Vec<DamagedRange>,
+    pub damaged_ranges: Vec<DamagedRange>,
     /// Position and offset after the last intact batch.
     pub end: (u64, i64),
     /// Whether a batch after `end` has a valid checksum, although its offset does not fit.
@@ -66,12 +66,12 @@ impl Scan<'_> {
             .runs(&file)
             .map_err(|error| self.segment.walk_failed(error))?;
         let mut runs = largest_increasing(&runs).into_iter().peekable();
-        let (mut gaps, mut end) = (Vec::new(), (0, self.segment.base_offset()));
+        let (mut damaged_ranges, mut end) = (Vec::new(), (0, self.segment.base_offset()));
         while let Some(run) = runs.next() {
             // No later batch confirms the offset of the last one. It cannot skip more offsets than the damage before it has bytes.
             let is_unconfirmed = runs.peek().is_none() && run.is_single_batch && self.end_offset.is_none();
             let skipped = run.offsets.start.abs_diff(end.1);
-            if is_unconfirmed && self.is_gapless && skipped > run.positions.start - end.0 {
+            if is_unconfirmed && self.is_uncompacted && skipped > run.positions.start - end.0 {
                 break;
             }
             // A misplaced write can leave valid batches with later offsets, so that only its end is invalid.
@@ -79,15 +79,15 @@ impl Scan<'_> {
                 .peek()
                 .map(|next| next.positions.start)
                 .or(self.end_offset.map(|_| self.size));
-            let is_misplaced = self.is_gapless && skipped > 0 && next_position > Some(run.positions.end);
+            let is_misplaced = self.is_uncompacted && skipped > 0 && next_position > Some(run.positions.end);
             if run.positions.start > end.0 || is_misplaced {
                 let (positions, offsets) = (end.0..run.positions.start, end.1..run.offsets.start);
-                gaps.push(damaged(self.segment, positions, offsets));
+                damaged_ranges.push(damaged(self.segment, positions, offsets));
             }
             end = (run.positions.end, run.offsets.end);
         }
         Ok(Scanned {
-            gaps,
+            damaged_ranges,
             end,
             has_valid_tail: valid_end > end.0,
         })
@@ -313,17 +313,21 @@ pub(super) fn find_damage(
     segment: &Segment,
     size: u64,
     end_offset: i64,
-    is_gapless: bool,
+    is_uncompacted: bool,
 ) -> crate::error::Result<Vec<DamagedRange>> {
     let scan = Scan {
         segment,
         size,
         end_offset: Some(end_offset),
-        is_gapless,
+        is_uncompacted,
     };
-    let Scanned { mut gaps, end, .. } = scan.run()?;
+    let Scanned {
+        mut damaged_ranges,
+        end,
+        ..
+    } = scan.run()?;
     if end.0 < size || segment.indexes_refer_to(end.1, end_offset)? {
-        gaps.push(damaged(segment, end.0..size, end.1..end_offset));
+        damaged_ranges.push(damaged(segment, end.0..size, end.1..end_offset));
     }
-    Ok(gaps)
+    Ok(damaged_ranges)
 }

@@ -134,12 +134,12 @@ impl Log {
         if let Some(at) = position_of(&segments, old) {
             segments.splice(at..at + old.len(), new);
             self.segments.store(Arc::new(segments));
-            let mut gaps = self.gaps.load().to_vec();
-            gaps.retain(|gap| {
+            let mut damaged_ranges = self.damaged_ranges.load().to_vec();
+            damaged_ranges.retain(|range| {
                 old.iter()
-                    .all(|segment| segment.base_offset() != gap.segment_base)
+                    .all(|segment| segment.base_offset() != range.segment_base)
             });
-            self.set_gaps(gaps);
+            self.set_damaged_ranges(damaged_ranges);
         }
         Ok(set_aside)
     }

@@ -135,8 +135,9 @@ impl Log {
     pub fn prefix_before(&self, offset: i64) -> Result<LogPrefix> {
         let segments = self.segments.load_full();
         let up_to = segments.get(..=index_of(&segments, offset)).unwrap_or_default();
-        let mut gaps = self.gaps.load().to_vec();
-        let producers = producers::at_last_segment(&self.dir, up_to, &mut gaps, true, self.tiered_start())?;
+        let mut damaged_ranges = self.damaged_ranges.load().to_vec();
+        let producers =
+            producers::at_last_segment(&self.dir, up_to, &mut damaged_ranges, true, self.tiered_start())?;
         if producers.has_skipped_damage
             || (self.has_skipped_damage() && self.first_damaged_offset().is_some())
         {

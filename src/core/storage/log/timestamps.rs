@@ -45,11 +45,11 @@ impl Log {
         if found.is_some_and(|found| found.timestamp == timestamp) {
             return Ok(found);
         }
-        let (gaps, next) = (
-            self.gaps.load(),
+        let (damaged_ranges, next) = (
+            self.damaged_ranges.load(),
             found.map_or(self.log_end_offset(), |found| found.offset),
         );
-        let before = gaps.iter().filter(|gap| gap.next_offset == next);
+        let before = damaged_ranges.iter().filter(|range| range.next_offset == next);
         let damaged = first_damaged_offset(before, self.local_start_offset()).map(|offset| FoundTimestamp {
             offset,
             timestamp,
@@ -112,9 +112,9 @@ impl Log {
         // timestamp.
         let older = split.after.map_or(floor, |next| floor.max(next.offset - 1));
         let file = segment.open_log_with(blocking)?;
-        let gaps = self.gaps.load();
+        let damaged_ranges = self.damaged_ranges.load();
         let (from, end) = (older.max(log_start - 1), segment.size_bytes());
-        let mut walk = segment.batches_after(&file, from, end, &gaps, blocking)?;
+        let mut walk = segment.batches_after(&file, from, end, &damaged_ranges, blocking)?;
         while let Some(positioned) = walk.next_header() {
             let positioned = positioned.map_err(|error| segment.walk_failed(error))?;
             if positioned.batch.max_timestamp() < timestamp || positioned.batch.last_offset() < log_start {

@@ -61,7 +61,7 @@ impl Log {
         if let Some(last) = kept.last() {
             // The truncation of a damaged segment may start before the batch.
             let position = match last.find(offset, last.size_bytes(), &[], Blocking::Allowed) {
-                Ok(first) if self.gaps_in(last).is_empty() => first.map(|first| first.position),
+                Ok(first) if self.damage_in(last).is_empty() => first.map(|first| first.position),
                 _ => Some(0),
             };
             if let Some(position) = position {
@@ -121,9 +121,9 @@ impl Log {
             // skip the truncated one.
             self.disk().sync_dir(&self.dir.path())?;
         }
-        let end = last.truncate_to(offset, &self.gaps.load())?;
+        let end = last.truncate_to(offset, &self.damaged_ranges.load())?;
         self.lower_bounds(end);
-        self.retain_gaps(|gap| gap.next_offset <= end);
+        self.retain_damaged_ranges(|range| range.next_offset <= end);
         last.sync(true)?;
         self.finish_truncation(writer, end)
     }
@@ -174,7 +174,7 @@ impl Log {
         self.local_start.store(offset, Ordering::Release);
         self.log_start.store(log_start, Ordering::Release);
         self.tiered_end.store(0, Ordering::Release);
-        self.gaps.store(Arc::default());
+        self.damaged_ranges.store(Arc::default());
         self.disk().log_changes.increment_revision();
         writer.snapshot_offset = offset;
 

@@ -24,14 +24,14 @@ impl Segment {
         &self,
         offset: i64,
         end: u64,
-        gaps: &[DamagedRange],
+        damaged_ranges: &[DamagedRange],
         blocking: Blocking,
     ) -> Result<Option<PositionedBatch>> {
         if end == 0 {
             return Ok(None);
         }
         let file = self.open_log_with(blocking)?;
-        let mut walk = self.batches_after(&file, offset - 1, end, gaps, blocking)?;
+        let mut walk = self.batches_after(&file, offset - 1, end, damaged_ranges, blocking)?;
         while let Some(positioned) = walk.next_header() {
             let positioned = positioned.map_err(|error| self.walk_failed(error))?;
             if positioned.batch.last_offset() >= offset {
@@ -46,17 +46,17 @@ impl Segment {
         &self,
         offset: i64,
         end: u64,
-        gaps: &[DamagedRange],
+        damaged_ranges: &[DamagedRange],
         blocking: Blocking,
     ) -> Result<Option<PositionedBatch>> {
         if let Some(position) = self.next_read.position(offset - self.base_offset)
-            && gaps.is_empty()
+            && damaged_ranges.is_empty()
             && let Some(next) = self.batch_at(position, end, blocking)?
             && next.first_offset() == offset
         {
             return Ok(Some(next));
         }
-        self.find(offset, end, gaps, blocking)
+        self.find(offset, end, damaged_ranges, blocking)
     }
 
     /// Remembers that a read has returned only this batch, so that the next one continues after it.
@@ -99,19 +99,19 @@ impl Segment {
         file: &'a File,
         offset: i64,
         end: u64,
-        gaps: &[DamagedRange],
+        damaged_ranges: &[DamagedRange],
         blocking: Blocking,
     ) -> Result<BatchIter<'a>> {
         let found = self.offset_index.around(offset, blocking);
         let Split { before, after, .. } = self.unless_truncated(found, blocking)?;
         let walk_from = |position: u32| {
-            let walk = self.walk_headers(file, u64::from(position), end, gaps);
+            let walk = self.walk_headers(file, u64::from(position), end, damaged_ranges);
             walk.with_blocking(blocking)
         };
         // Large batches have one index entry each. If the batch at `after` directly follows the batch at `before`,
         // which cannot be the result, start there and do not read the batch at `before`.
         if let (Some(before), Some(after)) = (before, after)
-            && gaps.is_empty()
+            && damaged_ranges.is_empty()
             && after.position.saturating_sub(before.position) as usize > HEADER_CHUNK_BYTES
         {
             let mut walk = walk_from(after.position);
@@ -126,13 +126,13 @@ impl Segment {
             return Ok(walk_from(0));
         };
         let position = u64::from(before.position);
-        let gap = gaps.iter().find(|gap| {
-            gap.segment_base == self.base_offset
-                && (gap.position..gap.end).contains(&position)
-                && gap.first_offset <= before.offset
+        let range = damaged_ranges.iter().find(|range| {
+            range.segment_base == self.base_offset
+                && (range.position..range.end).contains(&position)
+                && range.first_offset <= before.offset
         });
-        if let Some(gap) = gap {
-            return Ok(walk_from(u32::try_from(gap.position).unwrap_or(0)));
+        if let Some(range) = range {
+            return Ok(walk_from(u32::try_from(range.position).unwrap_or(0)));
         }
         if !self.is_valid_entry(before, blocking)? {
             self.report_damaged_index();

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use kafka_protocol::messages::ApiKey;
-use ottla_activity::{Cause, ConnectionCounters, Instance, ResourceKind};
+use ottla_activity::{Cause, ClientInstance, ConnectionCounters, ResourceKind};
 use ottla_base::{ErrorCode, Uuid};
 use ottla_metadata::image::Topic;
 use ottla_wire::TopicKey;
@@ -62,7 +62,7 @@ impl Ctx {
             return;
         }
         let counters = connection.counters.get_or_init(|| {
-            let instance = Instance {
+            let instance = ClientInstance {
                 client_id: self.client_id().to_owned(),
                 host: connection.peer_addr.ip().to_canonical(),
                 listener: connection.listener.name.clone(),

@@ -142,11 +142,15 @@ mod tests {
             advertised: None,
             is_controller: true,
         };
-        let here = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 9093);
+        let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 9093);
         let request = EnvelopeRequest::default()
             .with_request_principal(Some(Bytes::from_static(principal)))
             .with_client_host_address(Bytes::from_static(&[10, 0, 0, 9]));
-        open(&ConnectionInfo::new(Arc::new(listener), here, here), &request).unwrap()
+        open(
+            &ConnectionInfo::new(Arc::new(listener), address, address),
+            &request,
+        )
+        .unwrap()
     }
 
     #[test]

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use ottla_config::{Listener, SaslMechanism};
 use ottla_metadata::image::ScramMechanism;
 use ottla_security::kerberos;
-use ottla_security::oauth::{Bearer, Refusal};
+use ottla_security::oauth::{Bearer, BearerError};
 use ottla_security::sasl::{Failure, bearer, gssapi, scram};
 use ottla_security::scram::{Credential, Mechanism};
 use ottla_tasks::spawn_blocking;
@@ -54,9 +54,9 @@ pub struct User {
 pub enum VerificationData {
     Delegation(Token),
     /// Result of validating an OAUTHBEARER token.
-    Bearer(Result<Bearer, Refusal>),
+    Bearer(Result<Bearer, BearerError>),
     /// Result of validating a Kerberos ticket.
-    Ticket(Result<Accepted, kerberos::Refusal>),
+    Ticket(Result<Accepted, kerberos::AcceptError>),
 }
 
 /// Credential for a login with a delegation token.
@@ -166,7 +166,7 @@ impl Exchange {
             }
             Self::AwaitingConfirmation(context) if message.is_empty() => Ok(offer(context)),
             Self::AwaitingConfirmation(_) => {
-                Err(kerberos::Refusal::Message("unexpected SASL response").into())
+                Err(kerberos::AcceptError::Message("unexpected SASL response").into())
             }
             Self::Layer(context) => {
                 let principal = context.finish(message)?;
@@ -224,7 +224,7 @@ fn delegation(
     })
 }
 
-fn by_bearer(first: &bearer::ClientFirst<'_>, result: Result<Bearer, Refusal>) -> Result<Step, Failure> {
+fn by_bearer(first: &bearer::ClientFirst<'_>, result: Result<Bearer, BearerError>) -> Result<Step, Failure> {
     match result {
         Ok(bearer) => {
             first.check_is(&bearer.principal)?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ottla_config::SettingError;
 use ottla_config::sasl::kerberos::KerberosSettings;
 use ottla_credentials::WatchedFile;
-use ottla_security::kerberos::Refusal;
+use ottla_security::kerberos::AcceptError;
 use ottla_security::kerberos::ap_exchange::ApReplyRandom;
 use ottla_security::kerberos::keytab::Keytab;
 use ottla_security::kerberos::replay_cache::ReplayCache;
@@ -42,7 +42,7 @@ impl KerberosListener {
     }
 
     /// Validates a ticket. Returns `None` if no random numbers are available. Blocks.
-    pub fn accept(&self, token: &[u8], now_ms: i64) -> Option<Result<Accepted, Refusal>> {
+    pub fn accept(&self, token: &[u8], now_ms: i64) -> Option<Result<Accepted, AcceptError>> {
         let keytab = self.keytab.current();
         let service = Service {
             keytab: &keytab,

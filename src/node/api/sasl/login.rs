@@ -71,7 +71,7 @@ pub struct Step {
 }
 
 /// Reason for a failed login.
-pub struct Refusal {
+pub struct FailedLogin {
     /// Message for the client; `None` if the connection is closed without a response.
     pub message: Option<String>,
     pub reason: &'static str,
@@ -148,7 +148,7 @@ impl Login {
         verification_data: Option<VerificationData>,
         node: &Node,
         connection: &ConnectionInfo,
-    ) -> Result<Step, Refusal> {
+    ) -> Result<Step, FailedLogin> {
         let step = self.try_process(message, verification_data, node, connection);
         if let Err(refusal) = &step {
             let reason = refusal.reason();
@@ -167,20 +167,20 @@ impl Login {
         verification_data: Option<VerificationData>,
         node: &Node,
         connection: &ConnectionInfo,
-    ) -> Result<Step, Refusal> {
+    ) -> Result<Step, FailedLogin> {
         let Stage::Tokens {
             mechanism,
             exchange,
             are_bare,
         } = std::mem::take(&mut self.stage)
         else {
-            return Err(Refusal::silent("SaslAuthenticate without SaslHandshake"));
+            return Err(FailedLogin::silent("SaslAuthenticate without SaslHandshake"));
         };
-        let another = || Refusal::silent("SASL mechanism changed during re-authentication");
+        let another = || FailedLogin::silent("SASL mechanism changed during re-authentication");
         let exchange = exchange.ok_or_else(another)?;
         let is_renewal = connection.principal.is_known();
         let step = exchange.step(message, verification_data, node, &connection.listener);
-        match step.map_err(|failure| Refusal::of(failure, mechanism, is_renewal))? {
+        match step.map_err(|failure| FailedLogin::of(failure, mechanism, is_renewal))? {
             exchange::Step::Next(exchange, response) => {
                 self.stage = Stage::Tokens {
                     mechanism,
@@ -195,7 +195,7 @@ impl Login {
             exchange::Step::Done(user, response) => {
                 let principal = format!("User:{}", user.name);
                 if !connection.principal.prove(&principal) {
-                    return Err(Refusal::other_principal(&connection.principal, &principal));
+                    return Err(FailedLogin::other_principal(&connection.principal, &principal));
                 }
                 let session_ms = node.logins.session_ms(&connection.listener, mechanism);
                 let token_ms = user
@@ -221,7 +221,7 @@ impl Login {
     }
 }
 
-impl Refusal {
+impl FailedLogin {
     fn silent(reason: &'static str) -> Self {
         Self {
             message: None,

@@ -7,11 +7,11 @@ use ottla_config::SettingError;
 use ottla_config::sasl::oauth::{TokenRules, UnsignedRules};
 use ottla_credentials::OauthKeys;
 use ottla_security::oauth::keys::KeySet;
-use ottla_security::oauth::{Bearer, Refusal, signed, strimzi, unsigned};
+use ottla_security::oauth::{Bearer, BearerError, signed, strimzi, unsigned};
 use ottla_tasks::spawn_blocking;
 
 /// Validates a token. The arguments are the token, the keys of its provider, and the current time in milliseconds.
-type Validator = Arc<dyn Fn(&str, &KeySet, i64) -> Result<Bearer, Refusal> + Send + Sync>;
+type Validator = Arc<dyn Fn(&str, &KeySet, i64) -> Result<Bearer, BearerError> + Send + Sync>;
 
 pub enum OauthListener {
     Unsigned(UnsignedRules),
@@ -35,7 +35,7 @@ impl OauthListener {
     }
 
     /// Validates a token and returns its principal or the reason for the rejection; `None` if no keys are available.
-    pub async fn check_token(&self, token: String, now_ms: i64) -> Option<Result<Bearer, Refusal>> {
+    pub async fn check_token(&self, token: String, now_ms: i64) -> Option<Result<Bearer, BearerError>> {
         let (validate, provider) = match self {
             Self::Unsigned(rules) => return Some(unsigned::check(&token, rules, now_ms)),
             Self::Signed(validate, provider) => (validate.clone(), provider),
@@ -43,7 +43,7 @@ impl OauthListener {
         let keys = provider.current().await?;
         let result = spawn_blocking(move || validate(&token, &keys, now_ms)).await;
         let result = result.ok()?;
-        if let Err(Refusal::UnknownKey(_)) = result {
+        if let Err(BearerError::UnknownKey(_)) = result {
             provider.refresh();
         }
         Some(result)

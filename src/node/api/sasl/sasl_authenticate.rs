@@ -9,7 +9,7 @@ use ottla_base::ErrorCode;
 use tokio::time::sleep;
 
 use super::exchange::VerificationData;
-use super::login::{Login, Refusal};
+use super::login::{FailedLogin, Login};
 use crate::conversions::message;
 use crate::{Ctx, MaybeReady, Response};
 
@@ -43,7 +43,7 @@ fn process_token(
     ctx: &Ctx,
     message: &[u8],
     verification_data: Option<VerificationData>,
-) -> Result<SaslAuthenticateResponse, Refusal> {
+) -> Result<SaslAuthenticateResponse, FailedLogin> {
     let step = ctx
         .connection
         .state
@@ -54,7 +54,7 @@ fn process_token(
     Ok(response)
 }
 
-async fn refuse(refused: Refusal, delay: Duration) -> Response<SaslAuthenticateResponse> {
+async fn refuse(refused: FailedLogin, delay: Duration) -> Response<SaslAuthenticateResponse> {
     sleep(delay).await;
     match &refused.message {
         Some(text) => {

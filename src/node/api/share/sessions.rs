@@ -197,7 +197,7 @@ impl ShareFetchState {
             return Vec::new();
         }
         let sessions = self.sessions.lock();
-        open.extract_if(|_, opened| !sessions.has(opened)).collect()
+        open.extract_if(|_, opened| !sessions.contains(opened)).collect()
     }
 
     /// Releases the records of the member synchronously. The member may return immediately, and records that it
@@ -219,7 +219,7 @@ impl ShareFetchState {
 }
 
 impl Sessions {
-    fn has(&self, opened: &OpenSession) -> bool {
+    fn contains(&self, opened: &OpenSession) -> bool {
         let session = self.by_member.get(&opened.member);
         session.is_some_and(|session| session.id == opened.id)
     }
@@ -255,7 +255,7 @@ struct OpenSession {
 impl Drop for OpenSession {
     fn drop(&mut self) {
         let mut sessions = self.shares.sessions.lock();
-        if sessions.has(self) {
+        if sessions.contains(self) {
             sessions.by_member.remove(&self.member);
             drop(sessions);
             self.shares.release(self.member.clone());

@@ -55,7 +55,7 @@ fn shares(max: usize) -> Arc<ShareFetchState> {
 }
 
 fn connection() -> ConnectionInfo {
-    let here = "127.0.0.1:9092".parse().unwrap();
+    let address = "127.0.0.1:9092".parse().unwrap();
     let listener = Listener {
         name: "PLAINTEXT".into(),
         protocol: SecurityProtocol::Plaintext,
@@ -64,7 +64,7 @@ fn connection() -> ConnectionInfo {
         advertised: None,
         is_controller: false,
     };
-    ConnectionInfo::new(Arc::new(listener), here, here)
+    ConnectionInfo::new(Arc::new(listener), address, address)
 }
 
 fn member(id: &str) -> Member {

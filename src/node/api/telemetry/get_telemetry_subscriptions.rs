@@ -6,7 +6,7 @@ use ottla_base::ErrorCode;
 use ottla_base::ids::random_id;
 use ottla_config::{Settings, keys};
 
-use super::instance::Instance;
+use super::instance::TelemetryState;
 use super::subscription::{ACCEPTED_CODECS, Subscription};
 use crate::{Ctx, MaybeReady};
 
@@ -20,7 +20,7 @@ pub fn handle(
     };
     let subscription = Subscription::of_client(ctx, id);
     let now_ms = ctx.monotonic_ms();
-    if let Err(error) = Instance::with(ctx, id, &subscription, |instance| instance.get(now_ms)) {
+    if let Err(error) = TelemetryState::with(ctx, id, &subscription, |instance| instance.get(now_ms)) {
         return MaybeReady::Now(GetTelemetrySubscriptionsResponse::default().with_error_code(error.code()));
     }
     let metrics = subscription.metrics.iter().cloned().map(StrBytes::from_string);

@@ -7,7 +7,7 @@ use crate::Ctx;
 
 /// Stored with the connection, so a client that reconnects starts with a new state.
 #[derive(Debug, Default)]
-pub struct Instance {
+pub struct TelemetryState {
     id: Uuid,
     subscription_id: i32,
     interval_ms: i64,
@@ -17,7 +17,7 @@ pub struct Instance {
     terminating: bool,
 }
 
-impl Instance {
+impl TelemetryState {
     /// Runs `f` on the connection's client instance.
     pub fn with(
         ctx: &Ctx,
@@ -119,10 +119,10 @@ impl Instance {
 mod tests {
     use super::*;
 
-    fn instance() -> Instance {
-        Instance {
+    fn instance() -> TelemetryState {
+        TelemetryState {
             interval_ms: 1000,
-            ..Instance::default()
+            ..TelemetryState::default()
         }
     }
 
@@ -167,8 +167,8 @@ mod tests {
             interval_ms: 1000,
         };
         let (own, other) = (Uuid::from_u128(1), Uuid::from_u128(2));
-        let mut client = Instance::default();
-        let mut call = |id, f: &dyn Fn(&mut Instance) -> Result<(), ErrorCode>| {
+        let mut client = TelemetryState::default();
+        let mut call = |id, f: &dyn Fn(&mut TelemetryState) -> Result<(), ErrorCode>| {
             client.for_subscription(id, &subscription, f)
         };
         assert_eq!(call(own, &|client| client.get(10)), Ok(()));

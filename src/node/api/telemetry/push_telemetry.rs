@@ -6,7 +6,7 @@ use ottla_base::ErrorCode;
 use ottla_config::{Settings, keys};
 use ottla_storage::batch::{Codec, compression};
 
-use super::instance::Instance;
+use super::instance::TelemetryState;
 use super::subscription::{ACCEPTED_CODECS, Subscription};
 use crate::{Ctx, MaybeReady};
 
@@ -44,7 +44,7 @@ fn push(ctx: &Ctx, request: &PushTelemetryRequest) -> Result<(), ErrorCode> {
         }
     };
     let now_ms = ctx.monotonic_ms();
-    Instance::with(ctx, id, &subscription, |instance| {
+    TelemetryState::with(ctx, id, &subscription, |instance| {
         instance.push(now_ms, request.terminating, content)
     })
 }

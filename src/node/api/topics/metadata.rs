@@ -108,7 +108,7 @@ fn describe(
     MaybeReady::later(async move {
         let built = node
             .cpu_permits
-            .run_in(Pool::Metadata, move || ctx.time(|| build(&ctx)))
+            .run_in(Pool::Metadata, move || ctx.run_timed(|| build(&ctx)))
             .await;
         built.unwrap_or_else(|| Response::close("request handler was cancelled"))
     })

@@ -359,7 +359,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// Lets other threads run the woken client, because an append may block this one.
+    /// Lets another thread run the task that the last response has woken, because an append may block this thread.
     fn release_woken_task(&mut self) {
         if std::mem::take(&mut self.has_responded) {
             release_lifo_slot();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ottla_base::TopicPartition;
-use ottla_replica::share::dead_letters::{Cause, DeadLetterRange};
+use ottla_replica::share::offset_ranges::{Cause, DeadLetterRange};
 use ottla_storage::batch::{BatchBuilder, BatchOptions, HEADER_BYTES, Record};
 
 /// Size limit for a batch of several records, even if the topic allows more.

@@ -3,7 +3,7 @@
 use ottla_base::{TopicPartition, Uuid};
 use ottla_metadata::records::{ConfigRecord, Record as MetadataRecord};
 use ottla_replica::Partition;
-use ottla_replica::share::dead_letters::Cause;
+use ottla_replica::share::offset_ranges::Cause;
 use ottla_replica::test_node::{NODE_ID, TestNode, partition};
 use ottla_storage::batch::control::{EndTxn, end_txn_marker};
 use ottla_storage::batch::{BatchBuilder, BatchOptions, Codec, Record, ValidBatch, records};

@@ -192,7 +192,7 @@ impl Node {
         Arc::clone(&self.image.lock())
     }
 
-    /// Stops in the same order as a node: controlled shutdown, close the log, write the clean-shutdown marker.
+    /// Stops in the same order as a node: controlled shutdown, close the log, write the clean-shutdown file.
     async fn stop(self) {
         self.lifecycle.controlled_shutdown().await.unwrap();
         self.handle.stop().await;
@@ -238,7 +238,7 @@ async fn acknowledged_changes_survive_a_restart() {
     }
 }
 
-/// Simulates `kill -9`: the log is not closed and no clean-shutdown marker is written.
+/// Simulates `kill -9`: the log is not closed and no clean-shutdown file is written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_costs_no_session_timeout_and_no_topic() {
     let dir = tempfile::tempdir().unwrap();

@@ -24,7 +24,8 @@ use ottla_storage::disk::Disk;
 use thiserror::Error;
 
 use self::levels::Levels;
-use super::metadata_log::snapshot_file::{self, BOOTSTRAP_FILE, Head, Quorum, SnapshotError, SnapshotId};
+pub use super::metadata_log::snapshot_file::BOOTSTRAP_FILE;
+use super::metadata_log::snapshot_file::{self, Head, Quorum, SnapshotError, SnapshotId};
 
 /// Options for formatting a node.
 #[derive(Clone, Debug, Default)]

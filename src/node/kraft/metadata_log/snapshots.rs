@@ -17,7 +17,7 @@ use super::store::{Loaded, MetadataLog, MetadataLogError, control_voters};
 
 /// Interval of the check for old snapshots and segments.
 pub(crate) const CLEANING_INTERVAL_MS: i64 = 60_000;
-/// Minimum time between a snapshot and the next one that replaces damage.
+/// Minimum age of the latest snapshot before damage to the metadata log causes a new one.
 const REPAIR_INTERVAL_MS: i64 = 500;
 
 pub(crate) struct Snapshots {

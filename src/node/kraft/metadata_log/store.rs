@@ -215,15 +215,15 @@ impl MetadataLog {
     pub(super) fn read_at(&self, offset: i64, bound: ReadBound) -> Result<ReadResult, MetadataLogError> {
         self.retry(|| self.log.read(&ReadOptions::new(offset, READ_BYTES, bound)))
             .map_err(|error| {
-                let gaps = self.log.gaps();
-                match gaps
+                let damaged_ranges = self.log.damaged_ranges();
+                match damaged_ranges
                     .iter()
-                    .find(|gap| (gap.first_offset..gap.next_offset).contains(&offset))
+                    .find(|range| (range.first_offset..range.next_offset).contains(&offset))
                 {
-                    Some(gap) => MetadataLogError::Damaged {
-                        path: self.dir.join(FileKind::Log.file_name(gap.segment_base)),
-                        first_offset: gap.first_offset,
-                        next_offset: gap.next_offset,
+                    Some(range) => MetadataLogError::Damaged {
+                        path: self.dir.join(FileKind::Log.file_name(range.segment_base)),
+                        first_offset: range.first_offset,
+                        next_offset: range.next_offset,
                     },
                     None => error,
                 }

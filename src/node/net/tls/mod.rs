@@ -115,7 +115,7 @@ impl Transport for Tls {
             .min(encrypted.capacity());
         let read = read_some(&self.stream, &mut (&mut encrypted).limit(free), free);
         let opened = self.open(&encrypted, buffer);
-        self.buffers.give_back(encrypted);
+        self.buffers.recycle(encrypted);
         opened?;
         match read? {
             0 => Ok(0),

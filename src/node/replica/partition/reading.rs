@@ -160,14 +160,14 @@ fn diverging_epoch(log: &Log, request: &ReadRequest<'_>) -> Result<Option<(i32, 
         return Err(ReplicaError::OffsetOutOfRange);
     }
     if end < offset && end >= log.log_start_offset() && request.options.bound == ReadBound::LogEnd {
-        let gaps = log.gaps();
-        if let Some(gap) = gaps
+        let damaged_ranges = log.damaged_ranges();
+        if let Some(range) = damaged_ranges
             .iter()
-            .find(|gap| (gap.first_offset..gap.next_offset).contains(&end))
+            .find(|range| (range.first_offset..range.next_offset).contains(&end))
         {
             return Err(ReplicaError::Read(ReadError::Corrupt {
-                first_offset: gap.first_offset,
-                next_offset: gap.next_offset,
+                first_offset: range.first_offset,
+                next_offset: range.next_offset,
             }));
         }
     }

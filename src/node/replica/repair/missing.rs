@@ -53,7 +53,7 @@ impl Round<'_> {
             }
             let preferred = first.start..last.end;
             let plan = Plan::Segment {
-                gaps: Vec::new(),
+                damaged_ranges: Vec::new(),
                 preferred: preferred.clone(),
             };
             end = preferred.start;

@@ -134,8 +134,8 @@ impl Partition {
             DamageState::Repairing
         };
         let mut damage = Vec::new();
-        for gap in log.gaps().iter() {
-            let offsets = gap.first_offset.max(log.local_start_offset())..gap.next_offset;
+        for range in log.damaged_ranges().iter() {
+            let offsets = range.first_offset.max(log.local_start_offset())..range.next_offset;
             // Records with a remote copy are readable again once local retention has deleted the segment.
             let lost = last_round
                 .lost
@@ -173,7 +173,7 @@ impl Partition {
     /// Starts the next round at once. Called when the role of the replica or the ISR has changed.
     pub(crate) fn repair_if_damaged(&self) {
         let log = self.log();
-        if !log.gaps().is_empty() || log.suspected_gaps().is_some() {
+        if !log.damaged_ranges().is_empty() || log.suspected_gaps().is_some() {
             self.repair.retry.notify_one();
             self.cluster.damage_found.notify_one();
         }
@@ -291,8 +291,8 @@ impl Partition {
             .has_source
             .store(round.finds_missing_segment(), Ordering::Release);
         self.report_completeness();
-        let (mut outcome, gaps) = (round.run(), log.gaps());
-        if !gaps.is_empty() {
+        let (mut outcome, damaged_ranges) = (round.run(), log.damaged_ranges());
+        if !damaged_ranges.is_empty() {
             *self.repair.progress.lock() = Progress {
                 version,
                 ..round.progress
@@ -301,7 +301,11 @@ impl Partition {
         self.repair
             .has_source
             .fetch_and(log.missing_segment().is_some(), Ordering::AcqRel);
-        let is_damaged = |offsets: &Range<i64>| gaps.iter().any(|gap| overlaps(&offsets_of(gap), offsets));
+        let is_damaged = |offsets: &Range<i64>| {
+            damaged_ranges
+                .iter()
+                .any(|range| overlaps(&offsets_of(range), offsets))
+        };
         self.repair.accepted.lock().retain(is_damaged);
         outcome.lost.retain(is_damaged);
         let mut last_round = self.repair.last_round.lock();
@@ -372,7 +376,7 @@ impl Repairs {
     async fn repair(self: Arc<Self>, partition: Arc<Partition>) {
         let mut backoff = Backoff::default();
         loop {
-            let before = partition.log().gaps();
+            let before = partition.log().damaged_ranges();
             partition.report_completeness();
             if let Some(state) = partition.state() {
                 self.round(&partition, state).await;
@@ -385,7 +389,7 @@ impl Repairs {
                 let last_round = partition.repair.last_round.lock();
                 last_round.has_failed || (!last_round.lost.is_empty() && !last_round.is_waiting)
             };
-            let delay = if is_slow && partition.log().gaps() == before {
+            let delay = if is_slow && partition.log().damaged_ranges() == before {
                 SLOW_RETRY
             } else {
                 backoff.next_delay()

@@ -72,12 +72,12 @@ struct Survey {
 }
 
 impl Survey {
-    /// Returns whether the batches can replace `gap` without a difference in compaction.
-    fn fits(&self, gap: &DamagedRange) -> bool {
+    /// Returns whether the batches can replace `range` without a difference in compaction.
+    fn fits(&self, range: &DamagedRange) -> bool {
         if self.bytes == 0 {
             !self.lost.is_empty() || !self.has_offsets
         } else {
-            self.bytes == gap.end - gap.position
+            self.bytes == range.end - range.position
         }
     }
 }
@@ -87,11 +87,11 @@ impl Survey {
 pub(super) enum Plan {
     /// The local segment, which has these damaged ranges, except for the `preferred` offsets if another replica has them.
     Segment {
-        gaps: Vec<DamagedRange>,
+        damaged_ranges: Vec<DamagedRange>,
         preferred: Range<i64>,
     },
     /// The local segment, which has these damaged ranges, although the other replicas are compacted differently.
-    Combination { gaps: Vec<DamagedRange> },
+    Combination { damaged_ranges: Vec<DamagedRange> },
     /// The only replica of the sources.
     OneReplica,
 }
@@ -127,17 +127,27 @@ impl Round<'_> {
             if unconfirmed.as_ref().is_some_and(|start| start.end == segment.end) {
                 continue;
             }
-            let (gaps, preferred) = (self.gaps_in(&segment), requested.unwrap_or_default());
-            let repaired = match self.is_exact(&segment, &gaps, &preferred, &mut outcome.lost) {
+            let (damaged_ranges, preferred) = (self.damage_in(&segment), requested.unwrap_or_default());
+            let repaired = match self.is_exact(&segment, &damaged_ranges, &preferred, &mut outcome.lost) {
                 Ok(true) => {
-                    let preferred = if self.log.is_gapless() { preferred } else { 0..0 };
-                    self.rewrite(segment.clone(), &Plan::Segment { gaps, preferred })
+                    let preferred = if self.log.is_uncompacted() {
+                        preferred
+                    } else {
+                        0..0
+                    };
+                    self.rewrite(
+                        segment.clone(),
+                        &Plan::Segment {
+                            damaged_ranges,
+                            preferred,
+                        },
+                    )
                 }
                 // The batches that surround the damage may not be the original ones either.
-                Ok(false) if self.log.is_gapless() => self.rewrite(
+                Ok(false) if self.log.is_uncompacted() => self.rewrite(
                     segment.clone(),
                     &Plan::Segment {
-                        gaps,
+                        damaged_ranges,
                         preferred: segment.clone(),
                     },
                 ),
@@ -160,7 +170,7 @@ impl Round<'_> {
                 self.record(repaired, &mut outcome);
             }
         }
-        if self.log.gaps().is_empty() {
+        if self.log.damaged_ranges().is_empty() {
             let filled = self.fill_offset_gaps();
             self.record(filled, &mut outcome);
         }
@@ -191,7 +201,7 @@ impl Round<'_> {
     fn is_exact(
         &mut self,
         segment: &Range<i64>,
-        gaps: &[DamagedRange],
+        damaged_ranges: &[DamagedRange],
         preferred: &Range<i64>,
         lost: &mut Vec<Range<i64>>,
     ) -> Result<bool, Stop> {
@@ -211,18 +221,18 @@ impl Round<'_> {
             .oversized
             .retain(|(known, _)| known.end != offsets.end);
         let (mut is_exact, mut is_accepted, mut fetched_bytes) = (true, true, 0);
-        for gap in gaps {
-            let survey = self.fetch(offsets_of(gap), None)?;
+        for range in damaged_ranges {
+            let survey = self.fetch(offsets_of(range), None)?;
             fetched_bytes += survey.bytes;
-            let is_original = self.log.is_gapless()
-                && gap.next_offset == segment.end
+            let is_original = self.log.is_uncompacted()
+                && range.next_offset == segment.end
                 && !survey.is_compacted
                 && survey.bytes > 0;
-            is_exact &= survey.fits(gap) || is_original;
+            is_exact &= survey.fits(range) || is_original;
             is_accepted &= survey.lost.iter().all(|offsets| self.is_accepted(offsets));
             lost.extend(survey.lost);
         }
-        if !preferred.is_empty() && !self.log.is_gapless() {
+        if !preferred.is_empty() && !self.log.is_uncompacted() {
             let survey = self.fetch(preferred.start..preferred.end.min(segment.end), None)?;
             is_exact &= survey.bytes == 0;
         }
@@ -243,17 +253,22 @@ impl Round<'_> {
             .any(|accepted| accepted.start <= lost.start && lost.end <= accepted.end)
     }
 
-    /// Returns whether the operator has accepted a loss in one of `gaps`.
-    fn has_accepted(&self, gaps: &[DamagedRange]) -> bool {
-        let is_in_gap = |accepted| gaps.iter().any(|gap| overlaps(&offsets_of(gap), accepted));
-        self.accepted.iter().any(is_in_gap)
+    /// Returns whether the operator has accepted a loss in one of `damaged_ranges`.
+    fn has_accepted(&self, damaged_ranges: &[DamagedRange]) -> bool {
+        let is_damaged = |accepted| {
+            damaged_ranges
+                .iter()
+                .any(|range| overlaps(&offsets_of(range), accepted))
+        };
+        self.accepted.iter().any(is_damaged)
     }
 
     /// Returns the damaged ranges of the segments that start in `offsets`.
-    fn gaps_in(&self, offsets: &Range<i64>) -> Vec<DamagedRange> {
-        let gaps = self.log.gaps();
-        gaps.iter()
-            .filter(|gap| offsets.contains(&gap.segment_base))
+    fn damage_in(&self, offsets: &Range<i64>) -> Vec<DamagedRange> {
+        let damaged_ranges = self.log.damaged_ranges();
+        damaged_ranges
+            .iter()
+            .filter(|range| offsets.contains(&range.segment_base))
             .copied()
             .collect()
     }
@@ -263,8 +278,8 @@ impl Round<'_> {
     fn rewrite_compacted(&mut self, prefix: Range<i64>, lost: &mut Vec<Range<i64>>) -> Result<(), Stop> {
         self.sources.high_watermark_min = prefix.end;
         let (known, mut oldest_ms) = (lost.len(), first_timestamp_ms(self.log));
-        for gap in self.gaps_in(&prefix) {
-            let survey = self.fetch(offsets_of(&gap), None)?;
+        for range in self.damage_in(&prefix) {
+            let survey = self.fetch(offsets_of(&range), None)?;
             oldest_ms = oldest_ms.min(survey.first_ms.unwrap_or(i64::MAX));
             lost.extend(
                 survey
@@ -293,11 +308,16 @@ impl Round<'_> {
         // A record can lack its tombstone or marker only if that is old enough to have expired on one of the replicas.
         let is_safe = oldest_ms > self.now_ms.saturating_sub(self.log.config().delete_retention_ms);
         for (segment, _) in self.log.segments_to_repair() {
-            let gaps = self.gaps_in(&segment);
-            if is_safe || gaps.is_empty() || self.has_accepted(&gaps) {
-                self.rewrite(segment, &Plan::Combination { gaps })?;
+            let damaged_ranges = self.damage_in(&segment);
+            if is_safe || damaged_ranges.is_empty() || self.has_accepted(&damaged_ranges) {
+                self.rewrite(segment, &Plan::Combination { damaged_ranges })?;
             } else if segment.start < prefix.end {
-                lost.extend(gaps.iter().map(offsets_of).filter(|offsets| !offsets.is_empty()));
+                lost.extend(
+                    damaged_ranges
+                        .iter()
+                        .map(offsets_of)
+                        .filter(|offsets| !offsets.is_empty()),
+                );
             }
         }
         Ok(())
@@ -318,9 +338,15 @@ impl Round<'_> {
     /// Rewrites the segments that contain `offsets`. Damaged offsets come from other replicas.
     pub(super) fn rewrite(&mut self, offsets: Range<i64>, plan: &Plan) -> Result<(), Stop> {
         let mut rewrite = self.log.rewrite(offsets, self.now_ms)?;
-        let (offsets, gaps) = (rewrite.offsets(), rewrite.gaps().to_vec());
+        let (offsets, damaged_ranges) = (rewrite.offsets(), rewrite.damaged_ranges().to_vec());
         let (preferred, unconfirmed) = match plan {
-            Plan::Segment { gaps: planned, .. } | Plan::Combination { gaps: planned } if *planned != gaps => {
+            Plan::Segment {
+                damaged_ranges: planned,
+                ..
+            }
+            | Plan::Combination {
+                damaged_ranges: planned,
+            } if *planned != damaged_ranges => {
                 return Err(CleanError::Aborted.into());
             }
             Plan::Segment { preferred, .. } => (preferred, LatestValues::default()),
@@ -329,19 +355,19 @@ impl Round<'_> {
         };
         self.unconfirmed = unconfirmed;
         let preferred = preferred.start.max(self.log.local_start_offset())..preferred.end;
-        let (mut offset, mut dropped, is_damaged) = (offsets.start, Vec::new(), !gaps.is_empty());
+        let (mut offset, mut dropped, is_damaged) = (offsets.start, Vec::new(), !damaged_ranges.is_empty());
         let is_compacted_differently =
-            !matches!(plan, Plan::Segment { .. }) || (!preferred.is_empty() && !self.log.is_gapless());
-        for damaged in gaps.iter().map(Some).chain([None]) {
-            let gap = damaged.map_or(offsets.end..offsets.end, offsets_of);
-            while offset < gap.start {
-                offset = self.append_intact(&mut rewrite, offset..gap.start, &preferred, plan)?;
+            !matches!(plan, Plan::Segment { .. }) || (!preferred.is_empty() && !self.log.is_uncompacted());
+        for damaged in damaged_ranges.iter().map(Some).chain([None]) {
+            let range = damaged.map_or(offsets.end..offsets.end, offsets_of);
+            while offset < range.start {
+                offset = self.append_intact(&mut rewrite, offset..range.start, &preferred, plan)?;
             }
-            let fetched = self.fetch(offset..gap.end, Some(&mut rewrite))?;
+            let fetched = self.fetch(offset..range.end, Some(&mut rewrite))?;
             // The source may differ from the one in the survey, or may have been compacted since.
             if !is_compacted_differently
-                && !self.log.is_gapless()
-                && damaged.is_some_and(|gap| !fetched.fits(gap))
+                && !self.log.is_uncompacted()
+                && damaged.is_some_and(|range| !fetched.fits(range))
             {
                 return Err(CleanError::Aborted.into());
             }
@@ -349,7 +375,7 @@ impl Round<'_> {
             if *plan == Plan::OneReplica && !dropped.is_empty() {
                 return Err(Stop::Lost);
             }
-            offset = gap.end.max(rewrite.next_offset());
+            offset = range.end.max(rewrite.next_offset());
         }
         if let Some(offset) = self.unconfirmed.first_unconfirmed() {
             tracing::warn!(partition = %self.log.topic_partition(), offset, source = ?self.sources.replicas.first().map(|source| source.broker_id),

@@ -112,7 +112,7 @@ impl Sources<'_> {
                 Response::Unavailable => Found::Unavailable,
             };
             match found {
-                Found::Batches(copy) if copy.batches.is_empty() && self.log.is_gapless() => {
+                Found::Batches(copy) if copy.batches.is_empty() && self.log.is_uncompacted() => {
                     gap_ends.push(copy.next_offset)
                 }
                 Found::Batches(copy) if copy.has_other_epoch => other_epoch = other_epoch.or(Some(copy)),
@@ -196,11 +196,11 @@ impl Sources<'_> {
             }
             copy.has_other_epoch |= is_other_epoch;
             if first > copy.next_offset {
-                if self.log.is_gapless() && !is_first {
+                if self.log.is_uncompacted() && !is_first {
                     break;
                 }
                 (copy.is_compacted, copy.next_offset) = (true, first.min(offsets.end));
-                if self.log.is_gapless() || first >= offsets.end {
+                if self.log.is_uncompacted() || first >= offsets.end {
                     break;
                 }
             }
@@ -215,15 +215,18 @@ impl Sources<'_> {
 /// Returns whether a damaged range of the log contains the header of `batch`, which starts at `offset`. The header has the leader epoch
 /// and the checksum, so this is the batch that was damaged. Blocks.
 fn has_header(log: &Log, batch: &[u8], offset: i64) -> bool {
-    let gaps = log.gaps();
-    let Some(gap) = gaps.iter().find(|gap| offsets_of(gap).contains(&offset)) else {
+    let damaged_ranges = log.damaged_ranges();
+    let Some(range) = damaged_ranges
+        .iter()
+        .find(|range| offsets_of(range).contains(&offset))
+    else {
         return false;
     };
-    let Ok(file) = File::open(log.path().join(FileKind::Log.file_name(gap.segment_base))) else {
+    let Ok(file) = File::open(log.path().join(FileKind::Log.file_name(range.segment_base))) else {
         return false;
     };
-    let (mut position, mut bytes) = (gap.position, [0; HEADER_BYTES]);
-    while position < gap.end
+    let (mut position, mut bytes) = (range.position, [0; HEADER_BYTES]);
+    while position < range.end
         && file.read_exact_at(&mut bytes, position).is_ok()
         && let Ok(header) = BatchHeader::parse(&bytes)
     {
@@ -252,6 +255,6 @@ fn split_valid_batch(records: &mut Bytes) -> Option<(AnyBatch, Bytes)> {
     is_valid.then(|| (batch, records.split_to(batch.size_bytes())))
 }
 
-pub(super) fn offsets_of(gap: &DamagedRange) -> Range<i64> {
-    gap.first_offset..gap.next_offset
+pub(super) fn offsets_of(range: &DamagedRange) -> Range<i64> {
+    range.first_offset..range.next_offset
 }

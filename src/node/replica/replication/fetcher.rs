@@ -175,8 +175,8 @@ impl Fetcher {
             records: Bytes::new(),
         };
         if partition.has_changes(&data) {
-            let (here, now_ms) = (partition.clone(), self.cluster.wall_ms());
-            let applied = partition.queue(move || here.append_fetched(&position, &data, now_ms));
+            let (replica, now_ms) = (partition.clone(), self.cluster.wall_ms());
+            let applied = partition.queue(move || replica.append_fetched(&position, &data, now_ms));
             applied.await?.ok()?;
         }
         Some(())
@@ -401,8 +401,8 @@ impl Fetcher {
             partition, position, ..
         } = fetch;
         if let Some(diverging) = response.diverging_epoch {
-            let (here, position) = (partition.clone(), *position);
-            let cut = partition.queue(move || here.truncate_diverging(&position, diverging));
+            let (replica, position) = (partition.clone(), *position);
+            let cut = partition.queue(move || replica.truncate_diverging(&position, diverging));
             return cut.await.unwrap_or(Err(ReplicaError::Offline));
         }
         let data = LeaderData {
@@ -422,8 +422,8 @@ impl Fetcher {
 
     async fn append(&self, fetch: &RequestedPartition, data: LeaderData) -> Result<(), ReplicaError> {
         let (partition, position) = (&fetch.partition, fetch.position);
-        let (here, now_ms) = (partition.clone(), self.cluster.wall_ms());
-        let append = move || here.append_fetched(&position, &data, now_ms);
+        let (replica, now_ms) = (partition.clone(), self.cluster.wall_ms());
+        let append = move || replica.append_fetched(&position, &data, now_ms);
         let taken = if partition.append_may_sync(&position) {
             SubmittedJob::Queued(partition.queue(append))
         } else {
@@ -448,9 +448,9 @@ impl Fetcher {
             let prefix = partition
                 .remote_tier()?
                 .follower_start(partition.clone(), self.leader_id, position);
-            let (here, prefix) = (partition.clone(), prefix.await?);
+            let (replica, prefix) = (partition.clone(), prefix.await?);
             let restarted =
-                partition.queue(move || here.restart_after_remote(&position, leader_start, &prefix));
+                partition.queue(move || replica.restart_after_remote(&position, leader_start, &prefix));
             restarted.await.unwrap_or(Err(ReplicaError::Offline))
         };
         let restarted = restarted.await;
@@ -486,9 +486,9 @@ impl Fetcher {
             tracing::debug!(partition = %partition.name(), ?start, ?end, "failed to read offsets from the leader");
             return Ok(self.later());
         };
-        let (here, position, start, end) = (partition.clone(), *position, *start, *end);
+        let (replica, position, start, end) = (partition.clone(), *position, *start, *end);
         let moved = partition
-            .queue(move || here.move_into_leader_range(&position, start, end))
+            .queue(move || replica.move_into_leader_range(&position, start, end))
             .await;
         if moved.unwrap_or(Err(ReplicaError::Offline))? {
             Ok(NextFetch::Now)

@@ -1,12 +1,12 @@
 //! The role of a replica in a move of the balancer. Kafka's replication throttle limits the rate of the move.
 //!
-//! A move belongs to the balancer if the cluster-wide defaults have a [`Marker::Move`] with its target.
+//! A move belongs to the balancer if the cluster-wide defaults have a [`Directive::Move`] with its target.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ottla_base::TopicIdPartition;
 use ottla_base::ids::uuid_to_string;
-use ottla_config::balancer::{Marker, PREFIX};
+use ottla_config::balancer::{Directive, PREFIX};
 use ottla_metadata::Image;
 use ottla_metadata::image::{self, ConfigResource};
 
@@ -64,5 +64,5 @@ fn belongs_to_balancer(image: &Image, id: TopicIdPartition, state: &image::Parti
     defaults
         .range(prefix.clone()..)
         .take_while(|(name, _)| name.starts_with(&prefix))
-        .any(|(name, _)| matches!(Marker::parse(name), Some(Marker::Move(found)) if found.target.iter().eq(target())))
+        .any(|(name, _)| matches!(Directive::parse(name), Some(Directive::Move(found)) if found.target.iter().eq(target())))
 }

@@ -121,8 +121,8 @@ fn request_repair(log: &Log, extent: &SegmentExtent, findings: &mut Vec<Finding>
     {
         tracing::warn!(partition = %log.topic_partition(), %error, "failed to scan a segment for damaged ranges");
     }
-    let gaps = log.gaps();
-    let mut damaged = gaps.iter().filter(|gap| gap.segment_base == base);
+    let damaged_ranges = log.damaged_ranges();
+    let mut damaged = damaged_ranges.iter().filter(|range| range.segment_base == base);
     if let (Some(first), Some(found)) = (damaged.next(), findings.first_mut()) {
         found.offsets = first.first_offset..damaged.next_back().unwrap_or(first).next_offset;
         if found.kind != FindingKind::ReadError {

@@ -32,7 +32,7 @@ pub(super) fn verify(
     let mut scan = Scan {
         log,
         extent,
-        is_gapless: log.is_gapless(),
+        is_uncompacted: log.is_uncompacted(),
         next_offset: extent.offsets.start,
         findings: Findings::new(),
     };
@@ -66,7 +66,7 @@ pub(super) fn verify(
 struct Scan<'a> {
     log: &'a Log,
     extent: &'a SegmentExtent,
-    is_gapless: bool,
+    is_uncompacted: bool,
     /// Offset after the last intact batch.
     next_offset: i64,
     findings: Findings,
@@ -106,7 +106,7 @@ impl Scan<'_> {
     }
 
     fn check_gap(&mut self, offset: i64) {
-        if self.is_gapless && offset > self.next_offset && offset > self.log.local_start_offset() {
+        if self.is_uncompacted && offset > self.next_offset && offset > self.log.local_start_offset() {
             let first_offset = self.next_offset.max(self.log.local_start_offset());
             self.add(FindingKind::OffsetGap, first_offset..offset);
         }

@@ -41,7 +41,7 @@ pub struct AcknowledgedBatch {
 
 /// Reason why an acknowledgement is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum AcknowledgeError {
     #[error("The offsets were not acquired yet.")]
     NotDelivered,
     #[error("The member has not acquired these records.")]
@@ -52,7 +52,7 @@ pub enum Refusal {
     NotRenewable,
 }
 
-impl Refusal {
+impl AcknowledgeError {
     pub fn code(self) -> ErrorCode {
         match self {
             Self::NotDelivered => ErrorCode::InvalidRequest,
@@ -70,11 +70,11 @@ impl Records {
         batches: &[AcknowledgedBatch],
         settings: &ShareSettings,
         now_ms: i64,
-    ) -> Result<Option<u64>, Refusal> {
+    ) -> Result<Option<u64>, AcknowledgeError> {
         let mut acknowledged_until = i64::MIN;
         for batch in batches.iter().filter(|batch| batch.last_offset >= self.start) {
             if batch.first_offset <= acknowledged_until {
-                return Err(Refusal::AlreadyAcknowledged);
+                return Err(AcknowledgeError::AlreadyAcknowledged);
             }
             self.check_acquired(member, batch, settings)?;
             acknowledged_until = batch.last_offset;
@@ -109,21 +109,21 @@ impl Records {
         member: &str,
         batch: &AcknowledgedBatch,
         settings: &ShareSettings,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AcknowledgeError> {
         let first = batch.first_offset.max(self.start);
         if self.runs.is_empty() {
-            return Err(Refusal::NotHeld);
+            return Err(AcknowledgeError::NotHeld);
         }
         if batch.last_offset >= self.next {
-            return Err(Refusal::NotDelivered);
+            return Err(AcknowledgeError::NotDelivered);
         }
         if batch.acknowledgements.contains(&Acknowledgement::Renew) && !settings.may_renew {
-            return Err(Refusal::NotRenewable);
+            return Err(AcknowledgeError::NotRenewable);
         }
         let mut expected = first;
         for (first, last, run) in self.runs.within(first, batch.last_offset) {
             if first > expected {
-                return Err(Refusal::NotHeld);
+                return Err(AcknowledgeError::NotHeld);
             }
             check_run(member, run)?;
             expected = last + 1;
@@ -131,7 +131,7 @@ impl Records {
         if expected > batch.last_offset {
             Ok(())
         } else {
-            Err(Refusal::NotHeld)
+            Err(AcknowledgeError::NotHeld)
         }
     }
 
@@ -167,18 +167,20 @@ impl Records {
     }
 }
 
-fn check_run(member: &str, run: &OffsetRange) -> Result<(), Refusal> {
+fn check_run(member: &str, run: &OffsetRange) -> Result<(), AcknowledgeError> {
     match &run.state {
         DeliveryState::Absent => Ok(()),
         DeliveryState::Acquired { member: holder, .. } if Arc::as_ref(holder) != member => {
-            Err(Refusal::NotHeld)
+            Err(AcknowledgeError::NotHeld)
         }
-        DeliveryState::Acquired { .. } if run.acknowledgement.is_some() => Err(Refusal::AlreadyAcknowledged),
+        DeliveryState::Acquired { .. } if run.acknowledgement.is_some() => {
+            Err(AcknowledgeError::AlreadyAcknowledged)
+        }
         DeliveryState::Acquired { .. } => Ok(()),
         DeliveryState::Available
         | DeliveryState::Acknowledged
         | DeliveryState::Archiving(_)
-        | DeliveryState::Archived => Err(Refusal::NotHeld),
+        | DeliveryState::Archived => Err(AcknowledgeError::NotHeld),
     }
 }
 

@@ -189,7 +189,7 @@ impl UnacquiredBatches {
                     .map_or(from, |before: &LogBatch| before.last + 1)
                     .min(last),
             };
-            let is_aborted = aborted.has(&positioned.batch);
+            let is_aborted = aborted.contains(&positioned.batch);
             batches.push(LogBatch {
                 first,
                 last,
@@ -252,7 +252,7 @@ impl Aborted {
     }
 
     /// Whether the next batch belongs to an aborted transaction. The transaction marker does not.
-    fn has(&mut self, batch: &AnyBatch) -> bool {
+    fn contains(&mut self, batch: &AnyBatch) -> bool {
         let AnyBatch::Current(header) = batch else {
             return false;
         };

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_base::{ManualClock, TopicIdPartition, Uuid};
-use ottla_config::balancer::{Marker, MoveMarker};
+use ottla_config::balancer::{Directive, MoveDirective};
 use ottla_config::effective::EffectiveConfig;
 use ottla_config::{BrokerConfig, broker::Source};
 use ottla_metadata::records::{
@@ -252,8 +252,8 @@ pub fn partition(replicas: &[i32], isr: &[i32]) -> PartitionRecord {
 }
 
 /// Returns the name of the config that marks the move of a partition to `target` as one of the balancer.
-pub fn move_marker(partition: i32, target: &[i32]) -> String {
-    let marker = MoveMarker {
+pub fn move_directive(partition: i32, target: &[i32]) -> String {
+    let directive = MoveDirective {
         partition: TopicIdPartition {
             topic_id: TOPIC_ID,
             partition,
@@ -262,7 +262,7 @@ pub fn move_marker(partition: i32, target: &[i32]) -> String {
         throttled_leaders: Vec::new(),
         throttled_followers: Vec::new(),
     };
-    Marker::Move(marker).to_string()
+    Directive::Move(directive).to_string()
 }
 
 /// Returns a batch of `count` records of 100 bytes.

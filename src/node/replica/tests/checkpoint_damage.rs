@@ -184,7 +184,7 @@ fn observed(led: &Partition) -> String {
         "{:?} {:?} {aborted:?} {offsets:?} {:?}",
         diverging_epochs(led),
         batches(&log),
-        log.gaps()
+        log.damaged_ranges()
     )
 }
 

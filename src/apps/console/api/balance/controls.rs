@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_api::authorizer::Operation::{self, AlterConfigs, Describe, DescribeConfigs};
 use ottla_client::{Client, join};
 use ottla_client_operations::balancer::{self, Automation, Driver, Observation, Role};
-use ottla_config::balancer::{BalancerSettings, Marker};
+use ottla_config::balancer::{BalancerSettings, Directive};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
@@ -60,9 +60,9 @@ impl Change for Pause {
         let preview = Preview {
             summary: summary.to_owned(),
             differences: vec![Difference {
-                name: Marker::Paused.to_string(),
+                name: Directive::Paused.to_string(),
                 old: None,
-                new: self.is_paused.then(|| Marker::VALUE.to_owned()),
+                new: self.is_paused.then(|| Directive::VALUE.to_owned()),
             }],
             consequences: vec![consequence.to_owned()],
             command: format!("ottla balance {verb}"),

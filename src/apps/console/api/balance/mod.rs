@@ -15,7 +15,7 @@ use ottla_api::authorizer::Operation::{self, Alter, AlterConfigs, Describe, Desc
 use ottla_api::authorizer::Resource;
 use ottla_client::Client;
 use ottla_client_operations::balancer::Observation;
-use ottla_config::balancer::{Maintenance, Marker, PREFIX};
+use ottla_config::balancer::{Directive, Maintenance, PREFIX};
 use ottla_metadata::image::ConfigResource;
 use serde::Serialize;
 
@@ -130,10 +130,10 @@ pub struct BrokerMarkers {
 pub fn broker_markers(call: &Call) -> BTreeMap<i32, BrokerMarkers> {
     let mut all = BTreeMap::<i32, BrokerMarkers>::new();
     for (name, value) in own_configs(call) {
-        match Marker::parse(&name) {
-            Some(Marker::Drain(id)) => all.entry(id).or_default().is_draining = true,
-            Some(Marker::DrainDir(id, path)) => all.entry(id).or_default().draining_dirs.push(path),
-            Some(Marker::Maintenance(id)) => {
+        match Directive::parse(&name) {
+            Some(Directive::Drain(id)) => all.entry(id).or_default().is_draining = true,
+            Some(Directive::DrainDir(id, path)) => all.entry(id).or_default().draining_dirs.push(path),
+            Some(Directive::Maintenance(id)) => {
                 let expiry_ms = Maintenance::parse(&value).map(|maintenance| maintenance.expiry_ms);
                 all.entry(id).or_default().maintenance_until_ms =
                     expiry_ms.filter(|expiry_ms| *expiry_ms > call.ctx.now_ms());

@@ -9,7 +9,7 @@ use ottla_client_operations::balancer::{
     self, Blocked, Cluster, Drain, Goal, Load, Observation, Plan, Request,
 };
 use ottla_client_operations::groups::duration_text;
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 use serde::Deserialize;
 
 use super::{OBSERVE, may_control, may_observe, require_driver, shortened, size_text, with_all_topics};
@@ -77,7 +77,7 @@ impl Planned {
             ));
         }
         consequences.extend(plan.warnings.iter().cloned());
-        if cluster.markers.contains(&Marker::Paused) {
+        if cluster.directives.contains(&Directive::Paused) {
             consequences.push("The balancer is paused, so nothing moves until it is resumed.".to_owned());
         }
         Preview {

@@ -4,7 +4,7 @@ use axum::http::Method;
 use ottla_api::authorizer::Operation::{Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
 use ottla_api::configs::{dynamic_configs, effective};
-use ottla_client_operations::balancer::markers;
+use ottla_client_operations::balancer::directives;
 use ottla_client_operations::health::{Health, Problem, ProblemKind, RequiredNode, State};
 use ottla_config::{Settings, keys};
 use ottla_metadata::image::ConfigResource;
@@ -91,7 +91,7 @@ fn evaluate(call: &Call, mut state: State) -> Checked {
             .retain(|remote| call.allows(Describe, Resource::Topic, &remote.topic));
     }
     if call.allows_on_cluster(DescribeConfigs) {
-        state.markers = markers(&own_configs(call).into_iter().collect(), call.ctx.now_ms());
+        state.directives = directives(&own_configs(call).into_iter().collect(), call.ctx.now_ms());
     }
     let health = Health::of(&state);
     Checked {

@@ -163,7 +163,7 @@ impl ConsumerGroup {
         let members = self.members().map(|member| member.metadata_record(id));
         let targets = self
             .members()
-            .map(|member| self.target_record(&member.id, &self.target(&member.id)));
+            .map(|member| self.target_record(&member.id, &self.target_assignment(&member.id)));
         let current = self.members().map(|member| member.current_assignment_record(id));
         members
             .chain([self.epoch_record(self.epoch, self.metadata_hash)])

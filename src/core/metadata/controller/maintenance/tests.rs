@@ -91,10 +91,10 @@ impl Cluster {
         self.apply(outcome.unwrap().records);
     }
 
-    /// Sets or deletes the markers of these nodes in one request.
+    /// Sets or deletes the directives of these nodes in one request.
     fn alter(&mut self, nodes: &[i32], value: Option<&str>) -> Result<(), Problem> {
         let change = |id: &i32| Change {
-            key: Marker::Maintenance(*id).to_string(),
+            key: Directive::Maintenance(*id).to_string(),
             op: if value.is_some() { Op::Set } else { Op::Delete },
             value: value.map(str::to_owned),
         };
@@ -347,11 +347,11 @@ fn a_replica_that_never_catches_up_does_not_keep_all_leaders_away() {
 }
 
 #[test]
-fn an_invalid_marker_expires_at_once() {
+fn an_invalid_directive_expires_at_once() {
     let mut cluster = Cluster::new();
     cluster.store(
         &ConfigResource::cluster_default(),
-        &Marker::Maintenance(1).to_string(),
+        &Directive::Maintenance(1).to_string(),
         "soon",
     );
     assert_eq!(cluster.pass(0), [1]);
@@ -360,7 +360,7 @@ fn an_invalid_marker_expires_at_once() {
 #[test]
 fn keys_of_the_balancer_reconfigure_nothing_and_need_the_permission() {
     let mut cluster = Cluster::new();
-    let (all, paused) = (ConfigResource::cluster_default(), Marker::Paused.to_string());
+    let (all, paused) = (ConfigResource::cluster_default(), Directive::Paused.to_string());
     let delta = cluster.store(&all, &paused, "true");
     assert!(delta.is_empty());
     cluster.store(&all, "unclean.leader.election.enable", "true");
@@ -410,7 +410,7 @@ fn new_partitions_avoid_draining_brokers_without_cordoning() {
     assert!(!cluster.image.features.metadata_version().has_cordoned_dirs());
     cluster.store(
         &ConfigResource::cluster_default(),
-        &Marker::Drain(2).to_string(),
+        &Directive::Drain(2).to_string(),
         "true",
     );
     let mut place = |factor| cluster.controller.place(&cluster.image, 8, factor);
@@ -433,9 +433,9 @@ fn the_unregistration_deletes_only_the_configs_that_the_balancer_owns() {
         (2, "/a, /b", "/a", Some("cordoned.log.dirs=/b")),
     ] {
         let broker = ConfigResource::broker(id);
-        let rates = [LEADER, FOLLOWER].map(|key| Marker::OwnsRate(key.to_owned(), 5));
-        for marker in rates.into_iter().chain([Marker::OwnsCordon(owned.to_owned())]) {
-            cluster.store(&broker, &marker.to_string(), "true");
+        let rates = [LEADER, FOLLOWER].map(|key| Directive::OwnsRate(key.to_owned(), 5));
+        for directive in rates.into_iter().chain([Directive::OwnsCordon(owned.to_owned())]) {
+            cluster.store(&broker, &directive.to_string(), "true");
         }
         for (name, value) in [(LEADER, "5"), (FOLLOWER, "6"), ("cordoned.log.dirs", cordoned)] {
             cluster.store(&broker, name, value);

@@ -116,9 +116,9 @@ impl Cluster {
         self.heartbeat(id, heartbeat);
     }
 
-    fn mark(&mut self, marker: &Marker, value: Option<&str>) -> Result<(), Problem> {
+    fn mark(&mut self, directive: &Directive, value: Option<&str>) -> Result<(), Problem> {
         let change = Change {
-            key: marker.to_string(),
+            key: directive.to_string(),
             op: if value.is_some() { Op::Set } else { Op::Delete },
             value: value.map(str::to_owned),
         };
@@ -134,7 +134,7 @@ impl Cluster {
     }
 
     fn lock(&mut self, id: i32) -> Result<(), String> {
-        let locked = self.mark(&Marker::Maintenance(id), Some("100"));
+        let locked = self.mark(&Directive::Maintenance(id), Some("100"));
         locked.map_err(|problem| problem.message)
     }
 
@@ -302,7 +302,7 @@ fn a_repaired_replica_counts_again() {
     let mut cluster = Cluster::new();
     cluster.create("t", &[1, 2]);
     cluster.lock(1).unwrap();
-    cluster.mark(&Marker::Maintenance(1), None).unwrap();
+    cluster.mark(&Directive::Maintenance(1), None).unwrap();
     cluster.report_damage(1);
     assert_eq!(cluster.placed(1)[0], [1, 2, 3, 4]);
     assert_eq!(cluster.controller.run_maintenance(&cluster.image, 0).records, []);
@@ -320,7 +320,7 @@ fn a_fault_of_all_replicas_does_not_stop_the_cluster() {
     assert_eq!(cluster.placed(2)[0], [1, 2, 3, 4]);
     cluster.lock(1).unwrap();
     cluster.lock(2).unwrap_err();
-    cluster.mark(&Marker::Maintenance(1), None).unwrap();
+    cluster.mark(&Directive::Maintenance(1), None).unwrap();
     cluster.report_damage(1);
     cluster.lock(2).unwrap_err();
     cluster.report_damage(2);
@@ -358,7 +358,7 @@ fn a_reassignment_does_not_leave_a_partition_to_a_broker_in_maintenance() {
     cluster.set_isr("pair", &[1, 3, 2]);
     assert_eq!(cluster.partition("single").replicas, [2, 1]);
     assert_eq!(cluster.partition("pair").replicas, [2, 3]);
-    cluster.mark(&Marker::Maintenance(2), None).unwrap();
+    cluster.mark(&Directive::Maintenance(2), None).unwrap();
     let pass = cluster.controller.run_maintenance(&cluster.image, 0);
     cluster.done(pass);
     assert_eq!(cluster.partition("single").replicas, [2]);
@@ -366,7 +366,7 @@ fn a_reassignment_does_not_leave_a_partition_to_a_broker_in_maintenance() {
 
 #[test]
 fn a_broker_that_is_being_decommissioned_is_avoided() {
-    let impair = |cluster: &mut Cluster| cluster.mark(&Marker::Drain(2), Some("true")).unwrap();
+    let impair = |cluster: &mut Cluster| cluster.mark(&Directive::Drain(2), Some("true")).unwrap();
     check_elections(impair);
     let mut cluster = Cluster::new();
     cluster.create("t", &[1, 2]);
@@ -379,12 +379,12 @@ fn a_broker_that_is_being_decommissioned_is_avoided() {
 #[test]
 fn a_drained_broker_stays_decommissioned_until_it_has_new_disks() {
     let mut cluster = Cluster::new();
-    cluster.mark(&Marker::Drain(2), Some("true")).unwrap();
+    cluster.mark(&Directive::Drain(2), Some("true")).unwrap();
     // One of its disks is replaced in the second restart.
     for log_dirs in [dirs(2), vec![dirs(2)[1], dirs(7)[0]]] {
         cluster.stop(2);
         cluster.unregister(2).unwrap();
-        assert!(!cluster.image.configs.has_marker(&Marker::Drain(2)));
+        assert!(!cluster.image.configs.has_directive(&Directive::Drain(2)));
         cluster.register(2, log_dirs);
         assert_eq!(
             cluster.unregister(2),

@@ -154,7 +154,7 @@ impl Forged {
         Application::<14, _>(request).to_der().unwrap()
     }
 
-    fn read(&self) -> Result<Login, Refusal> {
+    fn read(&self) -> Result<Login, AcceptError> {
         Login::read(&self.message(), &keytab(), NOW_MS, SKEW_MS)
     }
 }

@@ -11,7 +11,7 @@ const FRESH: ApReplyRandom = ApReplyRandom {
     sequence: 7,
 };
 
-fn accept(forged: &Forged, replays: &ReplayCache) -> Result<(Context, Option<Vec<u8>>), Refusal> {
+fn accept(forged: &Forged, replays: &ReplayCache) -> Result<(Context, Option<Vec<u8>>), AcceptError> {
     let token = wrap_token(REQUEST, &forged.message()).unwrap();
     let service = Service {
         keytab: &keytab(),
@@ -99,7 +99,7 @@ fn tokens_cannot_be_replayed() {
     let replays = ReplayCache::default();
     assert!(accept(&Forged::default(), &replays).is_ok());
     let again = accept(&Forged::default(), &replays).err();
-    assert!(matches!(&again, Some(Refusal::Replay(_))), "{again:?}");
+    assert!(matches!(&again, Some(AcceptError::Replay(_))), "{again:?}");
 }
 
 proptest! {

@@ -44,7 +44,7 @@ pub enum CompressionType {
 
 impl CompressionType {
     /// Codec for storing a batch that was sent with `source`.
-    pub fn target(self, source: Codec) -> Compression {
+    pub fn stored_as(self, source: Codec) -> Compression {
         match self {
             Self::Producer => Compression::of(source),
             Self::Fixed(compression) => compression,

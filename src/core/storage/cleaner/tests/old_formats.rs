@@ -14,7 +14,7 @@ fn a_set_that_starts_before_its_segment_is_converted_to_a_valid_batch() {
     bench.log.close().unwrap();
     let recovered = open(bench.dir.path(), &bench.config, Checkpointed::NOTHING);
     recovered.raise_high_watermark(recovered.log_end_offset());
-    assert!(recovered.gaps().is_empty());
+    assert!(recovered.damaged_ranges().is_empty());
     let offsets: Vec<i64> = batches(&recovered)[0]
         .1
         .iter()

@@ -318,7 +318,7 @@ fn holes_of_a_former_compaction_are_no_damage() {
         ..compacted()
     });
     bench.reopen(false);
-    assert_eq!(*bench.log.gaps(), []);
+    assert_eq!(*bench.log.damaged_ranges(), []);
     assert_eq!(latest(&bench.log), before);
 }
 
@@ -337,7 +337,7 @@ fn a_segment_with_a_damaged_offset_is_not_compacted() {
     std::fs::write(&path, &bytes).unwrap();
     let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
     assert!(bench.log.clean(&cleanable, &MEMORY, &|_| true, 5000).is_err());
-    assert_eq!(bench.log.gaps().len(), 1);
+    assert_eq!(bench.log.damaged_ranges().len(), 1);
     assert_eq!(std::fs::read(&path).unwrap(), bytes);
 }
 
@@ -379,7 +379,7 @@ fn an_empty_batch_remains_only_at_the_high_watermark() {
     for clean_shutdown in [false, true, false] {
         assert_eq!(counts(&bench.log), [(2, 1)]);
         assert_eq!((bench.log.log_start_offset(), bench.log.log_end_offset()), (0, 3));
-        assert!(bench.log.gaps().is_empty());
+        assert!(bench.log.damaged_ranges().is_empty());
         bench.reopen(clean_shutdown);
     }
 }

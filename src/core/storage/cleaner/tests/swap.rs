@@ -60,7 +60,7 @@ fn a_crash_at_any_moment_of_a_cleaning_loses_nothing() {
             "fault {n}"
         );
         assert_eq!(alive(&log), before, "fault {n}");
-        assert!(log.gaps().is_empty(), "fault {n}");
+        assert!(log.damaged_ranges().is_empty(), "fault {n}");
         assert!(!bench.has_remnants(), "fault {n}");
         let again = Cleanable::of(&log, 9000).unwrap();
         log.clean(&again, &MEMORY, &|_| true, 9000).unwrap();

@@ -31,7 +31,7 @@ fn a_torn_tail_is_cut_off() {
         bench.restart(Checkpointed::NOTHING);
         assert_eq!(bench.log.log_end_offset(), 60);
         assert_eq!(read_from(&bench.log, 0, 500, ReadBound::LogEnd).len(), 60);
-        assert!(bench.log.gaps().is_empty());
+        assert!(bench.log.damaged_ranges().is_empty());
     }
 }
 
@@ -42,8 +42,8 @@ fn a_flipped_bit_costs_its_batch_and_no_other() {
     let size = 61 + 30;
     mutate(&bench, middle, |bytes| bytes[size + 70] ^= 1);
     bench.restart(Checkpointed::NOTHING);
-    let gap = bench.log.gaps()[0];
-    assert_eq!((gap.first_offset, gap.next_offset), (middle + 2, middle + 4));
+    let range = bench.log.damaged_ranges()[0];
+    assert_eq!((range.first_offset, range.next_offset), (middle + 2, middle + 4));
     assert_eq!(bench.log.log_end_offset(), 60);
     assert_eq!(read_up_to_damage(&bench.log, 0), middle + 2);
     for lost in [middle + 2, middle + 3] {
@@ -59,8 +59,8 @@ fn later_segments_survive_a_lost_end_of_an_earlier_one() {
     let (mut bench, bases) = written();
     mutate(&bench, bases[1], |bytes| bytes.truncate(bytes.len() - 10));
     bench.restart(Checkpointed::NOTHING);
-    let gap = bench.log.gaps()[0];
-    assert_eq!((gap.first_offset, gap.next_offset), (bases[2] - 2, bases[2]));
+    let range = bench.log.damaged_ranges()[0];
+    assert_eq!((range.first_offset, range.next_offset), (bases[2] - 2, bases[2]));
     assert_eq!(
         read_from(&bench.log, bases[2], 500, ReadBound::LogEnd).len() as i64,
         60 - bases[2]
@@ -94,7 +94,7 @@ fn empty_segments_after_a_lost_end_are_removed() {
     mutate(&bench, last, Vec::clear);
     bench.restart(Checkpointed::NOTHING);
     assert_eq!(
-        (bench.log.gaps().len(), bench.log.log_end_offset()),
+        (bench.log.damaged_ranges().len(), bench.log.log_end_offset()),
         (0, before + 2)
     );
     assert_eq!(bench.append(99, &["x"]).first_offset, before + 2);
@@ -204,7 +204,7 @@ fn below_the_recovery_point_nothing_is_read() {
         ..bench.known()
     };
     bench.restart(known);
-    assert!(bench.log.gaps().is_empty());
+    assert!(bench.log.damaged_ranges().is_empty());
     assert_eq!(bench.log.log_end_offset(), 60);
     assert!(bases.len() > 2);
 }

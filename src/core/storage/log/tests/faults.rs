@@ -31,7 +31,7 @@ fn check(dir: &Path, acked: &[String], tried: &[String], n: i64) {
         .into_iter()
         .map(|(_, v)| v)
         .collect();
-    assert!(log.gaps().is_empty(), "fault {n}");
+    assert!(log.damaged_ranges().is_empty(), "fault {n}");
     let mut tried = tried.iter();
     for value in &found {
         assert!(

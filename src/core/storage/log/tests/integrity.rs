@@ -26,9 +26,10 @@ pub(super) fn batch_bytes(segment: &[u8]) -> usize {
 }
 
 pub(super) fn damaged_offsets(log: &Log) -> Vec<(i64, i64)> {
-    let gaps = log.gaps();
-    gaps.iter()
-        .map(|gap| (gap.first_offset, gap.next_offset))
+    let damaged_ranges = log.damaged_ranges();
+    damaged_ranges
+        .iter()
+        .map(|range| (range.first_offset, range.next_offset))
         .collect()
 }
 
@@ -187,7 +188,7 @@ fn a_removed_segment_is_not_searched_for_damage() {
     bench.log.truncate_to(bases[1] + 2).unwrap();
     assert_eq!(bench.log.extent_of(&removed), None);
     bench.log.record_damaged_ranges(&removed, false).unwrap();
-    assert!(bench.log.gaps().is_empty());
+    assert!(bench.log.damaged_ranges().is_empty());
 }
 
 #[test]

@@ -90,10 +90,10 @@ fn a_last_batch_with_a_raised_offset_is_truncated() {
 #[test]
 fn the_search_ignores_large_batches_after_many_false_headers() {
     let large = containing(3, &vec![0; 3 << 20]);
-    for (false_headers, gap) in [(8, (2, 3)), (9, (2, 4))] {
+    for (false_headers, range) in [(8, (2, 3)), (9, (2, 4))] {
         let damaged = with_damaged_header(2, &large[..HEADER_BYTES].repeat(false_headers));
         let bytes = [pair(0), damaged, large.clone(), pair(4), pair(6)].concat();
-        assert_eq!(recover(&bytes), (vec![gap], 8));
+        assert_eq!(recover(&bytes), (vec![range], 8));
     }
 }
 

@@ -54,7 +54,7 @@ fn a_follower_stores_the_messages_unchanged() {
     assert_readable(&bench);
     bench.restart_cleanly();
     assert_readable(&bench);
-    assert!(bench.log.gaps().is_empty());
+    assert!(bench.log.damaged_ranges().is_empty());
 }
 
 #[test]

@@ -108,8 +108,8 @@ proptest! {
         prop_assert!(after.log_end_offset() >= promised, "{} of {promised}", after.log_end_offset());
         // The end of a completed segment may be lost although the next segment exists, because only a flush makes
         // records durable. No flushed record may be lost.
-        prop_assert!(after.gaps().iter().all(|gap| gap.first_offset >= promised));
-        let until = after.gaps().first().map_or(after.log_end_offset(), |gap| gap.first_offset);
+        prop_assert!(after.damaged_ranges().iter().all(|range| range.first_offset >= promised));
+        let until = after.damaged_ranges().first().map_or(after.log_end_offset(), |range| range.first_offset);
         let expected = read_from(&log, 0, 400, ReadBound::LogEnd);
         after.raise_high_watermark(until);
         let found = read_from(&after, 0, 400, ReadBound::HighWatermark);

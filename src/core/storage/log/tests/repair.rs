@@ -14,8 +14,14 @@ use crate::names::FileKind;
 fn drop_damage(log: &Log, offsets: std::ops::Range<i64>) -> Result<usize, CleanError> {
     let mut rewrite = log.rewrite(offsets, 0)?;
     let (mut offset, end) = (rewrite.offsets().start, rewrite.offsets().end);
-    let gaps = rewrite.gaps().iter().map(|gap| gap.first_offset..gap.next_offset);
-    for lost in gaps.chain(std::iter::once(end..end)).collect::<Vec<_>>() {
+    let damaged_ranges = rewrite
+        .damaged_ranges()
+        .iter()
+        .map(|range| range.first_offset..range.next_offset);
+    for lost in damaged_ranges
+        .chain(std::iter::once(end..end))
+        .collect::<Vec<_>>()
+    {
         while offset < lost.start {
             offset = rewrite.copy(offset..lost.start, false)?;
         }

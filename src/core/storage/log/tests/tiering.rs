@@ -173,7 +173,7 @@ fn a_restart_after_remote_records_is_atomic() {
         let is_done = log.restart_after(0, &prefix).is_ok() && !faults.has_failed();
         let log = open(dir.path(), &tiered(), Checkpointed::NOTHING);
         assert!(
-            log.gaps().is_empty() && log.log_start_offset() == 0,
+            log.damaged_ranges().is_empty() && log.log_start_offset() == 0,
             "fault {allowed}"
         );
         if is_done || log.log_end_offset() > 1 {

@@ -17,30 +17,37 @@ fn damaged(between_segments: bool) -> (Bench, DamagedRange) {
         }
     });
     bench.restart(Checkpointed::NOTHING);
-    let gap = bench.log.gaps()[0];
-    (bench, gap)
+    let range = bench.log.damaged_ranges()[0];
+    (bench, range)
 }
 
 #[test]
 fn damage_is_forgotten_with_the_records_around_it() {
     for between_segments in [false, true] {
         for beside in [-3, -2, -1, 0, 1, 2, 3] {
-            let (bench, gap) = damaged(between_segments);
-            let wanted = gap.first_offset + beside;
+            let (bench, range) = damaged(between_segments);
+            let wanted = range.first_offset + beside;
             bench.log.truncate_to(wanted).unwrap();
             let end = bench.log.log_end_offset();
-            let is_behind = wanted >= gap.next_offset;
-            assert_eq!(bench.log.gaps().len(), usize::from(is_behind), "{gap:?} {wanted}");
+            let is_behind = wanted >= range.next_offset;
+            assert_eq!(
+                bench.log.damaged_ranges().len(),
+                usize::from(is_behind),
+                "{range:?} {wanted}"
+            );
             if is_behind {
                 continue;
             }
-            assert!(end <= wanted && end <= gap.first_offset, "{gap:?} {wanted} {end}");
+            assert!(
+                end <= wanted && end <= range.first_offset,
+                "{range:?} {wanted} {end}"
+            );
             for i in 0..30 {
                 bench.append(100 + i, &["another", "c"]);
             }
             let found = read_from(&bench.log, 0, 300, ReadBound::HighWatermark);
             let offsets: Vec<i64> = found.iter().map(|(offset, _)| *offset).collect();
-            assert_eq!(offsets, (0..end + 60).collect::<Vec<_>>(), "{gap:?} {wanted}");
+            assert_eq!(offsets, (0..end + 60).collect::<Vec<_>>(), "{range:?} {wanted}");
         }
     }
 }
@@ -74,7 +81,11 @@ fn follow(log: &Log) -> BTreeMap<i64, String> {
 }
 
 fn check(log: &Log, taken: &BTreeMap<i64, String>, fault: i64) {
-    assert!(log.gaps().is_empty(), "fault {fault}: {:?}", log.gaps());
+    assert!(
+        log.damaged_ranges().is_empty(),
+        "fault {fault}: {:?}",
+        log.damaged_ranges()
+    );
     let found = read_from(log, 0, 400, ReadBound::LogEnd);
     for (expected, (offset, value)) in (0..).zip(&found) {
         assert_eq!(

@@ -147,7 +147,7 @@ fn no_damage_remains_after_a_start() {
             }
             fs::write(controller.path(LOG), bytes).unwrap();
             let log = controller.start().unwrap();
-            assert_eq!(**log.log().gaps(), [], "damage {kind} at {at}");
+            assert_eq!(**log.log().damaged_ranges(), [], "damage {kind} at {at}");
             assert!(
                 !controller.path("damaged-segments").exists(),
                 "damage {kind} at {at}"

@@ -61,10 +61,10 @@ fn writes_run_inline_if_the_disk_responds() {
     let world = TestDirs::new(3);
     let dir_io = world.dir_io.clone();
     let done = world.runtime.spawn(async move {
-        let here = std::thread::current().id();
+        let caller = std::thread::current().id();
         matches!(
             dir_io.run(A, &QueuedJobs::default(), move || std::thread::current().id()
-                == here),
+                == caller),
             SubmittedJob::Done(true)
         )
     });

@@ -373,7 +373,7 @@ impl World {
     fn check_replica(&self, node: usize) {
         let log = self.log(node);
         assert_eq!(
-            (&**log.gaps(), log.last_stable_offset()),
+            (&**log.damaged_ranges(), log.last_stable_offset()),
             (&[][..], self.end_offset()),
             "replica {node}"
         );
@@ -489,9 +489,9 @@ fn compacted_replicas_are_combined_if_all_of_them_are_damaged() {
             let is_damaged = |node, offset| {
                 world
                     .log(node)
-                    .gaps()
+                    .damaged_ranges()
                     .iter()
-                    .any(|gap| offsets_of(gap).contains(&offset))
+                    .any(|range| offsets_of(range).contains(&offset))
             };
             let has_copies =
                 (0..world.end_offset()).all(|offset| (0..3).any(|node| !is_damaged(node, offset)));
@@ -575,6 +575,6 @@ fn replicas_that_have_missed_tombstones_do_not_restore_deleted_records() {
         world.scrub(0);
         world.repair(0, 0.0);
         world.check_reads(0);
-        assert!(!world.log(0).gaps().is_empty() || latest(world.consume(0).0) == latest(before));
+        assert!(!world.log(0).damaged_ranges().is_empty() || latest(world.consume(0).0) == latest(before));
     });
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 use ottla_metadata::records::{PartitionChangeRecord, PartitionRecord};
 use ottla_storage::disk::Disk;
 use parking_lot::Mutex;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::replication::tests::registration::{Silent, registered};
 use crate::replication::tests::until;
 use crate::replication::*;
-use crate::test_node::{TOPIC_ID, TestNode, move_marker, partition};
+use crate::test_node::{TOPIC_ID, TestNode, move_directive, partition};
 
 /// A connection to a leader without new records. It contains the partitions of its fetch session.
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl Leader for Session {
 /// Adds three partitions to broker 2. The moves of partitions 0 and 1 belong to the balancer.
 fn add_replicas(node: &mut TestNode) {
     for index in [0, 1] {
-        node.set_broker_config(&move_marker(index, &[1, 2]), Marker::VALUE);
+        node.set_broker_config(&move_directive(index, &[1, 2]), Directive::VALUE);
     }
     let moving = PartitionRecord {
         adding_replicas: vec![2],
@@ -106,7 +106,7 @@ async fn the_destination_syncs_continuously() {
 async fn the_pause_of_a_move_ends_when_the_throttle_permits() {
     for (target, is_own) in [([1, 2], true), ([1, 4], false)] {
         let mut node = TestNode::of_cluster(1, 1, |path| Disk::new(path));
-        node.set_broker_config(&move_marker(0, &target), Marker::VALUE);
+        node.set_broker_config(&move_directive(0, &target), Directive::VALUE);
         let moving = PartitionRecord {
             adding_replicas: vec![2],
             removing_replicas: vec![3],

@@ -1,7 +1,7 @@
 //! Tests of the state machine for groups with a dead-letter queue.
 
 use super::*;
-use crate::share::dead_letters::Cause::{self, DeliveryLimit, Rejected};
+use crate::share::offset_ranges::Cause::{self, DeliveryLimit, Rejected};
 
 /// Returns a share partition in which member "a" has acquired offsets 0 to 9.
 fn acquired() -> Bench {
@@ -56,7 +56,7 @@ fn rejected_records_are_archived_in_three_steps() {
     assert!(!bench.records.has_no_pending_writes());
     assert_eq!(bench.take(&acquire_request("b", 10), &[(0, 9)]), []);
     let again = bench.acknowledge("a", &[acknowledged(0, 0, &[Accept])]);
-    assert_eq!(again, Err(Refusal::NotHeld));
+    assert_eq!(again, Err(AcknowledgeError::NotHeld));
 
     bench.records.dead_letters_written();
     assert_eq!(

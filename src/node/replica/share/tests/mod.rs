@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ottla_config::ShareOffsetReset;
 
 use super::acknowledge::Acknowledgement::{Accept, Gap, Reject, Release, Renew};
-use super::acknowledge::{AcknowledgedBatch, Acknowledgement, Refusal};
+use super::acknowledge::{AcknowledgeError, AcknowledgedBatch, Acknowledgement};
 use super::acquire::{AcquireRequest, AcquiredRecords, LogBatch};
 use super::records::Records;
 use super::settings::ShareSettings;
@@ -89,7 +89,11 @@ impl Bench {
         shown(&acquired)
     }
 
-    fn acknowledge(&mut self, member: &str, batches: &[AcknowledgedBatch]) -> Result<Option<u64>, Refusal> {
+    fn acknowledge(
+        &mut self,
+        member: &str,
+        batches: &[AcknowledgedBatch],
+    ) -> Result<Option<u64>, AcknowledgeError> {
         let result = self.records.acknowledge(member, batches, &self.settings, 0);
         self.records.check();
         result
@@ -128,7 +132,7 @@ fn records_are_acquired_once_and_the_start_offset_advances() {
     assert_eq!(bench.take(&acquire_request("c", 7), &found), []);
     assert_eq!(
         bench.acknowledge("b", &[acknowledged(0, 4, &[Accept])]),
-        Err(Refusal::NotHeld)
+        Err(AcknowledgeError::NotHeld)
     );
     assert_eq!(
         bench.acknowledge("a", &[acknowledged(0, 4, &[Accept])]),
@@ -136,7 +140,7 @@ fn records_are_acquired_once_and_the_start_offset_advances() {
     );
     assert_eq!(
         bench.acknowledge("a", &[acknowledged(4, 5, &[Accept])]),
-        Err(Refusal::AlreadyAcknowledged)
+        Err(AcknowledgeError::AlreadyAcknowledged)
     );
     assert_eq!(bench.bounds(), (0, 15));
     assert_eq!(bench.write(true), [(0, 4, 2, 1)]);
@@ -155,7 +159,7 @@ fn records_are_acquired_once_and_the_start_offset_advances() {
     assert_eq!(bench.acknowledge("a", &[acknowledged(0, 9, &[Accept])]), Ok(None));
     assert_eq!(
         bench.acknowledge("a", &[acknowledged(15, 15, &[Accept])]),
-        Err(Refusal::NotHeld)
+        Err(AcknowledgeError::NotHeld)
     );
 }
 
@@ -165,7 +169,7 @@ fn invalid_acknowledgements_change_nothing() {
     bench.take(&acquire_request("a", 10), &[(0, 9)]);
     let each = [Accept, Accept, Release, Release, Reject];
     let refused = bench.acknowledge("a", &[acknowledged(0, 4, &each), acknowledged(5, 10, &[Accept])]);
-    assert_eq!(refused, Err(Refusal::NotDelivered));
+    assert_eq!(refused, Err(AcknowledgeError::NotDelivered));
     assert_eq!(bench.write(true), []);
     assert_eq!(bench.acknowledge("a", &[acknowledged(0, 4, &each)]), Ok(Some(0)));
     assert_eq!(bench.write(true), [(0, 1, 2, 1), (2, 3, 0, 1), (4, 4, 4, 1)]);
@@ -204,7 +208,10 @@ fn acquisition_locks_can_be_renewed() {
     assert_eq!(renewed, Ok(None));
     assert_eq!(bench.records.next_expiry_ms(), Some(later + LOCK_MS));
     bench.settings.may_renew = false;
-    assert_eq!(bench.acknowledge("a", &renew), Err(Refusal::NotRenewable));
+    assert_eq!(
+        bench.acknowledge("a", &renew),
+        Err(AcknowledgeError::NotRenewable)
+    );
 }
 
 #[test]
@@ -312,7 +319,7 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
     assert_eq!(bench.records.next_read_offset(&bench.settings), Some(5));
     // These records were acquired from the previous leader, and the acquisition is lost.
     for lost in [acknowledged(5, 9, &[Accept]), acknowledged(20, 24, &[Accept])] {
-        assert_eq!(bench.acknowledge("a", &[lost]), Err(Refusal::NotHeld));
+        assert_eq!(bench.acknowledge("a", &[lost]), Err(AcknowledgeError::NotHeld));
     }
     let found = [(0, 9), (10, 19), (20, 24), (28, 39)];
     let taken = bench.take(&acquire_request("a", 500), &found);

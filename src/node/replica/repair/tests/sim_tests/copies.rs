@@ -44,7 +44,7 @@ fn a_compacted_log_with_transactions_survives_a_copy_in_two_passes() {
         world.restart(0);
         let (log, committed) = (world.log(0), world.committed());
         assert_eq!(
-            (&**log.gaps(), log.last_stable_offset()),
+            (&**log.damaged_ranges(), log.last_stable_offset()),
             (&[][..], world.end_offset())
         );
         // As in Apache Kafka, an aborted record that compaction has removed may return without its entry in a transaction index.

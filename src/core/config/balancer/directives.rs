@@ -9,17 +9,17 @@ use super::PREFIX;
 
 /// A config whose name is its content, because Apache Kafka's brokers hide the values of unknown configs.
 ///
-/// The `Owns…` markers are configs of one broker. All others are cluster-wide defaults.
+/// The `Owns…` directives are configs of one broker. All others are cluster-wide defaults.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Marker {
+pub enum Directive {
     /// `paused`: no move starts.
     Paused,
     /// `unconfirmed`: Apache Kafka's controller may have stored requests without authorization, so no broker executes any.
     Unconfirmed,
     /// `rebalance`: even out replicas and leaders.
-    Rebalance,
+    Balance,
     /// `rebalance.leaders`: even out the leaders.
-    RebalanceLeaders,
+    BalanceLeaders,
     /// `fill.<broker>`: move replicas to this broker.
     Fill(i32),
     /// `drain.<broker>`: move all replicas off this broker, and unregister it once it has stopped.
@@ -33,12 +33,12 @@ pub enum Marker {
     RelaxRacks(i32),
     /// `replicas.<topic id>.<factor>`: change the replication factor.
     Replicas(Uuid, usize),
-    /// `limit.<bytes per second>`: replaces the maximum rate until all requests are complete.
+    /// `limit.<bytes per second>`: replaces the configured rate until all requests are complete.
     Limit(u64),
     /// `maintenance.<node>`: the node may be stopped. The value is a [`Maintenance`](super::Maintenance).
     Maintenance(i32),
     /// `move.<topic id>.<partition>.<target>.<throttled leaders>.<throttled followers>`
-    Move(MoveMarker),
+    Move(MoveDirective),
     /// `dir.move.<topic id>.<partition>.<broker>`: the balancer has started this move between log directories.
     DirMove(TopicIdPartition, i32),
     /// `owns.<name of a rate>.<bytes per second>`: the balancer has set this throttle rate, if it still has this value.
@@ -49,7 +49,7 @@ pub enum Marker {
 
 /// A reassignment that the balancer owns while it has this target. In the name, `-` separates broker ids.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct MoveMarker {
+pub struct MoveDirective {
     pub partition: TopicIdPartition,
     pub target: Vec<i32>,
     /// Brokers that the balancer has added for this partition to `leader.replication.throttled.replicas`.
@@ -58,19 +58,19 @@ pub struct MoveMarker {
     pub throttled_followers: Vec<i32>,
 }
 
-impl Marker {
-    /// Value of all markers except [`Self::Maintenance`] and [`Self::Decommissioned`].
+impl Directive {
+    /// Value of all directives except [`Self::Maintenance`] and [`Self::Decommissioned`].
     pub const VALUE: &str = "true";
 
-    /// Parses the full name of a config. Only the spelling that `to_string` returns is a marker, so that it can be deleted by
+    /// Parses the full name of a config. Only the spelling that `to_string` returns is a directive, so that it can be deleted by
     /// that name.
     pub fn parse(name: &str) -> Option<Self> {
         let words: Vec<&str> = name.strip_prefix(PREFIX)?.split('.').collect();
-        let marker = match words[..] {
+        let directive = match words[..] {
             ["paused"] => Self::Paused,
             ["unconfirmed"] => Self::Unconfirmed,
-            ["rebalance"] => Self::Rebalance,
-            ["rebalance", "leaders"] => Self::RebalanceLeaders,
+            ["rebalance"] => Self::Balance,
+            ["rebalance", "leaders"] => Self::BalanceLeaders,
             ["fill", broker] => Self::Fill(id(broker)?),
             ["drain", broker] => Self::Drain(id(broker)?),
             ["drain", broker, path] => Self::DrainDir(id(broker)?, from_hex(path)?),
@@ -82,7 +82,7 @@ impl Marker {
             }
             ["limit", rate] => Self::Limit(rate.parse().ok().filter(|rate| *rate > 0)?),
             ["maintenance", node] => Self::Maintenance(id(node)?),
-            ["move", topic, index, target, leaders, followers] => Self::Move(MoveMarker {
+            ["move", topic, index, target, leaders, followers] => Self::Move(MoveDirective {
                 partition: partition(topic, index)?,
                 target: ids(target)?,
                 throttled_leaders: ids(leaders)?,
@@ -96,11 +96,11 @@ impl Marker {
             }
             _ => return None,
         };
-        (marker.to_string() == name).then_some(marker)
+        (directive.to_string() == name).then_some(directive)
     }
 }
 
-impl fmt::Display for Marker {
+impl fmt::Display for Directive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let partition = |of: &TopicIdPartition| format!("{}.{}", uuid_to_string(of.topic_id), of.partition);
         let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join("-");
@@ -108,8 +108,8 @@ impl fmt::Display for Marker {
         match self {
             Self::Paused => write!(f, "paused"),
             Self::Unconfirmed => write!(f, "unconfirmed"),
-            Self::Rebalance => write!(f, "rebalance"),
-            Self::RebalanceLeaders => write!(f, "rebalance.leaders"),
+            Self::Balance => write!(f, "rebalance"),
+            Self::BalanceLeaders => write!(f, "rebalance.leaders"),
             Self::Fill(broker) => write!(f, "fill.{broker}"),
             Self::Drain(broker) => write!(f, "drain.{broker}"),
             Self::DrainDir(broker, path) => write!(f, "drain.{broker}.{}", to_hex(path)),
@@ -118,13 +118,13 @@ impl fmt::Display for Marker {
             Self::Replicas(topic, factor) => write!(f, "replicas.{}.{factor}", uuid_to_string(*topic)),
             Self::Limit(rate) => write!(f, "limit.{rate}"),
             Self::Maintenance(node) => write!(f, "maintenance.{node}"),
-            Self::Move(marker) => write!(
+            Self::Move(directive) => write!(
                 f,
                 "move.{}.{}.{}.{}",
-                partition(&marker.partition),
-                ids(&marker.target),
-                ids(&marker.throttled_leaders),
-                ids(&marker.throttled_followers)
+                partition(&directive.partition),
+                ids(&directive.target),
+                ids(&directive.throttled_leaders),
+                ids(&directive.throttled_followers)
             ),
             Self::DirMove(moved, broker) => write!(f, "dir.move.{}.{broker}", partition(moved)),
             Self::OwnsRate(key, rate) => write!(f, "owns.{key}.{rate}"),
@@ -188,14 +188,17 @@ mod tests {
             "owns.cordon.2a",
         ];
         for name in names.map(|name| format!("{PREFIX}{name}")) {
-            assert_eq!(Marker::parse(&name).map(|marker| marker.to_string()), Some(name));
+            assert_eq!(
+                Directive::parse(&name).map(|directive| directive.to_string()),
+                Some(name)
+            );
         }
-        let drain = Marker::parse("ottla.balancer.drain.4.2f646174612f32");
-        assert_eq!(drain, Some(Marker::DrainDir(4, "/data/2".to_owned())));
+        let drain = Directive::parse("ottla.balancer.drain.4.2f646174612f32");
+        assert_eq!(drain, Some(Directive::DrainDir(4, "/data/2".to_owned())));
     }
 
     #[test]
-    fn other_spellings_are_not_markers() {
+    fn other_spellings_are_not_directives() {
         let names = [
             "",
             "auto",
@@ -207,7 +210,7 @@ mod tests {
             "fill.+1",
         ];
         for name in names {
-            assert_eq!(Marker::parse(&format!("{PREFIX}{name}")), None, "{name}");
+            assert_eq!(Directive::parse(&format!("{PREFIX}{name}")), None, "{name}");
         }
     }
 }
