@@ -16,7 +16,7 @@ use super::CommandError;
 use super::connection::Verbs;
 use super::error::fail_if_any;
 use super::output::{Output, count, ids, or_dash};
-use super::times::{WAIT_MAX, wait_time};
+use super::times::wait_time;
 use super::{roll, voters};
 
 /// Time between two health checks with `--wait`.

@@ -1,7 +1,6 @@
 //! Commands and responses of the group coordinator, as plain types. The API layer converts requests and responses.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -7,6 +7,8 @@ use ottla_replica::ReplicaError;
 use ottla_storage::StorageError;
 use tokio::task::JoinError;
 
+const MESSAGE_CHARS_MAX: usize = 600;
+
 pub(crate) type Result<T, E = TierError> = std::result::Result<T, E>;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -100,7 +102,7 @@ pub(crate) fn store_error(key: &str, error: &(dyn Error + 'static)) -> TierError
 }
 
 /// Returns one line without the queries of URLs, which can contain a signature.
-fn summary(message: &str) -> String {
+pub(crate) fn summary(message: &str) -> String {
     let words = message.split_whitespace().map(|word| match word.split_once('?') {
         Some((url, _)) if url.contains("://") => url,
         _ => word,

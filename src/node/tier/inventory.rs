@@ -10,7 +10,8 @@ use serde::Serialize;
 
 use crate::error::{Result, TierError};
 use crate::format::records::{MetadataRecord, State};
-use crate::segments::{PartitionSegments, merged};
+use crate::ranges::merged;
+use crate::segments::PartitionSegments;
 use crate::store::{RemoteStore, SUFFIXES};
 
 /// Length of an id in base64.

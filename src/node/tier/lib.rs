@@ -24,6 +24,7 @@ mod layout;
 mod limits;
 mod maintenance;
 mod metadata;
+mod ranges;
 mod read;
 mod restore;
 mod schedule;

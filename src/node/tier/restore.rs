@@ -23,7 +23,8 @@ use crate::format::records::{MetadataRecord, SegmentRecord, State, UpdateRecord,
 use crate::inventory::{
     Catalog, INCOMPLETE, Listing, ObjectSizes, REQUESTS_IN_FLIGHT, SegmentKey, StoredTopic,
 };
-use crate::segments::{Lineage, PartitionSegments, RESTORED_BROKER_ID, merged};
+use crate::ranges::merged;
+use crate::segments::{Lineage, PartitionSegments, RESTORED_BROKER_ID};
 use crate::store::{INDEXES, LOG, MANIFEST, RemoteStore, SUFFIXES};
 
 /// The segments of a topic in the store.

@@ -12,6 +12,7 @@ use ottla_base::{TopicPartition, Uuid};
 use ottla_storage::{EpochStart, Log};
 
 use crate::format::records::{MetadataRecord, SegmentRecord, State, UpdateRecord};
+use crate::ranges::merged;
 
 /// The broker id in the metadata of a segment that `ottla tier restore` has copied.
 pub const RESTORED_BROKER_ID: i32 = -1;
@@ -346,18 +347,6 @@ impl Retention {
         }
         None
     }
-}
-
-/// Joins ranges that overlap or touch. They must be sorted by their start.
-pub(crate) fn merged(ranges: impl Iterator<Item = Range<i64>>) -> Vec<Range<i64>> {
-    let mut merged: Vec<Range<i64>> = Vec::new();
-    for range in ranges {
-        match merged.last_mut() {
-            Some(last) if range.start <= last.end => last.end = last.end.max(range.end),
-            _ => merged.push(range),
-        }
-    }
-    merged
 }
 
 #[cfg(test)]

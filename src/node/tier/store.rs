@@ -1,6 +1,5 @@
 //! The objects of remote segments. All errors name the key.
 
-use std::error::{Error, failed, store_error};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,7 +22,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
 use crate::backend;
-use crate::error::{Result, TierError};
+use crate::error::{Result, TierError, failed, store_error};
 use crate::format::encryption::{Cipher, KeyRing};
 use crate::format::indexes::{self, CHECKSUMS_BYTES};
 use crate::format::manifest::{IndexKind, IndexRanges};
@@ -42,7 +41,6 @@ pub const DELETES_IN_FLIGHT: usize = 8;
 /// The chunk sizes take up to 10 MiB before they are compressed.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 const INDEX_BYTES_MAX: u32 = 256 << 20;
-const MESSAGE_CHARS_MAX: usize = 600;
 /// Smaller uploads do not wait for the parts of other segments.
 const LINK_BYTES_MIN: u64 = 1 << 20;
 /// An empty directory in the root of a file system, which shows that it is mounted after its last object is deleted.

@@ -1,6 +1,7 @@
 //! Tests of deletions and of error messages.
 
 use super::*;
+use crate::error::summary;
 
 /// Returns a store with the rules of S3, whose objects are in memory.
 fn in_memory() -> RemoteStore {
