@@ -143,7 +143,7 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         if state.loads.len() >= LOADS_MAX || failed_at.is_some_and(|at| at.elapsed() < RETRY_BACKOFF) {
             return Entry::Failed(error.unwrap_or(TierError::Busy));
         }
-        let load = self.spawn(key, partition.clone(), error.is_some(), load());
+        let load = self.spawn(key, partition.clone(), error.is_some(), load().boxed());
         state.loads.insert(key, load.clone());
         Entry::Loading(load, error)
     }
@@ -153,7 +153,7 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         key: K,
         partition: Arc<Partition>,
         is_retry: bool,
-        load: impl Future<Output = Result<V>> + Send + 'static,
+        load: BoxFuture<'static, Result<V>>,
     ) -> Load<V> {
         let (state, reporter, capacity_bytes) =
             (self.state.clone(), self.reporter.clone(), self.capacity_bytes);

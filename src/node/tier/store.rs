@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
 use object_store::{
     Attribute, Attributes, GetOptions, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt as _,
@@ -177,7 +177,8 @@ impl RemoteStore {
     ) -> std::io::Result<T> {
         let limited = async {
             let permit = self.file_requests.clone().acquire_owned().await;
-            tokio::spawn(async move { (request.await, permit).0 }).await
+            // With the box, requests with the same output share one task type.
+            tokio::spawn(async move { (request.await, permit).0 }.boxed()).await
         };
         Ok(timeout(stall_timeout(bytes), limited).await??)
     }

@@ -261,12 +261,13 @@ impl SharePartition {
     /// Starts a task of this share partition. If the task panics, the share partition ends.
     fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
         let share = Arc::clone(self);
-        tokio::spawn(AssertUnwindSafe(task).catch_unwind().map(move |result| {
-if result.is_err() {
-tracing::error!(group_id = %share.key.group_id, partition = ?share.key.partition, "share partition panicked; unloading it");
-share.retire_and_remove();
-}
-}));
+        let task = AssertUnwindSafe(task).catch_unwind().map(move |result| {
+            if result.is_err() {
+                tracing::error!(group_id = %share.key.group_id, partition = ?share.key.partition, "share partition panicked; unloading it");
+                share.retire_and_remove();
+            }
+        });
+        tokio::spawn(task.boxed());
     }
 
     fn retire_and_remove(self: &Arc<Self>) {
