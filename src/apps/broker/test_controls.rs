@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use ottla_metadata::{Outcome, Problem};
-use tokio::task::spawn_blocking;
+use ottla_tasks::spawn_blocking;
 use tracing::error;
 
 use super::{Broker, BrokerError};
 
 impl Broker {
-    /// Stops the node as if its process had been killed: no controlled shutdown, no flush and no clean-shutdown marker.
+    /// Stops the node as if its process had been killed: no controlled shutdown, no flush and no clean-shutdown file.
     /// The caller must then drop the runtime, which ends the remaining tasks.
     pub async fn abort(self) {
         drop(self.server);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ottla_client::{Client, ClientError, join};
-use ottla_client_operations::balancer::{self, Marker};
+use ottla_client_operations::balancer::{self, Directive};
 use ottla_client_operations::cluster;
 use ottla_client_operations::groups::duration_text;
 use ottla_client_operations::health::{Health, State};
@@ -16,12 +16,11 @@ use super::CommandError;
 use super::connection::Verbs;
 use super::error::fail_if_any;
 use super::output::{Output, count, ids, or_dash};
-use super::times::duration_or_number;
+use super::times::wait_time;
 use super::{roll, voters};
 
 /// Time between two health checks with `--wait`.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 #[derive(Subcommand)]
 pub enum Verb {
@@ -202,13 +201,6 @@ fn may_recover(error: &ClientError) -> bool {
     error.is_temporary() || matches!(error, ClientError::TimedOut { .. })
 }
 
-/// Parses a duration such as `90s` or `10m`, or a number of seconds.
-pub fn wait_time(text: &str) -> Result<Duration, &'static str> {
-    duration_or_number(text, "s")
-        .filter(|time| *time <= WAIT_MAX)
-        .ok_or("expected a duration such as 90s or 10m, at most 30d")
-}
-
 async fn info(client: &Client, output: Output) -> Result<(), CommandError> {
     let nodes = client.describe_nodes(true).await?;
     let with_state = |is_fenced: bool| {
@@ -245,14 +237,14 @@ async fn info(client: &Client, output: Output) -> Result<(), CommandError> {
 
 async fn brokers(client: &Client, output: Output) -> Result<(), CommandError> {
     let nodes = client.describe_nodes(true).await?;
-    let markers = balancer::read_markers(client).await?;
+    let directives = balancer::read_directives(client).await?;
     let marks = |id| {
         let all = [
-            (Marker::Maintenance(id), "maintenance"),
-            (Marker::Drain(id), "draining"),
+            (Directive::Maintenance(id), "maintenance"),
+            (Directive::Drain(id), "draining"),
         ];
         all.into_iter()
-            .filter_map(|(marker, name)| markers.contains(&marker).then_some(name))
+            .filter_map(|(directive, name)| directives.contains(&directive).then_some(name))
     };
     let brokers = nodes.into_iter().map(|(node, fenced)| Broker {
         marks: marks(node.id).collect(),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::Uuid;
-use ottla_config::balancer::{BalancerSettings, Marker};
+use ottla_config::balancer::{BalancerSettings, Directive};
 
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
@@ -11,8 +11,8 @@ pub struct Cluster {
     pub brokers: BTreeMap<i32, Broker>,
     /// All topics, including internal ones.
     pub topics: Vec<Topic>,
-    /// The markers among the cluster-wide defaults, without maintenance that has expired.
-    pub markers: BTreeSet<Marker>,
+    /// The directives among the cluster-wide defaults, without maintenance that has expired.
+    pub directives: BTreeSet<Directive>,
     pub settings: BalancerSettings,
     /// The other cluster-wide dynamic defaults. The balancer does not override a throttle rate among them.
     pub defaults: BTreeMap<String, String>,
@@ -24,7 +24,6 @@ pub struct Cluster {
 pub struct Broker {
     pub rack: Option<String>,
     pub is_fenced: bool,
-    /// Ottla brokers adapt the rate of moves themselves. Others get a fixed rate.
     pub is_ottla: bool,
     /// A write to a log directory has not returned for several seconds.
     pub has_hanging_disk: bool,

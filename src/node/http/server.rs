@@ -14,7 +14,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use ottla_base::address::AddressRange;
 use ottla_config::Address;
 use ottla_security::tls::Identity;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::task::JoinSet;

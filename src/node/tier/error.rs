@@ -1,9 +1,13 @@
 //! Errors of tiered storage. They can be cloned, because all readers of a download receive its error.
 
+use std::error::Error;
 use std::ops::Range;
 
 use ottla_replica::ReplicaError;
 use ottla_storage::StorageError;
+use tokio::task::JoinError;
+
+const MESSAGE_CHARS_MAX: usize = 600;
 
 pub(crate) type Result<T, E = TierError> = std::result::Result<T, E>;
 
@@ -56,6 +60,12 @@ impl From<StorageError> for TierError {
     }
 }
 
+impl From<JoinError> for TierError {
+    fn from(error: JoinError) -> Self {
+        Self::local(error)
+    }
+}
+
 impl From<ReplicaError> for TierError {
     fn from(error: ReplicaError) -> Self {
         Self::local(error)
@@ -69,4 +79,38 @@ impl From<TierError> for ReplicaError {
             error => Self::Remote(error.to_string()),
         }
     }
+}
+
+pub(crate) fn failed(key: &str) -> impl Fn(object_store::Error) -> TierError {
+    move |error| match error {
+        object_store::Error::NotFound { .. } => TierError::NotFound { key: key.to_owned() },
+        error => store_error(key, &error),
+    }
+}
+
+/// The message of the HTTP client lacks the cause, such as a refused connection or an unknown certificate.
+pub(crate) fn store_error(key: &str, error: &(dyn Error + 'static)) -> TierError {
+    let cause = std::iter::successors(Some(error), |error| (*error).source()).last();
+    let (mut why, cause) = (error.to_string(), cause.map(ToString::to_string));
+    if let Some(cause) = cause.filter(|cause| !why.contains(cause)) {
+        why = format!("{why}: {cause}");
+    }
+    TierError::Store {
+        key: key.to_owned(),
+        why: summary(&why),
+    }
+}
+
+/// Returns one line without the queries of URLs, which can contain a signature.
+pub(crate) fn summary(message: &str) -> String {
+    let words = message.split_whitespace().map(|word| match word.split_once('?') {
+        Some((url, _)) if url.contains("://") => url,
+        _ => word,
+    });
+    words
+        .collect::<Vec<_>>()
+        .join(" ")
+        .chars()
+        .take(MESSAGE_CHARS_MAX)
+        .collect()
 }

@@ -24,6 +24,7 @@ mod layout;
 mod limits;
 mod maintenance;
 mod metadata;
+mod ranges;
 mod read;
 mod restore;
 mod schedule;
@@ -104,13 +105,4 @@ impl Tier {
         tier.replicas.set_remote_tier(weak);
         tier
     }
-}
-
-/// Runs disk I/O or long computations on a thread that may block.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> error::Result<T> + Send + 'static,
-) -> error::Result<T> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(TierError::local)?
 }

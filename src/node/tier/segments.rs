@@ -12,7 +12,7 @@ use ottla_base::{TopicPartition, Uuid};
 use ottla_storage::{EpochStart, Log};
 
 use crate::format::records::{MetadataRecord, SegmentRecord, State, UpdateRecord};
-use crate::inventory::merged;
+use crate::ranges::merged;
 
 /// The broker id in the metadata of a segment that `ottla tier restore` has copied.
 pub const RESTORED_BROKER_ID: i32 = -1;

@@ -1,12 +1,11 @@
 //! The objects of remote segments. All errors name the key.
 
-use std::error::Error;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
 use object_store::{
     Attribute, Attributes, GetOptions, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt as _,
@@ -23,14 +22,14 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
 use crate::backend;
-use crate::error::{Result, TierError};
+use crate::error::{Result, TierError, failed, store_error};
 use crate::format::encryption::{Cipher, KeyRing};
 use crate::format::indexes::{self, CHECKSUMS_BYTES};
 use crate::format::manifest::{IndexKind, IndexRanges};
 use crate::format::records::ObjectName;
 use crate::limits::{InFlight, Link, stall_timeout, watch};
 use crate::segments::RemoteSegment;
-use crate::upload::Upload;
+use crate::upload::{PART_BYTES, PARTS_IN_FLIGHT, Upload};
 
 pub const LOG: &str = "log";
 pub const INDEXES: &str = "indexes";
@@ -38,18 +37,14 @@ pub const MANIFEST: &str = "rsm-manifest";
 /// The objects of a segment, in the order of their deletion.
 pub const SUFFIXES: [&str; 3] = [MANIFEST, INDEXES, LOG];
 
-/// Size of the parts of an upload. Smaller objects take one request.
-pub const PART_BYTES: usize = 8 << 20;
-pub const PARTS_IN_FLIGHT: usize = 2;
 pub const DELETES_IN_FLIGHT: usize = 8;
 /// The chunk sizes take up to 10 MiB before they are compressed.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 const INDEX_BYTES_MAX: u32 = 256 << 20;
-const MESSAGE_CHARS_MAX: usize = 600;
 /// Smaller uploads do not wait for the parts of other segments.
 const LINK_BYTES_MIN: u64 = 1 << 20;
 /// An empty directory in the root of a file system, which shows that it is mounted after its last object is deleted.
-const MOUNT_MARKER: &str = "ottla-mounted";
+const MOUNT_SENTINEL: &str = "ottla-mounted";
 /// Each request to a file system occupies a thread of the blocking pool, which the logs also need.
 const FILE_REQUESTS_MAX: usize = 32;
 
@@ -164,7 +159,7 @@ impl RemoteStore {
         }
         // Deletions must also work on a full file system, so an error is ignored.
         let _ = self
-            .on_file_system(0, tokio::fs::create_dir(root.join(MOUNT_MARKER)))
+            .on_file_system(0, tokio::fs::create_dir(root.join(MOUNT_SENTINEL)))
             .await;
         Ok(())
     }
@@ -182,7 +177,8 @@ impl RemoteStore {
     ) -> std::io::Result<T> {
         let limited = async {
             let permit = self.file_requests.clone().acquire_owned().await;
-            tokio::spawn(async move { (request.await, permit).0 }).await
+            // With the box, requests with the same output share one task type.
+            tokio::spawn(async move { (request.await, permit).0 }.boxed()).await
         };
         Ok(timeout(stall_timeout(bytes), limited).await??)
     }
@@ -465,7 +461,8 @@ impl RemoteStore {
     /// Returns false if the store reports that the object does not exist.
     pub(crate) async fn remove(&self, key: &str) -> Result<bool> {
         if let Backend::FileSystem { root, .. } = &self.settings.backend {
-            // A crash during an upload leaves a temporary file. The client numbers them, and can neither list nor delete them.
+            // A crash during an upload leaves a temporary file. The crate `object_store` appends a number to its name, and can
+            // neither list nor delete such files.
             let file = root.join(key).display().to_string();
             let removed = self.on_file_system(0, async move {
                 for number in 0.. {
@@ -495,40 +492,6 @@ fn path(key: &str) -> Result<Path> {
             "{key} is not a valid object key: it must not contain empty or relative path segments"
         ))
     })
-}
-
-pub(crate) fn failed(key: &str) -> impl Fn(object_store::Error) -> TierError {
-    move |error| match error {
-        object_store::Error::NotFound { .. } => TierError::NotFound { key: key.to_owned() },
-        error => store_error(key, &error),
-    }
-}
-
-/// The message of the HTTP client lacks the cause, such as a refused connection or an unknown certificate.
-fn store_error(key: &str, error: &(dyn Error + 'static)) -> TierError {
-    let cause = std::iter::successors(Some(error), |error| (*error).source()).last();
-    let (mut why, cause) = (error.to_string(), cause.map(ToString::to_string));
-    if let Some(cause) = cause.filter(|cause| !why.contains(cause)) {
-        why = format!("{why}: {cause}");
-    }
-    TierError::Store {
-        key: key.to_owned(),
-        why: summary(&why),
-    }
-}
-
-/// Returns one line without the queries of URLs, which can contain a signature.
-fn summary(message: &str) -> String {
-    let words = message.split_whitespace().map(|word| match word.split_once('?') {
-        Some((url, _)) if url.contains("://") => url,
-        _ => word,
-    });
-    words
-        .collect::<Vec<_>>()
-        .join(" ")
-        .chars()
-        .take(MESSAGE_CHARS_MAX)
-        .collect()
 }
 
 /// Reads the key pairs. Checks that the one for new segments decrypts its own data keys, because the segments would be lost otherwise.

@@ -92,7 +92,7 @@ impl Cluster {
                 configs.insert(format!("{resource} {}", words[0]), words[1].to_owned());
             }
         }
-        // The controller keeps these markers after a decommission.
+        // The controller keeps these directives after a decommission.
         configs.retain(|name, _| !name.contains("ottla.balancer.decommissioned."));
         configs
     }
@@ -194,19 +194,19 @@ fn moves_are_paused_resumed_and_stopped() {
     wait_until(|| metric(r#"ottla_balancer_moves{state="running"}"#) == Some(1.0));
     cluster
         .ottla
-        .ok("config set broker/default ottla.balancer.rate.min=7");
+        .ok("config set broker/default ottla.balancer.rate=7");
     let stopped = cluster.ottla.ok("balance stop --yes");
     assert!(stopped.contains("cancel 1 running move"), "{stopped}");
     assert_eq!(cluster.load("replicas"), [1, 0]);
     let kept = [
         "broker/3 follower.replication.throttled.rate",
-        "broker/default ottla.balancer.rate.min",
+        "broker/default ottla.balancer.rate",
     ];
     assert!(
         cluster
             .configs(&["t"])
             .keys()
-            .filter(|key| key.starts_with("broker/default") || !key.contains("rate.min"))
+            .filter(|key| key.starts_with("broker/default") || !key.contains("balancer.rate"))
             .eq(kept)
     );
     cluster.ottla.ok("balance stop --purge --yes");
@@ -361,16 +361,16 @@ fn a_move_between_the_directories_of_a_dead_broker_delays_no_command() {
     cluster.create("u", &[2]);
     cluster.nodes[2].close();
     cluster.wait_for_status("fenced");
-    let marker = format!(
+    let directive = format!(
         "ottla.balancer.dir.move.{}.0.3",
         ottla_base::ids::uuid_to_string(topic.id)
     );
     cluster
         .ottla
-        .ok(&format!("config set broker/default {marker}=true"));
+        .ok(&format!("config set broker/default {directive}=true"));
     cluster.ottla.ok("topic alter u -r 2 --yes");
     cluster.ottla.ok("balance stop --yes");
-    assert!(cluster.ottla.ok("config get broker/default").contains(&marker));
+    assert!(cluster.ottla.ok("config get broker/default").contains(&directive));
 }
 
 #[test]

@@ -18,7 +18,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The command fails if an obstacle that needs the operator persists for this time.
 const OBSTACLE_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The balancer deletes a marker shortly before the last step of its request.
+/// The balancer deletes a directive shortly before the last step of its request.
 const CANCELLATION_WAIT_MAX: Duration = Duration::from_secs(3);
 /// `balance stop` fails after this time even without a known obstacle. A built-in driver may need several rounds.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -28,9 +28,8 @@ const OUTAGE_MAX: Duration = Duration::from_secs(300);
 /// Options of commands that start moves.
 #[derive(Args, Clone, Copy)]
 pub struct MoveOptions {
-    /// Maximum rate of the copies for each broker, such as 100MB. Ottla's brokers copy more slowly if the latency of
-    /// clients rises. The rate is an average: a copy starts with one fetch of up to 1 MiB. Default: 200MiB, and 50MiB for
-    /// Apache Kafka's brokers.
+    /// Maximum rate of the copies for each broker, such as 100MB. The rate is an average: a copy starts with one fetch of up
+    /// to 1 MiB. Default: ottla.balancer.rate, or 50MiB.
     #[arg(long, alias = "throttle", value_name = "BYTES_PER_SECOND", value_parser = rate)]
     rate: Option<u64>,
     /// Return when the cluster has stored the request. Requires an Ottla broker.
@@ -151,7 +150,7 @@ impl Follower {
             let start = Instant::now();
             match self.driver.step(client).await {
                 Ok(progress) => {
-                    // Another of Apache Kafka's brokers may show the new markers later than the one that has received them.
+                    // Another of Apache Kafka's brokers may show the new directives later than the one that has received them.
                     let is_current = self.is_driving.is_some() || progress.driver.is_some();
                     let stage = stage(&progress);
                     if stage == Stage::Complete && is_current {

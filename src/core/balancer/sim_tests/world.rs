@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::TopicPartition;
-use ottla_config::balancer::{BalancerSettings, Marker};
+use ottla_config::balancer::{BalancerSettings, Directive};
 
 use crate::test_clusters::MIB;
 use crate::{
@@ -17,6 +17,8 @@ pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 /// `file.delete.delay.ms`
 const DELETE_DELAY_MS: u64 = 60_000;
 const UNTHROTTLED_BYTES_PER_S: u64 = 1000 * MIB;
+/// The durations in the scenarios assume 200 MiB/s.
+const RATE: (&str, &str) = ("ottla.balancer.rate", "209715200");
 
 pub struct World {
     /// The true state, including what fenced brokers would report.
@@ -36,7 +38,8 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(cluster: Cluster) -> Self {
+    pub fn new(mut cluster: Cluster) -> Self {
+        cluster.settings.set(RATE.0, RATE.1).unwrap();
         Self {
             cluster,
             now_ms: 0,
@@ -89,12 +92,12 @@ impl World {
         self.execute(&Action::AlterDefaults(vec![ConfigChange::set(name, value)]));
     }
 
-    pub fn request(&mut self, marker: &Marker) {
-        self.set_default(marker, Marker::VALUE);
+    pub fn request(&mut self, directive: &Directive) {
+        self.set_default(directive, Directive::VALUE);
     }
 
-    pub fn withdraw(&mut self, marker: &Marker) {
-        self.execute(&Action::AlterDefaults(vec![ConfigChange::delete(marker)]));
+    pub fn withdraw(&mut self, directive: &Directive) {
+        self.execute(&Action::AlterDefaults(vec![ConfigChange::delete(directive)]));
     }
 
     pub fn set_fenced(&mut self, broker: i32, is_fenced: bool) {
@@ -110,16 +113,16 @@ impl World {
             Action::AlterDefaults(changes) => {
                 let cluster = &mut self.cluster;
                 alter(&mut cluster.defaults, changes);
-                cluster.markers = cluster
+                cluster.directives = cluster
                     .defaults
                     .keys()
-                    .filter_map(|name| Marker::parse(name))
+                    .filter_map(|name| Directive::parse(name))
                     .collect();
                 let defaults = cluster
                     .defaults
                     .iter()
                     .map(|(name, value)| (name.as_str(), value.as_str()));
-                cluster.settings = BalancerSettings::from_configs(defaults);
+                cluster.settings = BalancerSettings::from_configs([RATE].into_iter().chain(defaults));
             }
             Action::AlterBroker(id, changes) => {
                 alter(

@@ -4,14 +4,12 @@
 use std::collections::{HashSet, VecDeque};
 use std::sync::{Mutex, PoisonError};
 
-use super::Refusal;
-use super::ap_exchange::Login;
+use super::AcceptError;
+use super::ap_exchange::{Fingerprint, Login};
 
 /// Maximum number of remembered authenticators, about 40 MB. Only authenticators with a valid ticket are stored, so
 /// clients without one cannot evict entries.
 const REMEMBERED_MAX: usize = if cfg!(test) { 1 << 10 } else { 1 << 19 };
-
-pub type Fingerprint = [u8; 16];
 
 /// One cache is shared by all listeners, because they may use the same service key.
 #[derive(Default)]
@@ -26,12 +24,12 @@ struct CachedAuthenticator {
 
 impl ReplayCache {
     /// Accepts an authenticator if it was not used before.
-    pub fn check(&self, login: &Login, now_ms: i64) -> Result<(), Refusal> {
+    pub fn check(&self, login: &Login, now_ms: i64) -> Result<(), AcceptError> {
         let mut remembered = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if remembered.is_new(login.fingerprint, login.authenticator_expiry_ms, now_ms) {
             Ok(())
         } else {
-            Err(Refusal::Replay(login.client.clone()))
+            Err(AcceptError::Replay(login.client.clone()))
         }
     }
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use ottla_base::ErrorCode;
 use ottla_coordinator::{AfterCommit, Machine, Now, Outcome, Token};
-use ottla_replica::scheduler::{release_lifo_slot, run_blocking};
 use ottla_storage::batch::ValidBatch;
 use ottla_storage::batch::control::EndTxn;
+use ottla_tasks::{release_lifo_slot, run_blocking};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -359,7 +359,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// Lets other threads run the woken client, because an append may block this one.
+    /// Lets another thread run the task that the last response has woken, because an append may block this thread.
     fn release_woken_task(&mut self) {
         if std::mem::take(&mut self.has_responded) {
             release_lifo_slot();

@@ -29,13 +29,14 @@ use ottla_kraft::controller_client::RESPONSE_WAIT_MAX;
 use ottla_metadata::Image;
 use ottla_metadata::controller::unlimited;
 use ottla_peers::PeerError;
-use ottla_replica::share::dead_letters::{DeadLetterQueues, DeadLetterRange, DeadLetters};
+use ottla_replica::share::dead_letters::{DeadLetterQueues, DeadLetters};
+use ottla_replica::share::offset_ranges::DeadLetterRange;
 use ottla_replica::{Acks, ReplicaManager};
 use ottla_storage::AppendOrigin;
 use ottla_storage::batch::{ValidationError, WorkBudget, validate};
+use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info};
 

@@ -24,9 +24,8 @@ use ottla_storage::disk::Disk;
 use thiserror::Error;
 
 use self::levels::Levels;
+pub use super::metadata_log::snapshot_file::BOOTSTRAP_FILE;
 use super::metadata_log::snapshot_file::{self, Head, Quorum, SnapshotError, SnapshotId};
-
-pub const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
 /// Options for formatting a node.
 #[derive(Clone, Debug, Default)]

@@ -19,7 +19,7 @@ use ottla_peers::failure_log::FailureLog;
 use ottla_peers::fetch::{Fetch, Fetched, FetchedPartition, From};
 use ottla_peers::list_offsets::OffsetSpec;
 use ottla_storage::dirs::LogDirs;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -27,8 +27,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::reconciliation::Reconciliation;
 use super::schedule::{BUSY_WAIT_MAX, FetchSchedule, NextFetch, RequestedPartition, SessionChanges, Step};
 use super::{Connect, FetchSettings, Leader, OffsetQuery};
-use crate::cluster_view::Cluster;
-use crate::move_throttle::Operation;
+use crate::manager::cluster_view::Cluster;
 use crate::{LeaderData, Partition, ReplicaError, SubmittedJob};
 
 /// Delay before a fetch is repeated because one of the brokers has not received new metadata yet. It doubles with each
@@ -176,8 +175,8 @@ impl Fetcher {
             records: Bytes::new(),
         };
         if partition.has_changes(&data) {
-            let (here, now_ms) = (partition.clone(), self.cluster.wall_ms());
-            let applied = partition.queue(move || here.append_fetched(&position, &data, now_ms));
+            let (replica, now_ms) = (partition.clone(), self.cluster.wall_ms());
+            let applied = partition.queue(move || replica.append_fetched(&position, &data, now_ms));
             applied.await?.ok()?;
         }
         Some(())
@@ -402,8 +401,8 @@ impl Fetcher {
             partition, position, ..
         } = fetch;
         if let Some(diverging) = response.diverging_epoch {
-            let (here, position) = (partition.clone(), *position);
-            let cut = partition.queue(move || here.truncate_diverging(&position, diverging));
+            let (replica, position) = (partition.clone(), *position);
+            let cut = partition.queue(move || replica.truncate_diverging(&position, diverging));
             return cut.await.unwrap_or(Err(ReplicaError::Offline));
         }
         let data = LeaderData {
@@ -411,17 +410,11 @@ impl Fetcher {
             log_start_offset: response.log_start_offset,
             records: response.records,
         };
-        let (bytes, high_watermark) = (data.records.len(), data.high_watermark);
-        let throttle = &self.cluster.move_throttle;
+        let bytes = data.records.len();
         if partition.has_changes(&data) && self.may_append(fetch, &data).await? {
-            let is_timed = throttle.is_active() && bytes > 0 && position.offset >= high_watermark;
-            let started_at = is_timed.then(Instant::now);
             self.append(fetch, data).await?;
-            if let Some(started_at) = started_at {
-                throttle.record_latency(Operation::FollowerAppend, started_at.elapsed());
-            }
         }
-        if throttle.record_fetched(partition, bytes, high_watermark) {
+        if partition.moving.record_fetched(bytes) {
             partition.start_sync();
         }
         Ok(())
@@ -429,8 +422,8 @@ impl Fetcher {
 
     async fn append(&self, fetch: &RequestedPartition, data: LeaderData) -> Result<(), ReplicaError> {
         let (partition, position) = (&fetch.partition, fetch.position);
-        let (here, now_ms) = (partition.clone(), self.cluster.wall_ms());
-        let append = move || here.append_fetched(&position, &data, now_ms);
+        let (replica, now_ms) = (partition.clone(), self.cluster.wall_ms());
+        let append = move || replica.append_fetched(&position, &data, now_ms);
         let taken = if partition.append_may_sync(&position) {
             SubmittedJob::Queued(partition.queue(append))
         } else {
@@ -455,9 +448,9 @@ impl Fetcher {
             let prefix = partition
                 .remote_tier()?
                 .follower_start(partition.clone(), self.leader_id, position);
-            let (here, prefix) = (partition.clone(), prefix.await?);
+            let (replica, prefix) = (partition.clone(), prefix.await?);
             let restarted =
-                partition.queue(move || here.restart_after_remote(&position, leader_start, &prefix));
+                partition.queue(move || replica.restart_after_remote(&position, leader_start, &prefix));
             restarted.await.unwrap_or(Err(ReplicaError::Offline))
         };
         let restarted = restarted.await;
@@ -493,9 +486,9 @@ impl Fetcher {
             tracing::debug!(partition = %partition.name(), ?start, ?end, "failed to read offsets from the leader");
             return Ok(self.later());
         };
-        let (here, position, start, end) = (partition.clone(), *position, *start, *end);
+        let (replica, position, start, end) = (partition.clone(), *position, *start, *end);
         let moved = partition
-            .queue(move || here.move_into_leader_range(&position, start, end))
+            .queue(move || replica.move_into_leader_range(&position, start, end))
             .await;
         if moved.unwrap_or(Err(ReplicaError::Offline))? {
             Ok(NextFetch::Now)

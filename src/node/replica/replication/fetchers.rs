@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use ottla_base::TopicIdPartition;
 use ottla_storage::dirs::LogDirs;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
@@ -17,7 +17,7 @@ use tokio::task::AbortHandle;
 use super::fetcher::Fetcher;
 use super::{Connect, FetchSettings};
 use crate::Partition;
-use crate::cluster_view::Cluster;
+use crate::manager::cluster_view::Cluster;
 
 pub(crate) struct Fetchers {
     cluster: Arc<Cluster>,
@@ -67,7 +67,7 @@ impl Fetchers {
             let key = Key {
                 leader,
                 number: self.number_of(&partition.id()),
-                is_for_moves: self.cluster.move_throttle.is_destination(&partition),
+                is_for_moves: partition.moving.is_destination(),
             };
             let running = running.entry(key).or_insert_with(|| self.start(key));
             running.fetcher.add(partition);

@@ -13,16 +13,12 @@
 mod fetcher;
 pub(super) mod fetchers;
 mod isr_changes;
-#[cfg(test)]
-mod move_tests;
+pub(super) mod moves;
 mod reconciliation;
-#[cfg(test)]
-mod reconciliation_tests;
-#[cfg(test)]
-mod registration_tests;
 mod schedule;
 #[cfg(test)]
 mod tests;
+pub(crate) mod throttle;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,11 +32,10 @@ use ottla_peers::PeerError;
 use ottla_peers::fetch::{Fetch, Fetched};
 use ottla_peers::fetch_session::FollowedPeer;
 use ottla_peers::list_offsets::OffsetSpec;
-use ottla_supervisor::critical;
+use ottla_tasks::critical;
 use tokio::task::JoinHandle;
 
 use super::ReplicaManager;
-use crate::move_throttle;
 use crate::repair::Repairs;
 use fetchers::Fetchers;
 pub(crate) use reconciliation::TOMBSTONES_RETAINED_MS;
@@ -165,10 +160,6 @@ impl Replication {
             )),
             tokio::spawn(critical("ISR expiration", isr_changes::watch(manager.clone()))),
             tokio::spawn(critical("repairs", repairs)),
-            tokio::spawn(critical(
-                "move throttle",
-                move_throttle::run(manager.cluster.clone()),
-            )),
         ];
         Self { fetchers, tasks }
     }

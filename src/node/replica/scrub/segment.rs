@@ -5,7 +5,6 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 
 use crc_fast::{CrcAlgorithm, Digest};
-use ottla_base::retry::is_transient;
 use ottla_storage::Log;
 use ottla_storage::batch::control::{self, EndTxn};
 use ottla_storage::batch::{AnyBatch, HEADER_BYTES, header};
@@ -15,15 +14,10 @@ use ottla_storage::names::FileKind;
 
 use super::FindingKind;
 use super::indexes::{Indexes, Transactions};
-use super::reader::{CHUNK_BYTES, DirectReader, Throttle};
+use super::reader::{CHUNK_BYTES, DirectReader, Throttle, is_damage};
 
 /// The findings in a segment. Each range extends from the first to the last affected offset.
 pub(super) type Findings = BTreeMap<FindingKind, Range<i64>>;
-
-/// Returns whether an error shows that a file is unreadable, as opposed to a cancelled scrub or a lack of resources.
-pub(super) fn is_damage(error: &io::Error) -> bool {
-    error.kind() != ErrorKind::Interrupted && !is_transient(error)
-}
 
 /// Reads a segment and its indexes. Stops at the first damaged batch. `appended_to` returns the current end offset of the
 /// segment. The result is meaningless if the segment is replaced or truncated in the meantime. Blocks.
@@ -38,7 +32,7 @@ pub(super) fn verify(
     let mut scan = Scan {
         log,
         extent,
-        is_gapless: log.is_gapless(),
+        is_uncompacted: log.is_uncompacted(),
         next_offset: extent.offsets.start,
         findings: Findings::new(),
     };
@@ -72,7 +66,7 @@ pub(super) fn verify(
 struct Scan<'a> {
     log: &'a Log,
     extent: &'a SegmentExtent,
-    is_gapless: bool,
+    is_uncompacted: bool,
     /// Offset after the last intact batch.
     next_offset: i64,
     findings: Findings,
@@ -112,7 +106,7 @@ impl Scan<'_> {
     }
 
     fn check_gap(&mut self, offset: i64) {
-        if self.is_gapless && offset > self.next_offset && offset > self.log.local_start_offset() {
+        if self.is_uncompacted && offset > self.next_offset && offset > self.log.local_start_offset() {
             let first_offset = self.next_offset.max(self.log.local_start_offset());
             self.add(FindingKind::OffsetGap, first_offset..offset);
         }

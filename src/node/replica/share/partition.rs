@@ -20,16 +20,17 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
-use super::acknowledge::{AcknowledgedBatch, Refusal};
+use super::acknowledge::{AcknowledgeError, AcknowledgedBatch};
 use super::acquire::{AcquireRequest, AcquiredRecords, LogBatch};
-use super::dead_letters::{DeadLetterQueues, DeadLetterRange, DeadLetters};
+use super::dead_letters::{DeadLetterQueues, DeadLetters};
 use super::partitions::SharePartitions;
 use super::records::{Records, Write};
 use super::settings::ShareSettings;
 use super::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates};
 use crate::error::ReplicaError;
 use crate::partition::Partition;
-use crate::purgatory::{Purgatory, Registration};
+use crate::partition::purgatory::{Purgatory, Registration};
+use crate::share::offset_ranges::DeadLetterRange;
 
 /// How long a share partition without members waits for its write to the dead-letter queue. Retries can take minutes, and
 /// an administrator may meanwhile delete the group or change its offsets.
@@ -74,7 +75,7 @@ struct Active {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AcknowledgeError {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] AcknowledgeError),
     #[error("Failed to persist the acknowledgement state: {0}.")]
     Unwritten(ErrorCode),
 }
@@ -189,7 +190,7 @@ impl SharePartition {
                     .map(|write| write.map(|number| self.write_until(active, number)))
                     .map_err(AcknowledgeError::from)
             }
-            State::Loading => Err(Refusal::NotHeld.into()),
+            State::Loading => Err(AcknowledgeError::NotHeld.into()),
             State::Over(error) => Err(AcknowledgeError::Unwritten(*error)),
         };
         async move {
@@ -260,12 +261,13 @@ impl SharePartition {
     /// Starts a task of this share partition. If the task panics, the share partition ends.
     fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
         let share = Arc::clone(self);
-        tokio::spawn(AssertUnwindSafe(task).catch_unwind().map(move |result| {
-if result.is_err() {
-tracing::error!(group_id = %share.key.group_id, partition = ?share.key.partition, "share partition panicked; unloading it");
-share.retire_and_remove();
-}
-}));
+        let task = AssertUnwindSafe(task).catch_unwind().map(move |result| {
+            if result.is_err() {
+                tracing::error!(group_id = %share.key.group_id, partition = ?share.key.partition, "share partition panicked; unloading it");
+                share.retire_and_remove();
+            }
+        });
+        tokio::spawn(task.boxed());
     }
 
     fn retire_and_remove(self: &Arc<Self>) {

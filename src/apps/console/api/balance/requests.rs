@@ -9,7 +9,7 @@ use ottla_client_operations::balancer::{
     self, Blocked, Cluster, Drain, Goal, Load, Observation, Plan, Request,
 };
 use ottla_client_operations::groups::duration_text;
-use ottla_config::balancer::Marker;
+use ottla_config::balancer::Directive;
 use serde::Deserialize;
 
 use super::{OBSERVE, may_control, may_observe, require_driver, shortened, size_text, with_all_topics};
@@ -77,7 +77,7 @@ impl Planned {
             ));
         }
         consequences.extend(plan.warnings.iter().cloned());
-        if cluster.markers.contains(&Marker::Paused) {
+        if cluster.directives.contains(&Directive::Paused) {
             consequences.push("The balancer is paused, so nothing moves until it is resumed.".to_owned());
         }
         Preview {
@@ -124,8 +124,7 @@ fn cost(plan: &Plan) -> String {
         0 if plan.moves.is_empty() => "Nothing has to move.".to_owned(),
         0 => format!("Changes {partitions}, and copies no records."),
         bytes => format!(
-            "Changes {partitions}, and copies {} in about {} at the maximum rate. Ottla's brokers copy more slowly if the \
-             latency of clients rises.",
+            "Changes {partitions}, and copies {} in about {} at the maximum rate.",
             size_text(bytes),
             duration_text(i64::try_from(plan.duration_ms.max(1000)).unwrap_or(i64::MAX))
         ),

@@ -1,0 +1,195 @@
+//! Watchdog for runtime threads that write to a log directory. It detects threads that hang.
+//!
+//! A thread occupies a slot while it writes. While slots change, the watchdog thread checks them every [`IDLE_CHECK_MS`], and
+//! again after [`BUSY_CHECK_MS`] if a slot was occupied. If the slot has not changed by then, its thread is waiting for the
+//! disk, and the directory is stuck until the thread returns. (A check costs 25 microseconds, mostly for the wakeup: at
+//! one check every 2 ms, this was 6 % of the CPU time of a mostly idle broker.) While a directory is stuck, each check
+//! spawns an empty task on the runtime. This wakes a thread that then polls the sockets, because the hanging thread may
+//! have been the one that did so.
+//!
+//! Without activity, the watchdog sleeps, and the next thread that writes wakes it. This is free of races because of
+//! the order of the steps: a writer first takes a slot and then checks whether the watchdog is active; the watchdog
+//! first marks itself as inactive and then checks the slots again.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ottla_tasks::{critical_thread, wake_idle_thread};
+use tokio::runtime::Handle;
+
+use super::sync::thread::{self, Thread};
+use super::sync::{AtomicBool, AtomicU64, Instant, Mutex};
+
+const BUSY_CHECK_MS: u64 = 2;
+/// Time until the next check if no slot was occupied.
+const IDLE_CHECK_MS: u64 = 10;
+/// Number of checks without changes after which the watchdog sleeps.
+const IDLE_CHECKS_MAX: u32 = 2;
+/// Sleep time after which the watchdog thread exits.
+const REST_MAX: Duration = Duration::from_secs(10);
+/// Low bits of a slot: the number of the directory, starting at 1.
+const DIR_BITS: u32 = 8;
+const DIR_MASK: u64 = (1 << DIR_BITS) - 1;
+
+pub(super) struct Watch {
+    /// Usage count of the slot (high bits) and directory of the thread that occupies it (low bits), 0 if the slot is
+    /// free.
+    slots: Vec<AtomicU64>,
+    /// For each directory, whether a thread hangs while writing to it.
+    stuck: Vec<AtomicBool>,
+    is_watching: AtomicBool,
+    thread: Mutex<Option<Thread>>,
+    runtime: Option<Handle>,
+}
+
+/// An occupied slot.
+pub(super) struct Slot<'a>(&'a AtomicU64);
+
+impl Slot<'_> {
+    pub fn leave(&self) {
+        self.0.fetch_and(!DIR_MASK, Ordering::SeqCst);
+    }
+}
+
+impl Watch {
+    pub fn new(dirs: usize, slots: usize, runtime: Option<Handle>) -> Arc<Self> {
+        Arc::new(Self {
+            slots: (0..slots).map(|_| AtomicU64::new(0)).collect(),
+            stuck: (0..dirs).map(|_| AtomicBool::new(false)).collect(),
+            is_watching: AtomicBool::new(false),
+            thread: Mutex::new(None),
+            runtime,
+        })
+    }
+
+    /// Returns whether a thread hangs while writing to the directory.
+    pub fn is_stuck(&self, dir: usize) -> bool {
+        self.stuck
+            .get(dir)
+            .is_none_or(|stuck| stuck.load(Ordering::Acquire))
+    }
+
+    /// Returns an id for each write that a runtime thread is executing in the directory: its slot, with the value of that slot.
+    pub fn writes(&self, dir: usize) -> impl Iterator<Item = (usize, u64)> {
+        let values = self.slots.iter().map(|slot| slot.load(Ordering::Acquire));
+        values
+            .enumerate()
+            .filter(move |(_, value)| value & DIR_MASK == dir as u64 + 1)
+    }
+
+    /// Takes a slot for a thread that is about to write to a directory. Returns `None` if no slot is free.
+    pub fn enter(self: &Arc<Self>, dir: usize) -> Option<Slot<'_>> {
+        let dir_number = u64::try_from(dir + 1)
+            .ok()
+            .filter(|dir_number| *dir_number <= DIR_MASK)?;
+        let slot = self.slots.iter().find(|slot| {
+            let before = slot.load(Ordering::Relaxed);
+            let taken = ((before >> DIR_BITS).wrapping_add(1) << DIR_BITS) | dir_number;
+            before & DIR_MASK == 0
+                && slot
+                    .compare_exchange(before, taken, Ordering::SeqCst, Ordering::Relaxed)
+                    .is_ok()
+        })?;
+        if !self.is_watching.load(Ordering::SeqCst) {
+            self.wake();
+        }
+        Some(Slot(slot))
+    }
+
+    fn wake(self: &Arc<Self>) {
+        if self.is_watching.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        let mut thread = self.thread.lock();
+        if let Some(thread) = &*thread {
+            return thread.unpark();
+        }
+        let watch = self.clone();
+        let started = thread::Builder::new()
+            .name("log-dir-watch".to_owned())
+            .spawn(move || match &watch.runtime {
+                Some(runtime) => critical_thread("disk-stall watchdog", runtime, || watch.run()),
+                None => watch.run(),
+            });
+        match started {
+            Ok(started) => *thread = Some(started.thread().clone()),
+            // The next thread that takes a slot tries again to start the watchdog.
+            Err(error) => {
+                tracing::error!(%error, "failed to start disk-stall watchdog");
+                self.is_watching.store(false, Ordering::SeqCst);
+            }
+        }
+    }
+
+    fn run(&self) {
+        let mut seen = vec![0; self.slots.len()];
+        let mut idle_checks = 0;
+        loop {
+            let is_any_occupied = seen.iter().any(|slot| slot & DIR_MASK != 0);
+            let pause_ms = if is_any_occupied {
+                BUSY_CHECK_MS
+            } else {
+                IDLE_CHECK_MS
+            };
+            thread::sleep(Duration::from_millis(pause_ms));
+            if self.update_stuck_dirs(&mut seen) {
+                idle_checks = 0
+            } else {
+                idle_checks += 1
+            }
+            if idle_checks < IDLE_CHECKS_MAX {
+                continue;
+            }
+            idle_checks = 0;
+            self.is_watching.store(false, Ordering::SeqCst);
+            if self.update_stuck_dirs(&mut seen) {
+                // A thread that took a slot after `is_watching` was cleared may already have set it again.
+                self.is_watching.store(true, Ordering::SeqCst);
+            } else if self.sleep_until_used() {
+                return;
+            }
+        }
+    }
+
+    /// Updates the set of stuck directories. Returns false if no slot is occupied and none was used since the last
+    /// check.
+    fn update_stuck_dirs(&self, seen: &mut [u64]) -> bool {
+        let mut is_busy = false;
+        let mut stuck = vec![false; self.stuck.len()];
+        for (slot, seen) in self.slots.iter().zip(seen) {
+            let now = slot.load(Ordering::SeqCst);
+            let dir_number = usize::try_from(now & DIR_MASK).unwrap_or(0);
+            is_busy |= now != *seen || dir_number > 0;
+            if now == *seen
+                && let Some(stuck) = dir_number.checked_sub(1).and_then(|dir| stuck.get_mut(dir))
+            {
+                *stuck = true;
+            }
+            *seen = now;
+        }
+        for (is_stuck, was_stuck) in stuck.iter().zip(&self.stuck) {
+            was_stuck.store(*is_stuck, Ordering::Release);
+        }
+        if let Some(runtime) = &self.runtime
+            && stuck.contains(&true)
+        {
+            wake_idle_thread(runtime);
+        }
+        is_busy
+    }
+
+    /// Sleeps until a thread takes a slot. Returns true if the sleep lasted so long that the watchdog thread must exit.
+    fn sleep_until_used(&self) -> bool {
+        let started_at = Instant::now();
+        while !self.is_watching.load(Ordering::SeqCst) {
+            thread::park_timeout(REST_MAX);
+            let mut thread = self.thread.lock();
+            if !self.is_watching.load(Ordering::SeqCst) && started_at.elapsed() >= REST_MAX {
+                *thread = None;
+                return true;
+            }
+        }
+        false
+    }
+}
