@@ -99,12 +99,24 @@ def test_gap_of_all_replicas(ctx, replicas):
     cluster = tiered_cluster(ctx, 3)
     cluster.create("t", replicas, **DELAYED)
     values = write_local_segments(cluster)
-    restart_without(cluster, dict.fromkeys(replicas, [1]))
+    restart_without(cluster, {replica: [1] for replica in replicas})
     del values[1]
     expect_values(cluster, "t", values)
     copy_all(cluster)
     expect_values(cluster, "t", values)
     expect("offset gap between two segments" in cluster[1].log_text(), "the gap is not logged")
+
+
+@pytest.mark.parametrize(("first", "second"), [([1, 2], [2]), ([1, 2], [1]), ([1, 3], [3]), ([1], [0, 1])], ids=str)
+def test_replicas_lack_different_segments(ctx, first, second):
+    """Each record that one of the replicas has reaches the store."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1, 2], **DELAYED)
+    values = write_local_segments(cluster, 5)
+    restart_without(cluster, {1: first, 2: second})
+    copy_all(cluster)
+    cluster.move("t", [1, 2])
+    expect_values(cluster, "t", [value for index, value in enumerate(values) if index not in set(first) & set(second)])
 
 
 def test_copy_brings_back_old_segments(ctx):

@@ -7,6 +7,7 @@ mod blocking_permits;
 mod caller;
 mod connections;
 mod fair_semaphore;
+mod policies;
 mod server;
 mod write_timeout;
 

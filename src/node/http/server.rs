@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::Request;
+use futures::TryFutureExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -26,6 +27,7 @@ use tracing::debug;
 
 use super::caller::{Caller, Socket, network_of};
 use super::connections::{Connection, Connections};
+use super::policies::with_policies;
 use super::write_timeout::WriteTimeout;
 
 /// Limit for the connections of a site that the console's budget does not cover.
@@ -237,7 +239,7 @@ async fn serve_http(
             connection: connection.clone(),
             local: socket.local,
         });
-        site.router.clone().call(request)
+        site.router.clone().call(request).map_ok(with_policies)
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())

@@ -53,14 +53,11 @@ impl Tier {
         if is_current.is_ok() && partition.is_leader() {
             self.continue_after_restore(partition).await?;
         }
-        // An incomplete leader continues to copy, because the controller may not be able to elect another leader.
-        let compared = match is_current {
-            Ok(()) => {
-                let missing = self.compare_with_remote(partition).await?;
-                self.compare_with_replicas(partition, missing).await
-            }
-            Err(_) => Ok(()),
-        };
+        // An incomplete leader copies nothing. A replica of Apache Kafka would take later copies as a proof of the earlier ones.
+        if is_current.is_ok() {
+            let missing = self.compare_with_remote(partition).await?;
+            self.compare_with_replicas(partition, missing).await?;
+        }
         let mut deletion = Ok(true);
         loop {
             // The lag is also reported while the metadata is not available.
@@ -84,7 +81,6 @@ impl Tier {
                 break;
             }
         }
-        compared?;
         if !partition.is_leader() {
             return Ok(());
         }

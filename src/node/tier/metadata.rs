@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -53,6 +54,8 @@ pub struct RemoteMetadata {
 #[derive(Default)]
 struct MetadataPartition {
     segments: Arc<Segments>,
+    /// Whether a catch-up has succeeded.
+    is_loaded: AtomicBool,
     /// Held during a catch-up.
     position: Arc<tokio::sync::Mutex<Position>>,
 }
@@ -204,7 +207,14 @@ impl RemoteMetadata {
                 .ok_or_else(|| TierError::metadata(ErrorCode::OffsetNotAvailable))
         });
         position.last = Some((started_at, result.clone()));
+        partition.is_loaded.fetch_or(result.is_ok(), Ordering::AcqRel);
         result
+    }
+
+    /// Returns whether this broker knows all remote segments for which it has deleted local ones of the partition.
+    pub fn is_loaded(&self, id: TopicIdPartition) -> bool {
+        let partition = self.partitions.get(self.index_of(id) as usize);
+        partition.is_some_and(|partition| partition.is_loaded.load(Ordering::Acquire))
     }
 
     /// Returns the high watermark. Unlike a fetch, fails while that of a new leader may be below that of the previous one.

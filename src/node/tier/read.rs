@@ -66,7 +66,7 @@ impl RemoteTier for Tier {
             ReadBound::LastStable => empty.last_stable_offset,
             ReadBound::HighWatermark | ReadBound::LogEnd => empty.high_watermark,
         };
-        let mut offset = options.offset;
+        let (mut offset, is_loaded) = (options.offset, self.metadata.is_loaded(partition.id()));
         while offset < log.local_start_offset() {
             if offset >= bound || (options.max_bytes == 0 && !options.min_one_batch) {
                 return Ok(empty);
@@ -75,6 +75,10 @@ impl RemoteTier for Tier {
                 .metadata
                 .with(partition.id(), |segments| segments.find(offset, &lineage))
             else {
+                // A repair needs a definite response. It would otherwise wait for this replica forever.
+                if options.bound == ReadBound::LogEnd && is_loaded {
+                    return Err(self.missing_from(partition, offset, &lineage).into());
+                }
                 ready(self.look_up_again(partition, offset))?;
                 return Err(ReplicaError::RemotePending);
             };
@@ -158,6 +162,21 @@ impl Tier {
             .catch_up(self.metadata.index_of(partition.id()))
             .await;
         find().ok_or_else(|| is_current.err().unwrap_or(TierError::NoSegment(offset)))
+    }
+
+    /// Returns the error for offsets that are in neither tier.
+    fn missing_from(&self, partition: &Partition, first_offset: i64, lineage: &Lineage) -> ReadError {
+        let local_start = partition.log().local_start_offset();
+        let later = self.metadata.with(partition.id(), |segments| {
+            segments.of_log(first_offset..local_start, lineage)
+        });
+        let next_offset = later
+            .first()
+            .map_or(local_start, |(segment, _)| segment.offsets.start);
+        ReadError::Corrupt {
+            first_offset,
+            next_offset,
+        }
     }
 
     fn look_up_again(self: &Arc<Self>, partition: &Arc<Partition>, offset: i64) -> Entry<()> {

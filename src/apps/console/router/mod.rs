@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::{self, HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use axum::http::{self, HeaderMap, Method, StatusCode, Uri};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, get, on};
@@ -43,11 +43,6 @@ use crate::error::{Code, Error};
 use crate::scan_threads::ScanThreads;
 use crate::state::State;
 use crate::{Sources, api, web_files};
-
-/// The page loads only its own files and sends data only to this node, even if a record or a name contains HTML.
-const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
-    img-src 'self' data:; font-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
-    require-trusted-types-for 'script'; trusted-types 'none'";
 
 const HANDLER_THREADS_MAX: usize = 4;
 
@@ -96,9 +91,9 @@ async fn check_host(
     let is_from_outside = !client.local.ip().to_canonical().is_loopback();
     if !hosts.allow(&client.caller.host, is_from_outside) {
         let why = "Unknown host name. Use the IP address of this node, or add the name to ottla.console.allowed.hosts.\n";
-        return with_policies((StatusCode::MISDIRECTED_REQUEST, why).into_response());
+        return (StatusCode::MISDIRECTED_REQUEST, why).into_response();
     }
-    with_policies(next.run(request).await)
+    next.run(request).await
 }
 
 fn add(router: Router, route: Route, state: Arc<State>, guarded: Arc<Guarded>) -> Router {
@@ -130,21 +125,4 @@ async fn no_metrics() -> (StatusCode, &'static str) {
     let why =
         "On a secured cluster, this port serves no metrics. Set ottla.metrics.listeners and use that port.\n";
     (StatusCode::FORBIDDEN, why)
-}
-
-fn with_policies(mut response: Response) -> Response {
-    for (name, value) in [
-        ("cache-control", "no-store"),
-        ("content-security-policy", CONTENT_SECURITY_POLICY),
-        ("cross-origin-resource-policy", "same-origin"),
-        // With `no-referrer`, browsers can send `Origin: null`.
-        ("referrer-policy", "same-origin"),
-        ("x-content-type-options", "nosniff"),
-    ] {
-        let headers = response.headers_mut();
-        if !headers.contains_key(name) {
-            headers.insert(name, HeaderValue::from_static(value));
-        }
-    }
-    response
 }

@@ -203,6 +203,39 @@ impl Log {
         }
     }
 
+    /// Returns the offset gaps between the segments from `offset` on. Blocks.
+    pub fn gaps_between_segments(&self, offset: i64) -> Result<Vec<Range<i64>>> {
+        let (segments, mut gaps) = (self.segments(), Vec::new());
+        for (segment, next) in segments
+            .iter()
+            .zip(segments.iter().skip(1))
+            .skip(index_of(&segments, offset))
+        {
+            gaps.push(segment.next_offset()?..next.base_offset());
+        }
+        gaps.retain(|gap| !gap.is_empty());
+        Ok(gaps)
+    }
+
+    /// Turns one of [`Log::gaps_between_segments`] into a damaged range, unless the log has changed there. Blocks.
+    pub fn record_gap_as_damage(&self, gap: Range<i64>) -> Result<()> {
+        let _writer = self.lock_writer();
+        let segments = self.segments();
+        if let Some(segment) = segments.get(index_of(&segments, gap.start))
+            && let Some((size, end_offset)) = self.extent_of(segment)
+            && (segment.next_offset()?..end_offset) == gap
+        {
+            let (mut all, mut own) = (
+                self.damaged_ranges.load().to_vec(),
+                self.damage_in(segment),
+            );
+            own.push(damaged(segment, size..size, gap));
+            merge(&mut all, segment, own);
+            self.set_damaged_ranges(all);
+        }
+        Ok(())
+    }
+
     /// Returns the lowest and the highest offset that [`Log::suspect_offset_gap`] has received.
     pub fn suspected_gaps(&self) -> Option<RangeInclusive<i64>> {
         self.suspected_gaps.lock().clone()

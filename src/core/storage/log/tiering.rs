@@ -76,7 +76,9 @@ impl Log {
         }
         let writer = self.lock_writer();
         let (segments, tiered_end) = (self.segments(), self.tiered_end());
-        let is_remote = |gap: &&Range<i64>| gap.start < tiered_end && Some(gap.end) > self.cleaned_to();
+        let is_remote = |gap: &&Range<i64>| {
+            gap.start.max(self.local_start_offset()) < tiered_end && Some(gap.end) > self.cleaned_to()
+        };
         // A repair or a truncation may have put records without a remote copy into the gap.
         if let Some(gap) = gaps.iter().rfind(is_remote)
             && let Some(before @ [.., last]) = segments.get(..index_of(&segments, gap.end))

@@ -3,7 +3,7 @@
 //! Logger names are module paths with dots, because Kafka's tools do not allow colons in a key: `ottla.net` is the crate `ottla_net`.
 //! The names of Kafka's loggers are mapped to the modules that log the same events (`KAFKA_LOGGERS`).
 //!
-//! Log levels apply to the whole process, until it ends. `cli` installs the function that changes them. Without it, levels are stored
+//! Log levels apply to the whole process, until it ends. `startup` installs the function that changes them. Without it, levels are stored
 //! but have no effect.
 
 use std::collections::BTreeMap;
@@ -30,7 +30,6 @@ const MODULES: &[&str] = &[
     "ottla",
     "ottla.api",
     "ottla.broker",
-    "ottla.cli",
     "ottla.console",
     "ottla.coordinator",
     "ottla.credentials",
@@ -40,6 +39,7 @@ const MODULES: &[&str] = &[
     "ottla.net",
     "ottla.peers",
     "ottla.replica",
+    "ottla.startup",
     "ottla.storage",
     "tokio",
 ];

@@ -301,6 +301,7 @@ impl ReadPlan {
                 Ok(without_records(ErrorCode::None))
             }
             Err(ReplicaError::Remote(_)) if self.reader.is_broker() => Err(ReplicaError::RemotePending),
+            Err(error) if matches!(self.reader, Reader::Repair) => missing_for_repair(error),
             found => found.map(PartitionResult::new),
         }
     }

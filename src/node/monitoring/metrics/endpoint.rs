@@ -59,12 +59,7 @@ async fn scrape(scraper: Arc<Scraper>, client: Client, options: Options) -> Resp
     let (network, _running) = (client.caller.network(), client.connection.start_request());
     match scraper.scrape(&Owner::Network(network), options).await {
         Some(page) => {
-            let headers = [
-                ("content-type", "text/plain; version=0.0.4; charset=utf-8"),
-                ("cache-control", "no-store"),
-                ("cross-origin-resource-policy", "same-origin"),
-                ("x-content-type-options", "nosniff"),
-            ];
+            let headers = [("content-type", "text/plain; version=0.0.4; charset=utf-8")];
             (headers, client.connection.hold_page(network, page).await).into_response()
         }
         None => {

@@ -4,7 +4,7 @@
 use ottla_api::Node;
 use ottla_api::request_metrics::Part;
 use ottla_metadata::image::topics::NO_LEADER;
-use ottla_replica::log_maintenance::log_cleaner::CleanerStats;
+use ottla_replica::log_cleaner::CleanerStats;
 
 use super::Page;
 use super::families::*;

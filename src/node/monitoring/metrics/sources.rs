@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_api::Node;
 use ottla_config::Listener;
-use ottla_replica::log_maintenance::log_cleaner::CleanerStats;
+use ottla_replica::log_cleaner::CleanerStats;
 
 pub struct Sources {
     pub node: Arc<Node>,

@@ -198,7 +198,9 @@ impl Partition {
         self.repair.verified_aborts.verify_range(&log, offsets.clone())?;
         log.aborted_transactions(offsets.start, offsets.end)?;
         // After the copy of an offset gap, the other replicas would delete their records at these offsets.
-        let why = match (log.first_damaged_offset(), log.suspected_gaps()) {
+        // The repair records damage before it clears a suspicion, so read them in the opposite order.
+        let suspected = log.suspected_gaps();
+        let why = match (log.first_damaged_offset(), suspected) {
             (Some(offset), _) if offset < offsets.end => {
                 format!("the records at offset {offset} are damaged; see 'ottla repair'")
             }

@@ -59,8 +59,33 @@ impl Round<'_> {
             end = preferred.start;
             self.rewrite(preferred, &plan)?;
         }
+        // The copy of a tiered segment replaces its offsets on all replicas, so even a part of a gap must be fetched first.
+        if self.log.config().remote.is_some() && self.log.is_uncompacted() {
+            for gap in self
+                .log
+                .gaps_between_segments(*suspected.start())
+                .map_err(CleanError::from)?
+            {
+                if self.has_any_record(gap.clone())? {
+                    self.log.record_gap_as_damage(gap).map_err(CleanError::from)?;
+                }
+            }
+        }
         self.log.clear_suspected_gaps(&suspected);
         Ok(())
+    }
+
+    fn has_any_record(&mut self, mut offsets: Range<i64>) -> Result<bool, Stop> {
+        offsets.start = offsets.start.max(self.log.local_start_offset());
+        while !offsets.is_empty() {
+            offsets.start = match self.sources.find(offsets.clone(), i64::MIN, Local::Damaged) {
+                Found::Batches(copy) if copy.batches.is_empty() => copy.next_offset,
+                Found::Batches(_) => return Ok(true),
+                Found::Missing { next_offset } => self.first_available(next_offset..offsets.end)?,
+                Found::Unavailable => return Err(Stop::Waiting),
+            };
+        }
+        Ok(false)
     }
 
     /// Returns whether another replica has the first batch of the [missing segment](ottla_storage::Log::missing_segment).

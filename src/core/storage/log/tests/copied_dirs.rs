@@ -309,6 +309,20 @@ fn a_gap_between_the_segments_of_a_tiered_log_is_skipped_only_if_remote_storage_
 }
 
 #[test]
+fn a_log_start_offset_in_a_gap_does_not_count_as_a_remote_copy() {
+    let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
+    let known = Checkpointed {
+        high_watermark: 7,
+        ..Checkpointed::NOTHING
+    };
+    let log = try_open(Disk::new(dir.path()), &super::tiering::tiered(), known).unwrap();
+    log.delete_records_before(3).unwrap();
+    log.set_tiered_end(3, log.truncations());
+    log.compare_gaps_with_remote(0).unwrap();
+    assert_eq!(log.local_start_offset(), 3);
+}
+
+#[test]
 fn an_append_does_not_hide_that_the_active_segment_is_missing() {
     let bench = Bench::new(LogConfig::default());
     bench.append(0, &["first"]);
